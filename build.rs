@@ -22,7 +22,7 @@ fn program(name: &str, source: &str) -> Result<(), Box<dyn Error>> {
         .arg(Path::new(source).join("main.rs"))
         .status()?;
     if !status.success() {
-        return Err(format!("the program in {source} did not compile (are the static C library's files there?)").into());
+        return Err(format!("the program in {source} did not compile (is the static C library installed?)").into());
     }
     Ok(())
 }

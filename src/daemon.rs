@@ -1,5 +1,5 @@
-//! The daemon: reads its settings, builds the parts, serves requests, and shuts down. The parts are connected only
-//! here.
+//! The daemon: reads its settings, builds its components, serves requests, and shuts down. The components are wired
+//! together only here.
 //!
 //! Stopping the daemon (SIGTERM, SIGINT) leaves containers running, exactly as killing it does: the next daemon finds
 //! them. They are stopped first only if the machine itself shuts down.
@@ -33,7 +33,7 @@ pub use settings::DaemonSettings;
 use std::sync::Arc;
 
 use hoist_cli::DaemonFlags;
-use ready::Ready;
+use ready::ReadyPipe;
 
 /// Runs the daemon until it is stopped.
 ///
@@ -41,8 +41,8 @@ use ready::Ready;
 /// [`DaemonError`] if it cannot start; the process that waits on `--ready-fd` receives the same error.
 pub fn run(flags: DaemonFlags) -> Result<(), DaemonError> {
     let entered = own::enter(&flags);
-    hoist_runtime::memory::few_arenas();
-    let mut ready = Ready::take(flags.ready_fd)?;
+    hoist_runtime::memory::limit_arenas();
+    let mut ready = ReadyPipe::take(flags.ready_fd)?;
     let result = entered.and_then(|()| start(flags, &mut ready));
     if let Err(err) = &result {
         ready.failed(err);
@@ -50,7 +50,7 @@ pub fn run(flags: DaemonFlags) -> Result<(), DaemonError> {
     result
 }
 
-/// Checks the settings as [`run`] would, without starting anything. Returns a sentence for each setting that has no
+/// Checks the settings as [`run`] would, without starting anything. Returns a warning for each setting that has no
 /// effect.
 ///
 /// # Errors
@@ -61,7 +61,7 @@ pub fn validate(flags: &DaemonFlags) -> Result<Vec<String>, DaemonError> {
     Ok(settings.without_effect)
 }
 
-fn start(flags: DaemonFlags, ready: &mut Ready) -> Result<(), DaemonError> {
+fn start(flags: DaemonFlags, ready: &mut ReadyPipe) -> Result<(), DaemonError> {
     let settings = file::settings(&flags)?;
     log::install(&settings)?;
     settings.without_effect.iter().for_each(|said| tracing::warn!("{said}"));
@@ -70,21 +70,23 @@ fn start(flags: DaemonFlags, ready: &mut Ready) -> Result<(), DaemonError> {
     }
     machine::check_kernel()?;
     own::prepare()?;
-    let roots = match roots::Roots::claim(&settings) {
+    let roots = match roots::DaemonRoots::claim(&settings) {
         Err(DaemonError::Running { .. }) if ready.is_awaited() => {
-            ready.already();
+            ready.already_running();
             return Ok(());
         }
-        Err(DaemonError::Running { pid: Some(pid), .. }) if service::started_us() && handover::ask(pid)? => {
-            roots::Roots::claim(&settings)?
+        Err(DaemonError::Running { pid: Some(pid), .. })
+            if service::is_started_as_unit() && handover::request_exit(pid)? =>
+        {
+            roots::DaemonRoots::claim(&settings)?
         }
         other => other?,
     };
-    names::let_finish(&roots.run).map_err(DaemonError::Files)?;
+    names::wait_for_starting_helper(&roots.run).map_err(DaemonError::Files)?;
     let runtime = threads("hoist")?;
     // Requests have their own threads, so that no heartbeat waits for a list of a thousand containers.
     let requests = threads("requests")?;
-    let job = job::Job::find().map_err(DaemonError::Runtime)?;
+    let job = job::HostBatchJob::find().map_err(DaemonError::Runtime)?;
     let result = runtime.block_on(serve(flags, &settings, &roots, ready, job.as_ref(), requests.handle()));
     // Do not let unfinished blocking work, such as a hash or a copy, delay the exit.
     for runtime in [requests, runtime] {
@@ -101,8 +103,8 @@ fn threads(name: &str) -> Result<tokio::runtime::Runtime, DaemonError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(std::thread::available_parallelism().map_or(2, usize::from).clamp(2, 4))
         .thread_stack_size(1 << 20)
-        // Idle threads hold freed memory for their own use. They must have ended when memory is given back.
-        .thread_keep_alive(GIVE_BACK_EVERY / 2)
+        // Idle threads cache freed memory. They must have exited by the time memory is released to the system.
+        .thread_keep_alive(MEMORY_RELEASE_INTERVAL / 2)
         .enable_all()
         .thread_name(name)
         .build()
@@ -110,35 +112,35 @@ fn threads(name: &str) -> Result<tokio::runtime::Runtime, DaemonError> {
 }
 
 /// Measures the devices periodically; less often if none of them can be measured.
-async fn measure(devices: hoist_device::Devices) {
+async fn measure(devices: hoist_device::DeviceManager) {
     loop {
         let here = devices.clone();
-        let any = tokio::task::spawn_blocking(move || here.look()).await.unwrap_or(false);
-        let pause = if any { hoist_device::MEASURE_EVERY } else { SELDOM };
+        let any = tokio::task::spawn_blocking(move || here.poll_devices()).await.unwrap_or(false);
+        let pause = if any { hoist_device::MEASURE_INTERVAL } else { IDLE_MEASURE_INTERVAL };
         tokio::time::sleep(pause).await;
     }
 }
 
 /// Returns memory to the system after a short peak, such as a large deployment or a build.
 async fn give_memory_back() {
-    let mut freed = hoist_runtime::memory::Freed::now();
+    let mut freed = hoist_runtime::memory::HeapTrimmer::now();
     loop {
-        tokio::time::sleep(GIVE_BACK_EVERY).await;
-        freed.look();
+        tokio::time::sleep(MEMORY_RELEASE_INTERVAL).await;
+        freed.trim_if_needed();
     }
 }
 
-const GIVE_BACK_EVERY: std::time::Duration = std::time::Duration::from_secs(5);
+const MEMORY_RELEASE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Interval of measurements on a machine without devices that can be measured.
-const SELDOM: std::time::Duration = std::time::Duration::from_secs(30);
+const IDLE_MEASURE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(30);
 
 async fn serve(
     flags: DaemonFlags,
     settings: &DaemonSettings,
-    roots: &roots::Roots,
-    ready: &mut Ready,
-    job: Option<&job::Job>,
+    roots: &roots::DaemonRoots,
+    ready: &mut ReadyPipe,
+    job: Option<&job::HostBatchJob>,
     requests: &tokio::runtime::Handle,
 ) -> Result<(), DaemonError> {
     let hangups = Arc::new(tokio::sync::Notify::new());
@@ -149,15 +151,16 @@ async fn serve(
     }
     // Bind first: a client that connects early then waits instead of being refused.
     let (listeners, _bound) = listener::open_all(settings, roots).await?;
-    let metrics = metrics::Listener::bind(settings).await?;
+    let metrics = metrics::MetricsListener::bind(settings).await?;
     let rooms = tokio::select! {
         rooms = build::build(settings, roots, stop.clone()) => rooms?,
         () = stop.cancelled() => return Ok(()),
     };
     let router = hoist_api::router(rooms.state.clone());
-    rooms.state.member.offer(hoist_api::node_api(router.clone()));
+    rooms.state.member.set_node_api(hoist_api::node_api(router.clone()));
     // It was not set before, so this cannot fail.
-    let _ = rooms.state.dashboard.set(Arc::new(hoist_dashboard::Server::new(rooms.state.clone(), router.clone())));
+    let _ =
+        rooms.state.dashboard.set(Arc::new(hoist_dashboard::DashboardServer::new(rooms.state.clone(), router.clone())));
     let mut servers = tokio::task::JoinSet::new();
     if let Some(listener) = metrics {
         servers.spawn_on(listener.serve(rooms.state.clone(), stop.clone()), requests);
@@ -170,7 +173,7 @@ async fn serve(
     let giving_back = tokio::spawn(give_memory_back());
     names::take_over(&roots.run);
     ready.ready();
-    service::tell("READY=1");
+    service::notify_state("READY=1");
     tracing::info!(run_root = %roots.run.display(), data_root = %roots.data.display(), "the daemon is ready");
     let result = rooms.run_until(stop.clone(), &roots.run, job).await;
     reloading.abort();

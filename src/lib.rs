@@ -1,4 +1,4 @@
-//! Hoist: a container engine, Compose and a cluster in one program.
+//! Hoist: a container engine, Compose and a cluster in one binary.
 //!
 //! This file runs re-executed helpers, and otherwise the command line, which is in `cli/`. [`daemon`] connects the
 //! parts of the daemon.
@@ -15,10 +15,14 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     // A re-executed helper does not return from this call.
     hoist_runtime::guard();
-    if let Some(code) = daemon::names::run_if_asked().or_else(|| hoist_device::cdi::run_if_asked(std::env::args_os())) {
+    if let Some(code) =
+        daemon::names::run_if_asked().or_else(|| hoist_device::cdi::run_hook_if_invoked(std::env::args_os()))
+    {
         return code;
     }
-    let daemon =
-        hoist_cli::Daemon { run: |flags| Ok(daemon::run(flags)?), validate: |flags| Ok(daemon::validate(flags)?) };
+    let daemon = hoist_cli::DaemonEntryPoints {
+        run: |flags| Ok(daemon::run(flags)?),
+        validate: |flags| Ok(daemon::validate(flags)?),
+    };
     hoist_cli::main(std::env::args_os(), daemon)
 }

@@ -1,10 +1,10 @@
-//! Ends `cargo test` with one line if this machine cannot run the tests, before hundreds of them fail for that reason.
-//! Cargo runs test programs in the order of their names, so this one is the first.
+//! Fails `cargo test` with one line if this machine cannot run the tests, before hundreds of them fail for that reason.
+//! Cargo runs test binaries in the order of their names, so this one is the first.
 
 use std::{env, io::Write, path::Path};
 
 /// What `tests/run` installs from other sources than Debian, below `target/`.
-const DOWNLOADS: [(&str, &str); 2] =
+const DOWNLOADED_TOOLS: [(&str, &str); 2] =
     [("axe-core", "axe/node_modules/axe-core/axe.min.js"), ("submitit and Snakemake", "slurm/installed.txt")];
 
 fn missing() -> Vec<&'static str> {
@@ -18,7 +18,7 @@ fn missing() -> Vec<&'static str> {
         .filter_map(|line| line.split_once(' '))
         .filter(|(_, file)| !env::split_paths(&path).any(|dir| dir.join(file).exists()));
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("target");
-    let downloads = DOWNLOADS.into_iter().filter(|(_, file)| !target.join(file).exists());
+    let downloads = DOWNLOADED_TOOLS.into_iter().filter(|(_, file)| !target.join(file).exists());
     packages.chain(downloads).map(|(name, _)| name).collect()
 }
 

@@ -6,7 +6,7 @@ use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{Dispatchers, Machine, progress::Progress, records::Records, session, worker::Worker};
+use crate::{Dispatchers, Machine, progress::ProgressPublisher, records::NodeRecords, session, worker::Worker};
 
 /// The settings that do not depend on the machine.
 #[derive(Clone)]
@@ -29,12 +29,12 @@ pub struct Agent {
     _ends: DropGuard,
 }
 
-/// What an agent and its machine have in common.
+/// State shared between an agent and its machine.
 #[derive(Default)]
-pub(crate) struct Shared {
-    pub(crate) records: Records,
-    pub(crate) progress: Progress,
-    /// Ends all loops.
+pub(crate) struct AgentSharedState {
+    pub(crate) records: NodeRecords,
+    pub(crate) progress: ProgressPublisher,
+    /// Cancels all loops.
     pub(crate) cancel: CancellationToken,
     pub(crate) loops: JoinSet<()>,
 }
@@ -48,18 +48,18 @@ impl std::fmt::Debug for Agent {
 impl Agent {
     /// Starts an agent on a machine without an engine. For simulations.
     #[hoist_toolbox::boxed]
-    pub async fn over(machine: Arc<dyn Machine>, config: NodeConfig) -> Self {
-        Self::run(machine, config, Shared::default()).await
+    pub async fn start_on_machine(machine: Arc<dyn Machine>, config: NodeConfig) -> Self {
+        Self::run(machine, config, AgentSharedState::default()).await
     }
 
-    pub(crate) async fn run(machine: Arc<dyn Machine>, config: NodeConfig, shared: Shared) -> Self {
-        let Shared { records, progress, cancel, mut loops } = shared;
+    pub(crate) async fn run(machine: Arc<dyn Machine>, config: NodeConfig, shared: AgentSharedState) -> Self {
+        let AgentSharedState { records, progress, cancel, mut loops } = shared;
         let ends = cancel.clone().drop_guard();
         let worker = Worker::load(machine.clone(), &config, records, progress, cancel.clone()).await;
         machine.agent_started().await;
         machine.restore_secrets().await;
         let keeper = worker.clone();
-        loops.spawn(async move { keeper.keep().await });
+        loops.spawn(async move { keeper.run_save_loop().await });
         loops.spawn(session::run(config.dispatchers, config.node, worker, cancel.clone()));
         Self { machine, cancel, loops, _ends: ends }
     }

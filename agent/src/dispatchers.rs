@@ -7,17 +7,17 @@ use tonic::{Status, body::Body, transport::Channel};
 use tower::{ServiceExt, util::BoxCloneSyncService};
 
 /// A connection for calls to a manager. A simulation has one without a network stack.
-pub type Connection = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
+pub type ManagerConnection = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Wraps a gRPC channel.
-pub fn connection(channel: Channel) -> Connection {
-    Connection::new(channel.map_err(|error| Status::from_error(error.into())))
+pub fn connection(channel: Channel) -> ManagerConnection {
+    ManagerConnection::new(channel.map_err(|error| Status::from_error(error.into())))
 }
 
 /// The known managers, and which of them may be the leader.
 pub trait Dispatchers: Send + Sync + 'static {
     /// Returns a connection to the next dispatcher to try. It is opened when it is first used.
-    fn next(&self) -> Connection;
+    fn next(&self) -> ManagerConnection;
 
     /// Reports the end of a session. Returns whether another dispatcher should be tried at once.
     fn ended(&self, why: &Status) -> bool;
@@ -44,10 +44,10 @@ pub trait Dispatchers: Send + Sync + 'static {
 
 /// A single dispatcher that never changes, for a cluster with one node.
 #[derive(Debug, Clone)]
-pub struct One(pub Channel);
+pub struct SingleDispatcher(pub Channel);
 
-impl Dispatchers for One {
-    fn next(&self) -> Connection {
+impl Dispatchers for SingleDispatcher {
+    fn next(&self) -> ManagerConnection {
         connection(self.0.clone())
     }
 

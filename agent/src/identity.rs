@@ -6,10 +6,10 @@ use std::{
 };
 
 use hoist_proto::id::NodeId;
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 
-const FORMER_IDS: &str = "former-ids";
+const FORMER_IDS_FILE: &str = "former-ids";
 const MAX_FORMER_IDS: usize = 16;
 
 /// An error while reading or creating the node's id.
@@ -17,7 +17,7 @@ const MAX_FORMER_IDS: usize = 16;
 pub enum IdentityError {
     #[error(transparent)]
     File(#[from] std::io::Error),
-    #[error("{} does not hold a node's id", .path.display())]
+    #[error("{} does not contain a valid node id", .path.display())]
     Malformed { path: PathBuf },
 }
 
@@ -43,14 +43,14 @@ pub fn set_node_id(data_root: &Path, id: &NodeId) -> Result<(), IdentityError> {
     if !before.trim().is_empty() && before.trim() != id.as_str() {
         let ids: Vec<String> =
             std::iter::once(before.trim().to_owned()).chain(former_ids(&dir)).take(MAX_FORMER_IDS).collect();
-        write(&dir.join(FORMER_IDS), ids.join("\n").as_bytes())?;
+        write(&dir.join(FORMER_IDS_FILE), ids.join("\n").as_bytes())?;
     }
     Ok(write(&dir.join("node-id"), id.as_str().as_bytes())?)
 }
 
-/// Returns the node's former ids, the latest first. A cluster recognises by them a machine that has joined again.
+/// Returns the node's former ids, newest first. A cluster uses them to recognise a machine that has rejoined.
 pub(crate) fn former_ids(agent_dir: &Path) -> Vec<String> {
-    fs_err::read_to_string(agent_dir.join(FORMER_IDS)).unwrap_or_default().lines().map(str::to_owned).collect()
+    fs_err::read_to_string(agent_dir.join(FORMER_IDS_FILE)).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// Forgets which cluster the saved tasks belong to, after the node has left it. The assignments of its next manager
@@ -71,7 +71,7 @@ pub fn forget_cluster(data_root: &Path) -> Result<(), IdentityError> {
 /// Writes a file atomically. Skips a file that already has this content, because a full disk could not take another.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     fs_err::create_dir_all(path.parent().expect("the agent's files lie below its data root"))?;
-    Replace::PUBLIC.write_if_changed(path, bytes)
+    AtomicWrite::PUBLIC.write_if_changed(path, bytes)
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ mod withdrawal;
 mod worker;
 
 pub use agent::{Agent, NodeConfig};
-pub use dispatchers::{Connection, Dispatchers, One, connection};
-pub use engine::{AgentConfig, ImageNodes, NoNodes};
+pub use dispatchers::{Dispatchers, ManagerConnection, SingleDispatcher, connection};
+pub use engine::{AgentConfig, ImageNodes, NoImageNodes};
 pub use identity::{IdentityError, forget_cluster, node_id, set_node_id};
 pub use machine::Machine;
 pub use overlay::NetworkChanges;

@@ -7,7 +7,7 @@ use hoist_proto::{
     wire::{Inventory, dispatcher_client::DispatcherClient},
 };
 
-use crate::{Connection, NetworkChanges, task::Containers};
+use crate::{ManagerConnection, NetworkChanges, task::Containers};
 
 /// The machine that an agent runs on. The engine implements it, and the simulation, whose containers have no processes.
 #[hoist_toolbox::boxed]
@@ -20,7 +20,7 @@ pub trait Machine: Containers {
     /// Describes the machine to the cluster.
     async fn describe(&self) -> NodeDescription;
 
-    /// Returns when the machine differs from what [`Self::describe`] returned.
+    /// Completes when the machine differs from what [`Self::describe`] returned.
     async fn wait_for_other_devices(&self) {
         std::future::pending().await
     }
@@ -55,7 +55,7 @@ pub trait Machine: Containers {
         None
     }
 
-    /// Returns when [`Self::inventory`] may have changed.
+    /// Completes when [`Self::inventory`] may have changed.
     async fn wait_for_inventory(&self) {
         std::future::pending().await
     }
@@ -66,7 +66,7 @@ pub trait Machine: Containers {
     }
 
     /// Called with each new session, so that containers that are not tasks can use it too.
-    async fn session_began(&self, client: DispatcherClient<Connection>, session: &str) {
+    async fn session_began(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         let _ = (client, session);
     }
 

@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 /// it too.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Overlays {
-    /// The address where the node's own tunnels end.
+pub(crate) struct OverlayMembership {
+    /// The local address of the node's tunnels.
     pub(crate) data_path: Option<IpAddr>,
     members: BTreeMap<String, NetworkMember>,
     services: BTreeMap<String, VirtualService>,
@@ -46,15 +46,15 @@ fn service_key(service: &VirtualService) -> String {
     format!("{}/service/{}", service.network, service.service)
 }
 
-impl Overlays {
+impl OverlayMembership {
     /// Reads the dispatcher's record of this node.
-    pub(crate) fn know_node(&mut self, record: &[u8]) {
+    pub(crate) fn apply_node_record(&mut self, record: &[u8]) {
         if let Ok(node) = json::from_slice::<Node>(record) {
             self.data_path = node.data_path();
         }
     }
 
-    pub(crate) fn take_member(&mut self, member: NetworkMember, remove: bool, changes: &mut NetworkChanges) {
+    pub(crate) fn apply_member(&mut self, member: NetworkMember, remove: bool, changes: &mut NetworkChanges) {
         let key = member_key(&member);
         let change = changes.of.entry(member.network.clone()).or_default();
         if remove {
@@ -67,7 +67,7 @@ impl Overlays {
         }
     }
 
-    pub(crate) fn take_service(&mut self, service: VirtualService, remove: bool, changes: &mut NetworkChanges) {
+    pub(crate) fn apply_service(&mut self, service: VirtualService, remove: bool, changes: &mut NetworkChanges) {
         let key = service_key(&service);
         let change = changes.of.entry(service.network.clone()).or_default();
         if remove {
@@ -81,7 +81,7 @@ impl Overlays {
     }
 
     /// Removes everything that was not part of a complete set.
-    pub(crate) fn forget_unseen(&mut self, changes: &mut NetworkChanges) {
+    pub(crate) fn remove_unseen(&mut self, changes: &mut NetworkChanges) {
         let NetworkChanges { of, seen } = changes;
         self.members.retain(|key, member| {
             let kept = seen.contains(key);
@@ -110,12 +110,12 @@ impl Overlays {
     }
 
     /// Returns whether a virtual address or a published port leads to a task of this node.
-    pub(crate) fn is_called(&self, task: &TaskId) -> bool {
+    pub(crate) fn is_service_backend(&self, task: &TaskId) -> bool {
         self.members.values().any(|member| member.id == task.as_str() && member.service.is_some())
     }
 
     /// Returns all members and services of one network.
-    pub(crate) fn of(&self, network: &NetworkId) -> (Vec<NetworkMember>, Vec<VirtualService>) {
+    pub(crate) fn members_and_services(&self, network: &NetworkId) -> (Vec<NetworkMember>, Vec<VirtualService>) {
         let members = self.members.values().filter(|member| member.network == *network).cloned().collect();
         let services = self.services.values().filter(|service| service.network == *network).cloned().collect();
         (members, services)

@@ -13,23 +13,23 @@ use hoist_proto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::overlay::Overlays;
+use crate::overlay::OverlayMembership;
 
 /// The node's records. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Records {
-    inner: Arc<Inner>,
+pub(crate) struct NodeRecords {
+    inner: Arc<NodeRecordsInner>,
 }
 
 #[derive(Default)]
-struct Inner {
-    known: Mutex<Known>,
+struct NodeRecordsInner {
+    known: Mutex<NodeRecordsState>,
     order: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-pub(crate) struct Known {
-    pub(crate) assigned: Assigned,
+pub(crate) struct NodeRecordsState {
+    pub(crate) assigned: SavedAssignments,
     pub(crate) secrets: BTreeMap<SecretId, Secret>,
     pub(crate) configs: BTreeMap<ConfigId, Config>,
     /// Whether secrets may be saved, encrypted, on this node's disk; `None` until a manager has said so.
@@ -41,29 +41,29 @@ pub(crate) struct Known {
 /// The assignments as saved on disk, which include no secrets.
 #[derive(Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Assigned {
+pub(crate) struct SavedAssignments {
     pub(crate) format: u32,
     /// The cluster that assigned these tasks.
     pub(crate) cluster: Option<String>,
     pub(crate) tasks: BTreeMap<TaskId, Task>,
     pub(crate) networks: BTreeMap<NetworkId, ClusterNetwork>,
     pub(crate) volumes: BTreeMap<VolumeId, ClusterVolume>,
-    pub(crate) overlays: Overlays,
+    pub(crate) overlays: OverlayMembership,
 }
 
-impl Records {
-    pub(crate) fn known(&self) -> MutexGuard<'_, Known> {
+impl NodeRecords {
+    pub(crate) fn lock_state(&self) -> MutexGuard<'_, NodeRecordsState> {
         self.inner.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Held while changes of networks are read and applied, so that they are applied in order.
-    pub(crate) async fn in_order(&self) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn lock_network_changes(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.inner.order.lock().await
     }
 
     /// Returns the records of the networks and volumes that a task needs; `None` unless all are known.
     pub(crate) fn needed_by(&self, task: &Task) -> Option<(Vec<ClusterNetwork>, Vec<ClusterVolume>)> {
-        let known = self.known();
+        let known = self.lock_state();
         let ids = task.spec.networks.iter().chain(task.mesh().map(|given| &given.network));
         let networks = ids.map(|id| known.assigned.networks.get(id).cloned()).collect::<Option<_>>()?;
         let volumes =
@@ -73,7 +73,7 @@ impl Records {
 
     /// Returns the content of a stored secret or config, and whether it is a template.
     pub(crate) fn file(&self, id: &str) -> Option<(Vec<u8>, bool)> {
-        let known = self.known();
+        let known = self.lock_state();
         let of_secret = |secret: &Secret| (secret.data.clone(), secret.templating.is_some());
         let of_config = |config: &Config| (config.data.clone(), config.templating.is_some());
         let secret = id.parse().ok().and_then(|id: SecretId| known.secrets.get(&id).map(of_secret));
@@ -81,38 +81,38 @@ impl Records {
     }
 
     /// Reads the manager's record of this node.
-    pub(crate) fn know_node(&self, record: &[u8]) {
-        self.known().assigned.overlays.know_node(record);
+    pub(crate) fn apply_node_record(&self, record: &[u8]) {
+        self.lock_state().assigned.overlays.apply_node_record(record);
     }
 
-    /// Returns the address where the node's own tunnels end; none while it is the only node.
+    /// Returns the local address of the node's tunnels; `None` while it is the only node.
     pub(crate) fn data_path(&self) -> Option<IpAddr> {
-        self.known().assigned.overlays.data_path
+        self.lock_state().assigned.overlays.data_path
     }
 
-    /// Returns the address where the node's own tunnels end, and the node's addresses on a network: it has some on the
-    /// routing mesh's only.
+    /// Returns the local address of the node's tunnels, and the node's addresses on a network. A node has addresses
+    /// only on the routing mesh's network.
     pub(crate) fn own_addresses(&self, network: &ClusterNetwork, node: &NodeId) -> (Option<IpAddr>, Vec<IpAddr>) {
-        let known = self.known();
+        let known = self.lock_state();
         let overlays = &known.assigned.overlays;
         let own = if network.spec.ingress { overlays.own_addresses(&network.id, node) } else { Vec::new() };
         (overlays.data_path, own)
     }
 
     /// Returns whether clients reach a task through its service's virtual address or ports.
-    pub(crate) fn is_called(&self, task: &Task) -> bool {
-        self.known().assigned.overlays.is_called(&task.id)
+    pub(crate) fn is_service_backend(&self, task: &Task) -> bool {
+        self.lock_state().assigned.overlays.is_service_backend(&task.id)
     }
 
     /// Stores a network that a container needs before the dispatcher has reported it.
     pub(crate) fn keep_network(&self, network: &ClusterNetwork) {
-        self.known().assigned.networks.entry(network.id.clone()).or_insert_with(|| network.clone());
+        self.lock_state().assigned.networks.entry(network.id.clone()).or_insert_with(|| network.clone());
     }
 
     /// Returns all addresses that were assigned to a task.
     pub(crate) fn addresses_of_task(&self, id: &str) -> Option<Vec<IpAddr>> {
         let id = id.parse::<TaskId>().ok()?;
-        let known = self.known();
+        let known = self.lock_state();
         let task = known.assigned.tasks.get(&id)?;
         Some(task.addresses.iter().flat_map(|given| given.addresses.iter().copied()).collect())
     }

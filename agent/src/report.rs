@@ -15,11 +15,11 @@ use hoist_proto::{
 use tokio::sync::Notify;
 use tonic::Status;
 
-use crate::Connection;
+use crate::ManagerConnection;
 
 /// How long to wait for a further change of a task that is still starting. A quick start passes through five states
 /// within milliseconds, and each report costs the managers a write to their log.
-const ON_ITS_WAY: Duration = Duration::from_millis(50);
+const STARTUP_COALESCE_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns whether the status is soon followed by another one, if all goes well.
 fn is_on_its_way(status: &TaskStatus) -> bool {
@@ -28,24 +28,24 @@ fn is_on_its_way(status: &TaskStatus) -> bool {
 
 /// The known statuses, and those that were not reported yet. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Reports {
-    inner: Arc<Inner>,
+pub(crate) struct StatusReporter {
+    inner: Arc<StatusReporterInner>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
-    state: Mutex<State>,
+struct StatusReporterInner {
+    state: Mutex<StatusReporterState>,
     news: Notify,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct StatusReporterState {
     known: BTreeMap<TaskId, TaskStatus>,
     untold: BTreeMap<TaskId, TaskStatus>,
 }
 
-impl Reports {
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+impl StatusReporter {
+    fn state(&self) -> std::sync::MutexGuard<'_, StatusReporterState> {
         self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,12 +79,12 @@ impl Reports {
             }
         };
         // A start that takes longer, because an image is pulled, is reported as it stands.
-        let _ = tokio::time::timeout(ON_ITS_WAY, telling).await;
+        let _ = tokio::time::timeout(STARTUP_COALESCE_DELAY, telling).await;
         std::mem::take(&mut self.state().untold)
     }
 
     /// Sends batches until one fails. A new session starts with all statuses.
-    pub(crate) async fn send(&self, mut client: DispatcherClient<Connection>, session: &str) -> Status {
+    pub(crate) async fn send(&self, mut client: DispatcherClient<ManagerConnection>, session: &str) -> Status {
         {
             let mut state = self.state();
             state.untold = state.known.clone();
@@ -95,7 +95,7 @@ impl Reports {
                 .iter()
                 .map(|(task, status)| TaskStatusUpdate {
                     task_id: task.to_string(),
-                    status: serde_json::to_vec(status).expect("a status has string keys and memory takes the bytes"),
+                    status: serde_json::to_vec(status).expect("serializing a status to JSON cannot fail"),
                 })
                 .collect();
             let request = UpdateTaskStatusRequest { session_id: session.to_owned(), updates };
@@ -117,7 +117,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_quick_start_is_one_report() {
-        let (reports, task) = (Reports::default(), TaskId::random());
+        let (reports, task) = (StatusReporter::default(), TaskId::random());
         let status = |state| TaskStatus { state, ..TaskStatus::default() };
         let told = tokio::spawn({
             let reports = reports.clone();

@@ -7,18 +7,18 @@ use hoist_proto::spec::{Config, Secret, Task};
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
-use crate::{records::Assigned, worker::Worker};
+use crate::{records::SavedAssignments, worker::Worker};
 
-const FORMAT: u32 = 1;
+const ASSIGNMENTS_FORMAT_VERSION: u32 = 1;
 /// How long to wait for further changes before writing. The dispatcher and the engine still know them if they are lost.
-const SETTLE: Duration = Duration::from_millis(30);
+const SAVE_DEBOUNCE: Duration = Duration::from_millis(30);
 /// The whole file is written each time. Waiting this many times as long as the last write took keeps its cost a small
 /// part of the node's work, however many tasks there are.
-const SHARE: u32 = 20;
+const SAVE_DELAY_FACTOR: u32 = 20;
 /// The longest wait; after a power failure, the dispatcher sends the changes of this time again.
-const LONGEST_SETTLE: Duration = Duration::from_secs(2);
+const MAX_SAVE_DEBOUNCE: Duration = Duration::from_secs(2);
 /// How soon a failed write is retried.
-const RETRY: Duration = Duration::from_secs(5);
+const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The secrets of the node's tasks, and the configs that their templates may include.
 #[derive(Default, Serialize, Deserialize)]
@@ -30,27 +30,27 @@ pub(crate) struct SavedSecrets {
 
 impl Worker {
     /// Reads the saved assignments. An unreadable file counts as empty, because the dispatcher sends everything again.
-    pub(crate) async fn read_file(&self) -> Assigned {
+    pub(crate) async fn read_file(&self) -> SavedAssignments {
         let bytes = match self.inner.machine.load().await {
             Ok(Some(bytes)) => bytes,
-            Ok(None) => return Assigned::default(),
+            Ok(None) => return SavedAssignments::default(),
             Err(error) => {
                 tracing::warn!(%error, "cannot read the node's saved assignments");
-                return Assigned::default();
+                return SavedAssignments::default();
             }
         };
-        match json::from_slice::<Assigned>(&bytes) {
-            Ok(mut assigned) if assigned.format == FORMAT => {
-                assigned.tasks.values_mut().for_each(Task::renew);
+        match json::from_slice::<SavedAssignments>(&bytes) {
+            Ok(mut assigned) if assigned.format == ASSIGNMENTS_FORMAT_VERSION => {
+                assigned.tasks.values_mut().for_each(Task::migrate_legacy_name);
                 assigned
             }
             Ok(assigned) => {
                 tracing::warn!(format = assigned.format, "ignoring saved assignments: unknown format version");
-                Assigned::default()
+                SavedAssignments::default()
             }
             Err(error) => {
                 tracing::warn!(%error, "ignoring saved assignments: the file is damaged");
-                Assigned::default()
+                SavedAssignments::default()
             }
         }
     }
@@ -71,7 +71,7 @@ impl Worker {
     /// Saves or removes the secrets if they have changed; returns whether this succeeded.
     async fn write_secrets(&self) -> bool {
         let (ids, bytes) = {
-            let known = self.inner.records.known();
+            let known = self.inner.records.lock_state();
             let Some(may_save) = known.may_save_secrets else { return true };
             let is_needed = may_save && !known.secrets.is_empty();
             // The content that belongs to an id never changes.
@@ -87,7 +87,7 @@ impl Worker {
         };
         match self.inner.machine.save_secrets(bytes).await {
             Ok(()) => {
-                self.inner.records.known().saved_secrets = Some(ids);
+                self.inner.records.lock_state().saved_secrets = Some(ids);
                 true
             }
             Err(error) => {
@@ -98,8 +98,8 @@ impl Worker {
     }
 
     /// Keeps the file up to date; runs until cancelled.
-    pub(crate) async fn keep(&self) {
-        let mut settle = SETTLE;
+    pub(crate) async fn run_save_loop(&self) {
+        let mut settle = SAVE_DEBOUNCE;
         loop {
             tokio::select! {
                 biased;
@@ -119,10 +119,10 @@ impl Worker {
                 tokio::select! {
                     biased;
                     () = self.inner.cancel.cancelled() => break,
-                    () = tokio::time::sleep(RETRY) => {}
+                    () = tokio::time::sleep(SAVE_RETRY_DELAY) => {}
                 }
             }
-            settle = (began.elapsed() * SHARE).clamp(SETTLE, LONGEST_SETTLE);
+            settle = (began.elapsed() * SAVE_DELAY_FACTOR).clamp(SAVE_DEBOUNCE, MAX_SAVE_DEBOUNCE);
         }
         self.write_file().await;
     }
@@ -131,8 +131,8 @@ impl Worker {
     async fn write_file(&self) -> bool {
         let has_secrets = self.write_secrets().await;
         let bytes = {
-            let mut known = self.inner.records.known();
-            known.assigned.format = FORMAT;
+            let mut known = self.inner.records.lock_state();
+            known.assigned.format = ASSIGNMENTS_FORMAT_VERSION;
             for (id, task) in &mut known.assigned.tasks {
                 if let Some(status) = self.inner.reports.get(id) {
                     task.status = status;
@@ -144,7 +144,7 @@ impl Worker {
             for task in kept.tasks.values_mut().filter(|task| task.spec.registry_auth.is_some()) {
                 Arc::make_mut(&mut task.spec).registry_auth = None;
             }
-            serde_json::to_vec(&kept).expect("records have string keys and memory takes the bytes")
+            serde_json::to_vec(&kept).expect("serializing records to JSON cannot fail")
         };
         let written = self.inner.machine.save(bytes).await;
         written.inspect_err(|error| tracing::error!(%error, "cannot save the node's assignments")).is_ok()

@@ -15,18 +15,18 @@ use tokio_stream::StreamExt;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::{Code, Status};
 
-use crate::{Connection, Dispatchers, Machine, progress::Progress, worker::Worker};
+use crate::{Dispatchers, Machine, ManagerConnection, progress::ProgressPublisher, worker::Worker};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_millis(1500);
+const INITIAL_RECONNECT_DELAY: Duration = Duration::from_millis(100);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(1500);
 /// A working dispatcher answers within this time.
-const OPENING: Duration = Duration::from_secs(10);
+const SESSION_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The minimum time to wait for the answer to a heartbeat.
-const SHORTEST: Duration = Duration::from_secs(1);
-const MAX_MESSAGE: usize = 64 << 20;
+const MIN_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// Who registers with the dispatcher.
-struct Caller {
+/// The identity with which the agent registers with the dispatcher.
+struct AgentIdentity {
     node: NodeId,
     /// Differs between two machines with copies of one data root.
     instance: SessionId,
@@ -34,14 +34,14 @@ struct Caller {
 
 /// Runs sessions until cancelled.
 pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker: Worker, cancel: CancellationToken) {
-    let mut pause = FIRST_PAUSE;
-    let caller = Caller { node, instance: SessionId::random() };
+    let mut pause = INITIAL_RECONNECT_DELAY;
+    let caller = AgentIdentity { node, instance: SessionId::random() };
     loop {
-        let client = DispatcherClient::new(dispatchers.next()).max_decoding_message_size(MAX_MESSAGE);
+        let client = DispatcherClient::new(dispatchers.next()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let ended = tokio::select! {
             biased;
             () = cancel.cancelled() => break,
-            ended = one(client, &caller, &worker, &*dispatchers, &mut pause) => ended,
+            ended = run_session(client, &caller, &worker, &*dispatchers, &mut pause) => ended,
         };
         worker.inner.machine.session_ended();
         worker.inner.withdrawals.session_ended();
@@ -61,7 +61,7 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
             }
         } else if has_next {
             // Another dispatcher is known, so there is no need to wait.
-            pause = FIRST_PAUSE;
+            pause = INITIAL_RECONNECT_DELAY;
             continue;
         }
         tokio::select! {
@@ -69,15 +69,15 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
             () = cancel.cancelled() => break,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_RECONNECT_DELAY);
     }
     worker.drain().await;
 }
 
 /// Runs one session; returns why it ended.
-async fn one(
-    mut client: DispatcherClient<Connection>,
-    caller: &Caller,
+async fn run_session(
+    mut client: DispatcherClient<ManagerConnection>,
+    caller: &AgentIdentity,
     worker: &Worker,
     dispatchers: &dyn Dispatchers,
     pause: &mut Duration,
@@ -108,15 +108,15 @@ async fn one(
             None => Err(Status::unavailable("the dispatcher closed the session at once")),
         }
     };
-    let (first, mut messages) = match tokio::time::timeout(OPENING, opening).await {
+    let (first, mut messages) = match tokio::time::timeout(SESSION_OPEN_TIMEOUT, opening).await {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return error,
         Err(_) => return Status::deadline_exceeded("the dispatcher did not answer"),
     };
     let session = first.session_id.clone();
-    worker.belongs_to(&first.cluster_id);
+    worker.set_cluster(&first.cluster_id);
     hear(worker, dispatchers, first);
-    *pause = FIRST_PAUSE;
+    *pause = INITIAL_RECONNECT_DELAY;
     tracing::debug!(session, "registered with the dispatcher");
     worker.inner.withdrawals.session_began(client.clone(), &session);
     machine.session_began(client.clone(), &session).await;
@@ -137,16 +137,16 @@ async fn one(
         ended = worker.reports().send(client.clone(), &session) => ended,
         ended = report_inventory(client.clone(), &session, &**machine, inventory) => ended,
         ended = progress(client, &session, worker.progress()) => ended,
-        () = is_another => Status::aborted("the node registers again, with another certificate"),
-        () = machine.wait_for_other_devices() => Status::aborted("the node registers again, with other devices"),
+        () = is_another => Status::aborted("re-registering the node because its certificate changed"),
+        () = machine.wait_for_other_devices() => Status::aborted("re-registering the node because its devices changed"),
     }
 }
 
 fn hear(worker: &Worker, dispatchers: &dyn Dispatchers, news: SessionMessage) {
-    worker.inner.records.know_node(&news.node);
+    worker.inner.records.apply_node_record(&news.node);
     // A standalone machine gets its secrets from its own manager.
     let may_save = Some(dispatchers.has_others() && !news.autolock);
-    if std::mem::replace(&mut worker.inner.records.known().may_save_secrets, may_save) != may_save {
+    if std::mem::replace(&mut worker.inner.records.lock_state().may_save_secrets, may_save) != may_save {
         worker.note_change();
     }
     dispatchers.heard(news);
@@ -154,7 +154,7 @@ fn hear(worker: &Worker, dispatchers: &dyn Dispatchers, news: SessionMessage) {
 
 /// Reports the machine's volumes and routes whenever they differ from `reported`.
 async fn report_inventory(
-    mut client: DispatcherClient<Connection>,
+    mut client: DispatcherClient<ManagerConnection>,
     session: &str,
     machine: &dyn Machine,
     mut reported: Option<Inventory>,
@@ -177,22 +177,22 @@ async fn report_inventory(
 }
 
 async fn heartbeats(
-    mut client: DispatcherClient<Connection>,
+    mut client: DispatcherClient<ManagerConnection>,
     session: &str,
     worker: &Worker,
     has_others: bool,
 ) -> Status {
-    let mut patience = OPENING;
+    let mut patience = SESSION_OPEN_TIMEOUT;
     loop {
         let request =
             HeartbeatRequest { session_id: session.to_owned(), uses: worker.inner.machine.device_uses().await };
         match tokio::time::timeout(patience, client.heartbeat(request)).await {
             Ok(Ok(answer)) => {
                 let period = Duration::from_millis(answer.into_inner().period_millis);
-                // If a dispatcher is silent for two periods, find another one before this node counts as down. The only
-                // one is just busy, and a new session would have it send all assignments again.
+                // If a dispatcher is silent for two periods, find another one before this node is marked down. A sole
+                // dispatcher is merely busy, and a new session would make it send all assignments again.
                 if has_others {
-                    patience = (period * 2).clamp(SHORTEST, OPENING);
+                    patience = (period * 2).clamp(MIN_HEARTBEAT_TIMEOUT, SESSION_OPEN_TIMEOUT);
                 }
                 tokio::time::sleep(period).await;
             }
@@ -202,7 +202,7 @@ async fn heartbeats(
     }
 }
 
-async fn assignments(mut client: DispatcherClient<Connection>, session: &str, worker: &Worker) -> Status {
+async fn assignments(mut client: DispatcherClient<ManagerConnection>, session: &str, worker: &Worker) -> Status {
     let request = AssignmentsRequest { session_id: session.to_owned(), confirms: true };
     let mut messages = match client.assignments(request).await {
         Ok(answer) => answer.into_inner(),
@@ -233,10 +233,14 @@ async fn assignments(mut client: DispatcherClient<Connection>, session: &str, wo
             }
         }
     }
-    Status::unavailable("the dispatcher ended the assignments")
+    Status::unavailable("the dispatcher closed the assignments stream")
 }
 
-async fn progress(mut client: DispatcherClient<Connection>, session: &str, progress: &Progress) -> Status {
+async fn progress(
+    mut client: DispatcherClient<ManagerConnection>,
+    session: &str,
+    progress: &ProgressPublisher,
+) -> Status {
     let session = session.to_owned();
     let mut events = progress.listen();
     let reports = async_stream::stream! {

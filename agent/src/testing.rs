@@ -2,13 +2,13 @@
 
 use hoist_proto::{
     id::{ServiceId, TaskId},
-    spec::{Meta, Task, TaskState, TaskStatus},
+    spec::{RecordMeta, Task, TaskState, TaskStatus},
 };
 
 pub(crate) fn task() -> Task {
     Task {
         id: TaskId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: ServiceId::random(),
         service_name: "web".into(),
         project: None,

@@ -9,17 +9,17 @@ use hoist_proto::{
 use tokio::sync::watch;
 use tonic::Code;
 
-use crate::Connection;
+use crate::ManagerConnection;
 
 /// Long enough for an election and for the dispatcher's own wait. After that the task stops in any case.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The connection to the dispatcher and the id of the session, while there is one.
 #[derive(Default)]
-pub(crate) struct Withdrawals(watch::Sender<Option<(DispatcherClient<Connection>, String)>>);
+pub(crate) struct WithdrawalClient(watch::Sender<Option<(DispatcherClient<ManagerConnection>, String)>>);
 
-impl Withdrawals {
-    pub(crate) fn session_began(&self, client: DispatcherClient<Connection>, session: &str) {
+impl WithdrawalClient {
+    pub(crate) fn session_began(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         self.0.send_replace(Some((client, session.to_owned())));
     }
 
@@ -51,7 +51,7 @@ impl Withdrawals {
             }
         };
         if tokio::time::timeout(WITHDRAWAL_TIMEOUT, withdrawn).await.is_err() {
-            tracing::warn!(%task, "no manager answers; stopping the task although other nodes may still send to it");
+            tracing::warn!(%task, "no manager responded; stopping the task although other nodes may still route traffic to it");
         }
     }
 }

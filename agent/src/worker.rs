@@ -27,11 +27,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     Machine, NetworkChanges, NodeConfig,
-    progress::Progress,
-    records::{Known, Records},
-    report::Reports,
+    progress::ProgressPublisher,
+    records::{NodeRecords, NodeRecordsState},
+    report::StatusReporter,
     task,
-    withdrawal::Withdrawals,
+    withdrawal::WithdrawalClient,
 };
 
 /// How long tasks that a reboot has interrupted wait for a manager, which may have moved them to other nodes.
@@ -40,20 +40,20 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The node's worker. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Worker {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<WorkerInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct WorkerInner {
     pub(crate) machine: Arc<dyn Machine>,
     pub(crate) clock: SharedClock,
     pub(crate) protocol: Protocol,
-    pub(crate) records: Records,
-    pub(crate) progress: Progress,
-    pub(crate) reports: Reports,
-    pub(crate) withdrawals: Withdrawals,
+    pub(crate) records: NodeRecords,
+    pub(crate) progress: ProgressPublisher,
+    pub(crate) reports: StatusReporter,
+    pub(crate) withdrawals: WithdrawalClient,
     pub(crate) cancel: CancellationToken,
     /// If both are needed, this is locked before the records.
-    tasks: Mutex<Tasks>,
+    tasks: Mutex<TaskLoops>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
     /// Whether a manager has said which tasks belong here, since this agent started.
@@ -64,20 +64,20 @@ pub(crate) struct Inner {
 
 /// The loops of the assigned tasks.
 #[derive(Default)]
-struct Tasks {
-    running: HashMap<TaskId, Running>,
+struct TaskLoops {
+    running: HashMap<TaskId, TaskLoopHandle>,
     /// The assigned tasks, sorted by their container's name; the latest is last.
-    by_name: BTreeSet<ByName>,
+    by_name: BTreeSet<TaskNameKey>,
 }
 
 /// The service, the container's name, the time of creation in nanoseconds, and the task.
-type ByName = (ServiceId, String, i128, TaskId);
+type TaskNameKey = (ServiceId, String, i128, TaskId);
 
-fn by_name(task: &Task) -> ByName {
+fn by_name(task: &Task) -> TaskNameKey {
     (task.service.clone(), task.name.clone(), task.meta.created.as_nanosecond(), task.id.clone())
 }
 
-struct Running {
+struct TaskLoopHandle {
     task: watch::Sender<Task>,
     /// Cancelled when the task is no longer assigned.
     forget: CancellationToken,
@@ -90,18 +90,18 @@ impl Worker {
     pub(crate) async fn load(
         machine: Arc<dyn Machine>,
         config: &NodeConfig,
-        records: Records,
-        progress: Progress,
+        records: NodeRecords,
+        progress: ProgressPublisher,
         cancel: CancellationToken,
     ) -> Self {
-        let inner = Inner {
+        let inner = WorkerInner {
             machine,
             clock: config.clock.clone(),
             protocol: config.protocol,
             records,
             progress,
-            reports: Reports::default(),
-            withdrawals: Withdrawals::default(),
+            reports: StatusReporter::default(),
+            withdrawals: WithdrawalClient::default(),
             cancel,
             tasks: Mutex::default(),
             changed: Notify::new(),
@@ -115,7 +115,7 @@ impl Worker {
         {
             let mut tasks = worker.tasks();
             // Held until all is known: the tasks' loops need the records of their networks and volumes.
-            let mut known = worker.inner.records.known();
+            let mut known = worker.inner.records.lock_state();
             known.assigned = assigned;
             (known.secrets, known.configs) = (saved.secrets, saved.configs);
             for (id, task) in &known.assigned.tasks {
@@ -127,15 +127,15 @@ impl Worker {
         worker
     }
 
-    pub(crate) fn reports(&self) -> &Reports {
+    pub(crate) fn reports(&self) -> &StatusReporter {
         &self.inner.reports
     }
 
-    pub(crate) fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &ProgressPublisher {
         &self.inner.progress
     }
 
-    fn tasks(&self) -> MutexGuard<'_, Tasks> {
+    fn tasks(&self) -> MutexGuard<'_, TaskLoops> {
         self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -152,12 +152,12 @@ impl Worker {
 
     /// Stops all tasks, because the cluster has refused this node and runs them elsewhere. Their containers are kept.
     pub(crate) async fn stop_all(&self) {
-        let order = self.inner.records.in_order().await;
+        let order = self.inner.records.lock_network_changes().await;
         let mut topology = NetworkChanges::default();
         {
             let tasks = self.tasks();
-            let mut known = self.inner.records.known();
-            known.assigned.overlays.forget_unseen(&mut topology);
+            let mut known = self.inner.records.lock_state();
+            known.assigned.overlays.remove_unseen(&mut topology);
             known.secrets.clear();
             known.may_save_secrets = Some(false);
             for task in known.assigned.tasks.values_mut().filter(|task| task.desired <= TaskState::Running) {
@@ -180,12 +180,12 @@ impl Worker {
 
     /// Records which cluster the next assignments come from. A cluster that has lost its state counts as another one:
     /// it does not know the tasks that run here, but that is no reason to stop them.
-    pub(crate) fn belongs_to(&self, cluster: &str) {
+    pub(crate) fn set_cluster(&self, cluster: &str) {
         if cluster.is_empty() {
             return;
         }
         let mut tasks = self.tasks();
-        let mut known = self.inner.records.known();
+        let mut known = self.inner.records.lock_state();
         let assigned = &mut known.assigned;
         let before = assigned.cluster.replace(cluster.to_owned());
         if let Some(before) = before.filter(|before| before != cluster) {
@@ -214,23 +214,23 @@ impl Worker {
 
     /// Applies changes; a complete set replaces all earlier assignments.
     pub(crate) async fn assign(&self, changes: Vec<AssignmentChange>, complete: bool) {
-        let mut gone = Gone::default();
-        let order = self.inner.records.in_order().await;
+        let mut gone = UnassignedResources::default();
+        let order = self.inner.records.lock_network_changes().await;
         let mut topology = NetworkChanges::default();
         {
             let mut tasks = self.tasks();
-            let mut known = self.inner.records.known();
-            let mut seen = Seen::default();
+            let mut known = self.inner.records.lock_state();
+            let mut seen = SeenAssignmentIds::default();
             for change in changes {
                 let remove = change.action() == Action::Remove;
                 let Some(item) = change.item else { continue };
                 let overlays = &mut known.assigned.overlays;
                 let taken = match item {
                     Item::NetworkMember(json) => {
-                        json::from_slice(&json).map(|member| overlays.take_member(member, remove, &mut topology))
+                        json::from_slice(&json).map(|member| overlays.apply_member(member, remove, &mut topology))
                     }
                     Item::VirtualService(json) => {
-                        json::from_slice(&json).map(|service| overlays.take_service(service, remove, &mut topology))
+                        json::from_slice(&json).map(|service| overlays.apply_service(service, remove, &mut topology))
                     }
                     item => self.take(&mut tasks, &mut known, item, remove, &mut seen, &mut gone),
                 };
@@ -240,7 +240,7 @@ impl Worker {
             }
             if complete {
                 self.forget_unseen(&mut tasks, &mut known, &seen, &mut gone);
-                known.assigned.overlays.forget_unseen(&mut topology);
+                known.assigned.overlays.remove_unseen(&mut topology);
             }
         }
         let machine = &self.inner.machine;
@@ -263,12 +263,12 @@ impl Worker {
 
     fn take(
         &self,
-        tasks: &mut Tasks,
-        known: &mut Known,
+        tasks: &mut TaskLoops,
+        known: &mut NodeRecordsState,
         item: Item,
         remove: bool,
-        seen: &mut Seen,
-        gone: &mut Gone,
+        seen: &mut SeenAssignmentIds,
+        gone: &mut UnassignedResources,
     ) -> Result<(), serde_json::Error> {
         match item {
             Item::Task(json) => {
@@ -323,7 +323,7 @@ impl Worker {
         Ok(())
     }
 
-    fn take_task(&self, tasks: &mut Tasks, records: &mut Known, task: Task) {
+    fn take_task(&self, tasks: &mut TaskLoops, records: &mut NodeRecordsState, task: Task) {
         match tasks.running.get(&task.id) {
             Some(running) => {
                 running.task.send_if_modified(|known| {
@@ -349,7 +349,7 @@ impl Worker {
         tasks.by_name.insert(name);
     }
 
-    fn forget(&self, tasks: &mut Tasks, known: &mut Known, id: &TaskId) {
+    fn forget(&self, tasks: &mut TaskLoops, known: &mut NodeRecordsState, id: &TaskId) {
         if let Some(task) = known.assigned.tasks.remove(id) {
             tasks.by_name.remove(&by_name(&task));
         }
@@ -359,7 +359,13 @@ impl Worker {
         self.inner.reports.forget(id);
     }
 
-    fn forget_unseen(&self, tasks: &mut Tasks, known: &mut Known, seen: &Seen, gone: &mut Gone) {
+    fn forget_unseen(
+        &self,
+        tasks: &mut TaskLoops,
+        known: &mut NodeRecordsState,
+        seen: &SeenAssignmentIds,
+        gone: &mut UnassignedResources,
+    ) {
         let unseen = known.assigned.tasks.keys().filter(|id| !seen.tasks.contains(*id));
         for id in unseen.cloned().collect::<Vec<TaskId>>() {
             self.forget(tasks, known, &id);
@@ -374,17 +380,17 @@ impl Worker {
         gone.volumes.extend(removed.filter(|volume| volume.removing));
     }
 
-    fn spawn(&self, task: Task) -> Running {
+    fn spawn(&self, task: Task) -> TaskLoopHandle {
         let forget = self.inner.cancel.child_token();
         let (sender, receiver) = watch::channel(task);
         let left_alone = Arc::new(AtomicBool::new(false));
-        let driver = task::Driver::new(self.clone(), receiver, left_alone.clone());
+        let driver = task::TaskDriver::new(self.clone(), receiver, left_alone.clone());
         let token = forget.clone();
         self.inner.loops.spawn(async move {
-            // `forget` does not interrupt a step: half a container is worse than one too many.
+            // `forget` does not interrupt a step: a half-created container is worse than an extra one.
             driver.run(token).await;
         });
-        Running { task: sender, forget, left_alone }
+        TaskLoopHandle { task: sender, forget, left_alone }
     }
 
     /// Waits for the task loops, which have been told to stop.
@@ -395,7 +401,7 @@ impl Worker {
 
     /// Returns whether a later task has taken over this one's container, as tasks of a compose service with the same
     /// name do.
-    pub(crate) fn is_succeeded(&self, task: &Task) -> bool {
+    pub(crate) fn is_superseded(&self, task: &Task) -> bool {
         let own = by_name(task);
         let tasks = self.tasks();
         let mut later = tasks.by_name.range((Bound::Excluded(&own), Bound::Unbounded));
@@ -405,7 +411,7 @@ impl Worker {
 
 /// The ids in a complete set of assignments.
 #[derive(Default)]
-struct Seen {
+struct SeenAssignmentIds {
     tasks: HashSet<TaskId>,
     networks: HashSet<NetworkId>,
     volumes: HashSet<VolumeId>,
@@ -415,7 +421,7 @@ struct Seen {
 
 /// Networks and volumes that are no longer assigned.
 #[derive(Default)]
-struct Gone {
+struct UnassignedResources {
     networks: Vec<ClusterNetwork>,
     volumes: Vec<ClusterVolume>,
 }

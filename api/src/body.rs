@@ -13,7 +13,7 @@ use super::error::ApiError;
 pub use hoist_docker::json::parse;
 
 /// The maximum size of a JSON body. A container's whole definition takes a few kilobytes.
-const LIMIT: usize = 16 << 20;
+const MAX_JSON_BODY_BYTES: usize = 16 << 20;
 
 /// A JSON body. `null` is the same as absent, as Go's clients write empty lists and maps as `null`.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ impl<S: Sync, T: DeserializeOwned + Default> FromRequest<S> for OptionalBody<T> 
 /// A JSON body of Hoist's own API, in which `null` has a meaning: a compose project's `networks: {default: null}` joins
 /// the network, and a variable that is `null` is unset.
 #[derive(Debug)]
-pub struct ExactBody<T>(pub T);
+pub struct NullPreservingBody<T>(pub T);
 
-impl<S: Sync, T: DeserializeOwned> FromRequest<S> for ExactBody<T> {
+impl<S: Sync, T: DeserializeOwned> FromRequest<S> for NullPreservingBody<T> {
     type Rejection = ApiError;
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         content_type(request.headers())?;
@@ -63,9 +63,9 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for ExactBody<T> {
 /// # Errors
 /// 413 if the body is too large.
 pub async fn read(body: Body) -> Result<Bytes, ApiError> {
-    axum::body::to_bytes(body, LIMIT).await.map_err(|err| {
+    axum::body::to_bytes(body, MAX_JSON_BODY_BYTES).await.map_err(|err| {
         if std::error::Error::source(&err).is_some_and(|cause| cause.is::<http_body_util::LengthLimitError>()) {
-            let message = format!("the request's body is too large: the limit is {} MiB", LIMIT >> 20);
+            let message = format!("the request's body is too large: the limit is {} MiB", MAX_JSON_BODY_BYTES >> 20);
             return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message);
         }
         ApiError::bad_request(format!("cannot read the request's body: {err}"))
@@ -94,8 +94,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_body_that_is_too_large_is_told_the_limit() {
-        let refused = read(Body::from(vec![b' '; LIMIT + 1])).await.unwrap_err();
+    async fn oversized_body_error_states_the_limit() {
+        let refused = read(Body::from(vec![b' '; MAX_JSON_BODY_BYTES + 1])).await.unwrap_err();
         assert_eq!(refused.status, StatusCode::PAYLOAD_TOO_LARGE);
         assert!(refused.message.contains("the limit is 16 MiB"), "{}", refused.message);
     }

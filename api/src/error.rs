@@ -58,8 +58,8 @@ impl ApiError {
     }
 }
 
-impl From<hoist_docker::Refusal> for ApiError {
-    fn from(refusal: hoist_docker::Refusal) -> Self {
+impl From<hoist_docker::InvalidRequest> for ApiError {
+    fn from(refusal: hoist_docker::InvalidRequest) -> Self {
         Self::bad_request(refusal.message)
     }
 }
@@ -180,15 +180,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_said_once() {
+    fn error_cause_is_not_repeated_in_message() {
         #[derive(Debug, thiserror::Error)]
         #[error("opening /x")]
-        struct Outer(#[source] std::io::Error);
-        let err = Outer(std::io::Error::other("no such file"));
+        struct WrappingError(#[source] std::io::Error);
+        let err = WrappingError(std::io::Error::other("no such file"));
         assert_eq!(chain(&err), "opening /x: no such file");
         #[derive(Debug, thiserror::Error)]
         #[error("reading: {0}")]
-        struct Doubled(#[source] std::io::Error);
-        assert_eq!(chain(&Doubled(std::io::Error::other("gone"))), "reading: gone");
+        struct ErrorRepeatingSource(#[source] std::io::Error);
+        assert_eq!(chain(&ErrorRepeatingSource(std::io::Error::other("gone"))), "reading: gone");
     }
 }

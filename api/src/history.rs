@@ -1,4 +1,4 @@
-//! Who has changed what through this daemon, so that people who share a machine can ask each other.
+//! Records who changed what through this daemon, so that users who share a machine know whom to ask.
 
 use std::{
     collections::VecDeque,
@@ -13,13 +13,13 @@ use axum::{
 };
 use hoist_proto::clock::Timestamp;
 
-use crate::{State, peer::Peer};
+use crate::{ApiState, peer::ClientIdentity};
 
-/// Changes that are remembered; older ones are forgotten, and all of them with the daemon.
-const MOST: usize = 1000;
+/// The number of changes kept, in memory only; older ones are dropped.
+const MAX_HISTORY_ENTRIES: usize = 1000;
 
-/// The last part of a path that changes something, and what has happened then.
-const VERBS: [(&str, &str); 28] = [
+/// Maps the last path segment of a mutating request to a description of the action.
+const ACTIONS_BY_PATH: [(&str, &str); 28] = [
     ("create", "created"),
     ("start", "started"),
     ("stop", "stopped"),
@@ -50,8 +50,8 @@ const VERBS: [(&str, &str); 28] = [
     ("leave", "left"),
 ];
 
-/// Kinds of objects by their place in paths.
-const KINDS: [(&str, &str); 12] = [
+/// Maps path segments to object kinds.
+const OBJECT_KINDS_BY_PATH: [(&str, &str); 12] = [
     ("containers", "container"),
     ("images", "image"),
     ("networks", "network"),
@@ -66,17 +66,17 @@ const KINDS: [(&str, &str); 12] = [
     ("swarm", "cluster"),
 ];
 
-/// A change that somebody has made.
+/// A change that a user made.
 #[derive(Debug, Clone)]
-pub struct Change {
+pub struct AuditEntry {
     pub time: Timestamp,
-    pub peer: Peer,
-    pub what: What,
+    pub peer: ClientIdentity,
+    pub what: AuditAction,
 }
 
 /// What was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct What {
+pub struct AuditAction {
     /// `stopped`
     pub done: &'static str,
     /// `container`
@@ -87,31 +87,31 @@ pub struct What {
 
 /// The changes since the daemon started.
 #[derive(Debug, Default)]
-pub struct History(Mutex<VecDeque<Arc<Change>>>);
+pub struct AuditHistory(Mutex<VecDeque<Arc<AuditEntry>>>);
 
-impl History {
-    fn all(&self) -> MutexGuard<'_, VecDeque<Arc<Change>>> {
+impl AuditHistory {
+    fn all(&self) -> MutexGuard<'_, VecDeque<Arc<AuditEntry>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the changes, the newest last.
-    pub fn changes(&self) -> Vec<Arc<Change>> {
+    pub fn changes(&self) -> Vec<Arc<AuditEntry>> {
         self.all().iter().cloned().collect()
     }
 
-    pub fn add(&self, time: Timestamp, peer: Peer, what: What) {
+    pub fn add(&self, time: Timestamp, peer: ClientIdentity, what: AuditAction) {
         let mut all = self.all();
-        if all.len() == MOST {
+        if all.len() == MAX_HISTORY_ENTRIES {
             all.pop_front();
         }
-        all.push_back(Arc::new(Change { time, peer, what }));
+        all.push_back(Arc::new(AuditEntry { time, peer, what }));
     }
 }
 
 /// Remembers requests that have changed something.
-pub async fn note(With(state): With<State>, request: Request, next: Next) -> Response {
+pub async fn record_change(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     let Some(what) = what(request.method(), request.uri()) else { return next.run(request).await };
-    let peer = Peer::of_request(request.extensions(), request.headers());
+    let peer = ClientIdentity::of_request(request.extensions(), request.headers());
     let response = next.run(request).await;
     if response.status().as_u16() < 400 {
         state.history.add(state.now(), peer, what);
@@ -119,16 +119,16 @@ pub async fn note(With(state): With<State>, request: Request, next: Next) -> Res
     response
 }
 
-/// Returns what a request changes, if people would ask about it later.
-fn what(method: &Method, uri: &Uri) -> Option<What> {
+/// Returns what a request changes, if it is worth recording.
+fn what(method: &Method, uri: &Uri) -> Option<AuditAction> {
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return None;
     }
     let path = uri.path().trim_start_matches('/');
     let (place, rest) = path.strip_prefix("hoist/v1/").unwrap_or(path).split_once('/').unwrap_or((path, ""));
     let query = uri.query().unwrap_or_default();
-    let kind = KINDS.iter().find(|(known, _)| *known == place.rsplit('/').next().unwrap_or(place))?.1;
-    let done = |verb: &str| VERBS.iter().find(|(known, _)| *known == verb).map(|(_, done)| *done);
+    let kind = OBJECT_KINDS_BY_PATH.iter().find(|(known, _)| *known == place.rsplit('/').next().unwrap_or(place))?.1;
+    let done = |verb: &str| ACTIONS_BY_PATH.iter().find(|(known, _)| *known == verb).map(|(_, done)| *done);
     let (done, name) = match (method, rest.rsplit_once('/')) {
         // Names of images have slashes.
         (&Method::DELETE, _) => ("removed", decoded(&format!("name={rest}"), "name")),
@@ -137,7 +137,7 @@ fn what(method: &Method, uri: &Uri) -> Option<What> {
         (_, None) if kind == "image" && rest == "create" => ("fetched", decoded(query, "fromImage")),
         (_, None) => (done(rest)?, decoded(query, "name")),
     };
-    Some(What { done, kind, name })
+    Some(AuditAction { done, kind, name })
 }
 
 /// Returns a parameter of a query; empty if it is missing.
@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_say_what_they_change() {
+    fn requests_map_to_audit_actions() {
         let said = |method: Method, uri: &str| {
             what(&method, &uri.parse().unwrap()).map(|what| format!("{} {} {}", what.done, what.kind, what.name))
         };

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_s_name_is_one_part() {
+    fn link_name_is_escaped_to_one_path_segment() {
         for (method, uri, want) in [
             ("GET", "/containers/web/db/json?size=1", "/containers/web%2Fdb/json?size=1"),
             ("DELETE", "/containers/web/db?link=1", "/containers/web%2Fdb?link=1"),

@@ -5,40 +5,43 @@ mod swarm;
 
 use std::fmt::{Display, Write};
 
-use hoist_engine::{Action, Histogram, ListOptions, Status};
+use hoist_engine::{ContainerAction, ContainerListOptions, ContainerStatus, Histogram};
 
-use super::{State, error::ApiError};
+use super::{ApiState, error::ApiError};
 
 /// Returns the current values of all metrics.
 ///
 /// # Errors
 /// Fails if the containers or images cannot be listed.
-pub async fn text(state: &State) -> Result<String, ApiError> {
-    let containers = state.engine.list(ListOptions { all: true, ..ListOptions::default() }).await?;
-    let count = |wanted: &[Status]| containers.iter().filter(|one| wanted.contains(&one.state.status)).count();
-    let images = state.engine.images().list(&hoist_image::ListFilter::default()).await?;
+pub async fn text(state: &ApiState) -> Result<String, ApiError> {
+    let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
+    let count = |wanted: &[ContainerStatus]| containers.iter().filter(|one| wanted.contains(&one.state.status)).count();
+    let images = state.engine.images().list(&hoist_image::ImageListFilter::default()).await?;
     let networks = state.engine.networks().list().await.len();
     let cache = state.builds.door.cache().await?;
     let facts = state.facts();
-    let host = super::docker::info::Host::read();
+    let host = super::docker::info::HostSummary::read();
     let (events, subscribers) = state.engine.events().counts();
     let metrics = state.engine.metrics();
     let (checks, failed) = metrics.health_checks();
 
-    let mut page = Page(String::new());
+    let mut page = MetricsWriter(String::new());
     page.family(
         "engine_daemon_container_actions_seconds",
         "histogram",
         "The number of seconds it takes to process each container action",
     );
-    for action in Action::ALL {
+    for action in ContainerAction::ALL {
         page.histogram("engine_daemon_container_actions_seconds", action.name(), metrics.action(action));
     }
     page.family("engine_daemon_container_states_containers", "gauge", "The count of containers in various states");
     for (name, wanted) in [
-        ("paused", &[Status::Paused][..]),
-        ("running", &[Status::Running, Status::Restarting]),
-        ("stopped", &[Status::Created, Status::Exited, Status::Dead, Status::Removing]),
+        ("paused", &[ContainerStatus::Paused][..]),
+        ("running", &[ContainerStatus::Running, ContainerStatus::Restarting]),
+        (
+            "stopped",
+            &[ContainerStatus::Created, ContainerStatus::Exited, ContainerStatus::Dead, ContainerStatus::Removing],
+        ),
     ] {
         page.labelled("engine_daemon_container_states_containers", &[("state", name)], count(wanted));
     }
@@ -95,10 +98,10 @@ pub async fn text(state: &State) -> Result<String, ApiError> {
 }
 
 /// The number of ticks per second in which the kernel reports CPU times (`USER_HZ`).
-const TICKS: f64 = 100.0;
+const CPU_TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the metrics of the daemon's own process, under the names that Prometheus' client libraries use.
-fn process(page: &mut Page) {
+fn process(page: &mut MetricsWriter) {
     let read = |path: &str| fs_err::read_to_string(path).unwrap_or_default();
     // See proc_pid_stat(5): the field after the command's closing parenthesis is the third one.
     let stat = read("/proc/self/stat");
@@ -118,7 +121,7 @@ fn process(page: &mut Page) {
         "process_cpu_seconds_total",
         "counter",
         "Total user and system CPU time spent in seconds",
-        (field(14) + field(15)) as f64 / TICKS,
+        (field(14) + field(15)) as f64 / CPU_TICKS_PER_SECOND,
     );
     page.one(
         "process_open_fds",
@@ -131,16 +134,16 @@ fn process(page: &mut Page) {
         "process_start_time_seconds",
         "gauge",
         "Start time of the process since unix epoch in seconds",
-        boot + field(22) as f64 / TICKS,
+        boot + field(22) as f64 / CPU_TICKS_PER_SECOND,
     );
     page.one("process_threads", "gauge", "Number of threads", field(20));
     page.one("process_virtual_memory_bytes", "gauge", "Virtual memory size in bytes", bytes("VmSize"));
 }
 
 /// The response text while it is being written.
-struct Page(String);
+struct MetricsWriter(String);
 
-impl Page {
+impl MetricsWriter {
     fn family(&mut self, name: &str, kind: &str, help: &str) {
         // Writing to a string cannot fail.
         let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
@@ -173,13 +176,13 @@ impl Page {
 
 #[cfg(test)]
 mod tests {
-    use hoist_engine::BOUNDS;
+    use hoist_engine::BUCKET_BOUNDS;
 
     use super::*;
 
     #[test]
-    fn the_form_is_that_of_prometheus() {
-        let mut page = Page(String::new());
+    fn metrics_use_prometheus_text_format() {
+        let mut page = MetricsWriter(String::new());
         page.one("a_total", "counter", "what", 3);
         page.family("b", "gauge", "more");
         page.labelled("b", &[("x", "say \"hi\"\n"), ("y", "\\")], 1.5);
@@ -191,6 +194,6 @@ mod tests {
         );
         assert_eq!(lines[5], r#"b{x="say \"hi\"\n",y="\\"} 1.5"#);
         assert_eq!(lines[6], r#"c_bucket{action="start",le="0.005"} 0"#);
-        assert_eq!(lines.len(), 6 + BOUNDS.len() + 3);
+        assert_eq!(lines.len(), 6 + BUCKET_BOUNDS.len() + 3);
     }
 }

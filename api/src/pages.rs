@@ -7,21 +7,21 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use hoist_link::Connection;
+use hoist_link::PeerConnection;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// The connections of a port.
-pub struct Arrivals(pub BoxStream<'static, Connection>);
+/// The incoming connections of a port.
+pub struct IncomingConnections(pub BoxStream<'static, PeerConnection>);
 
-impl Arrivals {
+impl IncomingConnections {
     /// Accepts connections without TLS.
     pub fn plain(listener: TcpListener) -> Self {
         Self(Box::pin(stream::unfold(listener, |mut listener| async move {
             let (stream, _) = Listener::accept(&mut listener).await;
-            // Small answers must not wait for each other. If this fails, they do.
+            // Send small responses without delay. If this fails, they are only slower.
             let _ = stream.set_nodelay(true);
-            Some((Connection::anonymous(stream), listener))
+            Some((PeerConnection::anonymous(stream), listener))
         })))
     }
 
@@ -32,11 +32,11 @@ impl Arrivals {
     }
 }
 
-impl Listener for Arrivals {
-    type Io = Connection;
+impl Listener for IncomingConnections {
+    type Io = PeerConnection;
     type Addr = ();
 
-    async fn accept(&mut self) -> (Connection, ()) {
+    async fn accept(&mut self) -> (PeerConnection, ()) {
         match self.0.next().await {
             Some(connection) => (connection, ()),
             // The port is being closed.

@@ -13,9 +13,9 @@ use super::error::ApiError;
 
 /// The query of a request. A name may occur several times; unknown ones are ignored, as the API specifies.
 #[derive(Debug, Clone, Default)]
-pub struct Params(Vec<(String, String)>);
+pub struct QueryParams(Vec<(String, String)>);
 
-impl<S: Sync> FromRequestParts<S> for Params {
+impl<S: Sync> FromRequestParts<S> for QueryParams {
     type Rejection = ApiError;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
         Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
@@ -24,7 +24,7 @@ impl<S: Sync> FromRequestParts<S> for Params {
     }
 }
 
-impl Params {
+impl QueryParams {
     /// Returns the first value, if there is one that is not empty.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.raw(name).filter(|value| !value.is_empty())
@@ -60,13 +60,13 @@ impl Params {
     }
 
     /// Parses a time: seconds since the epoch with an optional fraction, RFC 3339, a date, or a duration before `now`.
-    pub fn moment(&self, name: &str, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
-        self.text(name).filter(|text| *text != "0").map(|text| moment(text, name, now)).transpose()
+    pub fn timestamp(&self, name: &str, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
+        self.text(name).filter(|text| *text != "0").map(|text| parse_timestamp(text, name, now)).transpose()
     }
 
     /// Parses the `filters` parameter.
-    pub fn filters(&self) -> Result<Filters, ApiError> {
-        self.text("filters").map_or(Ok(Filters::default()), Filters::parse)
+    pub fn filters(&self) -> Result<QueryFilters, ApiError> {
+        self.text("filters").map_or(Ok(QueryFilters::default()), QueryFilters::parse)
     }
 }
 
@@ -75,7 +75,7 @@ fn truth(text: &str) -> bool {
 }
 
 /// Parses a time in any of the formats that Docker accepts.
-pub fn moment(text: &str, name: &str, now: Timestamp) -> Result<Timestamp, ApiError> {
+pub fn parse_timestamp(text: &str, name: &str, now: Timestamp) -> Result<Timestamp, ApiError> {
     let fail = || {
         ApiError::bad_request(format!(
             "invalid value {text:?} of {name}: expected seconds since the epoch, RFC 3339 or a duration"
@@ -109,9 +109,9 @@ pub fn moment(text: &str, name: &str, now: Timestamp) -> Result<Timestamp, ApiEr
 /// The `filters` of a request, such as `{"label": ["a=b"], "status": ["running"]}`. An object must match one value of
 /// each key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Filters(BTreeMap<String, Vec<String>>);
+pub struct QueryFilters(BTreeMap<String, Vec<String>>);
 
-impl Filters {
+impl QueryFilters {
     /// Parses both formats: lists, and the older `{"label": {"a=b": true}}`.
     pub fn parse(text: &str) -> Result<Self, ApiError> {
         use serde_json::Value;
@@ -166,7 +166,7 @@ impl Filters {
     pub fn flag(&self, key: &str) -> Result<Option<bool>, ApiError> {
         let mut answer = None;
         for value in self.get(key) {
-            let this = hoist_toolbox::truth(value)
+            let this = hoist_toolbox::parse_bool(value)
                 .ok_or_else(|| ApiError::bad_request(format!("invalid filter '{key}={value}'")))?;
             if answer.is_some_and(|answer| answer != this) {
                 return Err(ApiError::bad_request(format!("invalid filter '{key}': contradicting values")));
@@ -189,7 +189,7 @@ impl Filters {
     pub fn until(&self, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
         match self.get("until") {
             [] => Ok(None),
-            [text] => moment(text, "until", now).map(Some),
+            [text] => parse_timestamp(text, "until", now).map(Some),
             _ => Err(ApiError::bad_request("more than one until filter specified")),
         }
     }
@@ -199,13 +199,13 @@ impl Filters {
 mod tests {
     use super::*;
 
-    fn params(query: &str) -> Params {
+    fn params(query: &str) -> QueryParams {
         let uri = format!("/x?{query}").parse().unwrap();
-        Params(Query::try_from_uri(&uri).unwrap().0)
+        QueryParams(Query::try_from_uri(&uri).unwrap().0)
     }
 
     #[test]
-    fn truth_is_docker_s() {
+    fn boolean_params_parse_as_in_docker() {
         let params = params("a=1&b=0&c=&d=True&e=none&f=yes");
         let flags: Vec<bool> = ["a", "b", "c", "d", "e", "f", "g"].iter().map(|name| params.flag(name)).collect();
         assert_eq!(flags, [true, false, false, true, false, true, false]);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn moments_in_all_forms() {
+    fn timestamps_parse_in_all_formats() {
         let now = Timestamp::from_second(1_000_000).unwrap();
         for (text, millis) in [
             ("5", 5000),
@@ -223,24 +223,24 @@ mod tests {
             ("1970-01-02", 86_400_000),
             ("10s", 999_990_000),
         ] {
-            assert_eq!(moment(text, "since", now).unwrap().as_millisecond(), millis, "{text}");
+            assert_eq!(parse_timestamp(text, "since", now).unwrap().as_millisecond(), millis, "{text}");
         }
         for text in ["x", "99999999999999999999", "1.x", "--1"] {
-            assert!(moment(text, "since", now).is_err(), "{text}");
+            assert!(parse_timestamp(text, "since", now).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn filters_in_both_forms() {
-        let new = Filters::parse(r#"{"label":["a=b","c"],"status":["running"]}"#).unwrap();
-        let old = Filters::parse(r#"{"label":{"a=b":true,"c":true},"status":{"running":true}}"#).unwrap();
+    fn filters_parse_in_list_and_map_form() {
+        let new = QueryFilters::parse(r#"{"label":["a=b","c"],"status":["running"]}"#).unwrap();
+        let old = QueryFilters::parse(r#"{"label":{"a=b":true,"c":true},"status":{"running":true}}"#).unwrap();
         assert_eq!(new, old);
         let labels = BTreeMap::from([("a".to_owned(), "b".to_owned()), ("c".to_owned(), String::new())]);
         assert!(new.labels(&labels));
-        assert!(!Filters::parse(r#"{"label!":["c"]}"#).unwrap().labels(&labels));
+        assert!(!QueryFilters::parse(r#"{"label!":["c"]}"#).unwrap().labels(&labels));
         assert!(new.clone().only(&["label"]).unwrap_err().message.contains("'status'"));
         for text in ["[]", "{", r#"{"a":1}"#, r#"{"a":[1]}"#] {
-            assert!(Filters::parse(text).is_err(), "{text}");
+            assert!(QueryFilters::parse(text).is_err(), "{text}");
         }
     }
 }

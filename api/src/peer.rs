@@ -6,47 +6,47 @@ use axum::{
     extract::FromRequestParts,
     http::{Extensions, HeaderMap, HeaderValue, Request, Uri, request::Parts},
 };
-use hoist_proto::spec::{Caller, RunAs};
+use hoist_proto::spec::{QueueCaller, RunAs};
 use nix::unistd::{Gid, Uid, User, getgrouplist};
 use tokio::net::UnixStream;
 
-use super::stream::connection::Socket;
+use super::stream::connection::ClientSocket;
 
 /// The header with the caller's uid in a request that another manager has forwarded. It is ignored in all other
 /// requests.
-const CALLER: &str = "hoist-caller-uid";
+const CALLER_UID_HEADER: &str = "hoist-caller-uid";
 /// The header with the groups of an unprivileged caller, the primary one first.
-const GROUPS: &str = "hoist-caller-groups";
+const CALLER_GROUPS_HEADER: &str = "hoist-caller-groups";
 /// The prefix of paths of an unprivileged caller's requests when a node forwards them. A node whose version does not
 /// know unprivileged callers has no such path, so it cannot mistake the request for one of root's.
-const UNPRIVILEGED: &str = "/hoist/v1/unprivileged";
+const UNPRIVILEGED_PATH_PREFIX: &str = "/hoist/v1/unprivileged";
 
 /// The client of a connection, as reported by the kernel.
 #[derive(Debug, Clone, Default)]
-pub struct Peer {
+pub struct ClientIdentity {
     /// The uid of a client on the unix socket; root for clients with a certificate from the daemon's authority.
     uid: Option<u32>,
     /// Whether it is another manager, which names the caller in its requests.
     speaks_for_others: bool,
     /// Set for users who may only use the queue, and only as themselves.
     run_as: Option<Arc<RunAs>>,
-    /// The name with which a person has signed in to the dashboard, from another machine.
+    /// The name with which a user has signed in to the dashboard from another machine.
     person: Option<Arc<str>>,
 }
 
-/// Marks a request that arrived under [`UNPRIVILEGED`].
+/// Marks a request that arrived under [`UNPRIVILEGED_PATH_PREFIX`].
 #[derive(Clone, Copy)]
-struct ForUnprivileged;
+struct UnprivilegedRequestMarker;
 
-impl Peer {
-    pub fn of(socket: &Socket) -> Self {
+impl ClientIdentity {
+    pub fn of(socket: &ClientSocket) -> Self {
         match socket {
-            Socket::Unix(stream) => {
+            ClientSocket::Unix(stream) => {
                 Self { uid: stream.peer_cred().ok().map(|credentials| credentials.uid()), ..Self::default() }
             }
             // As with Docker, clients that may connect over TCP have full control of the machine.
-            Socket::Tls(_) => Self { uid: Some(0), ..Self::default() },
-            Socket::Tunnel(_) => Self { speaks_for_others: true, ..Self::default() },
+            ClientSocket::Tls(_) => Self { uid: Some(0), ..Self::default() },
+            ClientSocket::Tunnel(_) => Self { speaks_for_others: true, ..Self::default() },
         }
     }
 
@@ -70,45 +70,46 @@ impl Peer {
             return peer;
         }
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        let uid = text(CALLER).and_then(|text| text.parse().ok());
-        let run_as = extensions.get::<ForUnprivileged>().map(|_| {
-            let mut groups = text(GROUPS).unwrap_or_default().split(',').filter_map(|group| group.parse().ok());
-            let gid = groups.next().unwrap_or(NOBODY);
-            Arc::new(RunAs { uid: uid.unwrap_or(NOBODY), gid, groups: groups.collect(), ..RunAs::default() })
+        let uid = text(CALLER_UID_HEADER).and_then(|text| text.parse().ok());
+        let run_as = extensions.get::<UnprivilegedRequestMarker>().map(|_| {
+            let mut groups =
+                text(CALLER_GROUPS_HEADER).unwrap_or_default().split(',').filter_map(|group| group.parse().ok());
+            let gid = groups.next().unwrap_or(NOBODY_ID);
+            Arc::new(RunAs { uid: uid.unwrap_or(NOBODY_ID), gid, groups: groups.collect(), ..RunAs::default() })
         });
         Self { uid, run_as, ..peer }
     }
 
-    /// Returns the same caller on behalf of a person who has signed in with a password.
+    /// Returns the same caller on behalf of a user who has signed in with a password.
     #[must_use]
     pub fn on_behalf_of(self, person: &str) -> Self {
         Self { person: Some(person.into()), ..self }
     }
 
-    /// Returns the name of the person who makes the request.
+    /// Returns the name of the user who makes the request.
     pub fn name(&self) -> String {
         self.person.as_deref().map_or_else(|| self.caller().user, str::to_owned)
     }
 
     /// Adds the caller to the headers of a request that is forwarded.
-    pub fn tell(&self, headers: &mut HeaderMap) {
+    pub fn add_caller_headers(&self, headers: &mut HeaderMap) {
         match self.uid {
-            Some(uid) => headers.insert(CALLER, HeaderValue::from(uid)),
-            None => headers.remove(CALLER),
+            Some(uid) => headers.insert(CALLER_UID_HEADER, HeaderValue::from(uid)),
+            None => headers.remove(CALLER_UID_HEADER),
         };
         let groups = self.run_as.as_ref().map(|run_as| {
             let all = std::iter::once(&run_as.gid).chain(&run_as.groups);
             all.map(ToString::to_string).collect::<Vec<_>>().join(",")
         });
         match groups.and_then(|groups| HeaderValue::from_str(&groups).ok()) {
-            Some(groups) => headers.insert(GROUPS, groups),
-            None => headers.remove(GROUPS),
+            Some(groups) => headers.insert(CALLER_GROUPS_HEADER, groups),
+            None => headers.remove(CALLER_GROUPS_HEADER),
         };
     }
 
     /// Returns the path under which another node receives this caller's request.
-    pub fn path_elsewhere(&self, path: &str) -> String {
-        if self.is_unprivileged() { format!("{UNPRIVILEGED}{path}") } else { path.to_owned() }
+    pub fn forwarded_path(&self, path: &str) -> String {
+        if self.is_unprivileged() { format!("{UNPRIVILEGED_PATH_PREFIX}{path}") } else { path.to_owned() }
     }
 
     /// Returns whether the caller may only use the queue, and only as themselves.
@@ -122,16 +123,16 @@ impl Peer {
     }
 
     /// Returns the name that jobs use for the caller: the user name, or the uid if the host has no name for it.
-    pub fn caller(&self) -> Caller {
+    pub fn caller(&self) -> QueueCaller {
         let run_as = self.run_as.as_deref().cloned();
-        let Some(uid) = self.uid else { return Caller { user: "nobody".into(), uid: None, run_as } };
+        let Some(uid) = self.uid else { return QueueCaller { user: "nobody".into(), uid: None, run_as } };
         let name = User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|user| user.name);
-        Caller { user: name.unwrap_or_else(|| uid.to_string()), uid: Some(uid), run_as }
+        QueueCaller { user: name.unwrap_or_else(|| uid.to_string()), uid: Some(uid), run_as }
     }
 }
 
 /// The user and group of a caller whom the forwarding node does not name.
-const NOBODY: u32 = 65_534;
+const NOBODY_ID: u32 = 65_534;
 
 /// Returns the supplementary groups of a user, as at login.
 fn groups(uid: u32, gid: u32) -> Vec<u32> {
@@ -142,23 +143,23 @@ fn groups(uid: u32, gid: u32) -> Vec<u32> {
 
 /// Removes the prefix from the path of a request that another node forwards for an unprivileged caller.
 pub fn strip_unprivileged<B>(request: &mut Request<B>) {
-    let speaks = request.extensions().get::<Peer>().is_some_and(Peer::speaks_for_others);
+    let speaks = request.extensions().get::<ClientIdentity>().is_some_and(ClientIdentity::speaks_for_others);
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
-    let rest = path.strip_prefix(UNPRIVILEGED).filter(|rest| speaks && rest.starts_with('/'));
+    let rest = path.strip_prefix(UNPRIVILEGED_PATH_PREFIX).filter(|rest| speaks && rest.starts_with('/'));
     if let Some(uri) = rest.and_then(|rest| rest.parse::<Uri>().ok()) {
         *request.uri_mut() = uri;
-        request.extensions_mut().insert(ForUnprivileged);
+        request.extensions_mut().insert(UnprivilegedRequestMarker);
     }
 }
 
 /// Lets a request continue with the daemon's own rights, once it is known that the caller may make it.
-pub fn vouch_for<B>(request: &mut Request<B>) {
-    let peer = Peer::of_request(request.extensions(), request.headers());
-    request.extensions_mut().remove::<ForUnprivileged>();
-    request.extensions_mut().insert(Peer { run_as: None, speaks_for_others: false, ..peer });
+pub fn mark_authorized<B>(request: &mut Request<B>) {
+    let peer = ClientIdentity::of_request(request.extensions(), request.headers());
+    request.extensions_mut().remove::<UnprivilegedRequestMarker>();
+    request.extensions_mut().insert(ClientIdentity { run_as: None, speaks_for_others: false, ..peer });
 }
 
-impl<S: Sync> FromRequestParts<S> for Peer {
+impl<S: Sync> FromRequestParts<S> for ClientIdentity {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
@@ -171,35 +172,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_managers_say_for_whom_they_ask() {
+    fn caller_header_is_trusted_only_from_managers() {
         let mut headers = HeaderMap::new();
-        Peer { uid: Some(0), ..Peer::default() }.tell(&mut headers);
+        ClientIdentity { uid: Some(0), ..ClientIdentity::default() }.add_caller_headers(&mut headers);
         let mut extensions = Extensions::new();
-        extensions.insert(Peer { uid: Some(1000), ..Peer::default() });
-        assert_eq!(Peer::of_request(&extensions, &headers).uid, Some(1000), "a client cannot name another caller");
-        extensions.insert(Peer { speaks_for_others: true, ..Peer::default() });
-        assert_eq!(Peer::of_request(&extensions, &headers).uid, Some(0));
-        Peer::default().tell(&mut headers);
-        assert_eq!(Peer::of_request(&extensions, &headers).uid, None);
+        extensions.insert(ClientIdentity { uid: Some(1000), ..ClientIdentity::default() });
+        assert_eq!(
+            ClientIdentity::of_request(&extensions, &headers).uid,
+            Some(1000),
+            "a client cannot name another caller"
+        );
+        extensions.insert(ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() });
+        assert_eq!(ClientIdentity::of_request(&extensions, &headers).uid, Some(0));
+        ClientIdentity::default().add_caller_headers(&mut headers);
+        assert_eq!(ClientIdentity::of_request(&extensions, &headers).uid, None);
     }
 
     #[test]
-    fn people_without_root_stay_so_on_the_way_to_another_node() {
+    fn unprivileged_caller_stays_unprivileged_when_forwarded() {
         let run_as = RunAs { uid: 1000, gid: 100, groups: vec![4, 5], ..RunAs::default() };
-        let ann = Peer { uid: Some(1000), run_as: Some(Arc::new(run_as.clone())), ..Peer::default() };
-        let mut request = Request::builder().uri(ann.path_elsewhere("/v1.50/hoist/v1/jobs?me=1")).body(()).unwrap();
-        ann.tell(request.headers_mut());
-        let from = |peer: Peer, mut request: Request<()>| {
+        let ann =
+            ClientIdentity { uid: Some(1000), run_as: Some(Arc::new(run_as.clone())), ..ClientIdentity::default() };
+        let mut request = Request::builder().uri(ann.forwarded_path("/v1.50/hoist/v1/jobs?me=1")).body(()).unwrap();
+        ann.add_caller_headers(request.headers_mut());
+        let from = |peer: ClientIdentity, mut request: Request<()>| {
             request.extensions_mut().insert(peer);
             strip_unprivileged(&mut request);
             request
         };
         // A client cannot use this path, whatever it says in the headers.
-        let of_client = from(Peer { uid: Some(7), ..Peer::default() }, request.clone());
-        assert!(of_client.uri().path().starts_with(UNPRIVILEGED));
-        let passed = from(Peer { speaks_for_others: true, ..Peer::default() }, request);
+        let of_client = from(ClientIdentity { uid: Some(7), ..ClientIdentity::default() }, request.clone());
+        assert!(of_client.uri().path().starts_with(UNPRIVILEGED_PATH_PREFIX));
+        let passed = from(ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() }, request);
         assert_eq!(passed.uri().to_string(), "/v1.50/hoist/v1/jobs?me=1");
-        let arrived = Peer::of_request(passed.extensions(), passed.headers());
+        let arrived = ClientIdentity::of_request(passed.extensions(), passed.headers());
         assert_eq!(arrived.caller().run_as, Some(run_as));
     }
 }

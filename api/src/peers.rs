@@ -11,18 +11,18 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use hoist_cluster::Found;
-use hoist_image::Images;
+use hoist_cluster::ImageLookupResponse;
+use hoist_image::ImageStore;
 use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
 use super::error::ApiError;
 
-const PART: usize = 256 << 10;
+const BLOB_CHUNK_BYTES: usize = 256 << 10;
 
 /// Returns the routes for connections from other nodes.
-pub fn router(images: Images) -> Router {
+pub fn router(images: ImageStore) -> Router {
     Router::new()
         .route("/v2/", get(|| async { StatusCode::OK }))
         .route("/v2/{*path}", get(serve))
@@ -31,15 +31,22 @@ pub fn router(images: Images) -> Router {
 }
 
 #[derive(Debug, Deserialize)]
-struct Asked {
+struct ImageLookupQuery {
     name: String,
 }
 
-async fn find(With(images): With<Images>, Query(asked): Query<Asked>) -> Result<Json<Found>, ApiError> {
-    Ok(Json(Found { id: images.get(&asked.name).await?.id.to_string() }))
+async fn find(
+    With(images): With<ImageStore>,
+    Query(asked): Query<ImageLookupQuery>,
+) -> Result<Json<ImageLookupResponse>, ApiError> {
+    Ok(Json(ImageLookupResponse { id: images.get(&asked.name).await?.id.to_string() }))
 }
 
-async fn serve(With(images): With<Images>, Path(path): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
+async fn serve(
+    With(images): With<ImageStore>,
+    Path(path): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
     let missing = || ApiError::not_found("page not found");
     let mut words = path.rsplit('/');
     let (what, kind) = (words.next().ok_or_else(missing)?, words.next().ok_or_else(missing)?);
@@ -56,7 +63,7 @@ async fn serve(With(images): With<Images>, Path(path): Path<String>, headers: He
 }
 
 /// Returns a blob, starting where an interrupted transfer stopped.
-async fn blob(images: &Images, digest: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
+async fn blob(images: &ImageStore, digest: &str, headers: &HeaderMap) -> Result<Response, ApiError> {
     let blob = images.peer_blob(digest)?;
     let range = headers.get(header::RANGE).and_then(|value| value.to_str().ok());
     let from = range.and_then(|text| text.strip_prefix("bytes=")?.strip_suffix('-')?.parse::<u64>().ok());
@@ -69,7 +76,7 @@ async fn blob(images: &Images, digest: &str, headers: &HeaderMap) -> Result<Resp
     let mut file = tokio::fs::File::from_std(blob.file.try_clone().map_err(lost)?);
     file.seek(std::io::SeekFrom::Start(start)).await.map_err(lost)?;
     let left = size - start;
-    let mut parts = ReaderStream::with_capacity(file.take(left), PART);
+    let mut parts = ReaderStream::with_capacity(file.take(left), BLOB_CHUNK_BYTES);
     let body = async_stream::stream! {
         // Keep the blob until it is sent.
         let _kept = blob;

@@ -11,7 +11,7 @@ use axum::{
 use hoist_proto::spec::{Config, Secret};
 
 use super::{
-    State, buildkit,
+    ApiState, buildkit,
     docker::{
         auth, build, containers::*, disk, distribution, events, exec, files, images, info, networks, nodes, ping,
         plugins, services, swarm, tasks, volumes,
@@ -19,26 +19,26 @@ use super::{
     error::ApiError,
     history, hoist,
     proxy::{
-        Named::{ByExec, InBody, InPath},
-        Place, people, workers,
+        ContainerLocator::{ByExec, InBody, InPath},
+        RouteTarget, people, workers,
     },
 };
 
 /// One path of the API.
-pub struct Route {
+pub struct ApiRoute {
     pub path: &'static str,
     /// The node that answers.
-    pub place: Place,
+    pub place: RouteTarget,
     /// Whether workers may also send the request to a manager, and unprivileged users to any node. Requests about
     /// containers are only allowed if these belong to jobs.
     pub for_workers: bool,
-    methods: fn() -> MethodRouter<State>,
+    methods: fn() -> MethodRouter<ApiState>,
 }
 
-type Methods = fn() -> MethodRouter<State>;
+type MethodRouterFactory = fn() -> MethodRouter<ApiState>;
 
 /// All routes, without version prefixes (see [`version`](super::version)).
-const ROUTES: &[Route] = &[
+const ROUTES: &[ApiRoute] = &[
     // The daemon itself.
     here("/_ping", || get(ping::ping).head(ping::ping)),
     here("/version", || get(ping::version)),
@@ -206,44 +206,44 @@ const ROUTES: &[Route] = &[
 ];
 
 /// Returns a route that is answered by the node that receives the request.
-const fn here(path: &'static str, methods: Methods) -> Route {
-    Route { path, place: Place::Here, for_workers: false, methods }
+const fn here(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { path, place: RouteTarget::Here, for_workers: false, methods }
 }
 
 /// Returns a route that is answered by the node that runs the container in the path.
-const fn container(path: &'static str, methods: Methods) -> Route {
-    Route { place: Place::ContainersNode(InPath), ..here(path, methods) }
+const fn container(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { place: RouteTarget::ContainersNode(InPath), ..here(path, methods) }
 }
 
 /// Returns a route that is answered by the node that runs the process in the path, which must exist already.
-const fn process(path: &'static str, methods: Methods) -> Route {
-    Route { place: Place::ContainersNode(ByExec), ..here(path, methods) }
+const fn process(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { place: RouteTarget::ContainersNode(ByExec), ..here(path, methods) }
 }
 
 /// Returns a route that is answered by the node that runs the container in the body.
-const fn container_in_body(path: &'static str, methods: Methods) -> Route {
-    Route { place: Place::ContainersNode(InBody), ..here(path, methods) }
+const fn container_in_body(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { place: RouteTarget::ContainersNode(InBody), ..here(path, methods) }
 }
 
 /// Returns a route that is answered by the cluster's leader, except for reads.
-const fn leader(path: &'static str, methods: Methods) -> Route {
-    Route { place: Place::Leader, ..here(path, methods) }
+const fn leader(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { place: RouteTarget::Leader, ..here(path, methods) }
 }
 
 /// Returns a route that is answered by the leader for networks that span the cluster, and here for a node's own.
-const fn network(path: &'static str, methods: Methods) -> Route {
-    Route { place: Place::LeaderIfSpanning, ..here(path, methods) }
+const fn network(path: &'static str, methods: MethodRouterFactory) -> ApiRoute {
+    ApiRoute { place: RouteTarget::LeaderIfSpanning, ..here(path, methods) }
 }
 
-impl Route {
+impl ApiRoute {
     const fn for_workers(self) -> Self {
         Self { for_workers: true, ..self }
     }
 }
 
 /// Returns a router with the whole API.
-pub fn router(state: State) -> Router {
-    let mut places = BTreeMap::<Place, Router<State>>::new();
+pub fn router(state: ApiState) -> Router {
+    let mut places = BTreeMap::<RouteTarget, Router<ApiState>>::new();
     for route in ROUTES {
         let routes = places.remove(&route.place).unwrap_or_default();
         places.insert(route.place, routes.route(route.path, (route.methods)()));
@@ -254,7 +254,7 @@ pub fn router(state: State) -> Router {
         .fallback(not_found)
         .method_not_allowed_fallback(not_found)
         .layer(middleware::from_fn_with_state(state.clone(), workers::to_manager))
-        .layer(middleware::from_fn_with_state(state.clone(), history::note))
+        .layer(middleware::from_fn_with_state(state.clone(), history::record_change))
         .layer(middleware::from_fn_with_state(state.clone(), people::admit))
         // Archives have no size limit; handlers that read JSON have their own.
         .layer(DefaultBodyLimit::disable())
@@ -262,13 +262,13 @@ pub fn router(state: State) -> Router {
 }
 
 /// Returns the route that has this path in the table.
-pub fn find(path: &str) -> Option<&'static Route> {
+pub fn find(path: &str) -> Option<&'static ApiRoute> {
     ROUTES.iter().find(|route| route.path == path)
 }
 
 /// Returns whether `/containers/{id}/VERB` is a route.
 pub fn is_container_verb(verb: &str) -> bool {
-    let path = |route: &Route| route.path.strip_prefix("/containers/{id}/");
+    let path = |route: &ApiRoute| route.path.strip_prefix("/containers/{id}/");
     ROUTES.iter().any(|route| path(route) == Some(verb))
 }
 
@@ -283,11 +283,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_names_what_its_place_looks_for() {
+    fn route_paths_contain_the_id_their_target_needs() {
         for route in ROUTES {
             let part = match route.place {
-                Place::ContainersNode(InPath) => "/containers/{id}/",
-                Place::ContainersNode(ByExec) => "/exec/{id}/",
+                RouteTarget::ContainersNode(InPath) => "/containers/{id}/",
+                RouteTarget::ContainersNode(ByExec) => "/exec/{id}/",
                 _ => "/",
             };
             assert!(route.path.contains(part), "{} has no {part}", route.path);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_in_the_table_once() {
+    fn route_paths_are_unique() {
         let mut seen = BTreeSet::new();
         let twice: Vec<&str> = ROUTES.iter().map(|route| route.path).filter(|path| !seen.insert(*path)).collect();
         assert!(twice.is_empty(), "{twice:?}: duplicate paths: only the first is ever found");
@@ -306,7 +306,7 @@ mod tests {
     fn containers_are_reached_from_every_manager() {
         let of_containers = ROUTES.iter().filter(|route| route.path.starts_with("/containers/{id}"));
         let local: Vec<&str> =
-            of_containers.filter(|route| route.place == Place::Here).map(|route| route.path).collect();
+            of_containers.filter(|route| route.place == RouteTarget::Here).map(|route| route.path).collect();
         assert_eq!(
             local,
             [

@@ -23,29 +23,29 @@ use tower::ServiceExt;
 use super::{
     error::ApiError,
     link_names,
-    peer::{self, Peer},
+    peer::{self, ClientIdentity},
     stream::{
-        connection::{Connection, Socket},
-        disconnect::Client,
+        connection::{ClientConnection, ClientSocket},
+        disconnect::DisconnectWatcher,
         rest,
     },
     version,
 };
 
 /// How long responses in progress may take after the daemon was told to stop.
-const DRAIN: Duration = Duration::from_millis(500);
+const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a client may take for the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a client may take until its first request's head is complete. Between two requests it may take any time.
-const FIRST_REQUEST: Duration = Duration::from_secs(10);
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of concurrent connections of unprivileged users. Those of root and its group are not limited.
-const MOST_UNPRIVILEGED: usize = 1000;
+const MAX_UNPRIVILEGED_CONNECTIONS: usize = 1000;
 
 /// A socket on which clients connect.
-pub enum Listener {
+pub enum ApiListener {
     Unix(UnixListener),
     /// Open to everyone on the machine, but only for the queue.
     Everyone(UnixListener),
@@ -54,61 +54,63 @@ pub enum Listener {
 }
 
 /// A new connection, whose client may still have to present its certificate.
-enum Arrival {
-    Known(Socket),
+enum AcceptedConnection {
+    Known(ClientSocket),
     Unprivileged(UnixStream),
     Unknown(TcpStream, TlsAcceptor),
 }
 
-impl Listener {
-    async fn accept(&self) -> std::io::Result<Arrival> {
+impl ApiListener {
+    async fn accept(&self) -> std::io::Result<AcceptedConnection> {
         match self {
-            Self::Unix(listener) => Ok(Arrival::Known(Socket::Unix(listener.accept().await?.0))),
-            Self::Everyone(listener) => Ok(Arrival::Unprivileged(listener.accept().await?.0)),
+            Self::Unix(listener) => Ok(AcceptedConnection::Known(ClientSocket::Unix(listener.accept().await?.0))),
+            Self::Everyone(listener) => Ok(AcceptedConnection::Unprivileged(listener.accept().await?.0)),
             Self::Tls(listener, acceptor) => {
                 let (stream, _) = listener.accept().await?;
                 // Send small responses without delay. If this fails, they are only slower.
                 let _ = stream.set_nodelay(true);
-                Ok(Arrival::Unknown(stream, acceptor.clone()))
+                Ok(AcceptedConnection::Unknown(stream, acceptor.clone()))
             }
         }
     }
 }
 
-impl Arrival {
+impl AcceptedConnection {
     /// Returns the client's stream, after the TLS handshake if there is one, and its identity; `None` if the handshake
     /// fails.
-    async fn known(self) -> Option<(Socket, Peer)> {
+    async fn authenticate(self) -> Option<(ClientSocket, ClientIdentity)> {
         let socket = match self {
             Self::Known(socket) => Some(socket),
             Self::Unprivileged(stream) => {
-                let peer = Peer::unprivileged(&stream).await?;
-                return Some((Socket::Unix(stream), peer));
+                let peer = ClientIdentity::unprivileged(&stream).await?;
+                return Some((ClientSocket::Unix(stream), peer));
             }
-            Self::Unknown(stream, acceptor) => match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => Some(Socket::Tls(Box::new(stream))),
-                Ok(Err(err)) => {
-                    tracing::info!("refused a client: {err}");
-                    None
+            Self::Unknown(stream, acceptor) => {
+                match tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                    Ok(Ok(stream)) => Some(ClientSocket::Tls(Box::new(stream))),
+                    Ok(Err(err)) => {
+                        tracing::info!("refused a client: {err}");
+                        None
+                    }
+                    Err(_) => None,
                 }
-                Err(_) => None,
-            },
+            }
         };
         socket.map(|socket| {
-            let peer = Peer::of(&socket);
+            let peer = ClientIdentity::of(&socket);
             (socket, peer)
         })
     }
 }
 
 /// Serves a listener until `stop` is cancelled.
-pub async fn serve(listener: Listener, router: Router, stop: CancellationToken) {
+pub async fn serve(listener: ApiListener, router: Router, stop: CancellationToken) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok(Arrival::Unprivileged(_)) if connections.len() >= MOST_UNPRIVILEGED => {
-                    tracing::warn!("refused a connection: unprivileged users already have {MOST_UNPRIVILEGED}, the maximum");
+                Ok(AcceptedConnection::Unprivileged(_)) if connections.len() >= MAX_UNPRIVILEGED_CONNECTIONS => {
+                    tracing::warn!("refused a connection: unprivileged users already have {MAX_UNPRIVILEGED_CONNECTIONS}, the maximum");
                 }
                 Ok(arrival) => {
                     connections.spawn(connection(arrival, router.clone(), stop.clone()));
@@ -124,26 +126,29 @@ pub async fn serve(listener: Listener, router: Router, stop: CancellationToken) 
         }
     }
     drop(listener);
-    let _ = tokio::time::timeout(DRAIN, async { while connections.join_next().await.is_some() {} }).await;
+    let _ =
+        tokio::time::timeout(SHUTDOWN_DRAIN_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
     connections.shutdown().await;
 }
 
 /// Serves a connection from another node of the cluster.
 pub async fn serve_tunnel(stream: DuplexStream, router: Router, stop: CancellationToken) {
-    connection(Arrival::Known(Socket::Tunnel(stream)), router, stop).await;
+    connection(AcceptedConnection::Known(ClientSocket::Tunnel(stream)), router, stop).await;
 }
 
-async fn connection(arrival: Arrival, router: Router, stop: CancellationToken) {
-    let Some((stream, peer)) = arrival.known().await else { return };
-    let client = Client::of(&stream);
-    let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST, Connection::open(stream)).await else { return };
+async fn connection(arrival: AcceptedConnection, router: Router, stop: CancellationToken) {
+    let Some((stream, peer)) = arrival.authenticate().await else { return };
+    let client = DisconnectWatcher::of(&stream);
+    let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, ClientConnection::open(stream)).await else {
+        return;
+    };
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
         let (router, client) = (router.clone(), client.clone());
         async move {
             let response = answer(router, rest::read_to_end(request)).await?;
             Ok::<_, Infallible>(match client {
-                Some(client) => response.map(|body| client.while_here(body)),
+                Some(client) => response.map(|body| client.until_disconnect(body)),
                 None => response,
             })
         }
@@ -173,7 +178,7 @@ async fn answer(router: Router, mut request: Request<Body>) -> Result<Response, 
             link_names::escape(&mut request);
             tracing::debug!(method = %request.method(), uri = %request.uri(), "request");
             match AssertUnwindSafe(router.oneshot(request)).catch_unwind().await {
-                Ok(Ok(response)) => worded(response).await,
+                Ok(Ok(response)) => with_json_error(response).await,
                 Ok(Err(never)) => match never {},
                 // The daemon's log already contains the panic's message.
                 Err(_) => ApiError::internal("this request failed because of a bug in the daemon: see its log")
@@ -192,7 +197,7 @@ async fn answer(router: Router, mut request: Request<Body>) -> Result<Response, 
 }
 
 /// Converts the framework's own errors from plain text to JSON, which clients expect.
-async fn worded(response: Response) -> Response {
+async fn with_json_error(response: Response) -> Response {
     let status = response.status();
     let plain =
         response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/plain"));
@@ -222,10 +227,10 @@ mod tests {
 
     /// The paused clock jumps ahead whenever all tasks wait.
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_a_connection_before_its_first_request_and_not_after() {
+    async fn idle_timeout_applies_only_before_first_request() {
         let open = || {
             let (client, server) = tokio::net::UnixStream::pair().unwrap();
-            let arrival = Arrival::Known(Socket::Unix(server));
+            let arrival = AcceptedConnection::Known(ClientSocket::Unix(server));
             tokio::spawn(connection(arrival, Router::new(), CancellationToken::new()));
             client
         };
@@ -241,11 +246,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_bug_in_a_handler_is_an_answer() {
+    async fn handler_panic_becomes_error_response() {
         let bug = || async { hoist_toolbox::blocking(|| -> &'static str { panic!("a bug") }).await };
         let router = Router::new().fallback(bug);
         let (mut client, server) = tokio::net::UnixStream::pair().unwrap();
-        tokio::spawn(connection(Arrival::Known(Socket::Unix(server)), router, CancellationToken::new()));
+        tokio::spawn(connection(
+            AcceptedConnection::Known(ClientSocket::Unix(server)),
+            router,
+            CancellationToken::new(),
+        ));
         for _ in 0..2 {
             let answer = answer_to(&mut client, b"GET /bug HTTP/1.1\r\nHost: x\r\n\r\n").await;
             assert!(answer.starts_with("HTTP/1.1 500"), "{answer}");
@@ -253,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_tells_the_newest_version() {
+    fn api_version_header_is_newest_version() {
         assert_eq!(API_VERSION, version::ApiVersion::NEWEST.to_string());
     }
 }

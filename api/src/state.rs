@@ -7,38 +7,41 @@ use std::{
 
 use hoist_cluster::Member;
 use hoist_engine::Engine;
-use hoist_manager::control::Control;
+use hoist_manager::control::ControlApi;
 use hoist_proto::clock::{SharedClock, Timestamp};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{build::Builds, error::ApiError, history::History, hoist::dashboard::Dashboard, proxy::RemoteExecs};
+use super::{
+    build::BuildApiState, error::ApiError, history::AuditHistory, hoist::dashboard::DashboardControl,
+    proxy::RemoteExecs,
+};
 
 /// The state that all handlers share. Cloning it is cheap.
 #[derive(Clone)]
-pub struct State(Arc<Parts>);
+pub struct ApiState(Arc<ApiStateParts>);
 
 /// The parts of the daemon that handlers use, and the facts about it.
-pub struct Parts {
+pub struct ApiStateParts {
     pub engine: Engine,
     /// This machine's membership in the cluster.
     pub member: Member,
     /// Processes that were created in containers on other nodes.
     pub remote_execs: RemoteExecs,
-    pub builds: Builds,
+    pub builds: BuildApiState,
     pub clock: SharedClock,
-    pub facts: SharedFacts,
+    pub facts: SharedDaemonFacts,
     /// Tasks that serve upgraded connections.
     pub tasks: TaskTracker,
     /// Cancelled when the daemon is told to stop.
     pub stop: CancellationToken,
-    pub history: History,
+    pub history: AuditHistory,
     /// Set once the dashboard has been created, which needs this state itself.
-    pub dashboard: OnceLock<Arc<dyn Dashboard>>,
+    pub dashboard: OnceLock<Arc<dyn DashboardControl>>,
 }
 
 /// Facts about the daemon: its settings, and what it has detected at its start.
 #[derive(Debug, Clone, Default)]
-pub struct Facts {
+pub struct DaemonFacts {
     pub data_root: PathBuf,
     /// How the user ids of an unprivileged user's daemon are mapped; `None` if the daemon runs as root.
     pub rootless: Option<String>,
@@ -58,26 +61,26 @@ pub struct Facts {
 
 /// Facts that can change while the daemon runs.
 #[derive(Debug)]
-pub struct SharedFacts(RwLock<Arc<Facts>>);
+pub struct SharedDaemonFacts(RwLock<Arc<DaemonFacts>>);
 
-impl SharedFacts {
-    pub fn new(facts: Facts) -> Self {
+impl SharedDaemonFacts {
+    pub fn new(facts: DaemonFacts) -> Self {
         Self(RwLock::new(Arc::new(facts)))
     }
 }
 
-impl State {
+impl ApiState {
     /// Returns the current facts about the daemon.
-    pub fn facts(&self) -> Arc<Facts> {
+    pub fn facts(&self) -> Arc<DaemonFacts> {
         self.facts.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replaces the facts about the daemon.
-    pub fn set_facts(&self, facts: Facts) {
+    pub fn set_facts(&self, facts: DaemonFacts) {
         *self.facts.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(facts);
     }
 
-    pub fn new(parts: Parts) -> Self {
+    pub fn new(parts: ApiStateParts) -> Self {
         Self(Arc::new(parts))
     }
 
@@ -85,7 +88,7 @@ impl State {
     ///
     /// # Errors
     /// Fails on a worker; the message says where to run the command instead.
-    pub fn control(&self) -> Result<Control, ApiError> {
+    pub fn control(&self) -> Result<ControlApi, ApiError> {
         self.member.control().ok_or_else(|| {
             ApiError::unavailable("This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.")
         })
@@ -97,9 +100,9 @@ impl State {
     }
 }
 
-impl std::ops::Deref for State {
-    type Target = Parts;
-    fn deref(&self) -> &Parts {
+impl std::ops::Deref for ApiState {
+    type Target = ApiStateParts;
+    fn deref(&self) -> &ApiStateParts {
         &self.0
     }
 }

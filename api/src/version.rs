@@ -9,7 +9,7 @@ pub use hoist_docker::ApiVersion;
 
 use super::error::ApiError;
 
-/// Whether the path contains a version. Docker's clients always send one, people rarely do.
+/// Whether the path contains a version. Docker's clients always send one; handwritten requests rarely do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IsVersioned(pub bool);
 
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_is_taken_off() {
+    fn version_prefix_is_stripped() {
         assert_eq!(stripped("/v1.41/info?x=1").unwrap(), ("/info?x=1".into(), Some(ApiVersion(1, 41))));
         assert_eq!(stripped("/info").unwrap(), ("/info".into(), None));
         assert_eq!(stripped("/volumes/v1.2").unwrap(), ("/volumes/v1.2".into(), None));
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused() {
+    fn unsupported_api_versions_are_rejected() {
         assert!(stripped("/v1.23/info").unwrap_err().message.contains("too old"));
         assert!(stripped("/v1.99/info").unwrap_err().message.contains("too new"));
         assert!(stripped("/v1..2/info").is_err());

@@ -3,30 +3,30 @@
 use std::{pin::Pin, sync::Arc};
 
 use axum::Router;
-use hoist_cluster::{Access, NodeApi};
+use hoist_cluster::{NodeApi, NodeApiAccess};
 use tokio::io::DuplexStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::{peers, proxy::workers, serve::serve_tunnel};
 
-struct Visitors(Router);
+struct NodeApiRouter(Router);
 
 /// Returns the API for other nodes, which uses this node's routes.
 pub fn node_api(router: Router) -> Arc<dyn NodeApi> {
-    Arc::new(Visitors(router))
+    Arc::new(NodeApiRouter(router))
 }
 
-impl NodeApi for Visitors {
+impl NodeApi for NodeApiRouter {
     fn serve(
         &self,
-        access: Access,
+        access: NodeApiAccess,
         stream: DuplexStream,
         cancel: CancellationToken,
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let router = match access {
-            Access::All => self.0.clone(),
-            Access::Images(images) => peers::router(images),
-            Access::Queue(control) => workers::router(self.0.clone(), control),
+            NodeApiAccess::All => self.0.clone(),
+            NodeApiAccess::Images(images) => peers::router(images),
+            NodeApiAccess::Queue(control) => workers::router(self.0.clone(), control),
         };
         Box::pin(serve_tunnel(stream, router, cancel))
     }

@@ -10,37 +10,38 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use hoist_toolbox::{suggest, truth};
+use hoist_toolbox::{parse_bool, suggest};
 
 use super::{
-    Context, Exit, Outcome,
-    args::{Cli, Command, Global, system::SystemCommand},
-    client::{Autostart, Client, Host, TlsFiles},
-    commands::{self, daemon::Daemon},
+    CommandResult, Context, Exit,
+    args::{Cli, Command, GlobalFlags, system::SystemCommand},
+    client::{Autostart, Client, DaemonHost, TlsFiles},
+    commands::{self, daemon::DaemonEntryPoints},
     completion,
-    contexts::{self, Choice, Store, env},
+    contexts::{self, ContextStore, DaemonSelection, env},
     failure::Failure,
     help, invalid_value,
-    preferences::Preferences,
+    preferences::ClientPreferences,
     printer::Printer,
 };
 
 /// Runs a command line.
-pub fn main(args: impl Iterator<Item = OsString>, daemon: Daemon) -> ExitCode {
+pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> ExitCode {
     let printer = Printer::new();
     let mut args = args;
     let program = args.next().unwrap_or_default();
     let program = Path::new(&program).file_name().unwrap_or_default();
     // Podman and containerd accept only the path of an OCI runtime, without arguments.
-    if program == OsStr::new(RUNTIME) {
+    if program == OsStr::new(OCI_RUNTIME_NAME) {
         return oci(args).into();
     }
-    if let Some((_, command)) = hoist_apptainer::NAMES.iter().find(|(name, _)| program == OsStr::new(name)) {
+    if let Some((_, command)) = hoist_apptainer::PROGRAM_NAMES.iter().find(|(name, _)| program == OsStr::new(name)) {
         return ExitCode::from(hoist_apptainer::main(command.iter().map(OsString::from).chain(args)));
     }
     // Scripts and programs call Slurm's commands by their names.
-    let command = commands::job::slurm::NAMES.iter().find(|name| program == OsStr::new(name)).map(OsString::from);
-    // Help texts always use the name `hoist`, even if the program's file has another name.
+    let command =
+        commands::job::slurm::SLURM_COMMAND_NAMES.iter().find(|name| program == OsStr::new(name)).map(OsString::from);
+    // Help texts always use the name `hoist`, even if the binary has another name.
     let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect();
     match run(args, daemon, printer) {
         Ok(exit) => exit.into(),
@@ -51,20 +52,21 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: Daemon) -> ExitCode {
     }
 }
 
-/// The name under which this program acts only as an OCI runtime. It is for links, as some engines accept only a path.
-const RUNTIME: &str = "hoist-oci";
+/// The name under which the binary acts only as an OCI runtime. It is meant for links, as some engines accept only a
+/// path.
+const OCI_RUNTIME_NAME: &str = "hoist-oci";
 
 /// Runs the OCI runtime's command line. `words` begins with its first option or command.
 fn oci(words: impl Iterator<Item = OsString>) -> Exit {
     Exit((hoist_runtime::cli::main(words) & 0xff) as u8)
 }
 
-fn run(args: Vec<OsString>, daemon: Daemon, printer: Printer) -> Outcome {
+fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> CommandResult {
     // The OCI runtime parses its own arguments.
     if args.get(1).is_some_and(|word| word == "oci") {
         return Ok(oci(args.into_iter().skip(2)));
     }
-    // Before a thread is started: the process may enter a user namespace.
+    // Must run before any thread is started, because the process may enter a user namespace.
     if args.get(1).is_some_and(|word| word == "apptainer") {
         return Ok(Exit(hoist_apptainer::main(args.into_iter().skip(2))));
     }
@@ -74,11 +76,11 @@ fn run(args: Vec<OsString>, daemon: Daemon, printer: Printer) -> Outcome {
         args.remove(1);
         args.push("--help".into());
     }
-    if args.get(1).is_some_and(|word| word == completion::COMMAND) {
-        completion::answer(&args[2..], printer, reach);
+    if args.get(1).is_some_and(|word| word == completion::COMPLETE_COMMAND) {
+        completion::print_candidates(&args[2..], printer, reach);
         return Ok(Exit::OK);
     }
-    if help::is_asked(&args[1..]) {
+    if help::is_requested(&args[1..]) {
         printer.text(help::overview())?;
         return Ok(Exit::OK);
     }
@@ -89,12 +91,19 @@ fn run(args: Vec<OsString>, daemon: Daemon, printer: Printer) -> Outcome {
     let Cli { global, command } = cli;
     match command {
         Command::Daemon(flags) => commands::daemon::run(daemon, *flags, printer),
-        Command::Context { command } => {
-            commands::context::run(command, &choice(&global), &Store::of(&config_dir(&global)), printer)
-        }
-        Command::Lab { command } => {
-            commands::lab::run(command, &global.data_root, &global.run_root, &Store::of(&config_dir(&global)), printer)
-        }
+        Command::Context { command } => commands::context::run(
+            command,
+            &choice(&global),
+            &ContextStore::in_config_dir(&config_dir(&global)),
+            printer,
+        ),
+        Command::Lab { command } => commands::lab::run(
+            command,
+            &global.data_root,
+            &global.run_root,
+            &ContextStore::in_config_dir(&config_dir(&global)),
+            printer,
+        ),
         Command::System { command: SystemCommand::Check } => {
             let daemon = reach(&global).map(|(client, _)| client);
             commands::system::check::run(daemon, &global.data_root, printer)
@@ -105,19 +114,19 @@ fn run(args: Vec<OsString>, daemon: Daemon, printer: Printer) -> Outcome {
         Command::Apptainer(args) => Ok(Exit(hoist_apptainer::main(args.args.into_iter()))),
         mut command => {
             let config_dir = config_dir(&global);
-            let preferences = Preferences::load(&config_dir)?;
+            let preferences = ClientPreferences::load(&config_dir)?;
             let for_queue = commands::is_for_queue(&command);
             let client = client(&global, for_queue)?.with_headers(preferences.headers()?);
             let client = if for_queue { client.for_queue() } else { client };
             preferences.fill(&mut command, &client.host().to_string());
             let proxies = preferences.proxies(&client.host().to_string());
-            let name = contexts::current(&choice(&global), &Store::of(&config_dir))?;
+            let name = contexts::current(&choice(&global), &ContextStore::in_config_dir(&config_dir))?;
             let context = Context { printer, client, name, config_dir, proxies };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let outcome = runtime.block_on(commands::dispatch(&context, command));
             // A pending read of standard input must not delay the exit.
             runtime.shutdown_background();
-            if context.client.heard_old_news() {
+            if context.client.saw_stale_response() {
                 printer.warn(
                     "no leader is reachable: this may be out of date, and nothing can be changed until a majority of managers \
                      is connected",
@@ -160,12 +169,12 @@ fn switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(usize, O
         if flag != name {
             return None;
         }
-        truth(value).map(|on| (index, on.then(|| flag.into())))
+        parse_bool(value).map(|on| (index, on.then(|| flag.into())))
     })
 }
 
 /// The exit code for too few or too many arguments. Invalid flags have another one.
-const ARGUMENTS: u8 = 1;
+const EXIT_WRONG_ARGUMENT_COUNT: u8 = 1;
 
 /// Finds `-i=true` or `-it=false`, in which the value applies only to the last letter, and returns the replacement.
 fn short_switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(usize, Option<OsString>)> {
@@ -179,7 +188,7 @@ fn short_switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(us
             return None;
         }
         let others = &letters[..letters.len() - 1];
-        match truth(value)? {
+        match parse_bool(value)? {
             true => Some((index, Some(format!("-{letters}").into()))),
             false if others.is_empty() => Some((index, None)),
             false => Some((index, Some(format!("-{others}").into()))),
@@ -188,7 +197,7 @@ fn short_switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(us
 }
 
 /// Prints help to standard output. All other errors become a single line with hints.
-fn usage(error: &clap::Error, printer: Printer) -> Outcome {
+fn usage(error: &clap::Error, printer: Printer) -> CommandResult {
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             let text = error.render();
@@ -228,7 +237,8 @@ fn usage(error: &clap::Error, printer: Printer) -> Outcome {
             // clap's usage line contains the flag that it has guessed, so the command's own help is more useful.
             match text(ContextKind::Usage).or_else(|| styled(error, ContextKind::Usage)) {
                 Some(usage) if !typed.starts_with('-') => {
-                    let failure = Failure::usage(format!("unexpected argument {typed:?}")).code(ARGUMENTS);
+                    let failure =
+                        Failure::usage(format!("unexpected argument {typed:?}")).code(EXIT_WRONG_ARGUMENT_COUNT);
                     failure.hint(format!("usage: {}", bare(&usage)))
                 }
                 Some(usage) => Failure::usage(format!("unknown flag {typed}"))
@@ -238,7 +248,7 @@ fn usage(error: &clap::Error, printer: Printer) -> Outcome {
         }
         ErrorKind::MissingRequiredArgument => {
             let names = text(ContextKind::InvalidArg).unwrap_or_default().replace(['<', '>'], "").replace("...", "");
-            Failure::usage(format!("{names} is missing")).code(ARGUMENTS)
+            Failure::usage(format!("{names} is missing")).code(EXIT_WRONG_ARGUMENT_COUNT)
         }
         _ => Failure::usage(invalid_value::describe(error).unwrap_or_else(|| {
             // Use the first paragraph of clap's message, without its prefix.
@@ -302,7 +312,7 @@ fn names(command: &clap::Command) -> Vec<String> {
         .collect()
 }
 
-/// Returns the noun before a mistyped verb.
+/// Returns the parent command of a mistyped subcommand.
 fn parent_of(typed: &str) -> Option<String> {
     let mut before: Option<OsString> = None;
     for word in std::env::args_os().skip(1) {
@@ -319,37 +329,37 @@ fn parent_of(typed: &str) -> Option<String> {
 }
 
 /// Returns the command line's choice of a daemon.
-fn choice(global: &Global) -> Choice {
+fn choice(global: &GlobalFlags) -> DaemonSelection {
     let verify = global.tlsverify || env("DOCKER_TLS_VERIFY").is_some();
     let dir = env("DOCKER_CERT_PATH").map_or_else(|| config_dir(global), PathBuf::from);
-    let usual = TlsFiles::of(&dir);
+    let usual = TlsFiles::in_dir(&dir);
     let tls = verify.then(|| TlsFiles {
         ca: global.tlscacert.clone().unwrap_or(usual.ca),
         cert: global.tlscert.clone().unwrap_or(usual.cert),
         key: global.tlskey.clone().unwrap_or(usual.key),
     });
-    Choice { host: global.host.clone(), context: global.context.clone(), tls }
+    DaemonSelection { host: global.host.clone(), context: global.context.clone(), tls }
 }
 
 /// Returns the client for `-H`, `--context`, `HOIST_HOST`, `DOCKER_HOST` or the current context. Without any of them it
 /// uses the socket in the run root, and starts the daemon if necessary.
-fn client(global: &Global, for_queue: bool) -> Result<Client, Failure> {
-    if let Some(client) = contexts::client(&choice(global), &Store::of(&config_dir(global)))? {
+fn client(global: &GlobalFlags, for_queue: bool) -> Result<Client, Failure> {
+    if let Some(client) = contexts::client(&choice(global), &ContextStore::in_config_dir(&config_dir(global)))? {
         return Ok(client);
     }
     let autostart = Autostart::new(&global.data_root, &global.run_root, for_queue);
-    Ok(Client::new(Host::of_run_root(&autostart.run_root), Some(autostart)))
+    Ok(Client::new(DaemonHost::from_run_root(&autostart.run_root), Some(autostart)))
 }
 
 /// Returns the client for the chosen daemon without starting it, and the directory of the client's configuration.
-fn reach(global: &Global) -> Option<(Client, PathBuf)> {
+fn reach(global: &GlobalFlags) -> Option<(Client, PathBuf)> {
     let dir = config_dir(global);
-    let named = contexts::client(&choice(global), &Store::of(&dir)).ok()?;
-    let own = || Host::of_run_root(&Autostart::new(&global.data_root, &global.run_root, false).run_root);
+    let named = contexts::client(&choice(global), &ContextStore::in_config_dir(&dir)).ok()?;
+    let own = || DaemonHost::from_run_root(&Autostart::new(&global.data_root, &global.run_root, false).run_root);
     Some((named.unwrap_or_else(|| Client::new(own(), None)), dir))
 }
 
-fn config_dir(global: &Global) -> PathBuf {
+fn config_dir(global: &GlobalFlags) -> PathBuf {
     global.config.clone().unwrap_or_else(|| {
         std::env::var_os("HOME").map_or_else(|| PathBuf::from("/root"), PathBuf::from).join(".docker")
     })

@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory};
 use super::args::Cli;
 
 /// The groups' headings, by the commands' `display_order`.
-const GROUPS: [(usize, &str); 6] = [
+const COMMAND_GROUPS: [(usize, &str); 6] = [
     (1, "Compose projects"),
     (2, "Common commands"),
     (3, "Containers"),
@@ -15,7 +15,7 @@ const GROUPS: [(usize, &str); 6] = [
 ];
 
 /// Returns whether a command line asks for the help of `hoist` itself.
-pub fn is_asked(words: &[std::ffi::OsString]) -> bool {
+pub fn is_requested(words: &[std::ffi::OsString]) -> bool {
     match words {
         [] => true,
         [word] => word == "--help" || word == "-h",
@@ -31,7 +31,7 @@ pub fn overview() -> String {
     let width = cli.get_subcommands().filter(shown).map(|command| command.get_name().len()).max().unwrap_or(0);
     let mut out =
         format!("{}\n\nUsage: hoist [OPTIONS] COMMAND\n", cli.get_about().map(ToString::to_string).unwrap_or_default());
-    for (order, head) in GROUPS {
+    for (order, head) in COMMAND_GROUPS {
         out.push_str(&format!("\n{head}:\n"));
         for command in cli.get_subcommands().filter(shown).filter(|command| command.get_display_order() == order) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
@@ -66,7 +66,7 @@ mod tests {
         let cli = Cli::command();
         let lost: Vec<&str> = cli
             .get_subcommands()
-            .filter(|command| !GROUPS.iter().any(|(order, _)| *order == command.get_display_order()))
+            .filter(|command| !COMMAND_GROUPS.iter().any(|(order, _)| *order == command.get_display_order()))
             .map(Command::get_name)
             .collect();
         assert_eq!(lost, [] as [&str; 0]);

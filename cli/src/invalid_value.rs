@@ -73,7 +73,7 @@ mod tests {
     use crate::args::Cli;
 
     #[test]
-    fn messages_say_what_was_expected() {
+    fn invalid_value_messages_state_the_expected_value() {
         for (line, message) in [
             ("up --wait-timeout x", "invalid value \"x\" for --wait-timeout: expected a whole number"),
             (

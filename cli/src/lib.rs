@@ -15,10 +15,10 @@ mod help;
 mod invalid_value;
 pub mod preferences;
 
-pub use args::daemon::{BadDaemonFlag, DaemonFlags};
-pub use commands::daemon::Daemon;
+pub use args::daemon::{DaemonFlags, InvalidDaemonFlag};
+pub use commands::daemon::DaemonEntryPoints;
 pub use entry::main;
 pub use hoist_args as args;
 pub use hoist_cli_base::{
-    Context, Exit, Outcome, client, contexts, credentials, failure, format, printer, progress, spec, stream,
+    CommandResult, Context, Exit, client, contexts, credentials, failure, format, printer, progress, spec, stream,
 };

@@ -26,7 +26,7 @@ use super::{
 /// The settings for commands. Those for registries are in [`credentials`](super::credentials).
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Preferences {
+pub struct ClientPreferences {
     ps_format: String,
     images_format: String,
     networks_format: String,
@@ -43,13 +43,13 @@ pub struct Preferences {
     #[serde(rename = "HttpHeaders")]
     http_headers: BTreeMap<String, String>,
     prune_filters: Vec<String>,
-    proxies: BTreeMap<String, Proxies>,
+    proxies: BTreeMap<String, ProxySettings>,
 }
 
 /// The proxies of one daemon's containers and builds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Proxies {
+struct ProxySettings {
     http_proxy: String,
     https_proxy: String,
     no_proxy: String,
@@ -57,7 +57,7 @@ struct Proxies {
     all_proxy: String,
 }
 
-impl Preferences {
+impl ClientPreferences {
     /// Reads `config.json`, which may be missing.
     pub fn load(dir: &Path) -> Result<Self, Failure> {
         credentials::read_config(dir)
@@ -211,14 +211,14 @@ mod tests {
     use crate::args::Cli;
 
     fn filled(config: &str, line: &str) -> String {
-        let preferences: Preferences = serde_json::from_str(config).unwrap();
+        let preferences: ClientPreferences = serde_json::from_str(config).unwrap();
         let mut command = Cli::try_parse_from(line.split_whitespace()).unwrap().command;
         preferences.fill(&mut command, "unix:///here");
         format!("{command:?}")
     }
 
     #[test]
-    fn the_command_line_counts_first() {
+    fn command_line_flags_override_config_json() {
         let config = r#"{"psFormat": "P", "imagesFormat": "I", "detachKeys": "ctrl-x", "pruneFilters": ["label!=keep", "until=1h"],
             "proxies": {"default": {"httpProxy": "http://d"}, "unix:///here": {"httpsProxy": "https://h"}}, "auths": {}}"#;
         assert!(filled(config, "hoist ps").contains(r#"format: Some("P")"#));
@@ -234,10 +234,10 @@ mod tests {
         assert!(!run.contains("https_proxy=https://h"), "{run}");
         let prune = filled(config, "hoist container prune --filter label=keep");
         assert!(prune.contains(r#"["label=keep", "until=1h"]"#), "{prune}");
-        let preferences: Preferences =
+        let preferences: ClientPreferences =
             serde_json::from_str(r#"{"HttpHeaders": {"X-A": "b", "User-Agent": "no"}}"#).unwrap();
         assert_eq!(preferences.headers().unwrap().len(), 1);
-        let bad: Preferences = serde_json::from_str(r#"{"HttpHeaders": {"a b": "c"}}"#).unwrap();
+        let bad: ClientPreferences = serde_json::from_str(r#"{"HttpHeaders": {"a b": "c"}}"#).unwrap();
         assert!(bad.headers().unwrap_err().message.contains("a b"));
     }
 }

@@ -1,11 +1,11 @@
-//! Errors and warnings about compose files, with their places.
+//! Errors and warnings about compose files, with their source locations.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// A place in a file. Lines and columns count from 1.
+/// A location in a file. Lines and columns count from 1.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct SourceLocation {
     /// The file as it was named, or `-` for standard input.
     pub file: PathBuf,
     pub line: usize,
@@ -13,17 +13,17 @@ pub struct Place {
     pub column: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for SourceLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file.display(), self.line, self.column)
     }
 }
 
-/// An error or a warning: its place, its subject, and what would be correct.
+/// An error or a warning: its location, its subject, and what was expected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The place in a file; `None` if the message is not about one.
-    pub place: Option<Place>,
+    /// The location in a file; `None` if the message is not about one.
+    pub place: Option<SourceLocation>,
     /// The subject (`service "web": ports[0]`), and what is wrong with it.
     pub message: String,
 }
@@ -61,11 +61,11 @@ impl fmt::Display for LoadError {
 impl std::error::Error for LoadError {}
 
 /// Formats a cycle; shortens a long one to its beginning and its end.
-pub(crate) fn circle(names: &[String]) -> String {
-    const SHOWN: usize = 10;
+pub(crate) fn format_cycle(names: &[String]) -> String {
+    const MAX_SHOWN_NAMES: usize = 10;
     match names {
-        [first @ .., last] if first.len() > SHOWN => {
-            format!("{} -> ({} more) -> {last}", first[..SHOWN].join(" -> "), first.len() - SHOWN)
+        [first @ .., last] if first.len() > MAX_SHOWN_NAMES => {
+            format!("{} -> ({} more) -> {last}", first[..MAX_SHOWN_NAMES].join(" -> "), first.len() - MAX_SHOWN_NAMES)
         }
         _ => names.join(" -> "),
     }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn suggestions() {
+    fn nearest_suggests_only_close_matches() {
         let keys = ["image", "init", "ports", "expose", "environment", "env_file"];
         assert_eq!(nearest("imgae", keys), Some("image"));
         assert_eq!(nearest("port", keys), Some("ports"));

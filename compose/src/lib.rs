@@ -13,11 +13,12 @@ mod diagnostic;
 mod load;
 pub mod model;
 
-pub use diagnostic::{Diagnostic, LoadError, Place};
+pub use diagnostic::{Diagnostic, LoadError, SourceLocation};
 pub use load::discover::find_files;
 pub use load::dotenv;
-pub use load::template::{self, Variable};
+pub use load::template::{self, VariableReference};
 pub use load::words;
 pub use load::{
-    ConfigFile, Disk, Faults, Files, LoadOptions, Loaded, LoadedModel, NoFiles, load, load_model, load_str, load_with,
+    ConfigFile, DiskFiles, FileAccess, LoadOptions, LoadedModel, LoadedProject, NoFiles, ServiceErrorPolicy, load,
+    load_model, load_str, load_with,
 };

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use hoist_compose::{ConfigFile, LoadError, LoadOptions, Loaded, load};
+use hoist_compose::{ConfigFile, LoadError, LoadOptions, LoadedProject, load};
 
 fn options(case: &str) -> LoadOptions {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/cases").join(case);
@@ -33,7 +33,7 @@ fn files(mut options: LoadOptions, names: &[&str]) -> LoadOptions {
     options
 }
 
-fn printed(options: &LoadOptions, result: Result<Loaded, LoadError>) -> String {
+fn printed(options: &LoadOptions, result: Result<LoadedProject, LoadError>) -> String {
     let directory = options.current_directory.to_string_lossy().into_owned();
     let cases = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases");
     let (text, warnings) = match result {

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use hoist_compose::{ConfigFile, LoadOptions, Loaded, find_files, load, load_model};
+use hoist_compose::{ConfigFile, LoadOptions, LoadedProject, find_files, load, load_model};
 use tempfile::TempDir;
 
 /// Creates a directory with these files.
@@ -25,17 +25,17 @@ fn options(directory: &Path, env: &[(&str, &str)]) -> LoadOptions {
     options
 }
 
-fn image(loaded: &Loaded) -> &str {
+fn image(loaded: &LoadedProject) -> &str {
     loaded.project.services["web"].image.as_deref().unwrap()
 }
 
-const WEB: &str = "services: {web: {image: \"${IMAGE:-none}\"}}\n";
+const WEB_SERVICE_YAML: &str = "services: {web: {image: \"${IMAGE:-none}\"}}\n";
 
 #[test]
-fn the_nearest_file_and_its_override() {
+fn nearest_compose_file_is_found_with_its_override() {
     let dir = directory(&[
-        ("docker-compose.yml", WEB),
-        ("compose.yaml", WEB),
+        ("docker-compose.yml", WEB_SERVICE_YAML),
+        ("compose.yaml", WEB_SERVICE_YAML),
         ("compose.override.yml", "services: {web: {labels: {over: ridden}}}\n"),
         ("a/b/other.txt", ""),
     ]);
@@ -48,8 +48,11 @@ fn the_nearest_file_and_its_override() {
 }
 
 #[test]
-fn named_files_take_no_override() {
-    let dir = directory(&[("sub/a.yaml", WEB), ("sub/compose.override.yaml", "services: {web: {image: other}}\n")]);
+fn explicit_files_skip_the_override_file() {
+    let dir = directory(&[
+        ("sub/a.yaml", WEB_SERVICE_YAML),
+        ("sub/compose.override.yaml", "services: {web: {image: other}}\n"),
+    ]);
     let mut options = options(dir.path(), &[]);
     options.files = vec![ConfigFile::Path("sub/a.yaml".into())];
     let loaded = load(&options).unwrap();
@@ -61,7 +64,7 @@ fn named_files_take_no_override() {
 }
 
 #[test]
-fn variables_name_files_project_and_profiles() {
+fn compose_variables_select_files_project_name_and_profiles() {
     let dir = directory(&[
         ("one.yaml", "services: {web: {image: one}, extra: {image: x, profiles: [p]}}\n"),
         ("two.yaml", "services: {web: {image: two}}\n"),
@@ -84,9 +87,9 @@ fn variables_name_files_project_and_profiles() {
 }
 
 #[test]
-fn environment_files_in_their_order() {
+fn env_files_are_applied_in_order() {
     let dir = directory(&[
-        ("compose.yaml", WEB),
+        ("compose.yaml", WEB_SERVICE_YAML),
         (".env", "IMAGE=dotenv\n"),
         ("a.env", "IMAGE=a\n"),
         ("b.env", "IMAGE=${IMAGE}-b\n"),
@@ -103,19 +106,19 @@ fn environment_files_in_their_order() {
 }
 
 #[test]
-fn standard_input_is_a_file_of_the_current_directory() {
+fn stdin_is_treated_as_a_file_in_the_current_directory() {
     let dir = directory(&[(".env", "IMAGE=dotenv\n")]);
     let mut options = options(dir.path(), &[]);
-    options.files = vec![ConfigFile::Text { name: "-".into(), text: format!("{WEB}bad: 1\n") }];
+    options.files = vec![ConfigFile::Text { name: "-".into(), text: format!("{WEB_SERVICE_YAML}bad: 1\n") }];
     assert_eq!(load(&options).unwrap_err().to_string(), "-:2:1: unknown key \"bad\"");
-    options.files = vec![ConfigFile::Text { name: "-".into(), text: WEB.into() }];
+    options.files = vec![ConfigFile::Text { name: "-".into(), text: WEB_SERVICE_YAML.into() }];
     let loaded = load(&options).unwrap();
     assert_eq!(image(&loaded), "dotenv");
     assert!(loaded.project.compose_files.is_empty());
 }
 
 #[test]
-fn the_flags_of_config() {
+fn config_flags_disable_load_stages() {
     let dir = directory(&[(
         "sub/compose.yaml",
         "name: n\nservices:\n  web:\n    build: ./web\n    command: \"run ${CMD:?say}\"\n    env_file: [a.env]\n    environment: [FROM_SHELL]\n    ports: [\"${PORT:-80}:80\", \"81:81\"]\n    networks: [missing]\n    volumes: [\"${DATA}:/data\", \"./src:/src\"]\n",
@@ -171,7 +174,7 @@ fn relative_paths_stay_relative_to_the_project() {
 }
 
 #[test]
-fn what_waits_for_variables_is_not_judged() {
+fn uninterpolated_values_are_not_validated() {
     let text = "name: n\nservices:\n  web:\n    image: x\n    scale: ${N}\n    init: ${B}\n    restart: $R\n    mem_limit: ${M:-1g}\n    build: $DIR\n    depends_on: {db: {condition: \"${C}\", required: \"${Q}\"}}\n    wrong: 1\n";
     let dir = directory(&[("compose.yaml", text)]);
     let unfinished = LoadOptions { interpolate: false, ..options(dir.path(), &[]) };

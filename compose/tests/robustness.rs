@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use hoist_compose::model::Project;
-use hoist_compose::{ConfigFile, Faults, Files, LoadOptions, dotenv, load_str, load_with};
+use hoist_compose::{ConfigFile, FileAccess, LoadOptions, ServiceErrorPolicy, dotenv, load_str, load_with};
 use proptest::prelude::*;
 
 fn load(text: &str) -> Result<Project, String> {
@@ -46,7 +46,7 @@ fn copies_of_long_texts_are_bounded() {
 }
 
 #[test]
-fn depth_is_bounded() {
+fn yaml_nesting_depth_is_bounded() {
     for (open, close) in [("[", "]"), ("{a: ", "}")] {
         let text = format!("x-a: {}{}", open.repeat(100_000), close.repeat(100_000));
         let error = load(&text).unwrap_err();
@@ -57,7 +57,7 @@ fn depth_is_bounded() {
 }
 
 #[test]
-fn aliases_count_for_the_depth() {
+fn aliases_count_toward_nesting_depth() {
     let mut text = String::from("x-a0: &a0 [1]\n");
     for i in 1..500 {
         text.push_str(&format!("x-a{i}: &a{i} [*a{}]\n", i - 1));
@@ -67,7 +67,7 @@ fn aliases_count_for_the_depth() {
 }
 
 #[test]
-fn long_chains_of_extends_load_and_what_grows_too_much_is_refused() {
+fn long_extends_chains_load_unless_they_exceed_the_size_limit() {
     let chain = |own: fn(usize) -> String| {
         let mut text = String::from("name: p\nservices:\n");
         // The last service is written first.
@@ -86,9 +86,9 @@ fn long_chains_of_extends_load_and_what_grows_too_much_is_refused() {
 }
 
 /// Files in memory, each of which includes the next.
-struct Includes(usize);
+struct IncludeChain(usize);
 
-impl Files for Includes {
+impl FileAccess for IncludeChain {
     fn read(&self, path: &Path) -> std::io::Result<String> {
         let number: usize = path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
         let include = if number < self.0 { format!("include: [{}.yaml]\n", number + 1) } else { String::new() };
@@ -107,13 +107,13 @@ fn includes_nest_up_to_a_limit() {
         project_name: Some("p".into()),
         ..LoadOptions::new("/project")
     };
-    assert_eq!(load_with(&options, &Includes(50)).unwrap().project.services.len(), 51);
-    let error = load_with(&options, &Includes(1000)).unwrap_err().to_string();
+    assert_eq!(load_with(&options, &IncludeChain(50)).unwrap().project.services.len(), 51);
+    let error = load_with(&options, &IncludeChain(1000)).unwrap_err().to_string();
     assert!(error.contains("50.yaml:1:11: files are included more than 50 levels deep"), "{error}");
 }
 
 #[test]
-fn many_brackets_below_their_keys_load() {
+fn many_unindented_closing_brackets_load() {
     let mut text = String::from("name: p\nservices:\n  web:\n    image: x\n    command: [\n    a\n    ]\n");
     for i in 0..300 {
         text.push_str(&format!("x-{i}: {{\na: [\n1\n],\n}}\n"));
@@ -123,21 +123,21 @@ fn many_brackets_below_their_keys_load() {
 }
 
 #[test]
-fn a_fault_matters_to_those_who_need_the_service() {
+fn invalid_service_fails_the_load_only_when_it_is_needed() {
     let text = "name: p\nservices:\n  web: {image: x}\n  other: {image: x, volumes: [workspace], mem_limit: 512}\n  \
                 last: {image: x, depends_on: [other]}\n";
     let load = |services: &[&str], faults| {
         let services = services.iter().map(|name| (*name).to_owned()).collect();
         load_str(text, &LoadOptions { services, faults, ..LoadOptions::new("/") })
     };
-    assert!(load(&["web"], Faults::Refuse).unwrap().project.services.contains_key("other"));
+    assert!(load(&["web"], ServiceErrorPolicy::Refuse).unwrap().project.services.contains_key("other"));
     for names in [&["other"][..], &["last"], &[]] {
-        let error = load(names, Faults::Refuse).unwrap_err().to_string();
+        let error = load(names, ServiceErrorPolicy::Refuse).unwrap_err().to_string();
         assert!(error.contains("\"workspace\" is not an absolute path"), "{error}");
         assert!(error.contains("512 means 512 bytes; did you mean 512m?"), "{error}");
     }
-    assert_eq!(load(&[], Faults::Check).unwrap().warnings.len(), 2);
-    assert_eq!(load(&[], Faults::PassOver).unwrap().warnings, []);
+    assert_eq!(load(&[], ServiceErrorPolicy::Check).unwrap().warnings.len(), 2);
+    assert_eq!(load(&[], ServiceErrorPolicy::PassOver).unwrap().warnings, []);
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn long_chains_of_dependencies_load() {
 }
 
 #[test]
-fn hashes_are_stable_and_see_changes() {
+fn config_hash_is_stable_and_detects_changes() {
     let hash = |text: &str| {
         let project = load(&format!("name: p\nservices:\n  web: {text}\n")).unwrap();
         project.config_hash(&project.services["web"])
@@ -163,7 +163,7 @@ fn hashes_are_stable_and_see_changes() {
 }
 
 #[test]
-fn the_model_survives_json_and_the_canonical_yaml_loads_as_itself() {
+fn project_round_trips_through_json_and_canonical_yaml() {
     let text = include_str!("cases/services/compose.yaml");
     let project = load(&format!("name: p\n{text}")).unwrap();
     let json = serde_json::to_string(&project).unwrap();
@@ -254,7 +254,7 @@ proptest! {
     #![proptest_config(config(600))]
 
     #[test]
-    fn any_bytes(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let text = String::from_utf8_lossy(&bytes);
         let _ = load(&text);
         let _ = dotenv::parse(&text, &|_| None);
@@ -262,7 +262,7 @@ proptest! {
     }
 
     #[test]
-    fn any_words(text in document()) {
+    fn generated_documents_that_load_round_trip(text in document()) {
         if let Ok(project) = load(&text) {
             // Whatever loads can be printed, and loads again as the same project.
             let printed = project.to_yaml();
@@ -272,7 +272,7 @@ proptest! {
     }
 
     #[test]
-    fn any_service_value(key in prop::sample::select(vec![
+    fn arbitrary_service_values_do_not_panic(key in prop::sample::select(vec![
         "ports", "volumes", "environment", "command", "mem_limit", "depends_on", "networks", "healthcheck", "build",
         "devices", "ulimits", "extra_hosts", "gpus", "deploy", "secrets", "tmpfs", "extends", "env_file", "restart",
     ]), text in "\\PC{0,40}") {

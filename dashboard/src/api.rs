@@ -8,64 +8,70 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use hoist_api::{State, error::ApiError, peer::Peer};
-use hoist_cluster::Access;
+use hoist_api::{ApiState, error::ApiError, peer::ClientIdentity};
+use hoist_cluster::NodeApiAccess;
 use hoist_docker::parse_response;
 use hoist_toolbox::json;
-use hoist_toolbox::{UNRESERVED, percent};
+use hoist_toolbox::{URL_UNRESERVED, percent_encode};
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tower::ServiceExt;
 
-/// Answers are no longer than that, except for those that are streams.
-const LONGEST: usize = 32 << 20;
+/// The maximum size of a response, except for streams.
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
 /// The buffer of a connection to a process.
-const BUFFER: usize = 64 << 10;
+const EXEC_BUFFER_BYTES: usize = 64 << 10;
 
 /// A process's terminal on any node.
-pub type Upgraded = TokioIo<hyper::upgrade::Upgraded>;
+pub type TerminalConnection = TokioIo<hyper::upgrade::Upgraded>;
 
-/// The API's own handlers.
-pub struct Api {
-    state: State,
+/// An in-process client for the API's handlers.
+pub struct InProcessApi {
+    state: ApiState,
     router: Router,
 }
 
 /// Encodes a name as a part of a path or a query.
-pub fn part(text: &str) -> String {
-    percent(text, UNRESERVED)
+pub fn url_encode(text: &str) -> String {
+    percent_encode(text, URL_UNRESERVED)
 }
 
-impl Api {
-    pub fn new(state: State, router: Router) -> Self {
+impl InProcessApi {
+    pub fn new(state: ApiState, router: Router) -> Self {
         Self { state, router }
     }
 
-    /// Returns the answer to a `GET`.
+    /// Sends a `GET` request and parses the response.
     ///
     /// # Errors
-    /// Those of the handler.
-    pub async fn get<T: DeserializeOwned>(&self, peer: Peer, path: &str) -> Result<T, ApiError> {
+    /// Returns the handler's error.
+    pub async fn get<T: DeserializeOwned>(&self, peer: ClientIdentity, path: &str) -> Result<T, ApiError> {
         let answer = self.send(peer, Method::GET, path, None).await?;
         Ok(parse_response(&read(answer).await?)?)
     }
 
-    /// Sends a request and returns the body of the answer.
+    /// Sends a request and returns the response body.
     ///
     /// # Errors
-    /// Those of the handler.
-    pub async fn call(&self, peer: Peer, method: Method, path: &str, body: Option<&Value>) -> Result<Bytes, ApiError> {
+    /// Returns the handler's error.
+    pub async fn call(
+        &self,
+        peer: ClientIdentity,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Bytes, ApiError> {
         read(self.send(peer, method, path, body).await?).await
     }
 
-    /// Sends a request and returns the answer, whose body may be a stream.
+    /// Sends a request and returns the response, whose body may be a stream.
     ///
     /// # Errors
-    /// Those of the handler.
+    /// Returns the handler's error.
     pub async fn send(
         &self,
-        peer: Peer,
+        peer: ClientIdentity,
         method: Method,
         path: &str,
         body: Option<&Value>,
@@ -86,19 +92,19 @@ impl Api {
         Err(ApiError::new(status, message))
     }
 
-    /// Starts a process that was prepared, and returns the connection to its terminal.
+    /// Starts a previously created exec process, and returns the connection to its terminal.
     ///
     /// # Errors
     /// When the process cannot be reached.
-    pub async fn attach(&self, exec: &str, body: &Value) -> Result<Upgraded, ApiError> {
-        let lost =
-            |error: hyper::Error| ApiError::unavailable(format!("the connection to the terminal broke: {error}"));
-        let (ours, theirs) = tokio::io::duplex(BUFFER);
-        let server = hoist_api::node_api(self.router.clone()).serve(Access::All, theirs, self.state.stop.clone());
+    pub async fn attach(&self, exec: &str, body: &Value) -> Result<TerminalConnection, ApiError> {
+        let lost = |error: hyper::Error| ApiError::unavailable(format!("lost the connection to the terminal: {error}"));
+        let (ours, theirs) = tokio::io::duplex(EXEC_BUFFER_BYTES);
+        let server =
+            hoist_api::node_api(self.router.clone()).serve(NodeApiAccess::All, theirs, self.state.stop.clone());
         self.state.tasks.spawn(server);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(ours)).await.map_err(lost)?;
         self.state.tasks.spawn(async move {
-            // Whoever uses the connection notices its end.
+            // The connection's user notices when it closes.
             let _ = connection.with_upgrades().await;
         });
         let mut request = request(Method::POST, &format!("/exec/{exec}/start"), Some(body))?;
@@ -124,6 +130,6 @@ fn request(method: Method, path: &str, body: Option<&Value>) -> Result<Request<B
 }
 
 async fn read(answer: Response) -> Result<Bytes, ApiError> {
-    let broken = |error: axum::Error| ApiError::unavailable(format!("the answer broke off: {error}"));
-    axum::body::to_bytes(answer.into_body(), LONGEST).await.map_err(broken)
+    let broken = |error: axum::Error| ApiError::unavailable(format!("the response was interrupted: {error}"));
+    axum::body::to_bytes(answer.into_body(), MAX_RESPONSE_BYTES).await.map_err(broken)
 }

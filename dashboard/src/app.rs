@@ -2,49 +2,49 @@
 
 use std::sync::Arc;
 
-use hoist_api::State;
+use hoist_api::ApiState;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    api::Api,
-    changes::Changes,
-    data::{disk::Disk, listed::Listed, newer::Answers},
-    samples::Samples,
-    session::Sessions,
-    terminal::Terminals,
-    users::Users,
-    work::Works,
+    api::InProcessApi,
+    changes::ChangeNotifier,
+    data::{disk::DiskUsageCache, listed::ContainerListCache, newer::ImageUpdateCache},
+    samples::MetricsSampler,
+    session::BrowserSessions,
+    terminal::OpenTerminals,
+    users::DashboardUsers,
+    work::ProjectOperations,
 };
 
 /// The state that all pages share. Cloning it is cheap.
 #[derive(Clone)]
-pub struct App(Arc<Parts>);
+pub struct DashboardApp(Arc<DashboardState>);
 
-pub struct Parts {
-    pub state: State,
-    pub api: Api,
-    pub users: Arc<Users>,
-    pub sessions: Sessions,
-    pub samples: Samples,
-    pub changes: Changes,
-    pub works: Works,
-    pub terminals: Terminals,
-    pub listed: Listed,
-    pub newer: Answers,
-    pub disk: Disk,
+pub struct DashboardState {
+    pub state: ApiState,
+    pub api: InProcessApi,
+    pub users: Arc<DashboardUsers>,
+    pub sessions: BrowserSessions,
+    pub samples: MetricsSampler,
+    pub changes: ChangeNotifier,
+    pub works: ProjectOperations,
+    pub terminals: OpenTerminals,
+    pub listed: ContainerListCache,
+    pub newer: ImageUpdateCache,
+    pub disk: DiskUsageCache,
     /// Cancelled when the dashboard is closed.
     pub closed: CancellationToken,
 }
 
-impl App {
-    pub fn new(parts: Parts) -> Self {
+impl DashboardApp {
+    pub fn new(parts: DashboardState) -> Self {
         Self(Arc::new(parts))
     }
 }
 
-impl std::ops::Deref for App {
-    type Target = Parts;
-    fn deref(&self) -> &Parts {
+impl std::ops::Deref for DashboardApp {
+    type Target = DashboardState;
+    fn deref(&self) -> &DashboardState {
         &self.0
     }
 }

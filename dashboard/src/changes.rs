@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-use hoist_store::Wake;
+use hoist_store::WatchWakeup;
 use tokio::sync::watch;
 
-use crate::app::App;
+use crate::app::DashboardApp;
 
 /// How long to wait for a control plane, while the machine joins or leaves a cluster.
-const PAUSE: Duration = Duration::from_secs(2);
+const CONTROL_PLANE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Counts changes; whoever subscribes is woken by them.
-pub struct Changes(watch::Sender<u64>);
+/// Counts changes and wakes subscribers on each one.
+pub struct ChangeNotifier(watch::Sender<u64>);
 
-impl Default for Changes {
+impl Default for ChangeNotifier {
     fn default() -> Self {
         Self(watch::Sender::new(0))
     }
 }
 
-impl Changes {
-    pub fn tell(&self) {
+impl ChangeNotifier {
+    pub fn notify(&self) {
         self.0.send_modify(|count| *count += 1);
     }
 
@@ -34,32 +34,32 @@ impl Changes {
 }
 
 /// Reports changes until the dashboard is closed.
-pub async fn watch(app: &App) {
+pub async fn watch(app: &DashboardApp) {
     tokio::join!(watch_engine(app), watch_cluster(app));
 }
 
-async fn watch_engine(app: &App) {
+async fn watch_engine(app: &DashboardApp) {
     let mut events = app.state.engine.events().subscribe(None);
     while let Some(event) = events.next().await {
-        // Health checks run processes all the time; their results are events of their own.
+        // Health checks run exec processes constantly; their results are reported as separate events.
         if !event.action.starts_with("exec_") && event.action != "top" {
-            app.changes.tell();
+            app.changes.notify();
         }
     }
 }
 
-async fn watch_cluster(app: &App) {
+async fn watch_cluster(app: &DashboardApp) {
     loop {
         if let Some(control) = app.state.member.control() {
             let ((), mut watch) = control.store().watch(|_| ());
             loop {
                 match watch.next().await {
-                    Wake::Commits(commits) if commits.iter().all(|commit| commit.events.is_empty()) => {}
-                    Wake::Commits(_) | Wake::Resync => app.changes.tell(),
-                    Wake::Closed => break,
+                    WatchWakeup::Commits(commits) if commits.iter().all(|commit| commit.events.is_empty()) => {}
+                    WatchWakeup::Commits(_) | WatchWakeup::Resync => app.changes.notify(),
+                    WatchWakeup::Closed => break,
                 }
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(CONTROL_PLANE_RETRY_DELAY).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Pictures of measurements, as SVG without styles of its own.
+//! Charts of metrics, as SVG without inline styles.
 
 use std::fmt::Write as _;
 
@@ -7,33 +7,33 @@ use askama::Template;
 use crate::frame::render;
 
 /// The size of the drawing; the page stretches it.
-const WIDTH: f32 = 300.0;
-const HEIGHT: f32 = 60.0;
+const CHART_WIDTH: f32 = 300.0;
+const CHART_HEIGHT: f32 = 60.0;
 
-/// A number over time, with the last value beside it.
+/// A time series, with its latest value beside it.
 #[derive(Debug, Clone, Default)]
 pub struct Chart {
     pub title: String,
     /// The last value: `12 %`.
     pub now: String,
-    /// What it is a part of: `of 24 GB`.
+    /// The total that the value is a part of: `of 24 GB`.
     pub of: String,
-    /// The times that it may cover, the shortest first: it begins where something is known.
-    pub spans: Spans,
-    /// The highest value, in words.
+    /// The time ranges that the chart may cover, shortest first, so that it starts where the data starts.
+    pub spans: ChartTimeRanges,
+    /// The highest value, formatted.
     pub most: String,
     /// From 0 to 1 in equal steps of time; `None` where nothing was measured.
     pub points: Vec<Option<f32>>,
 }
 
-/// Numbers of points from the end, with their time in words. The last one is used for everything longer.
-pub type Spans = &'static [(usize, &'static str)];
+/// Time ranges, as numbers of trailing points with their labels. The last one is used for all longer series.
+pub type ChartTimeRanges = &'static [(usize, &'static str)];
 
 #[derive(Template)]
 #[template(path = "chart.html")]
-struct Shown<'a> {
+struct ChartTemplate<'a> {
     chart: &'a Chart,
-    /// Empty until something is known.
+    /// Empty until there is data.
     most: &'a str,
     span: &'static str,
     line: String,
@@ -46,13 +46,13 @@ impl Chart {
         let (length, span) =
             self.spans.iter().find(|(length, _)| *length >= known).or(self.spans.last()).copied().unwrap_or_default();
         let (line, area) = paths(&self.points[self.points.len().saturating_sub(length)..]);
-        render(&Shown { chart: self, most: if known == 0 { "" } else { &self.most }, span, line, area })
+        render(&ChartTemplate { chart: self, most: if known == 0 { "" } else { &self.most }, span, line, area })
     }
 }
 
 /// Returns the paths of a line and of the area below it.
 fn paths(points: &[Option<f32>]) -> (String, String) {
-    let step = WIDTH / (points.len().max(2) - 1) as f32;
+    let step = CHART_WIDTH / (points.len().max(2) - 1) as f32;
     let (mut line, mut area) = (String::new(), String::new());
     let mut start: Option<f32> = None;
     let mut last = 0.0;
@@ -60,12 +60,12 @@ fn paths(points: &[Option<f32>]) -> (String, String) {
         let x = place as f32 * step;
         let Some(value) = point else {
             if let Some(start) = start.take() {
-                let _ = write!(area, "L{last:.1} {HEIGHT}L{start:.1} {HEIGHT}Z");
+                let _ = write!(area, "L{last:.1} {CHART_HEIGHT}L{start:.1} {CHART_HEIGHT}Z");
             }
             continue;
         };
-        let y = (HEIGHT - 1.0) * (1.0 - value.clamp(0.0, 1.0)) + 0.5;
-        // A value alone would be a point that nobody sees.
+        let y = (CHART_HEIGHT - 1.0) * (1.0 - value.clamp(0.0, 1.0)) + 0.5;
+        // An isolated value would be an invisible point.
         let is_alone = start.is_none() && points.get(place + 1).is_none_or(Option::is_none);
         let verb = if start.is_some() { 'L' } else { 'M' };
         if is_alone {
@@ -81,7 +81,7 @@ fn paths(points: &[Option<f32>]) -> (String, String) {
         last = x;
     }
     if let Some(start) = start {
-        let _ = write!(area, "L{last:.1} {HEIGHT}L{start:.1} {HEIGHT}Z");
+        let _ = write!(area, "L{last:.1} {CHART_HEIGHT}L{start:.1} {CHART_HEIGHT}Z");
     }
     (line, area)
 }
@@ -89,13 +89,13 @@ fn paths(points: &[Option<f32>]) -> (String, String) {
 /// A row of bars, each with its name.
 #[derive(Debug, Clone, Default, Template)]
 #[template(path = "bars.html")]
-pub struct Bars {
+pub struct BarChart {
     pub title: &'static str,
-    pub bars: Vec<Bar>,
+    pub bars: Vec<ChartBar>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub struct Bar {
+pub struct ChartBar {
     pub name: String,
     pub value: String,
     /// From 0 to 100.
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gaps_stay_gaps() {
+    fn missing_values_leave_gaps_in_the_line() {
         let (line, area) = paths(&[Some(0.0), Some(1.0), None, Some(0.5)]);
         assert_eq!(line, "M0.0 59.5L100.0 0.5M200.0 30.0L300.0 30.0");
         assert_eq!(area, "M0.0 59.5L100.0 0.5L100.0 60L0.0 60ZM200.0 30.0L300.0 30.0L300.0 60L200.0 60Z");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn charts_begin_where_something_is_known() {
+    fn chart_time_range_starts_at_the_first_data() {
         let shown = |known: usize| {
             let points = (0..10).map(|place| (place >= 10 - known).then_some(1.0)).collect();
             Chart { spans: &[(2, "a minute"), (5, "an hour")], points, ..Chart::default() }.show()

@@ -1,4 +1,4 @@
-//! What several pages need to know, read from the engine's and the cluster's memory.
+//! Data shared by several pages, read from the in-memory state of the engine and the cluster.
 
 pub mod attention;
 pub mod containers;

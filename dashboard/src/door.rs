@@ -2,9 +2,9 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use hoist_api::pages::Arrivals;
-use hoist_api::{error::ApiError, peer::Peer};
-use hoist_link::Connection;
+use hoist_api::pages::IncomingConnections;
+use hoist_api::{error::ApiError, peer::ClientIdentity};
+use hoist_link::PeerConnection;
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use tokio::{
@@ -13,24 +13,24 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-use crate::app::App;
+use crate::app::DashboardApp;
 
-/// How long a browser may take for the TLS handshake, and how many may be at it.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-const AT_ONCE: usize = 64;
+/// The TLS handshake timeout, and the maximum number of concurrent handshakes.
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 
-/// A port, and how browsers sign in there.
+/// A listening port and its sign-in method.
 #[derive(Clone)]
-pub struct Door {
-    pub app: App,
+pub struct DashboardEndpoint {
+    pub app: DashboardApp,
     pub port: u16,
     /// For other machines: with TLS, and with passwords instead of links.
     pub is_public: bool,
-    /// The user who opened it, for whom people with passwords act.
-    pub peer: Peer,
+    /// The user who opened the port. Users who sign in with a password act as this user.
+    pub peer: ClientIdentity,
 }
 
-impl Door {
+impl DashboardEndpoint {
     pub fn scheme(&self) -> &'static str {
         if self.is_public { "https" } else { "http" }
     }
@@ -51,7 +51,7 @@ impl Door {
 /// Reads a certificate and its key.
 ///
 /// # Errors
-/// Names the file that is missing or invalid.
+/// Returns an error that names the missing or invalid file.
 pub fn acceptor(certificate: &str, key: &str) -> Result<TlsAcceptor, ApiError> {
     let invalid =
         |path: &str, error: &dyn std::fmt::Display| ApiError::bad_request(format!("cannot use {path}: {error}"));
@@ -75,28 +75,28 @@ pub fn acceptor(certificate: &str, key: &str) -> Result<TlsAcceptor, ApiError> {
 }
 
 /// Accepts connections with TLS, until the dashboard is closed. A slow handshake does not hold up the others.
-pub fn with_tls(app: &App, listener: TcpListener, acceptor: TlsAcceptor) -> Arrivals {
-    let (sender, mut arrived) = mpsc::channel(AT_ONCE);
+pub fn with_tls(app: &DashboardApp, listener: TcpListener, acceptor: TlsAcceptor) -> IncomingConnections {
+    let (sender, mut arrived) = mpsc::channel(MAX_CONCURRENT_HANDSHAKES);
     let tasks = app.state.tasks.clone();
     let accepting = async move {
-        let places = Arc::new(Semaphore::new(AT_ONCE));
+        let places = Arc::new(Semaphore::new(MAX_CONCURRENT_HANDSHAKES));
         while let Ok(place) = places.clone().acquire_owned().await {
             let Ok((stream, _)) = listener.accept().await else {
                 // Probably out of file descriptors: some connections must end first.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            // Small answers must not wait for each other. If this fails, they do.
+            // Disable Nagle's algorithm, which delays small responses. A failure only costs latency.
             let _ = stream.set_nodelay(true);
             let (acceptor, sender) = (acceptor.clone(), sender.clone());
             tasks.spawn(async move {
-                if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
-                    let _ = sender.send(Connection::anonymous(stream)).await;
+                if let Ok(Ok(stream)) = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+                    let _ = sender.send(PeerConnection::anonymous(stream)).await;
                 }
                 drop(place);
             });
         }
     };
     app.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(accepting));
-    Arrivals(Box::pin(futures_util::stream::poll_fn(move |context| arrived.poll_recv(context))))
+    IncomingConnections(Box::pin(futures_util::stream::poll_fn(move |context| arrived.poll_recv(context))))
 }

@@ -1,4 +1,4 @@
-//! The frame around every page.
+//! The layout shared by all pages.
 
 use askama::Template;
 use axum::{
@@ -7,15 +7,15 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use hoist_api::error::ApiError;
-use hoist_toolbox::{UNRESERVED, percent};
+use hoist_toolbox::{URL_UNRESERVED, percent_encode};
 
 use crate::{
-    app::App,
-    session::{Notice, Session},
+    app::DashboardApp,
+    session::{BrowserSession, FlashNotice},
 };
 
 /// The pages in the menu: path, name.
-const MENU: [&[(&str, &str)]; 3] = [
+const MENU_ITEMS: [&[(&str, &str)]; 3] = [
     &[("/", "Overview"), ("/containers", "Containers"), ("/services", "Services"), ("/projects", "Projects")],
     &[("/logs", "Logs"), ("/events", "Events"), ("/jobs", "Jobs"), ("/gpus", "GPUs")],
     &[
@@ -29,29 +29,29 @@ const MENU: [&[(&str, &str)]; 3] = [
 
 /// A page without its frame.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct PageContent {
     pub title: String,
     /// The entry of the menu that it belongs to.
     pub menu: &'static str,
-    /// HTML that templates have made.
+    /// HTML rendered by templates.
     pub body: String,
     /// A container whose log the page follows.
     pub log: String,
-    /// Whether the page stays as it is, because making it again takes work.
+    /// Whether automatic refresh is disabled, because the page is expensive to render.
     pub is_still: bool,
 }
 
 #[derive(Template)]
 #[template(path = "frame.html")]
-struct Frame<'a> {
-    page: &'a Page,
+struct FrameTemplate<'a> {
+    page: &'a PageContent,
     host: &'a str,
-    menu: Vec<Vec<Entry>>,
-    notices: Vec<Notice>,
+    menu: Vec<Vec<MenuEntry>>,
+    notices: Vec<FlashNotice>,
     may_act: bool,
 }
 
-struct Entry {
+struct MenuEntry {
     path: &'static str,
     name: &'static str,
     is_here: bool,
@@ -59,34 +59,34 @@ struct Entry {
 
 #[derive(Template)]
 #[template(path = "bare.html")]
-struct Bare<'a> {
+struct MessageTemplate<'a> {
     title: &'a str,
     text: &'a str,
-    /// Where the browser goes on its own; empty for nowhere.
+    /// The URL that the browser continues to automatically; empty for none.
     next: &'a str,
 }
 
-/// An answer to a browser, or the reason why there is none.
-pub type Shown = Result<Response, Refused>;
+/// A response to a browser, or the error to show instead.
+pub type PageResult = Result<Response, PageError>;
 
 /// An error that a page shows.
 #[derive(Debug)]
-pub struct Refused(ApiError);
+pub struct PageError(ApiError);
 
-impl<E: Into<ApiError>> From<E> for Refused {
+impl<E: Into<ApiError>> From<E> for PageError {
     fn from(error: E) -> Self {
         Self(error.into())
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         let title = match self.0.status {
             StatusCode::NOT_FOUND => "Not found",
             status if status.is_client_error() => "Refused",
             _ => "Not possible now",
         };
-        (self.0.status, bare(title, &self.0.message)).into_response()
+        (self.0.status, message_page(title, &self.0.message)).into_response()
     }
 }
 
@@ -95,37 +95,42 @@ pub fn render(template: &impl Template) -> String {
     template.render().unwrap_or_else(|error| format!("this part cannot be shown: {error}"))
 }
 
-/// Returns a page that says one thing.
-pub fn bare(title: &str, text: &str) -> Html<String> {
-    Html(render(&Bare { title, text, next: "" }))
+/// Returns a page with a single message.
+pub fn message_page(title: &str, text: &str) -> Html<String> {
+    Html(render(&MessageTemplate { title, text, next: "" }))
 }
 
-/// Returns a page from which the browser goes on. A redirect would not do after a link on another site: the browser
-/// would not send the new cookie.
-pub fn onward(title: &str, text: &str, next: &str) -> Html<String> {
-    Html(render(&Bare { title, text, next }))
+/// Returns a page that forwards the browser to `next`. An HTTP redirect would not work after a link on another site,
+/// because the browser would not send the new cookie.
+pub fn forwarding_page(title: &str, text: &str, next: &str) -> Html<String> {
+    Html(render(&MessageTemplate { title, text, next }))
 }
 
-impl App {
+impl DashboardApp {
     /// Puts a page into its frame.
-    pub fn page(&self, session: &Session, page: &Page) -> Shown {
-        let entry = |&(path, name): &(&'static str, &'static str)| Entry { path, name, is_here: path == page.menu };
-        let menu = MENU.iter().map(|group| group.iter().map(entry).collect()).collect();
+    pub fn page(&self, session: &BrowserSession, page: &PageContent) -> PageResult {
+        let entry = |&(path, name): &(&'static str, &'static str)| MenuEntry { path, name, is_here: path == page.menu };
+        let menu = MENU_ITEMS.iter().map(|group| group.iter().map(entry).collect()).collect();
         let facts = self.state.facts();
-        let frame =
-            Frame { page, host: &facts.host_name, menu, notices: session.notices(), may_act: session.may_act() };
+        let frame = FrameTemplate {
+            page,
+            host: &facts.host_name,
+            menu,
+            notices: session.notices(),
+            may_act: session.may_act(),
+        };
         Ok(Html(render(&frame)).into_response())
     }
 }
 
-/// Returns the answer to a form: the page to show next.
-pub fn go(path: &str) -> Shown {
+/// Returns the response to a form: a redirect to the next page.
+pub fn redirect_to(path: &str) -> PageResult {
     Ok(Redirect::to(path).into_response())
 }
 
-/// Returns something that the browser saves as a file, and never shows as a page.
+/// Returns a download, which the browser saves as a file and never renders.
 pub fn attachment(kind: &'static str, name: &str, body: Body) -> Response {
-    let name = percent(name, UNRESERVED);
+    let name = percent_encode(name, URL_UNRESERVED);
     let headers = [
         (header::CONTENT_TYPE, kind.to_owned()),
         (header::CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{name}")),
@@ -133,11 +138,11 @@ pub fn attachment(kind: &'static str, name: &str, body: Body) -> Response {
     (headers, body).into_response()
 }
 
-/// Returns a file of the dashboard itself.
+/// Returns a static asset of the dashboard.
 pub fn file(kind: &'static str, text: &'static str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(kind)),
-        // Another version of the program has other files at the same address.
+        // Another version of Hoist serves different files at the same URL.
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
     ];
     (headers, text).into_response()

@@ -1,4 +1,4 @@
-//! What every request must meet, and the headers of every answer.
+//! The checks on every request, and the headers of every response.
 //!
 //! The port is open on the loopback address only, but any page that a browser shows can send requests there. So a request
 //! must use one of the dashboard's own names (which stops DNS rebinding), must come with a session, and may change
@@ -13,19 +13,19 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{door::Door, frame, pages::enter, session::Session};
+use crate::{door::DashboardEndpoint, frame, pages::enter, session::BrowserSession};
 
 /// The name in links. Browsers send cookies to all ports of a name; only the dashboard uses this one, so that other
 /// servers on the loopback address do not get its cookies. All names under `localhost` mean the machine itself.
-pub const NAME: &str = "hoist.localhost";
+pub const DASHBOARD_HOST: &str = "hoist.localhost";
 
-/// All names that the dashboard answers to, with any port: it may have been forwarded by SSH.
-const NAMES: [&str; 4] = [NAME, "localhost", "127.0.0.1", "[::1]"];
+/// All host names that the dashboard accepts, with any port, because the port may be forwarded by SSH.
+const ALLOWED_HOSTS: [&str; 4] = [DASHBOARD_HOST, "localhost", "127.0.0.1", "[::1]"];
 
 /// Paths that need no session.
-const OPEN: [&str; 4] = ["/enter", "/style.css", "/script.js", "/icon.svg"];
+const PUBLIC_PATHS: [&str; 4] = ["/enter", "/style.css", "/script.js", "/icon.svg"];
 
-const HEADERS: [(HeaderName, &str); 6] = [
+const SECURITY_HEADERS: [(HeaderName, &str); 6] = [
     (
         header::CONTENT_SECURITY_POLICY,
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -39,11 +39,11 @@ const HEADERS: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Refuses what does not meet the conditions, and adds the session to the rest.
-pub async fn guard(With(door): With<Door>, mut request: Request, next: Next) -> Response {
+/// Rejects requests that fail the checks, and adds the session to the others.
+pub async fn guard(With(door): With<DashboardEndpoint>, mut request: Request, next: Next) -> Response {
     let mut response = match check(&door, &request) {
         Ok(session) => {
-            door.app.samples.seen();
+            door.app.samples.mark_viewed();
             if let Some(session) = session {
                 request.extensions_mut().insert(session);
             }
@@ -51,25 +51,25 @@ pub async fn guard(With(door): With<Door>, mut request: Request, next: Next) -> 
             next.run(request).await
         }
         Err((StatusCode::UNAUTHORIZED, ..)) if door.is_public => enter::ask("").into_response(),
-        Err((status, title, text)) => (status, frame::bare(title, text)).into_response(),
+        Err((status, title, text)) => (status, frame::message_page(title, text)).into_response(),
     };
     let headers = response.headers_mut();
-    for (name, value) in HEADERS {
+    for (name, value) in SECURITY_HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
     }
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
     response
 }
 
-type Refusal = (StatusCode, &'static str, &'static str);
+type GuardRejection = (StatusCode, &'static str, &'static str);
 
-fn check(door: &Door, request: &Request) -> Result<Option<Arc<Session>>, Refusal> {
+fn check(door: &DashboardEndpoint, request: &Request) -> Result<Option<Arc<BrowserSession>>, GuardRejection> {
     let headers = request.headers();
-    // Behind TLS, the certificate has proved the name.
+    // With TLS, the certificate has already verified the host name.
     let host = text(headers, &header::HOST).filter(|host| door.is_public || is_ours(host)).ok_or((
         StatusCode::MISDIRECTED_REQUEST,
         "Unknown address",
-        "The dashboard is not here under this name. Run \"hoist dashboard\" for a link.",
+        "The dashboard is not available under this host name. Run \"hoist dashboard\" for a link.",
     ))?;
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD) && !headers.contains_key(header::UPGRADE);
     if !is_read && text(headers, &header::ORIGIN) != Some(format!("{}://{host}", door.scheme()).as_str()) {
@@ -79,7 +79,7 @@ fn check(door: &Door, request: &Request) -> Result<Option<Arc<Session>>, Refusal
             "This request does not come from the dashboard's own pages, so nothing was changed.",
         ));
     }
-    if OPEN.contains(&request.uri().path()) {
+    if PUBLIC_PATHS.contains(&request.uri().path()) {
         return Ok(None);
     }
     let session = cookie(headers, &door.cookie_name()).and_then(|secret| door.app.sessions.find(secret)).ok_or((
@@ -88,7 +88,7 @@ fn check(door: &Door, request: &Request) -> Result<Option<Arc<Session>>, Refusal
         "Run \"hoist dashboard\" in a terminal on this machine, and open the link that it prints.",
     ))?;
     if !is_read && !session.may_act() && request.uri().path() != "/leave" {
-        return Err((StatusCode::FORBIDDEN, "Refused", "You may look here, but not change anything."));
+        return Err((StatusCode::FORBIDDEN, "Refused", "Your account has read-only access."));
     }
     Ok(Some(session))
 }
@@ -102,7 +102,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
 fn is_ours(host: &str) -> bool {
     let is_port = |port: &str| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     let name = host.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(host, |(name, _)| name);
-    NAMES.iter().any(|ours| ours.eq_ignore_ascii_case(name))
+    ALLOWED_HOSTS.iter().any(|ours| ours.eq_ignore_ascii_case(name))
 }
 
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_loopback_names_are_ours() {
+    fn only_loopback_host_names_are_accepted() {
         for host in ["hoist.localhost:1", "localhost", "LOCALHOST:80", "127.0.0.1:8080", "[::1]:9", "[::1]"] {
             assert!(is_ours(host), "{host}");
         }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn cookies_are_told_apart() {
+    fn cookies_are_matched_by_exact_name() {
         let mut headers = HeaderMap::new();
         headers.append(header::COOKIE, HeaderValue::from_static("a=1; hoist-80=x; hoist-8080=y=z"));
         assert_eq!(cookie(&headers, "hoist-8080"), Some("y=z"));

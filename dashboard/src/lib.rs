@@ -1,8 +1,8 @@
 //! hoist-dashboard: Hoist in a browser.
 //!
-//! Lists are made from the engine's and the cluster's memory, on the server, a page at a time. Whatever concerns one
-//! object goes through the API's own handlers ([`api`]), which find its node. Pages work without scripts; one small
-//! script keeps them current and serves terminals.
+//! Lists are rendered on the server, a page at a time, from the in-memory state of the engine and the cluster. Requests
+//! about a single object go through the API's own handlers ([`api`]), which find its node. Pages work without scripts;
+//! one small script keeps them up to date and runs terminals.
 //!
 //! - [`server`]: opens and closes the ports, which are [`door`]s. [`session`]: who is signed in; [`users`]: who may do so
 //!   with a password. [`guard`]: what every request must meet.
@@ -34,4 +34,4 @@ mod users;
 mod wish;
 mod work;
 
-pub use server::Server;
+pub use server::DashboardServer;

@@ -17,55 +17,60 @@ use hoist_proto::clock::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    api::part,
-    app::App,
-    log_lines::{Line, lines, moment},
-    session::Session,
-    text::clock,
-    wish::Wish,
+    api::url_encode,
+    app::DashboardApp,
+    log_lines::{DisplayLogLine, api_timestamp, lines},
+    session::BrowserSession,
+    text::short_time,
+    wish::PageQuery,
 };
 
-/// A page is not fetched more often than this.
-const PACE: Duration = Duration::from_millis(700);
-/// Lines are sent together as long as they are there already, up to this number.
-const TOGETHER: usize = 200;
-/// Shows that the browser still listens.
-const ALIVE: Duration = Duration::from_secs(30);
+/// The minimum interval between two refreshes of a page.
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(700);
+/// The maximum number of already available lines that are sent in one batch.
+const MAX_LINES_PER_BATCH: usize = 200;
+/// The interval of keep-alive messages, which detect a disconnected browser.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 pub async fn live(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
-    wish: Wish,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
     headers: HeaderMap,
 ) -> Response {
     // After a broken connection, the browser names the last event that it has received.
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok()).unwrap_or(wish.text("since"));
     let last = last.parse().unwrap_or_else(|_| app.state.now());
     let events = events(app, session, wish.text("log").to_owned(), last).map(Ok::<_, Infallible>);
-    Sse::new(events).keep_alive(KeepAlive::new().interval(ALIVE)).into_response()
+    Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE_INTERVAL)).into_response()
 }
 
-type Lines = Box<dyn Stream<Item = Line> + Send + Unpin>;
+type LogLineStream = Box<dyn Stream<Item = DisplayLogLine> + Send + Unpin>;
 
-fn events(app: App, session: Arc<Session>, container: String, mut last: Timestamp) -> impl Stream<Item = Event> + Send {
+fn events(
+    app: DashboardApp,
+    session: Arc<BrowserSession>,
+    container: String,
+    mut last: Timestamp,
+) -> impl Stream<Item = Event> + Send {
     async_stream::stream! {
         let mut changes = app.changes.subscribe();
         let mut log = follow(&app, &session, &container, last).await;
         loop {
-            app.samples.seen();
+            app.samples.mark_viewed();
             tokio::select! {
                 () = app.closed.cancelled() => return,
                 changed = changes.changed() => {
                     if changed.is_err() || !app.sessions.has(&session) {
                         return;
                     }
-                    // Browsers pass over events without data.
+                    // Browsers ignore events without data.
                     yield Event::default().event("change").data("now");
                     // The container may have been started again.
                     if log.is_none() {
                         log = follow(&app, &session, &container, last).await;
                     }
-                    tokio::time::sleep(PACE).await;
+                    tokio::time::sleep(MIN_REFRESH_INTERVAL).await;
                 }
                 line = next(&mut log) => {
                     let Some(line) = line else {
@@ -75,7 +80,7 @@ fn events(app: App, session: Arc<Session>, container: String, mut last: Timestam
                     let now = app.state.now();
                     last = line.time;
                     let mut together = vec![shown(&line, now)];
-                    while together.len() < TOGETHER
+                    while together.len() < MAX_LINES_PER_BATCH
                         && let Some(Some(line)) = next(&mut log).now_or_never()
                     {
                         last = line.time;
@@ -88,8 +93,8 @@ fn events(app: App, session: Arc<Session>, container: String, mut last: Timestam
     }
 }
 
-/// Returns the next line; waits for ever without a log.
-async fn next(log: &mut Option<Lines>) -> Option<Line> {
+/// Returns the next line; never completes if there is no log.
+async fn next(log: &mut Option<LogLineStream>) -> Option<DisplayLogLine> {
     match log {
         Some(log) => log.next().await,
         None => std::future::pending().await,
@@ -97,18 +102,24 @@ async fn next(log: &mut Option<Lines>) -> Option<Line> {
 }
 
 /// Opens a container's log after a time. There is none if the container does not exist any more.
-async fn follow(app: &App, session: &Session, container: &str, after: Timestamp) -> Option<Lines> {
+async fn follow(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    container: &str,
+    after: Timestamp,
+) -> Option<LogLineStream> {
     if container.is_empty() {
         return None;
     }
     let after = after.checked_add(jiff::SignedDuration::from_nanos(1)).ok()?;
-    let since = moment(after);
-    let path = format!("/containers/{}/logs?stdout=1&stderr=1&timestamps=1&follow=1&since={since}", part(container));
+    let since = api_timestamp(after);
+    let path =
+        format!("/containers/{}/logs?stdout=1&stderr=1&timestamps=1&follow=1&since={since}", url_encode(container));
     let answer = app.api.send(session.peer.clone(), Method::GET, &path, None).await.ok()?;
     Some(Box::new(lines(answer)))
 }
 
-fn shown(line: &Line, now: Timestamp) -> Value {
+fn shown(line: &DisplayLogLine, now: Timestamp) -> Value {
     let pieces: Vec<[&str; 2]> = line.pieces.iter().map(|piece| [piece.text.as_str(), piece.class.as_str()]).collect();
-    json!([clock(line.time, now), line.is_error, pieces])
+    json!([short_time(line.time, now), line.is_error, pieces])
 }

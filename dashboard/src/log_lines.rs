@@ -1,4 +1,4 @@
-//! Reads the API's answer with a log, from any node, line by line.
+//! Reads a log response of the API, from any node, line by line.
 
 use axum::{
     body::Body,
@@ -12,43 +12,48 @@ use hoist_docker::frames;
 use hoist_proto::clock::Timestamp;
 
 use crate::{
-    api::part,
-    app::App,
-    session::Session,
-    text::{Piece, coloured},
+    api::url_encode,
+    app::DashboardApp,
+    session::BrowserSession,
+    text::{StyledSpan, coloured},
 };
 
 /// A line of a log, ready to be shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Line {
+pub struct DisplayLogLine {
     pub time: Timestamp,
     /// Whether it was written to standard error.
     pub is_error: bool,
-    pub pieces: Vec<Piece>,
+    pub pieces: Vec<StyledSpan>,
 }
 
 /// Reads a part of a container's log, on any node. `what` selects it, as a query of the API: `tail=100`.
 ///
 /// # Errors
 /// When there is no such container, or when its logs are not kept.
-pub async fn read(app: &App, session: &Session, container: &str, what: &str) -> Result<Vec<Line>, ApiError> {
-    let path = format!("/containers/{}/logs?stdout=1&stderr=1&timestamps=1&{what}", part(container));
+pub async fn read(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    container: &str,
+    what: &str,
+) -> Result<Vec<DisplayLogLine>, ApiError> {
+    let path = format!("/containers/{}/logs?stdout=1&stderr=1&timestamps=1&{what}", url_encode(container));
     Ok(lines(app.api.send(session.peer.clone(), Method::GET, &path, None).await?).collect().await)
 }
 
-/// Returns a time as the API reads it.
-pub fn moment(time: Timestamp) -> String {
+/// Formats a time for the API.
+pub fn api_timestamp(time: Timestamp) -> String {
     format!("{}.{:09}", time.as_second(), time.subsec_nanosecond())
 }
 
-/// Returns the lines of an answer that was asked for with times.
-pub fn lines(answer: Response) -> impl Stream<Item = Line> + Send + Unpin {
+/// Returns the lines of a log response that was requested with timestamps.
+pub fn lines(answer: Response) -> impl Stream<Item = DisplayLogLine> + Send + Unpin {
     let kind = answer.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     let is_framed = kind.contains("multiplexed");
     Box::pin(parsed(answer.into_body(), is_framed))
 }
 
-fn parsed(body: Body, is_framed: bool) -> impl Stream<Item = Line> + Send {
+fn parsed(body: Body, is_framed: bool) -> impl Stream<Item = DisplayLogLine> + Send {
     let mut parts = body.into_data_stream();
     async_stream::stream! {
         let mut buffer = BytesMut::new();
@@ -73,11 +78,11 @@ fn take(buffer: &mut BytesMut, is_framed: bool) -> Option<(u8, Bytes)> {
 }
 
 /// Parses `TIME TEXT`.
-fn parse(kind: u8, bytes: &[u8]) -> Option<Line> {
+fn parse(kind: u8, bytes: &[u8]) -> Option<DisplayLogLine> {
     let text = String::from_utf8_lossy(bytes);
     let (time, text) = text.split_once(' ')?;
     let pieces = coloured(text.strip_suffix('\n').unwrap_or(text));
-    Some(Line { time: time.parse().ok()?, is_error: kind == frames::STDERR, pieces })
+    Some(DisplayLogLine { time: time.parse().ok()?, is_error: kind == frames::STDERR, pieces })
 }
 
 #[cfg(test)]
@@ -86,12 +91,12 @@ mod tests {
 
     async fn read(kind: &'static str, body: Vec<u8>) -> Vec<(bool, String)> {
         let answer = Response::builder().header(header::CONTENT_TYPE, kind).body(Body::from(body)).unwrap();
-        let text = |line: &Line| line.pieces.iter().map(|piece| piece.text.as_str()).collect::<String>();
+        let text = |line: &DisplayLogLine| line.pieces.iter().map(|piece| piece.text.as_str()).collect::<String>();
         lines(answer).map(|line| (line.is_error, text(&line))).collect().await
     }
 
     #[tokio::test]
-    async fn both_forms_of_a_log() {
+    async fn multiplexed_and_tty_logs_are_parsed() {
         let mut framed = BytesMut::new();
         frames::put(&mut framed, frames::STDOUT, b"2026-01-01T00:00:00Z a \x1b[31mb\x1b[m\n");
         frames::put(&mut framed, frames::STDERR, b"2026-01-01T00:00:01Z \n");

@@ -1,4 +1,4 @@
-//! The pages: one file each. A page reads what it shows, and says nothing twice.
+//! The pages, one per file. Each page reads only the data that it shows, and shows nothing twice.
 
 pub mod actions;
 pub mod container;

@@ -1,4 +1,4 @@
-//! The table of the dashboard's pages. Nothing that a `GET` answers changes anything.
+//! The dashboard's routes. No `GET` handler changes anything.
 
 use axum::{
     Router,
@@ -7,12 +7,12 @@ use axum::{
     routing::{get, post},
 };
 
-use crate::{door::Door, frame::file, guard::guard, live, pages::*, terminal as terminals};
+use crate::{door::DashboardEndpoint, frame::file, guard::guard, live, pages::*, terminal as terminals};
 
-/// Forms are short.
-const LONGEST: usize = 32 << 10;
+/// The maximum size of a request body; forms are small.
+const MAX_FORM_BYTES: usize = 32 << 10;
 
-pub fn routes(door: Door) -> Router {
+pub fn routes(door: DashboardEndpoint) -> Router {
     let app = door.app.clone();
     Router::new()
         .route("/", get(overview::show))
@@ -58,7 +58,7 @@ pub fn routes(door: Door) -> Router {
         )
         .route("/icon.svg", get(|| async { file("image/svg+xml", include_str!("../assets/icon.svg")) }))
         .fallback(enter::missing)
-        .layer(DefaultBodyLimit::max(LONGEST))
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .layer(middleware::from_fn_with_state(door, guard))
         .with_state(app)
 }

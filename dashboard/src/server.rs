@@ -3,92 +3,92 @@
 use std::{net::Ipv4Addr, pin::Pin, sync::Arc, time::Duration};
 
 use axum::Router;
-use hoist_api::pages::Arrivals;
+use hoist_api::pages::IncomingConnections;
 use hoist_api::{
-    Dashboard, State,
-    dto::dashboard::{Open, Opened, User},
+    ApiState, DashboardControl,
+    dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser},
     error::ApiError,
-    peer::Peer,
+    peer::ClientIdentity,
 };
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
 use crate::{
-    api::Api,
-    app::{App, Parts},
-    changes::{self, Changes},
-    data::{disk::Disk, listed::Listed, newer::Answers},
-    door::{Door, acceptor, with_tls},
+    api::InProcessApi,
+    app::{DashboardApp, DashboardState},
+    changes::{self, ChangeNotifier},
+    data::{disk::DiskUsageCache, listed::ContainerListCache, newer::ImageUpdateCache},
+    door::{DashboardEndpoint, acceptor, with_tls},
     guard,
     routes::routes,
-    samples::{self, Samples},
-    session::Sessions,
-    terminal::Terminals,
-    users::Users,
-    work::Works,
+    samples::{self, MetricsSampler},
+    session::BrowserSessions,
+    terminal::OpenTerminals,
+    users::DashboardUsers,
+    work::ProjectOperations,
 };
 
 /// How long open requests may take when the dashboard is closed.
-const DRAIN: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The dashboard of one daemon, which is closed at first.
-pub struct Server {
-    state: State,
+pub struct DashboardServer {
+    state: ApiState,
     /// The API's own handlers.
     router: Router,
-    users: Arc<Users>,
-    running: Mutex<Option<Running>>,
+    users: Arc<DashboardUsers>,
+    running: Mutex<Option<RunningDashboard>>,
 }
 
-struct Running {
-    app: App,
+struct RunningDashboard {
+    app: DashboardApp,
     /// The port on 127.0.0.1.
     port: u16,
-    /// The address for other machines, as it was asked for.
+    /// The address for other machines, as it was requested.
     public: Option<String>,
     serving: JoinSet<()>,
 }
 
-impl Server {
-    pub fn new(state: State, router: Router) -> Self {
-        let users = Arc::new(Users::open(&state.facts().data_root));
+impl DashboardServer {
+    pub fn new(state: ApiState, router: Router) -> Self {
+        let users = Arc::new(DashboardUsers::open(&state.facts().data_root));
         Self { state, router, users, running: Mutex::default() }
     }
 
-    async fn start(&self, peer: Peer, port: Option<u16>) -> Result<Running, ApiError> {
+    async fn start(&self, peer: ClientIdentity, port: Option<u16>) -> Result<RunningDashboard, ApiError> {
         let wanted = port.map_or_else(|| "a free port".to_owned(), |port| format!("port {port}"));
         let refused = |error| cannot_listen(&format!("{wanted} of 127.0.0.1"), &error);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port.unwrap_or(0))).await.map_err(refused)?;
         let port = listener.local_addr().map_err(refused)?.port();
-        let app = App::new(Parts {
+        let app = DashboardApp::new(DashboardState {
             state: self.state.clone(),
-            api: Api::new(self.state.clone(), self.router.clone()),
+            api: InProcessApi::new(self.state.clone(), self.router.clone()),
             users: self.users.clone(),
-            sessions: Sessions::default(),
-            samples: Samples::default(),
-            changes: Changes::default(),
-            works: Works::default(),
-            terminals: Terminals::default(),
-            listed: Listed::default(),
-            newer: Answers::default(),
-            disk: Disk::default(),
+            sessions: BrowserSessions::default(),
+            samples: MetricsSampler::default(),
+            changes: ChangeNotifier::default(),
+            works: ProjectOperations::default(),
+            terminals: OpenTerminals::default(),
+            listed: ContainerListCache::default(),
+            newer: ImageUpdateCache::default(),
+            disk: DiskUsageCache::default(),
             closed: self.state.stop.child_token(),
         });
         let background = app.clone();
         self.state.tasks.spawn(app.closed.clone().run_until_cancelled_owned(async move {
             tokio::join!(samples::measure(&background), changes::watch(&background));
         }));
-        let mut running = Running { port, public: None, serving: JoinSet::new(), app: app.clone() };
-        running.serve(Arrivals::plain(listener), Door { app, port, is_public: false, peer });
+        let mut running = RunningDashboard { port, public: None, serving: JoinSet::new(), app: app.clone() };
+        running.serve(IncomingConnections::plain(listener), DashboardEndpoint { app, port, is_public: false, peer });
         tracing::info!(port, "the dashboard is open on 127.0.0.1");
         Ok(running)
     }
 
-    /// Ends the sessions of a person whose role or password has changed.
+    /// Ends the sessions of a user whose role or password has changed.
     async fn sign_out(&self, name: &str) {
         if let Some(running) = &*self.running.lock().await {
-            running.app.sessions.end_of(name);
+            running.app.sessions.end_user_sessions(name);
         }
     }
 }
@@ -97,8 +97,8 @@ fn cannot_listen(place: &str, error: &std::io::Error) -> ApiError {
     ApiError::conflict(format!("the dashboard cannot listen on {place}: {error}"))
 }
 
-impl Running {
-    fn serve(&mut self, arrivals: Arrivals, door: Door) {
+impl RunningDashboard {
+    fn serve(&mut self, arrivals: IncomingConnections, door: DashboardEndpoint) {
         let closed = door.app.closed.clone();
         let pages = routes(door);
         self.serving.spawn(async move {
@@ -109,7 +109,12 @@ impl Running {
     }
 
     /// Opens the port for other machines; returns the address for their browsers.
-    async fn open_to_others(&mut self, peer: Peer, asked: &Open, address: &str) -> Result<String, ApiError> {
+    async fn open_to_others(
+        &mut self,
+        peer: ClientIdentity,
+        asked: &DashboardOpenRequest,
+        address: &str,
+    ) -> Result<String, ApiError> {
         if self.public.as_deref().is_some_and(|open| open != address) {
             return Err(ApiError::conflict(
                 "the dashboard is open to other machines on another address: run \"hoist dashboard --stop\" first",
@@ -120,7 +125,7 @@ impl Running {
             let listener = TcpListener::bind(address).await.map_err(|error| cannot_listen(address, &error))?;
             let port = listener.local_addr().map_err(|error| cannot_listen(address, &error))?.port();
             let arrivals = with_tls(&self.app, listener, acceptor);
-            self.serve(arrivals, Door { app: self.app.clone(), port, is_public: true, peer });
+            self.serve(arrivals, DashboardEndpoint { app: self.app.clone(), port, is_public: true, peer });
             self.public = Some(address.to_owned());
             tracing::info!(address, "the dashboard is open to other machines");
         }
@@ -131,8 +136,12 @@ impl Running {
     }
 }
 
-impl Dashboard for Server {
-    fn open(&self, peer: Peer, asked: Open) -> Answer<'_, Result<Opened, ApiError>> {
+impl DashboardControl for DashboardServer {
+    fn open(
+        &self,
+        peer: ClientIdentity,
+        asked: DashboardOpenRequest,
+    ) -> BoxedFuture<'_, Result<DashboardOpenResponse, ApiError>> {
         Box::pin(async move {
             if asked.address.is_some() && self.users.list().is_empty() {
                 return Err(ApiError::conflict(
@@ -152,19 +161,24 @@ impl Dashboard for Server {
             }
             if let Some(address) = &asked.address {
                 let url = open.open_to_others(peer, &asked, address).await?;
-                return Ok(Opened { url, port });
+                return Ok(DashboardOpenResponse { url, port });
             }
-            let token = open.app.sessions.invite(peer);
-            Ok(Opened { url: format!("http://{}:{port}/enter?token={token}", guard::NAME), port })
+            let token = open.app.sessions.create_sign_in_token(peer);
+            Ok(DashboardOpenResponse {
+                url: format!("http://{}:{port}/enter?token={token}", guard::DASHBOARD_HOST),
+                port,
+            })
         })
     }
 
-    fn close(&self) -> Answer<'_, bool> {
+    fn close(&self) -> BoxedFuture<'_, bool> {
         Box::pin(async move {
-            let Some(Running { app, mut serving, .. }) = self.running.lock().await.take() else { return false };
+            let Some(RunningDashboard { app, mut serving, .. }) = self.running.lock().await.take() else {
+                return false;
+            };
             app.closed.cancel();
-            // The ports are free at once; requests that take longer are broken off.
-            let ended = tokio::time::timeout(DRAIN, async { while serving.join_next().await.is_some() {} });
+            // The ports are released immediately; requests that outlast the timeout are aborted.
+            let ended = tokio::time::timeout(DRAIN_TIMEOUT, async { while serving.join_next().await.is_some() {} });
             if ended.await.is_err() {
                 serving.shutdown().await;
             }
@@ -173,11 +187,11 @@ impl Dashboard for Server {
         })
     }
 
-    fn users(&self) -> Vec<User> {
+    fn users(&self) -> Vec<DashboardUser> {
         self.users.list()
     }
 
-    fn add_user(&self, user: User) -> Answer<'_, Result<(), ApiError>> {
+    fn add_user(&self, user: DashboardUser) -> BoxedFuture<'_, Result<(), ApiError>> {
         Box::pin(async move {
             let name = user.name.clone();
             self.users.add(user).await?;
@@ -186,7 +200,7 @@ impl Dashboard for Server {
         })
     }
 
-    fn remove_user(&self, name: String) -> Answer<'_, Result<(), ApiError>> {
+    fn remove_user(&self, name: String) -> BoxedFuture<'_, Result<(), ApiError>> {
         Box::pin(async move {
             self.users.remove(&name)?;
             self.sign_out(&name).await;

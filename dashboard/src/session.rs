@@ -6,46 +6,46 @@ use std::{
     time::Duration,
 };
 
-use hoist_api::peer::Peer;
+use hoist_api::peer::ClientIdentity;
 use hoist_toolbox::{hex, random};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::users::Role;
+use crate::users::DashboardRole;
 
-/// How long a link signs in, and how long a session lasts.
-const LINK: Duration = Duration::from_secs(60);
-pub const SESSION: Duration = Duration::from_secs(12 * 3600);
+/// How long a sign-in link is valid, and how long a session lasts.
+const SIGN_IN_LINK_TTL: Duration = Duration::from_secs(60);
+pub const SESSION_TTL: Duration = Duration::from_secs(12 * 3600);
 
 /// The hash of a secret.
-type Key = [u8; 32];
+type SecretHash = [u8; 32];
 
 /// Links that were not used yet, and browsers that are signed in.
 #[derive(Default)]
-pub struct Sessions {
-    invited: Mutex<HashMap<Key, (Peer, Instant)>>,
-    open: Mutex<HashMap<Key, Arc<Session>>>,
+pub struct BrowserSessions {
+    invited: Mutex<HashMap<SecretHash, (ClientIdentity, Instant)>>,
+    open: Mutex<HashMap<SecretHash, Arc<BrowserSession>>>,
 }
 
 /// A browser that is signed in.
-pub struct Session {
+pub struct BrowserSession {
     /// The user on this machine for whom it acts: the one who ran `hoist dashboard`.
-    pub peer: Peer,
-    /// The person who signed in with a password, and what that person may do.
-    pub user: Option<(String, Role)>,
-    key: Key,
+    pub peer: ClientIdentity,
+    /// The user who signed in with a password, and their role.
+    pub user: Option<(String, DashboardRole)>,
+    key: SecretHash,
     ends: Instant,
-    notices: Mutex<Vec<Notice>>,
+    notices: Mutex<Vec<FlashNotice>>,
 }
 
 /// The outcome of an action, which the next page shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Notice {
+pub struct FlashNotice {
     pub text: String,
     pub is_bad: bool,
 }
 
-fn key(secret: &str) -> Key {
+fn key(secret: &str) -> SecretHash {
     Sha256::digest(secret.as_bytes()).into()
 }
 
@@ -57,70 +57,70 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Sessions {
+impl BrowserSessions {
     /// Returns a token that signs in one browser, once.
-    pub fn invite(&self, peer: Peer) -> String {
+    pub fn create_sign_in_token(&self, peer: ClientIdentity) -> String {
         let token = secret();
         let mut invited = lock(&self.invited);
         let now = Instant::now();
         invited.retain(|_, (_, ends)| *ends > now);
-        invited.insert(key(&token), (peer, now + LINK));
+        invited.insert(key(&token), (peer, now + SIGN_IN_LINK_TTL));
         token
     }
 
     /// Exchanges a token for the secret of a new session.
-    pub fn enter(&self, token: &str) -> Option<String> {
+    pub fn redeem_token(&self, token: &str) -> Option<String> {
         let now = Instant::now();
         let (peer, _) = lock(&self.invited).remove(&key(token)).filter(|(_, ends)| *ends > now)?;
         Some(self.begin(peer, None))
     }
 
     /// Returns the secret of a new session.
-    pub fn begin(&self, peer: Peer, user: Option<(String, Role)>) -> String {
+    pub fn begin(&self, peer: ClientIdentity, user: Option<(String, DashboardRole)>) -> String {
         let secret = secret();
-        let ends = Instant::now() + SESSION;
+        let ends = Instant::now() + SESSION_TTL;
         let peer = match &user {
             Some((name, _)) => peer.on_behalf_of(name),
             None => peer,
         };
-        let session = Session { peer, user, key: key(&secret), ends, notices: Mutex::default() };
+        let session = BrowserSession { peer, user, key: key(&secret), ends, notices: Mutex::default() };
         let mut open = lock(&self.open);
         open.retain(|_, session| !session.is_over());
         open.insert(session.key, Arc::new(session));
         secret
     }
 
-    /// Ends all sessions of a person who signed in with a password.
-    pub fn end_of(&self, name: &str) {
-        let is_theirs = |session: &Session| session.user.as_ref().is_some_and(|(user, _)| user == name);
+    /// Ends all sessions of a user who signed in with a password.
+    pub fn end_user_sessions(&self, name: &str) {
+        let is_theirs = |session: &BrowserSession| session.user.as_ref().is_some_and(|(user, _)| user == name);
         lock(&self.open).retain(|_, session| !is_theirs(session));
     }
 
-    pub fn find(&self, secret: &str) -> Option<Arc<Session>> {
+    pub fn find(&self, secret: &str) -> Option<Arc<BrowserSession>> {
         lock(&self.open).get(&key(secret)).filter(|session| !session.is_over()).cloned()
     }
 
-    pub fn leave(&self, session: &Session) {
+    pub fn end_session(&self, session: &BrowserSession) {
         lock(&self.open).remove(&session.key);
     }
 
     /// Returns whether a session that was found earlier still exists.
-    pub fn has(&self, session: &Session) -> bool {
+    pub fn has(&self, session: &BrowserSession) -> bool {
         !session.is_over() && lock(&self.open).contains_key(&session.key)
     }
 }
 
-impl Session {
+impl BrowserSession {
     fn is_over(&self) -> bool {
         Instant::now() >= self.ends
     }
 
     /// Returns whether it may change something.
     pub fn may_act(&self) -> bool {
-        self.user.as_ref().is_none_or(|(_, role)| *role == Role::Act)
+        self.user.as_ref().is_none_or(|(_, role)| *role == DashboardRole::Act)
     }
 
-    /// Returns the name of the person who uses it.
+    /// Returns the name of the session's user.
     pub fn name(&self) -> String {
         self.peer.name()
     }
@@ -130,12 +130,12 @@ impl Session {
     }
 
     /// Shows a text on the session's next page.
-    pub fn tell(&self, text: impl Into<String>, is_bad: bool) {
-        lock(&self.notices).push(Notice { text: text.into(), is_bad });
+    pub fn add_notice(&self, text: impl Into<String>, is_bad: bool) {
+        lock(&self.notices).push(FlashNotice { text: text.into(), is_bad });
     }
 
-    /// Returns what was not shown yet.
-    pub fn notices(&self) -> Vec<Notice> {
+    /// Returns the notices that have not been shown yet.
+    pub fn notices(&self) -> Vec<FlashNotice> {
         std::mem::take(&mut lock(&self.notices))
     }
 }
@@ -145,26 +145,26 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_link_is_good_once_and_soon() {
-        let sessions = Sessions::default();
-        let token = sessions.invite(Peer::default());
-        let secret = sessions.enter(&token).unwrap();
-        assert!(sessions.enter(&token).is_none());
+    async fn sign_in_link_is_single_use_and_expires() {
+        let sessions = BrowserSessions::default();
+        let token = sessions.create_sign_in_token(ClientIdentity::default());
+        let secret = sessions.redeem_token(&token).unwrap();
+        assert!(sessions.redeem_token(&token).is_none());
         assert!(sessions.find(&secret).is_some() && sessions.find(&token).is_none());
-        let late = sessions.invite(Peer::default());
-        tokio::time::advance(LINK).await;
-        assert!(sessions.enter(&late).is_none());
-        tokio::time::advance(SESSION).await;
+        let late = sessions.create_sign_in_token(ClientIdentity::default());
+        tokio::time::advance(SIGN_IN_LINK_TTL).await;
+        assert!(sessions.redeem_token(&late).is_none());
+        tokio::time::advance(SESSION_TTL).await;
         assert!(sessions.find(&secret).is_none());
     }
 
     #[tokio::test]
-    async fn whoever_leaves_is_out() {
-        let sessions = Sessions::default();
-        let secret = sessions.enter(&sessions.invite(Peer::default())).unwrap();
+    async fn signing_out_ends_the_session() {
+        let sessions = BrowserSessions::default();
+        let secret = sessions.redeem_token(&sessions.create_sign_in_token(ClientIdentity::default())).unwrap();
         let session = sessions.find(&secret).unwrap();
         assert!(sessions.has(&session));
-        sessions.leave(&session);
+        sessions.end_session(&session);
         assert!(!sessions.has(&session) && sessions.find(&secret).is_none());
     }
 }

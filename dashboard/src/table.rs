@@ -4,19 +4,19 @@ use std::cmp::Ordering;
 
 use askama::Template;
 
-use crate::{frame::render, text::count, wish::Wish};
+use crate::{frame::render, text::count, wish::PageQuery};
 
 /// Rows on a page.
-const ROWS: usize = 100;
-/// Up to this many rows are seen at a glance.
-const SHORT: usize = 10;
+const ROWS_PER_PAGE: usize = 100;
+/// Tables with at most this many rows need no filter field.
+const MAX_ROWS_WITHOUT_FILTER: usize = 10;
 
 /// Longer texts are cut off in the columns of the class `short`.
-const NARROW: usize = 24;
+const SHORT_COLUMN_CHARS: usize = 24;
 
 /// The meaning of a state, for its colour and its sign.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Tone {
+pub enum StatusTone {
     Bad,
     Warn,
     Busy,
@@ -25,7 +25,7 @@ pub enum Tone {
     Idle,
 }
 
-impl Tone {
+impl StatusTone {
     /// Returns the class of the style sheet.
     pub fn class(self) -> &'static str {
         match self {
@@ -40,57 +40,57 @@ impl Tone {
 
 /// A column's heading, and how its cells are shown.
 #[derive(Debug, Clone, Copy)]
-pub struct Column {
+pub struct TableColumn {
     pub title: &'static str,
     /// `number`, or `short` for one line; `wide` or `wider` if the column is left out on narrower screens.
     pub class: &'static str,
 }
 
-pub const fn column(title: &'static str, class: &'static str) -> Column {
-    Column { title, class }
+pub const fn column(title: &'static str, class: &'static str) -> TableColumn {
+    TableColumn { title, class }
 }
 
-/// A cell: a text that may lead somewhere, with a smaller one below.
+/// A cell: a text with an optional link, and a smaller text below it.
 #[derive(Debug, Clone, Default)]
-pub struct Cell {
+pub struct TableCell {
     pub text: String,
     pub below: String,
     pub link: String,
-    /// The whole text, where the page may show a part of it.
+    /// The full text, if the page may truncate it.
     pub title: String,
     /// For states.
-    pub tone: Option<Tone>,
-    /// The order among others, if it is not that of the texts.
+    pub tone: Option<StatusTone>,
+    /// The sort key, if the cell is not sorted by its text.
     order: Option<f64>,
 }
 
-impl From<String> for Cell {
+impl From<String> for TableCell {
     fn from(text: String) -> Self {
         Self { text, ..Self::default() }
     }
 }
 
-impl From<&str> for Cell {
+impl From<&str> for TableCell {
     fn from(text: &str) -> Self {
         text.to_owned().into()
     }
 }
 
-impl Cell {
+impl TableCell {
     pub fn link(text: impl Into<String>, link: impl Into<String>) -> Self {
         Self { text: text.into(), link: link.into(), ..Self::default() }
     }
 
-    pub fn state(tone: Tone, text: impl Into<String>) -> Self {
+    pub fn state(tone: StatusTone, text: impl Into<String>) -> Self {
         Self { text: text.into(), tone: Some(tone), order: Some(f64::from(tone as u8)), ..Self::default() }
     }
 
-    /// A number, as people read it.
+    /// Creates a cell with a formatted number and its sort key.
     pub fn number(text: impl Into<String>, order: f64) -> Self {
         Self { text: text.into(), order: Some(order), ..Self::default() }
     }
 
-    /// Adds what is shown when the pointer is on it.
+    /// Adds a tooltip.
     pub fn titled(self, title: String) -> Self {
         Self { title, ..self }
     }
@@ -112,41 +112,45 @@ impl Cell {
     }
 
     fn class(&self) -> &'static str {
-        self.tone.map_or("", Tone::class)
+        self.tone.map_or("", StatusTone::class)
     }
 
-    /// Returns what to show of a cell in a narrow column when the pointer is on it.
+    /// Returns the tooltip of a cell in a narrow column.
     fn hint(&self) -> &str {
-        if self.title.is_empty() && self.text.len().max(self.below.len()) > NARROW { &self.text } else { &self.title }
+        if self.title.is_empty() && self.text.len().max(self.below.len()) > SHORT_COLUMN_CHARS {
+            &self.text
+        } else {
+            &self.title
+        }
     }
 }
 
 /// A button that changes something.
 #[derive(Debug, Clone)]
-pub struct Button {
-    /// What it does: `Restart`.
+pub struct ActionButton {
+    /// The action: `Restart`.
     pub text: &'static str,
-    /// What it does it to.
+    /// The action's target.
     pub to: String,
     /// The path of the form.
     pub path: String,
 }
 
-/// A row. The first cell that leads somewhere names it.
+/// A row. It is named by its first cell with a link.
 #[derive(Debug, Clone, Default)]
-pub struct Row {
-    pub cells: Vec<Cell>,
-    pub buttons: Vec<Button>,
+pub struct TableRow {
+    pub cells: Vec<TableCell>,
+    pub buttons: Vec<ActionButton>,
 }
 
 /// A table before it is filtered and sorted. Columns in which no row has anything are left out.
 #[derive(Debug)]
-pub struct Table {
+pub struct DataTable {
     /// The noun for one row, in lower case.
     pub noun: &'static str,
-    pub columns: &'static [Column],
-    pub rows: Vec<Row>,
-    /// The sentences that an empty table is replaced by, with commands to type between quotation marks.
+    pub columns: &'static [TableColumn],
+    pub rows: Vec<TableRow>,
+    /// The text shown instead of an empty table, with commands in quotation marks.
     pub empty: &'static str,
 }
 
@@ -155,8 +159,8 @@ pub fn with_commands(text: &str) -> Vec<(bool, &str)> {
     text.split('"').enumerate().map(|(place, part)| (place % 2 == 1, part)).collect()
 }
 
-struct Heading {
-    /// The column's place in the rows.
+struct ColumnHeading {
+    /// The column's index in the rows.
     place: usize,
     title: &'static str,
     class: &'static str,
@@ -167,10 +171,10 @@ struct Heading {
     sorted: &'static str,
 }
 
-impl Heading {
+impl ColumnHeading {
     /// Returns the column's cell in a row.
-    fn cell<'a>(&self, row: &'a Row) -> &'a Cell {
-        static NONE: Cell = Cell {
+    fn cell<'a>(&self, row: &'a TableRow) -> &'a TableCell {
+        static EMPTY_CELL: TableCell = TableCell {
             text: String::new(),
             below: String::new(),
             link: String::new(),
@@ -178,30 +182,30 @@ impl Heading {
             tone: None,
             order: None,
         };
-        row.cells.get(self.place).unwrap_or(&NONE)
+        row.cells.get(self.place).unwrap_or(&EMPTY_CELL)
     }
 }
 
 #[derive(Template)]
 #[template(path = "table.html")]
-struct Shown<'a> {
+struct TableTemplate<'a> {
     id: String,
-    wish: &'a Wish,
-    headings: Vec<Heading>,
-    rows: &'a [Row],
+    wish: &'a PageQuery,
+    headings: Vec<ColumnHeading>,
+    rows: &'a [TableRow],
     has_buttons: bool,
     noun: &'static str,
     empty: Vec<(bool, &'static str)>,
     filter: &'a str,
-    around: Around,
+    around: TableControls,
 }
 
-/// What stands around the rows.
+/// The pagination, sorting and filter controls around the rows.
 #[derive(Default)]
-struct Around {
+struct TableControls {
     /// `1–100 of 1234 containers`.
     span: String,
-    /// The addresses of the pages before and after this one.
+    /// The URLs of the previous and the next page.
     before: String,
     after: String,
     /// Whether headings sort the rows.
@@ -210,46 +214,46 @@ struct Around {
     is_long: bool,
 }
 
-impl Table {
-    /// Renders the part that a page's address asks for, with a field that filters.
-    pub fn show(mut self, wish: &Wish) -> String {
+impl DataTable {
+    /// Renders the part that the page's query selects, with a filter field.
+    pub fn show(mut self, wish: &PageQuery) -> String {
         let filled = self.filled();
-        let is_long = self.rows.len() > SHORT || !wish.text("q").is_empty();
+        let is_long = self.rows.len() > MAX_ROWS_WITHOUT_FILTER || !wish.text("q").is_empty();
         self.arrange(wish);
-        let page = wish.number("page").unwrap_or(1).clamp(1, self.rows.len().div_ceil(ROWS).max(1));
-        let from = (page - 1) * ROWS;
-        let to = self.rows.len().min(from + ROWS);
+        let page = wish.number("page").unwrap_or(1).clamp(1, self.rows.len().div_ceil(ROWS_PER_PAGE).max(1));
+        let from = (page - 1) * ROWS_PER_PAGE;
+        let to = self.rows.len().min(from + ROWS_PER_PAGE);
         let link =
             |page: usize, exists: bool| if exists { wish.with("page", &page.to_string()) } else { String::new() };
         let all = count(self.rows.len(), self.noun);
-        let span = if self.rows.len() > ROWS { format!("{}–{to} of {all}", from + 1) } else { all };
+        let span = if self.rows.len() > ROWS_PER_PAGE { format!("{}–{to} of {all}", from + 1) } else { all };
         let after = link(page + 1, to < self.rows.len());
-        let around = Around { span, before: link(page - 1, page > 1), after, is_sorted: true, is_long };
+        let around = TableControls { span, before: link(page - 1, page > 1), after, is_sorted: true, is_long };
         self.render(wish, &filled, &self.rows[from..to], around)
     }
 
     /// Renders the first rows as they are, for a table that is only a part of a page.
     pub fn plain(self) -> String {
-        let rows = &self.rows[..self.rows.len().min(ROWS)];
+        let rows = &self.rows[..self.rows.len().min(ROWS_PER_PAGE)];
         let span = match self.rows.len() {
-            all if all > ROWS => format!("The first {ROWS} of {}", count(all, self.noun)),
+            all if all > ROWS_PER_PAGE => format!("The first {ROWS_PER_PAGE} of {}", count(all, self.noun)),
             _ => String::new(),
         };
-        self.render(&Wish::default(), &self.filled(), rows, Around { span, ..Around::default() })
+        self.render(&PageQuery::default(), &self.filled(), rows, TableControls { span, ..TableControls::default() })
     }
 
     /// Returns whether each column has something in any row.
     fn filled(&self) -> Vec<bool> {
         let is_filled = |place: usize| {
-            let has_text = |cell: &Cell| !cell.text.is_empty() || !cell.below.is_empty();
+            let has_text = |cell: &TableCell| !cell.text.is_empty() || !cell.below.is_empty();
             self.rows.iter().any(|row| row.cells.get(place).is_some_and(has_text))
         };
         (0..self.columns.len()).map(is_filled).collect()
     }
 
-    fn render(&self, wish: &Wish, filled: &[bool], rows: &[Row], around: Around) -> String {
+    fn render(&self, wish: &PageQuery, filled: &[bool], rows: &[TableRow], around: TableControls) -> String {
         let (sort, down) = order(wish);
-        let heading = |(place, column): (usize, &Column)| {
+        let heading = |(place, column): (usize, &TableColumn)| {
             let is_sorted = sort == column.title;
             let next = if is_sorted && !down { format!("-{}", column.title) } else { column.title.to_owned() };
             let sorted = match (is_sorted, down) {
@@ -259,9 +263,9 @@ impl Table {
             };
             let link = if around.is_sorted { wish.with("sort", &next) } else { String::new() };
             let is_named = column.class.contains("number");
-            Heading { place, title: column.title, class: column.class, is_named, link, sorted }
+            ColumnHeading { place, title: column.title, class: column.class, is_named, link, sorted }
         };
-        render(&Shown {
+        render(&TableTemplate {
             id: format!("table-{}", self.noun.replace(' ', "-")),
             wish,
             headings: self.columns.iter().enumerate().filter(|(place, _)| filled[*place]).map(heading).collect(),
@@ -274,11 +278,11 @@ impl Table {
         })
     }
 
-    fn arrange(&mut self, wish: &Wish) {
+    fn arrange(&mut self, wish: &PageQuery) {
         let words = wish.text("q").to_lowercase();
         if !words.is_empty() {
             let fits =
-                |row: &Row| words.split_whitespace().all(|word| row.cells.iter().any(|cell| cell.contains(word)));
+                |row: &TableRow| words.split_whitespace().all(|word| row.cells.iter().any(|cell| cell.contains(word)));
             self.rows.retain(fits);
         }
         let (sort, down) = order(wish);
@@ -294,7 +298,7 @@ impl Table {
 }
 
 /// Returns the column to sort by, and whether the order is reversed.
-fn order(wish: &Wish) -> (&str, bool) {
+fn order(wish: &PageQuery) -> (&str, bool) {
     let sort = wish.text("sort");
     sort.strip_prefix('-').map_or((sort, false), |sort| (sort, true))
 }
@@ -303,24 +307,25 @@ fn order(wish: &Wish) -> (&str, bool) {
 mod tests {
     use super::*;
 
-    const COLUMNS: &[Column] = &[column("Name", ""), column("Size", "number")];
+    const TEST_COLUMNS: &[TableColumn] = &[column("Name", ""), column("Size", "number")];
 
-    fn table() -> Table {
-        let row = |name: &str, size: f64| Row {
-            cells: vec![Cell::link(name, format!("/x/{name}")), Cell::number(format!("{size} B"), size)],
-            ..Row::default()
+    fn table() -> DataTable {
+        let row = |name: &str, size: f64| TableRow {
+            cells: vec![TableCell::link(name, format!("/x/{name}")), TableCell::number(format!("{size} B"), size)],
+            ..TableRow::default()
         };
-        let mut rows: Vec<Row> = (0..250).map(|number| row(&format!("box-{number:03}"), f64::from(number))).collect();
+        let mut rows: Vec<TableRow> =
+            (0..250).map(|number| row(&format!("box-{number:03}"), f64::from(number))).collect();
         rows.push(row("<script>", 9.0));
-        Table { noun: "thing", columns: COLUMNS, rows, empty: "Nothing." }
+        DataTable { noun: "thing", columns: TEST_COLUMNS, rows, empty: "Nothing." }
     }
 
     fn shown(address: &str) -> String {
-        table().show(&Wish::of(&address.parse().unwrap()))
+        table().show(&PageQuery::of(&address.parse().unwrap()))
     }
 
     #[test]
-    fn long_tables_have_pages() {
+    fn long_tables_are_paginated() {
         let first = shown("/things");
         assert!(first.contains("1–100 of 251 things") && first.contains("box-099") && !first.contains("box-100"));
         assert!(first.contains("/things?page=2"));
@@ -339,10 +344,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_empty_is_left_out_or_says_what_to_type() {
-        const MORE: &[Column] = &[column("Name", ""), column("Project", ""), column("Size", "number")];
-        let row = Row { cells: vec!["a".into(), Cell::default(), Cell::number("0 B", 0.0)], ..Row::default() };
-        let table = |rows| Table { noun: "thing", columns: MORE, rows, empty: "Nothing. \"hoist up\" makes some." };
+    fn empty_columns_are_hidden_and_empty_tables_suggest_a_command() {
+        const COLUMNS_WITH_PROJECT: &[TableColumn] =
+            &[column("Name", ""), column("Project", ""), column("Size", "number")];
+        let row = TableRow {
+            cells: vec!["a".into(), TableCell::default(), TableCell::number("0 B", 0.0)],
+            ..TableRow::default()
+        };
+        let table = |rows| DataTable {
+            noun: "thing",
+            columns: COLUMNS_WITH_PROJECT,
+            rows,
+            empty: "Nothing. \"hoist up\" makes some.",
+        };
         let shown = table(vec![row]).plain();
         assert!(!shown.contains("Project") && shown.contains("data-name=\"Size\">0 B"), "{shown}");
         assert!(table(Vec::new()).plain().contains("Nothing. <code>hoist up</code> makes some."));

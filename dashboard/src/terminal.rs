@@ -26,48 +26,48 @@ use tokio::{
 };
 
 use crate::{
-    api::{Upgraded, part},
-    app::App,
-    session::Session,
+    api::{TerminalConnection, url_encode},
+    app::DashboardApp,
+    session::BrowserSession,
 };
 
-use screen::Screen;
+use screen::TerminalScreen;
 pub use socket::socket;
 
-/// Open terminals of all sessions together.
-const MOST: usize = 32;
-/// A terminal that nobody looks at is closed after this time.
-const FORGOTTEN: Duration = Duration::from_secs(600);
-/// How long a page's permission to connect is valid.
-const TICKET: Duration = Duration::from_secs(30);
-/// Keys that wait for a process that does not read.
-const KEYS: usize = 64;
-/// The size until a browser names its own.
-const ROWS: u16 = 24;
-const COLUMNS: u16 = 80;
+/// The maximum number of open terminals across all sessions.
+const MAX_TERMINALS: usize = 32;
+/// A terminal without a viewer is closed after this time.
+const TERMINAL_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a page's connection ticket is valid.
+const TICKET_TTL: Duration = Duration::from_secs(30);
+/// The capacity of the input queue for a process that is not reading.
+const INPUT_QUEUE_CAPACITY: usize = 64;
+/// The size until a browser reports its own.
+const DEFAULT_ROWS: u16 = 24;
+const DEFAULT_COLUMNS: u16 = 80;
 
-/// A shell, whichever the image has.
-const SHELL: &str = "if command -v bash >/dev/null 2>&1; then exec bash; else exec sh; fi";
+/// Starts bash if the image has it, and sh otherwise.
+const SHELL_COMMAND: &str = "if command -v bash >/dev/null 2>&1; then exec bash; else exec sh; fi";
 
 /// All open terminals.
 #[derive(Default)]
-pub struct Terminals(Mutex<HashMap<String, Arc<Terminal>>>);
+pub struct OpenTerminals(Mutex<HashMap<String, Arc<WebTerminal>>>);
 
 /// A process in a container, and its screen.
-pub struct Terminal {
+pub struct WebTerminal {
     pub id: String,
     /// The container's name and id.
     pub name: String,
     pub container: String,
     exec: String,
     /// Only the session that opened it may use it.
-    owner: Arc<Session>,
-    screen: Mutex<Screen>,
+    owner: Arc<BrowserSession>,
+    screen: Mutex<TerminalScreen>,
     /// Counts changes of the screen.
     drawn: watch::Sender<u64>,
     keys: mpsc::Sender<Vec<u8>>,
     ended: AtomicBool,
-    /// When somebody last looked, and the permission to connect that was given last.
+    /// When the terminal was last viewed, and the latest connection ticket.
     seen: Mutex<Instant>,
     ticket: Mutex<Option<(String, Instant)>>,
 }
@@ -81,9 +81,9 @@ fn size(rows: u16, columns: u16) -> (NonZeroU16, NonZeroU16) {
     (number(rows, 200), number(columns, 400))
 }
 
-impl Terminals {
+impl OpenTerminals {
     /// Returns a session's terminal.
-    pub fn find(&self, id: &str, session: &Session) -> Option<Arc<Terminal>> {
+    pub fn find(&self, id: &str, session: &BrowserSession) -> Option<Arc<WebTerminal>> {
         lock(&self.0).get(id).filter(|terminal| terminal.owner.is(session)).cloned()
     }
 
@@ -93,36 +93,39 @@ impl Terminals {
     /// When the container does not run, or too many terminals are open.
     pub async fn open(
         &self,
-        app: &App,
-        session: &Arc<Session>,
+        app: &DashboardApp,
+        session: &Arc<BrowserSession>,
         container: &str,
         name: &str,
-    ) -> Result<Arc<Terminal>, ApiError> {
+    ) -> Result<Arc<WebTerminal>, ApiError> {
         lock(&self.0).retain(|_, terminal| !terminal.is_ended() || terminal.is_seen());
-        if lock(&self.0).len() >= MOST {
-            return Err(ApiError::conflict(format!("{MOST} terminals are open: close one first")));
+        if lock(&self.0).len() >= MAX_TERMINALS {
+            return Err(ApiError::conflict(format!("{MAX_TERMINALS} terminals are open: close one first")));
         }
         let body = json!({
             "AttachStdin": true, "AttachStdout": true, "AttachStderr": true, "Tty": true,
-            "Cmd": ["/bin/sh", "-c", SHELL], "Env": ["TERM=xterm-256color"], "ConsoleSize": [ROWS, COLUMNS],
+            "Cmd": ["/bin/sh", "-c", SHELL_COMMAND], "Env": ["TERM=xterm-256color"], "ConsoleSize": [DEFAULT_ROWS, DEFAULT_COLUMNS],
         });
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
-        struct Created {
+        struct ExecCreated {
             id: String,
         }
-        let path = format!("/containers/{}/exec", part(container));
+        let path = format!("/containers/{}/exec", url_encode(container));
         let created = app.api.call(session.peer.clone(), Method::POST, &path, Some(&body)).await?;
-        let created: Created = json::from_slice(&created).map_err(|error| ApiError::internal(error.to_string()))?;
-        let stream = app.api.attach(&created.id, &json!({ "Tty": true, "ConsoleSize": [ROWS, COLUMNS] })).await?;
-        let (keys, typed) = mpsc::channel(KEYS);
-        let terminal = Arc::new(Terminal {
+        let created: ExecCreated = json::from_slice(&created).map_err(|error| ApiError::internal(error.to_string()))?;
+        let stream = app
+            .api
+            .attach(&created.id, &json!({ "Tty": true, "ConsoleSize": [DEFAULT_ROWS, DEFAULT_COLUMNS] }))
+            .await?;
+        let (keys, typed) = mpsc::channel(INPUT_QUEUE_CAPACITY);
+        let terminal = Arc::new(WebTerminal {
             id: hex(&random::<16>()),
             name: name.to_owned(),
             container: container.to_owned(),
             exec: created.id,
             owner: session.clone(),
-            screen: Mutex::new(Screen::new(size(ROWS, COLUMNS))),
+            screen: Mutex::new(TerminalScreen::new(size(DEFAULT_ROWS, DEFAULT_COLUMNS))),
             drawn: watch::Sender::new(0),
             keys,
             ended: false.into(),
@@ -145,9 +148,9 @@ impl Terminals {
     }
 }
 
-impl Terminal {
-    /// Carries output to the screen, and keys to the process, until the process has ended.
-    async fn carry(&self, stream: Upgraded, mut typed: mpsc::Receiver<Vec<u8>>) {
+impl WebTerminal {
+    /// Relays output to the screen and input to the process, until the process exits.
+    async fn carry(&self, stream: TerminalConnection, mut typed: mpsc::Receiver<Vec<u8>>) {
         let (mut output, mut input) = tokio::io::split(stream);
         let mut buffer = vec![0; 16 << 10];
         loop {
@@ -170,24 +173,24 @@ impl Terminal {
     }
 
     async fn until_forgotten(&self) {
-        while lock(&self.seen).elapsed() < FORGOTTEN {
-            tokio::time::sleep(FORGOTTEN / 10).await;
+        while lock(&self.seen).elapsed() < TERMINAL_IDLE_TIMEOUT {
+            tokio::time::sleep(TERMINAL_IDLE_TIMEOUT / 10).await;
         }
     }
 
     fn is_seen(&self) -> bool {
-        lock(&self.seen).elapsed() < FORGOTTEN
+        lock(&self.seen).elapsed() < TERMINAL_IDLE_TIMEOUT
     }
 
     pub fn is_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Returns a permission to connect, once and soon.
+    /// Returns a short-lived, single-use connection ticket.
     pub fn ticket(&self) -> String {
         *lock(&self.seen) = Instant::now();
         let ticket = hex(&random::<16>());
-        *lock(&self.ticket) = Some((ticket.clone(), Instant::now() + TICKET));
+        *lock(&self.ticket) = Some((ticket.clone(), Instant::now() + TICKET_TTL));
         ticket
     }
 
@@ -195,20 +198,20 @@ impl Terminal {
         lock(&self.ticket).take().is_some_and(|(given, ends)| given == ticket && Instant::now() < ends)
     }
 
-    /// Sends keys to the process; they are lost if it has ended.
-    pub async fn type_in(&self, keys: Vec<u8>) {
+    /// Sends input to the process; it is discarded if the process has exited.
+    pub async fn send_input(&self, keys: Vec<u8>) {
         *lock(&self.seen) = Instant::now();
         if !self.is_ended() {
             let _ = self.keys.send(keys).await;
         }
     }
 
-    /// Changes the size of the screen, and tells the process.
-    async fn resize(&self, app: &App, rows: u16, columns: u16) {
+    /// Resizes the screen and notifies the process.
+    async fn resize(&self, app: &DashboardApp, rows: u16, columns: u16) {
         let (rows, columns) = size(rows, columns);
         lock(&self.screen).resize((rows, columns));
         let path = format!("/exec/{}/resize?h={rows}&w={columns}", self.exec);
-        // It may have ended in the meantime.
+        // It may have exited in the meantime.
         let _ = app.api.call(self.owner.peer.clone(), Method::POST, &path, None).await;
         self.drawn.send_modify(|count| *count += 1);
     }

@@ -1,14 +1,13 @@
-//! Texts as people read them.
+//! Formats text for display.
 
 use hoist_proto::{clock::Timestamp, unit};
 use jiff::tz::TimeZone;
 
-/// Returns a text from a container or a user with nothing that could change how it is shown: colour codes are removed,
-/// other control characters become visible.
+/// Sanitizes text from a container or a user: colour codes are removed, and other control characters are made visible.
 pub fn plain(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     walk(text, |part| {
-        if let Part::Letter(letter) = part {
+        if let AnsiToken::Letter(letter) = part {
             out.push(letter);
         }
     });
@@ -17,29 +16,29 @@ pub fn plain(text: &str) -> String {
 
 /// A part of a line in one colour.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Piece {
+pub struct StyledSpan {
     /// The classes of the style sheet: `bold f1`.
     pub class: String,
     pub text: String,
 }
 
 /// Returns a text as [`plain`] does, but with the colours that its codes ask for.
-pub fn coloured(text: &str) -> Vec<Piece> {
-    let mut pieces = vec![Piece::default()];
-    let mut style = Style::default();
+pub fn coloured(text: &str) -> Vec<StyledSpan> {
+    let mut pieces = vec![StyledSpan::default()];
+    let mut style = AnsiStyle::default();
     walk(text, |part| match part {
-        Part::Letter(letter) => {
+        AnsiToken::Letter(letter) => {
             if let Some(piece) = pieces.last_mut() {
                 piece.text.push(letter);
             }
         }
-        Part::Codes(codes) => {
+        AnsiToken::Codes(codes) => {
             style.apply(codes);
             let class = style.class();
             match pieces.last_mut() {
                 Some(last) if last.class == class => {}
                 Some(last) if last.text.is_empty() => last.class = class,
-                _ => pieces.push(Piece { class, text: String::new() }),
+                _ => pieces.push(StyledSpan { class, text: String::new() }),
             }
         }
     });
@@ -47,15 +46,15 @@ pub fn coloured(text: &str) -> Vec<Piece> {
     pieces
 }
 
-/// How a terminal shows the letters that follow. Backgrounds are left out: they would not suit light pages.
+/// The current text style of a terminal. Backgrounds are omitted, because they would not suit light pages.
 #[derive(Default)]
-struct Style {
+struct AnsiStyle {
     bold: bool,
     dim: bool,
     colour: Option<u8>,
 }
 
-impl Style {
+impl AnsiStyle {
     fn apply(&mut self, codes: &str) {
         let mut codes = codes.split([';', ':']).map(|code| code.parse().unwrap_or(0_u16));
         while let Some(code) = codes.next() {
@@ -67,7 +66,7 @@ impl Style {
                 30..=37 => self.colour = u8::try_from(code - 30).ok(),
                 90..=97 => self.colour = u8::try_from(code - 82).ok(),
                 39 => self.colour = None,
-                // One of 256 colours, of which the page has the first 16, or any by red, green and blue.
+                // Either one of 256 colours, of which the page has the first 16, or an RGB colour.
                 38 | 48 => {
                     let number = match codes.next() {
                         Some(5) => codes.next(),
@@ -99,28 +98,28 @@ impl Style {
     }
 }
 
-enum Part<'a> {
+enum AnsiToken<'a> {
     Letter(char),
     /// The numbers of a colour code.
     Codes(&'a str),
 }
 
-fn walk<'a>(text: &'a str, mut take: impl FnMut(Part<'a>)) {
+fn walk<'a>(text: &'a str, mut take: impl FnMut(AnsiToken<'a>)) {
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
         if letter == '\x1b'
             && let Some(length) = colour_code(rest)
         {
-            take(Part::Codes(&rest[2..length - 1]));
+            take(AnsiToken::Codes(&rest[2..length - 1]));
             rest = &rest[length..];
             continue;
         }
         rest = &rest[letter.len_utf8()..];
-        take(Part::Letter(match letter {
+        take(AnsiToken::Letter(match letter {
             '\t' => '\t',
             '\r' if rest.is_empty() => continue,
             '\0'..' ' => char::from_u32(0x2400 + u32::from(letter)).unwrap_or('\u{fffd}'),
-            // Deletion, the other control characters, and those that reverse the order of what follows.
+            // DEL, the C1 control characters, and the bidirectional overrides.
             '\u{7f}'..='\u{9f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => '\u{fffd}',
             _ => letter,
         }));
@@ -135,7 +134,7 @@ fn colour_code(text: &str) -> Option<usize> {
 }
 
 /// Returns a time of the last day as `13:05:09`, an earlier one as `Dec 20 13:05`, in the machine's time zone.
-pub fn clock(time: Timestamp, now: Timestamp) -> String {
+pub fn short_time(time: Timestamp, now: Timestamp) -> String {
     let zone = TimeZone::system();
     let (local, today) = (time.to_zoned(zone.clone()), now.to_zoned(zone));
     let form = if local.date() == today.date() { "%H:%M:%S" } else { "%b %d %H:%M" };
@@ -156,8 +155,8 @@ pub fn age(since: Timestamp, now: Timestamp) -> String {
     age
 }
 
-/// Returns a text that begins a sentence.
-pub fn first_large(text: &str) -> String {
+/// Capitalizes the first letter.
+pub fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }
@@ -185,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_cannot_change_how_they_are_shown() {
+    fn control_characters_are_sanitized() {
         assert_eq!(plain("\x1b[1;31mred\x1b[0m and\tplain\r"), "red and\tplain");
         assert_eq!(plain("a\x1b[2Jb\x07\x08c\u{202e}d"), "a\u{241b}[2Jb\u{2407}\u{2408}c\u{fffd}d");
         assert_eq!(plain("\x1b[31"), "\u{241b}[31");
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_become_classes() {
+    fn ansi_colours_become_css_classes() {
         let shown = |text: &str| {
             let pieces = coloured(text).into_iter().map(|piece| format!("{}|{}", piece.class, piece.text));
             pieces.collect::<Vec<_>>()
@@ -204,9 +203,9 @@ mod tests {
     }
 
     #[test]
-    fn numbers_with_their_units() {
+    fn numbers_are_formatted_with_units() {
         assert_eq!(spaced("1.5GB"), "1.5 GB");
-        assert_eq!((first_large("éa b"), first_large("")), ("Éa b".to_owned(), String::new()));
+        assert_eq!((capitalize("éa b"), capitalize("")), ("Éa b".to_owned(), String::new()));
         assert_eq!(count(1, "job"), "1 job");
         assert_eq!(count(0, "job"), "0 jobs");
         let began = Timestamp::UNIX_EPOCH;

@@ -1,4 +1,4 @@
-//! People who sign in with a password, because they use the dashboard from other machines.
+//! Users who sign in with a password, because they use the dashboard from other machines.
 
 use std::{
     collections::BTreeMap,
@@ -13,71 +13,71 @@ use argon2::{
 };
 use hoist_api::{dto::dashboard, error::ApiError};
 use hoist_toolbox::json;
-use hoist_toolbox::{Replace, blocking};
+use hoist_toolbox::{AtomicWrite, blocking};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 /// The file in the daemon's data root.
-const FILE: &str = "dashboard-users.json";
-const VERSION: u32 = 1;
-/// After a wrong password, the next one is checked only this much later, whoever sends it.
-const PAUSE: Duration = Duration::from_secs(1);
-/// How long somebody waits for that.
-const PATIENCE: Duration = Duration::from_secs(20);
+const USERS_FILE: &str = "dashboard-users.json";
+const USERS_FILE_VERSION: u32 = 1;
+/// After a wrong password, the next attempt by any client is delayed this long.
+const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
+/// How long a sign-in attempt waits for its turn.
+const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Shorter passwords are refused.
-const SHORTEST: usize = 10;
+const MIN_PASSWORD_LENGTH: usize = 10;
 
-/// What a person may do.
+/// A user's permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
-    /// See all pages, but for the values of containers' variables.
+pub enum DashboardRole {
+    /// View all pages, except the values of containers' environment variables.
     Look,
     /// Do everything that root can do with `hoist`.
     Act,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct User {
-    role: Role,
-    /// As argon2 writes it, with its parameters.
+struct StoredUser {
+    role: DashboardRole,
+    /// The argon2 hash string, including its parameters.
     hash: String,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct File {
+struct UsersFile {
     version: u32,
-    users: BTreeMap<String, User>,
+    users: BTreeMap<String, StoredUser>,
 }
 
 fn hash_of(password: &str) -> argon2::password_hash::Result<PasswordHash> {
     Argon2::default().hash_password(password.as_bytes())
 }
 
-/// All people with a password.
-pub struct Users {
+/// All users with a password.
+pub struct DashboardUsers {
     path: PathBuf,
-    file: Mutex<File>,
+    file: Mutex<UsersFile>,
     /// Passwords are checked one after the other.
     turn: Semaphore,
 }
 
-impl Users {
-    /// Reads the people that were added before.
+impl DashboardUsers {
+    /// Loads the stored users.
     pub fn open(data_root: &Path) -> Self {
-        let path = data_root.join(FILE);
-        let read = fs_err::read(&path).ok().and_then(|text| json::from_slice::<File>(&text).ok());
-        let file = read.filter(|file| file.version == VERSION).unwrap_or_default();
+        let path = data_root.join(USERS_FILE);
+        let read = fs_err::read(&path).ok().and_then(|text| json::from_slice::<UsersFile>(&text).ok());
+        let file = read.filter(|file| file.version == USERS_FILE_VERSION).unwrap_or_default();
         Self { path, file: Mutex::new(file), turn: Semaphore::new(1) }
     }
 
-    fn file(&self) -> MutexGuard<'_, File> {
+    fn file(&self) -> MutexGuard<'_, UsersFile> {
         self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn list(&self) -> Vec<dashboard::User> {
-        let role = |role| if role == Role::Act { "act" } else { "look" };
-        let shown = |(name, user): (&String, &User)| dashboard::User {
+    pub fn list(&self) -> Vec<dashboard::DashboardUser> {
+        let role = |role| if role == DashboardRole::Act { "act" } else { "look" };
+        let shown = |(name, user): (&String, &StoredUser)| dashboard::DashboardUser {
             name: name.clone(),
             role: role(user.role).to_owned(),
             password: String::new(),
@@ -85,14 +85,14 @@ impl Users {
         self.file().users.iter().map(shown).collect()
     }
 
-    /// Adds a person, or changes the role and password of one.
+    /// Adds a user, or changes the role and password of an existing one.
     ///
     /// # Errors
     /// For an unknown role, a short password, and if the file cannot be written.
-    pub async fn add(&self, user: dashboard::User) -> Result<(), ApiError> {
+    pub async fn add(&self, user: dashboard::DashboardUser) -> Result<(), ApiError> {
         let role = match user.role.as_str() {
-            "look" => Role::Look,
-            "act" => Role::Act,
+            "look" => DashboardRole::Look,
+            "act" => DashboardRole::Act,
             other => return Err(ApiError::bad_request(format!("invalid role {other:?}: expected look or act"))),
         };
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-@".contains(letter);
@@ -102,42 +102,42 @@ impl Users {
                 user.name
             )));
         }
-        if user.password.chars().count() < SHORTEST {
+        if user.password.chars().count() < MIN_PASSWORD_LENGTH {
             return Err(ApiError::bad_request(format!(
-                "the password is too short: use at least {SHORTEST} characters"
+                "the password is too short: use at least {MIN_PASSWORD_LENGTH} characters"
             )));
         }
         let hashed = blocking(move || hash_of(&user.password)).await;
         let hash =
             hashed.map_err(|error| ApiError::internal(format!("cannot hash the password: {error}")))?.to_string();
-        self.change(|users| drop(users.insert(user.name, User { role, hash })))
+        self.change(|users| drop(users.insert(user.name, StoredUser { role, hash })))
     }
 
-    /// Removes a person.
+    /// Removes a user.
     ///
     /// # Errors
-    /// If there is none of that name, or the file cannot be written.
+    /// Returns an error if the user does not exist or the file cannot be written.
     pub fn remove(&self, name: &str) -> Result<(), ApiError> {
         if !self.file().users.contains_key(name) {
-            return Err(ApiError::not_found(format!("no such user of the dashboard: {name}")));
+            return Err(ApiError::not_found(format!("no such dashboard user: {name}")));
         }
         self.change(|users| drop(users.remove(name)))
     }
 
-    fn change(&self, change: impl FnOnce(&mut BTreeMap<String, User>)) -> Result<(), ApiError> {
+    fn change(&self, change: impl FnOnce(&mut BTreeMap<String, StoredUser>)) -> Result<(), ApiError> {
         let mut file = self.file();
         let mut users = file.users.clone();
         change(&mut users);
-        let new = File { version: VERSION, users };
+        let new = UsersFile { version: USERS_FILE_VERSION, users };
         let text = serde_json::to_vec(&new).map_err(|error| ApiError::internal(error.to_string()))?;
-        Replace::PRIVATE.write(&self.path, &text).map_err(|error| ApiError::internal(error.to_string()))?;
+        AtomicWrite::PRIVATE.write(&self.path, &text).map_err(|error| ApiError::internal(error.to_string()))?;
         *file = new;
         Ok(())
     }
 
-    /// Returns the role of a person whose password is right.
-    pub async fn check(&self, name: &str, password: &str) -> Option<Role> {
-        let _turn = tokio::time::timeout(PATIENCE, self.turn.acquire()).await.ok()?.ok()?;
+    /// Returns the user's role if the password is correct.
+    pub async fn check(&self, name: &str, password: &str) -> Option<DashboardRole> {
+        let _turn = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, self.turn.acquire()).await.ok()?.ok()?;
         let user = self.file().users.get(name).cloned();
         let (hash, password) = (user.as_ref().map(|user| user.hash.clone()), password.to_owned());
         // An unknown name takes as long as a wrong password.
@@ -150,8 +150,8 @@ impl Users {
         })
         .await;
         if !is_right {
-            tracing::warn!(name, "the dashboard: a wrong name or password");
-            tokio::time::sleep(PAUSE).await;
+            tracing::warn!(name, "dashboard sign-in failed: wrong name or password");
+            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             return None;
         }
         user.map(|user| user.role)
@@ -163,23 +163,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn passwords_are_checked_and_not_kept() {
+    async fn passwords_are_verified_and_not_stored_in_plain_text() {
         let dir = tempfile::tempdir().unwrap();
-        let user = |role: &str, password: &str| dashboard::User {
+        let user = |role: &str, password: &str| dashboard::DashboardUser {
             name: "anna".into(),
             role: role.into(),
             password: password.into(),
         };
-        let users = Users::open(dir.path());
+        let users = DashboardUsers::open(dir.path());
         assert!(users.add(user("look", "short")).await.unwrap_err().message.contains("too short"));
         assert!(users.add(user("own", "long enough")).await.unwrap_err().message.contains("look or act"));
         users.add(user("look", "long enough")).await.unwrap();
-        let users = Users::open(dir.path());
-        assert_eq!(users.check("anna", "long enough").await, Some(Role::Look));
+        let users = DashboardUsers::open(dir.path());
+        assert_eq!(users.check("anna", "long enough").await, Some(DashboardRole::Look));
         assert_eq!(users.check("anna", "long enoug").await, None);
         assert_eq!(users.check("bert", "long enough").await, None);
-        assert!(!fs_err::read_to_string(dir.path().join(FILE)).unwrap().contains("long enough"));
+        assert!(!fs_err::read_to_string(dir.path().join(USERS_FILE)).unwrap().contains("long enough"));
         users.remove("anna").unwrap();
-        assert_eq!(Users::open(dir.path()).check("anna", "long enough").await, None);
+        assert_eq!(DashboardUsers::open(dir.path()).check("anna", "long enough").await, None);
     }
 }

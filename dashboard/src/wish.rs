@@ -1,4 +1,4 @@
-//! What a page's address asks for: a filter, an order, a part of a long list.
+//! A page's query parameters: filter, sort order and pagination.
 
 use std::convert::Infallible;
 
@@ -7,30 +7,30 @@ use axum::{
     http::{Uri, request::Parts},
 };
 
-use crate::api::part;
+use crate::api::url_encode;
 
 /// The path and the parameters of a request.
 #[derive(Debug, Clone, Default)]
-pub struct Wish {
+pub struct PageQuery {
     pub path: String,
     pairs: Vec<(String, String)>,
 }
 
-impl<S: Sync> FromRequestParts<S> for Wish {
+impl<S: Sync> FromRequestParts<S> for PageQuery {
     type Rejection = Infallible;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         Ok(Self::of(&parts.uri))
     }
 }
 
-impl Wish {
+impl PageQuery {
     pub fn of(uri: &Uri) -> Self {
         let pairs = Query::<Vec<(String, String)>>::try_from_uri(uri).map(|Query(pairs)| pairs).unwrap_or_default();
         Self { path: uri.path().to_owned(), pairs }
     }
 
     /// Reads the fields of a form, which are written like a query.
-    pub fn of_form(body: &str) -> Self {
+    pub fn from_form(body: &str) -> Self {
         format!("/?{body}").parse().map(|uri| Self::of(&uri)).unwrap_or_default()
     }
 
@@ -48,12 +48,13 @@ impl Wish {
         self.text(name).parse().ok()
     }
 
-    /// Returns the page's address with one parameter changed, or removed if the value is empty.
+    /// Returns the page's URL with one parameter changed, or removed if the value is empty.
     pub fn with(&self, name: &str, value: &str) -> String {
         let kept = self.pairs.iter().filter(|(key, old)| key != name && !old.is_empty() && key != "page");
         let changed = (name.to_owned(), value.to_owned());
         let pairs = kept.chain(std::iter::once(&changed).filter(|(_, value)| !value.is_empty()));
-        let query: Vec<String> = pairs.map(|(key, value)| format!("{}={}", part(key), part(value))).collect();
+        let query: Vec<String> =
+            pairs.map(|(key, value)| format!("{}={}", url_encode(key), url_encode(value))).collect();
         if query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, query.join("&")) }
     }
 }
@@ -63,12 +64,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_keep_their_other_parameters() {
-        let wish = Wish::of(&"/containers?q=a%26b&sort=name&page=3".parse().unwrap());
+    fn changing_one_query_parameter_keeps_the_others() {
+        let wish = PageQuery::of(&"/containers?q=a%26b&sort=name&page=3".parse().unwrap());
         assert_eq!(wish.text("q"), "a&b");
         assert_eq!(wish.with("sort", "cpu"), "/containers?q=a%26b&sort=cpu");
         assert_eq!(wish.with("page", "4"), "/containers?q=a%26b&sort=name&page=4");
-        assert_eq!(Wish::of(&"/containers?q=x".parse().unwrap()).with("q", ""), "/containers");
-        assert_eq!(Wish::of_form("line=a+b%26c&x=").text("line"), "a b&c");
+        assert_eq!(PageQuery::of(&"/containers?q=x".parse().unwrap()).with("q", ""), "/containers");
+        assert_eq!(PageQuery::from_form("line=a+b%26c&x=").text("line"), "a b&c");
     }
 }

@@ -9,67 +9,71 @@ use std::{
 use hoist_api::error::ApiError;
 use hoist_proto::spec::{ProjectEvent, ProjectInputs};
 
-use crate::{app::App, session::Session, text::plain};
+use crate::{app::DashboardApp, session::BrowserSession, text::plain};
 
-/// How long a form waits for the outcome. Most changes have ended by then.
-const PATIENCE: Duration = Duration::from_millis(1500);
+/// How long a form waits for the outcome. Most operations finish within this time.
+const OUTCOME_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Lines of progress that are kept for a project.
-const LINES: usize = 200;
+const MAX_PROGRESS_LINES: usize = 200;
 
-/// What is said about a change: `Stopping web`, `Stopped web`, `stop web`.
-pub struct Words {
+/// The messages for an operation: `Stopping web`, `Stopped web`, `stop web`.
+pub struct OperationLabels {
     pub doing: String,
     pub done: String,
     pub to_do: String,
 }
 
-/// The last change of each project.
+/// The last operation on each project.
 #[derive(Default)]
-pub struct Works(Mutex<BTreeMap<String, Work>>);
+pub struct ProjectOperations(Mutex<BTreeMap<String, ProjectOperation>>);
 
-/// A change of a project, and how far it is.
+/// An operation on a project, and its progress.
 #[derive(Debug, Clone, Default)]
-pub struct Work {
+pub struct ProjectOperation {
     pub title: String,
     pub lines: Vec<String>,
     pub is_over: bool,
     /// Where the project's files are, so that it can be brought up again after it was taken down.
-    pub origin: Origin,
+    pub origin: ProjectSource,
 }
 
 /// The files that define a project.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Origin {
+pub struct ProjectSource {
     pub directory: String,
     pub files: Vec<String>,
-    /// What the files were read with for each service, without duplicates; `None` for an older client's.
+    /// The inputs with which each service's files were loaded, without duplicates; `None` if an older client deployed
+    /// it.
     pub inputs: Vec<Option<ProjectInputs>>,
     /// The services whose number of replicas differs from the file's.
     pub scale: BTreeMap<String, u32>,
 }
 
-impl Works {
-    fn all(&self) -> MutexGuard<'_, BTreeMap<String, Work>> {
+impl ProjectOperations {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<String, ProjectOperation>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a change begins.
+    /// Records the start of an operation.
     ///
     /// # Errors
-    /// When another one has not ended yet.
-    pub fn begin(&self, project: &str, title: &str, origin: Origin) -> Result<(), ApiError> {
+    /// Returns an error if another operation is still running.
+    pub fn begin(&self, project: &str, title: &str, origin: ProjectSource) -> Result<(), ApiError> {
         let mut all = self.all();
         if let Some(work) = all.get(project).filter(|work| !work.is_over) {
             return Err(ApiError::conflict(format!("project {project} is busy: {}", work.title)));
         }
-        all.insert(project.to_owned(), Work { title: title.to_owned(), origin, ..Work::default() });
+        all.insert(
+            project.to_owned(),
+            ProjectOperation { title: title.to_owned(), origin, ..ProjectOperation::default() },
+        );
         Ok(())
     }
 
     pub fn note(&self, project: &str, event: &ProjectEvent) {
         if let (Some(work), Some(line)) = (self.all().get_mut(project), line(event))
             && work.lines.last() != Some(&line)
-            && work.lines.len() < LINES
+            && work.lines.len() < MAX_PROGRESS_LINES
         {
             work.lines.push(line);
         }
@@ -81,7 +85,7 @@ impl Works {
         }
     }
 
-    pub fn of(&self, project: &str) -> Option<Work> {
+    pub fn of(&self, project: &str) -> Option<ProjectOperation> {
         self.all().get(project).cloned()
     }
 
@@ -111,25 +115,26 @@ fn line(event: &ProjectEvent) -> Option<String> {
     })
 }
 
-impl App {
-    /// Makes a change. It goes on if it takes longer than the request, and the session is told how it ends.
+impl DashboardApp {
+    /// Runs an operation. If it outlasts the request, it continues in the background and the session is notified of the
+    /// outcome.
     pub async fn change(
         &self,
-        session: &Arc<Session>,
-        words: Words,
+        session: &Arc<BrowserSession>,
+        words: OperationLabels,
         work: impl Future<Output = Result<(), ApiError>> + Send + 'static,
     ) {
         let (app, owner) = (self.clone(), session.clone());
-        let Words { doing, done, to_do } = words;
+        let OperationLabels { doing, done, to_do } = words;
         let mut changing = self.state.tasks.spawn(async move {
             match work.await {
-                Ok(()) => owner.tell(done, false),
-                Err(error) => owner.tell(format!("cannot {to_do}: {error}"), true),
+                Ok(()) => owner.add_notice(done, false),
+                Err(error) => owner.add_notice(format!("cannot {to_do}: {error}"), true),
             }
-            app.changes.tell();
+            app.changes.notify();
         });
-        if tokio::time::timeout(PATIENCE, &mut changing).await.is_err() {
-            session.tell(format!("{doing}…"), false);
+        if tokio::time::timeout(OUTCOME_TIMEOUT, &mut changing).await.is_err() {
+            session.add_notice(format!("{doing}…"), false);
         }
     }
 }

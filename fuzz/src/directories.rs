@@ -10,11 +10,11 @@ use hoist_build::*;
 use tokio_util::sync::CancellationToken;
 
 /// Smaller than the stacks of the daemon's threads.
-const STACK: usize = 512 << 10;
+const BUILD_STACK_BYTES: usize = 512 << 10;
 
 /// The result of a build.
 #[derive(Debug, PartialEq)]
-pub struct Built {
+pub struct FuzzBuildResult {
     /// The image's configuration.
     pub config: serde_json::Value,
     /// The number of its layers.
@@ -26,16 +26,17 @@ pub struct Built {
 /// Builds with a small stack. The next build in the same directory finds what is cached.
 ///
 /// # Errors
-/// The builder's.
-pub fn build(root: &Path, dockerfile: &str) -> Result<Built, BuildError> {
+/// Returns the builder's errors.
+pub fn build(root: &Path, dockerfile: &str) -> Result<FuzzBuildResult, BuildError> {
     let work = || {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(2).thread_stack_size(STACK).enable_all().build().expect("a runtime");
+        let runtime =
+            runtime.worker_threads(2).thread_stack_size(BUILD_STACK_BYTES).enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            let worker = Directories::new(root);
+            let worker = DirectoryWorker::new(root);
             let ran = Arc::clone(&worker.ran);
             let options = BuilderOptions { root: root.join("build"), cache_limit: u64::MAX, parallel: 4 };
-            let builder = Builder::open(options, worker).await.expect("the cache opens");
+            let builder = Builder::open(options, worker).await.expect("cannot open the build cache");
             let request = BuildRequest {
                 dockerfile: dockerfile.to_owned(),
                 dockerfile_name: "Dockerfile".into(),
@@ -43,7 +44,7 @@ pub fn build(root: &Path, dockerfile: &str) -> Result<Built, BuildError> {
             };
             let (events, _heard) = tokio::sync::mpsc::unbounded_channel();
             let result = builder.build(request, events, CancellationToken::new()).await?;
-            Ok(Built {
+            Ok(FuzzBuildResult {
                 config: serde_json::from_str(&result.image.unwrap_or_default()).expect("a configuration is JSON"),
                 layers: result.manifest.unwrap_or_default().parse().expect("the worker gave a number"),
                 ran: ran.load(Ordering::Relaxed),
@@ -51,21 +52,22 @@ pub fn build(root: &Path, dockerfile: &str) -> Result<Built, BuildError> {
         })
     };
     std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
+        let thread =
+            std::thread::Builder::new().stack_size(BUILD_STACK_BYTES).spawn_scoped(scope, work).expect("a thread");
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
-struct Directories {
+struct DirectoryWorker {
     root: PathBuf,
     next: AtomicUsize,
     ran: Arc<AtomicUsize>,
 }
 
-impl Directories {
+impl DirectoryWorker {
     fn new(root: &Path) -> Self {
         for name in ["layers", "drafts", "empty"] {
-            std::fs::create_dir_all(root.join(name)).expect("a directory can be made");
+            std::fs::create_dir_all(root.join(name)).expect("cannot create the directory");
         }
         let worker = Self { root: root.to_owned(), next: 0.into(), ran: Arc::default() };
         let last = worker.names().iter().filter_map(|name| name.parse::<usize>().ok()).max();
@@ -74,24 +76,24 @@ impl Directories {
     }
 
     fn names(&self) -> Vec<String> {
-        let layers = std::fs::read_dir(self.root.join("layers")).expect("the directory is there").flatten();
+        let layers = std::fs::read_dir(self.root.join("layers")).expect("the layers directory should exist").flatten();
         layers.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
     }
 }
 
-struct Layer {
+struct DirectoryLayer {
     name: String,
     path: PathBuf,
 }
 
-impl Drop for Layer {
+impl Drop for DirectoryLayer {
     fn drop(&mut self) {
-        // A layer that was kept is elsewhere.
+        // A layer that was kept has already been moved away.
         let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 
-impl Draft for Layer {
+impl DraftLayer for DirectoryLayer {
     fn name(&self) -> &str {
         &self.name
     }
@@ -105,32 +107,32 @@ impl Draft for Layer {
     }
 }
 
-impl Worker for Directories {
-    type Draft = Layer;
+impl BuildBackend for DirectoryWorker {
+    type Draft = DirectoryLayer;
 
-    async fn image(&self, _: ImageRequest, _: Report) -> Result<BaseImage, BuildError> {
+    async fn image(&self, _: ImageRequest, _: ProgressCallback) -> Result<BaseImage, BuildError> {
         never()
     }
 
-    async fn draft(&self, _: &[PathBuf]) -> Result<Layer, BuildError> {
+    async fn draft(&self, _: &[PathBuf]) -> Result<DirectoryLayer, BuildError> {
         let name = self.next.fetch_add(1, Ordering::Relaxed).to_string();
         let path = self.root.join("drafts").join(&name);
-        std::fs::create_dir(&path).expect("a directory can be made");
-        Ok(Layer { name, path })
+        std::fs::create_dir(&path).expect("cannot create the directory");
+        Ok(DirectoryLayer { name, path })
     }
 
-    async fn join(&self, _: Vec<String>) -> Result<Layer, BuildError> {
+    async fn join(&self, _: Vec<String>) -> Result<DirectoryLayer, BuildError> {
         self.draft(&[]).await
     }
 
-    async fn keep(&self, draft: Layer) -> Result<(), BuildError> {
-        std::fs::rename(&draft.path, self.layer_path(&draft.name)).expect("a directory can be renamed");
+    async fn keep(&self, draft: DirectoryLayer) -> Result<(), BuildError> {
+        std::fs::rename(&draft.path, self.layer_path(&draft.name)).expect("cannot rename the directory");
         Ok(())
     }
 
     async fn release(&self, layers: Vec<String>) -> Result<u64, BuildError> {
         for name in layers {
-            std::fs::remove_dir_all(self.layer_path(&name)).expect("a kept layer is there");
+            std::fs::remove_dir_all(self.layer_path(&name)).expect("a kept layer should exist");
         }
         Ok(0)
     }
@@ -152,13 +154,19 @@ impl Worker for Directories {
     }
 
     /// Returns the topmost layer instead of mounting all of them.
-    async fn mount(&self, lower: Vec<PathBuf>, draft: Option<&Layer>) -> Result<OwnedFd, BuildError> {
-        let top = draft.map(Layer::path).or_else(|| lower.first().cloned());
+    async fn mount(&self, lower: Vec<PathBuf>, draft: Option<&DirectoryLayer>) -> Result<OwnedFd, BuildError> {
+        let top = draft.map(DirectoryLayer::path).or_else(|| lower.first().cloned());
         let top = top.unwrap_or_else(|| self.root.join("empty"));
-        Ok(std::fs::File::open(top).expect("the layer is there").into())
+        Ok(std::fs::File::open(top).expect("the layer should exist").into())
     }
 
-    async fn run(&self, _: RunRequest, _: &Layer, _: Sink, _: CancellationToken) -> Result<i32, BuildError> {
+    async fn run(
+        &self,
+        _: RunRequest,
+        _: &DirectoryLayer,
+        _: OutputSink,
+        _: CancellationToken,
+    ) -> Result<i32, BuildError> {
         self.ran.fetch_add(1, Ordering::Relaxed);
         Ok(0)
     }
@@ -192,11 +200,23 @@ impl Worker for Directories {
         None
     }
 
-    async fn push(&self, _: String, _: Logins, _: (LayerForm, Push), _: Report) -> Result<String, BuildError> {
+    async fn push(
+        &self,
+        _: String,
+        _: RegistryLogins,
+        _: (LayerCompressionOptions, PushMode),
+        _: ProgressCallback,
+    ) -> Result<String, BuildError> {
         never()
     }
 
-    async fn save(&self, _: String, _: Vec<String>, _: (bool, LayerForm), _: PathBuf) -> Result<(), BuildError> {
+    async fn save(
+        &self,
+        _: String,
+        _: Vec<String>,
+        _: (bool, LayerCompressionOptions),
+        _: PathBuf,
+    ) -> Result<(), BuildError> {
         never()
     }
 
@@ -204,39 +224,45 @@ impl Worker for Directories {
         never()
     }
 
-    async fn read_cache(&self, _: CachePlace, _: Platform) -> Result<Option<CacheDocument>, BuildError> {
+    async fn read_cache(&self, _: ExternalCache, _: Platform) -> Result<Option<CacheDocument>, BuildError> {
         never()
     }
 
     async fn fetch_layer(
         &self,
-        _: CachePlace,
+        _: ExternalCache,
         _: LayerBlob,
         _: String,
         _: Vec<PathBuf>,
-        _: Report,
-    ) -> Result<Layer, BuildError> {
+        _: ProgressCallback,
+    ) -> Result<DirectoryLayer, BuildError> {
         never()
     }
 
     async fn put_layer(
         &self,
-        _: CachePlace,
+        _: ExternalCache,
         _: String,
         _: Option<LayerBlob>,
         _: (Compression, Option<i32>),
-        _: Report,
+        _: ProgressCallback,
     ) -> Result<LayerBlob, BuildError> {
         never()
     }
 
-    async fn put_cache(&self, _: CachePlace, _: CacheDocument) -> Result<String, BuildError> {
+    async fn put_cache(&self, _: ExternalCache, _: CacheDocument) -> Result<String, BuildError> {
         never()
     }
 
     async fn forget(&self, _: String) {}
 
-    async fn download(&self, _: String, _: Option<Secret>, _: PathBuf, _: Report) -> Result<Option<i64>, BuildError> {
+    async fn download(
+        &self,
+        _: String,
+        _: Option<BuildSecret>,
+        _: PathBuf,
+        _: ProgressCallback,
+    ) -> Result<Option<i64>, BuildError> {
         never()
     }
 }

@@ -1,8 +1,8 @@
-//! What Hoist reads that others wrote, as functions from bytes: none of them panics, hangs, takes memory without bound,
-//! or lets an archive write outside of its place, whatever the bytes are.
+//! Fuzz targets for Hoist's untrusted inputs, as functions of bytes. For any input, none of them may panic, hang, use
+//! unbounded memory, or let an archive write outside its destination.
 //!
-//! cargo-fuzz runs them for hours with coverage as its guide, `tests/repository/fuzz.rs` for seconds in the suite; the seeds are
-//! the same, `seeds/<name>/`.
+//! cargo-fuzz runs them for hours with coverage guidance, and `tests/repository/fuzz.rs` for seconds in the test suite.
+//! Both use the seeds in `seeds/<name>/`.
 
 mod archives;
 mod builds;

@@ -4,8 +4,8 @@ use std::fs;
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use hoist_apptainer::sif::Image;
-use hoist_apptainer::squashfs::{Reader, extract};
+use hoist_apptainer::sif::SifImage;
+use hoist_apptainer::squashfs::{SquashReader, extract};
 use hoist_image::unpack::remove_tree;
 
 use super::archives::directory;
@@ -14,8 +14,8 @@ use super::archives::directory;
 pub fn squashfs(data: &[u8]) {
     let place = directory();
     let path = place.path().join("image");
-    fs::write(&path, data).expect("a file can be written");
-    if let Ok(reader) = Reader::open(fs::File::open(&path).expect("the file can be opened"), 0) {
+    fs::write(&path, data).expect("cannot write the file");
+    if let Ok(reader) = SquashReader::open(fs::File::open(&path).expect("cannot open the file"), 0) {
         read_and_extract(&reader, place.path(), data);
     }
 }
@@ -24,8 +24,8 @@ pub fn squashfs(data: &[u8]) {
 pub fn sif(data: &[u8]) {
     let place = directory();
     let path = place.path().join("image");
-    fs::write(&path, data).expect("a file can be written");
-    let Ok(image) = Image::open(&path) else { return };
+    fs::write(&path, data).expect("cannot write the file");
+    let Ok(image) = SifImage::open(&path) else { return };
     for object in &image.objects {
         let _ = (object.kind.name(), object.partition.as_ref().map(|partition| partition.describe()));
     }
@@ -35,18 +35,18 @@ pub fn sif(data: &[u8]) {
 }
 
 /// `place` contains only the file `image`, whose contents are `data`.
-fn read_and_extract(reader: &Reader, place: &Path, data: &[u8]) {
+fn read_and_extract(reader: &SquashReader, place: &Path, data: &[u8]) {
     for dir in ["", "dir", "link"] {
         for name in reader.names(dir).unwrap_or_default().iter().take(16) {
             let _ = reader.file(&format!("{dir}/{name}"));
         }
     }
     let root = place.join("root");
-    fs::create_dir(&root).expect("a directory can be made");
+    fs::create_dir(&root).expect("cannot create the directory");
     let _ = extract(reader, &root);
 
-    assert_eq!(fs::read_dir(place).expect("a listing").count(), 2, "something was made outside of the root");
-    assert!(fs::read(place.join("image")).expect("the image is there") == data, "the file outside has changed");
-    let parent = fs::File::open(place).expect("the directory can be opened");
-    remove_tree(parent.as_fd(), b"root").expect("whatever was unpacked can be removed");
+    assert_eq!(fs::read_dir(place).expect("a listing").count(), 2, "something was created outside of the root");
+    assert!(fs::read(place.join("image")).expect("the image should exist") == data, "the file outside has changed");
+    let parent = fs::File::open(place).expect("cannot open the directory");
+    remove_tree(parent.as_fd(), b"root").expect("cannot remove the unpacked files");
 }

@@ -3,10 +3,10 @@
 use hoist_compose::model::Project;
 use hoist_compose::{LoadOptions, dotenv, load_str};
 use hoist_image::Reference;
-use hoist_template::{Limits, Names, Template, api};
+use hoist_template::{FieldMatching, RenderLimits, Template, api};
 
-/// A compose file, and the same bytes as a file of variables. What loads, prints; and what is printed, loads as the
-/// same.
+/// Fuzzes a compose file, and the same bytes as an env file. A project that loads must print, and the output must load
+/// as the same project.
 pub fn compose(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let _ = dotenv::parse(&text, &|name| (name == "SET").then(|| "value".to_owned()));
@@ -15,10 +15,10 @@ pub fn compose(data: &[u8]) {
     let _ = project.dependency_order();
     let printed = project.to_yaml();
     let again = load(&printed).map(|again| again.to_yaml());
-    assert_eq!(again.as_ref(), Ok(&printed), "what was printed does not load as itself");
+    assert_eq!(again.as_ref(), Ok(&printed), "the printed project does not round-trip");
     let json = serde_json::to_string(&project).expect("a project is JSON");
     let back: Project = serde_json::from_str(&json).expect("a project's JSON is a project");
-    assert_eq!(back.to_yaml(), printed, "JSON lost something");
+    assert_eq!(back.to_yaml(), printed, "the JSON round trip lost data");
 }
 
 fn load(text: &str) -> Result<Project, String> {
@@ -27,7 +27,7 @@ fn load(text: &str) -> Result<Project, String> {
     load_str(text, &options).map(|loaded| loaded.project).map_err(|error| error.to_string())
 }
 
-/// An image's name as a person types it. Its printed form names the same.
+/// Fuzzes an image reference as a user types it. Its printed form must parse to the same reference.
 pub fn reference(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let Ok(reference) = Reference::parse(&text) else { return };
@@ -42,7 +42,7 @@ pub fn manifest(data: &[u8]) {
     hoist_image::fuzz::manifest(data);
 }
 
-/// What a registry or its token server answers beside that.
+/// Fuzzes the other responses of a registry or its token server.
 pub fn registry(data: &[u8]) {
     hoist_image::fuzz::answer(data);
 }
@@ -57,7 +57,7 @@ pub fn oci_config(data: &[u8]) {
     let _ = hoist_runtime::check_config(data);
 }
 
-/// A template for `--format`, on a container. It ends, however it is written.
+/// Fuzzes a `--format` template on a container. Rendering must terminate for any template.
 pub fn template(data: &[u8]) {
     let Ok(template) = Template::parse(&String::from_utf8_lossy(data)) else { return };
     let container = serde_json::json!({
@@ -65,9 +65,9 @@ pub fn template(data: &[u8]) {
         "Config": {"Cmd": ["sh", "-c", "true"], "Labels": {"team": "red"}},
         "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}], "90/udp": null}}
     });
-    let limits = Limits { steps: 2_000, length: 20_000, depth: 100 };
-    for value in [api::value(api::Kind::Container, container.clone()), container.into()] {
-        for names in [Names::Exact, Names::Any] {
+    let limits = RenderLimits { steps: 2_000, length: 20_000, depth: 100 };
+    for value in [api::value(api::ApiObjectKind::Container, container.clone()), container.into()] {
+        for names in [FieldMatching::Exact, FieldMatching::Any] {
             let _ = template.render_within(&value, names, limits);
         }
     }

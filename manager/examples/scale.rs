@@ -18,15 +18,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_link::{Authority, Credentials, Link, Listener, NodeKey, Subject, To};
-use hoist_manager::{Manager, ManagerConfig, Membership, control::NoImages};
+use hoist_link::{CertificateSubject, DialTarget, NodeCredentials, NodeKey, NodeLink, NodeListener, RootAuthority};
+use hoist_manager::{ClusterMembership, Manager, ManagerConfig, control::NoImages};
 use hoist_proto::{
     clock,
     id::{ClusterId, NodeId, TaskId},
     protocol::Protocol,
     spec::{
-        Availability, Health, Lifecycle, Meta, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role,
-        ServiceMode, ServiceSpec, Task, TaskState, TaskStatus,
+        Availability, HealthState, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, RecordMeta, Role,
+        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskState, TaskStatus,
     },
     wire::{
         AssignmentsRequest, HeartbeatRequest, ManagerAddress, SessionRequest, TaskStatusUpdate,
@@ -35,7 +35,7 @@ use hoist_proto::{
         dispatcher_client::DispatcherClient,
     },
 };
-use hoist_raft::Begin;
+use hoist_raft::LogBootstrap;
 use hoist_store::{Store, StoreError, Tables};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpListener, task::JoinSet};
@@ -43,14 +43,14 @@ use tokio_stream::{StreamExt, wrappers::TcpListenerStream};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint, Server};
 
-struct Setup {
+struct ScaleOptions {
     nodes: usize,
     tasks: usize,
     services: usize,
     tls: bool,
 }
 
-impl Setup {
+impl ScaleOptions {
     fn read() -> Self {
         let mut setup = Self { nodes: 5_000, tasks: 150_000, services: 100, tls: false };
         let mut words = env::args().skip(1);
@@ -72,7 +72,7 @@ impl Setup {
 }
 
 fn main() {
-    hoist_runtime::memory::few_arenas();
+    hoist_runtime::memory::limit_arenas();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
     let mut words = env::args().skip(1);
     if words.next().as_deref() == Some("agents") {
@@ -80,11 +80,11 @@ fn main() {
         let nodes = fs::read_to_string(file).unwrap();
         runtime.block_on(agents(&address, nodes.lines().map(|line| serde_json::from_str(line).unwrap()).collect()));
     } else {
-        runtime.block_on(measure(&Setup::read()));
+        runtime.block_on(measure(&ScaleOptions::read()));
     }
 }
 
-async fn measure(setup: &Setup) {
+async fn measure(setup: &ScaleOptions) {
     let dir = tempfile::tempdir().unwrap();
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let own = NodeId::random();
@@ -92,7 +92,7 @@ async fn measure(setup: &Setup) {
         let (cluster, authority) = open(dir.path(), &own, &port).await;
         let membership = cluster.membership();
         let manager = start(dir.path(), &own, Some(membership)).await;
-        let incoming = Listener::bind(&port).await.unwrap().incoming(cluster.link, CancellationToken::new());
+        let incoming = NodeListener::bind(&port).await.unwrap().incoming(cluster.link, CancellationToken::new());
         tokio::spawn(Server::builder().add_routes(manager.routes()).serve_with_incoming(incoming));
         (manager, Some(authority))
     } else {
@@ -117,13 +117,14 @@ async fn measure(setup: &Setup) {
         .map_err(|error: StoreError| error)
         .unwrap();
     let list = dir.path().join("nodes");
-    let lines = nodes.iter().map(|id| serde_json::to_string(&Place::new(id, authority.as_ref())).unwrap() + "\n");
+    let lines =
+        nodes.iter().map(|id| serde_json::to_string(&SimulatedNode::new(id, authority.as_ref())).unwrap() + "\n");
     fs::write(&list, lines.collect::<String>()).unwrap();
 
     let over = if setup.tls { "mutual TLS" } else { "plain TCP" };
     println!("{} nodes over {over}, {} tasks of {} services", setup.nodes, setup.tasks, setup.services);
     println!("{:<44} {:>9} {:>9} {:>9}", "", "seconds", "CPU s", "RSS MiB");
-    let mut step = Step::begin();
+    let mut step = BenchmarkStep::begin();
     let mut agents = Command::new(env::current_exe().unwrap())
         .arg("agents")
         .args([&port, list.to_str().unwrap()])
@@ -168,7 +169,7 @@ async fn measure(setup: &Setup) {
     manager.stop().await;
 }
 
-async fn start(dir: &Path, node: &NodeId, cluster: Option<Membership>) -> Manager {
+async fn start(dir: &Path, node: &NodeId, cluster: Option<ClusterMembership>) -> Manager {
     Manager::start(ManagerConfig {
         cluster,
         log_key: None,
@@ -185,50 +186,51 @@ async fn start(dir: &Path, node: &NodeId, cluster: Option<Membership>) -> Manage
 }
 
 /// The data that turns the manager into one that others can join.
-struct Cluster {
-    link: Link,
+struct ClusterMembershipSetup {
+    link: NodeLink,
     own: ManagerAddress,
 }
 
-impl Cluster {
-    fn membership(&self) -> Membership {
-        Membership { link: self.link.clone(), begin: Begin::Alone, managers: vec![self.own.clone()] }
+impl ClusterMembershipSetup {
+    fn membership(&self) -> ClusterMembership {
+        ClusterMembership { link: self.link.clone(), begin: LogBootstrap::Alone, managers: vec![self.own.clone()] }
     }
 }
 
 /// Creates the cluster's root certificate, and the manager's own.
-async fn open(dir: &Path, node: &NodeId, address: &str) -> (Cluster, Issuer) {
+async fn open(dir: &Path, node: &NodeId, address: &str) -> (ClusterMembershipSetup, CertificateIssuer) {
     let manager = start(dir, node, None).await;
     let key = NodeKey::generate().unwrap();
     let opened = manager.control().open(node, &key.request().unwrap(), address, |_, _| {}).await.unwrap();
-    let link = Link::new(Credentials::new(key, &opened.certificate.chain, &opened.certificate.roots).unwrap());
+    let link = NodeLink::new(NodeCredentials::new(key, &opened.certificate.chain, &opened.certificate.roots).unwrap());
     manager.stop().await;
     let pki = opened.cluster.pki.unwrap();
-    let authority = Authority::from_pem(&pki.root, &pki.key).unwrap();
-    let issuer = Issuer { authority, cluster: opened.cluster.id, roots: opened.certificate.roots };
+    let authority = RootAuthority::from_pem(&pki.root, &pki.key).unwrap();
+    let issuer = CertificateIssuer { authority, cluster: opened.cluster.id, roots: opened.certificate.roots };
     let own = ManagerAddress { node_id: node.to_string(), raft_id: 1, address: address.to_owned() };
-    (Cluster { link, own }, issuer)
+    (ClusterMembershipSetup { link, own }, issuer)
 }
 
 /// Issues certificates.
-struct Issuer {
-    authority: Authority,
+struct CertificateIssuer {
+    authority: RootAuthority,
     cluster: ClusterId,
     roots: String,
 }
 
 /// A node with its key, its certificate and the cluster's root certificate; `None` over plain TCP.
 #[derive(Serialize, Deserialize)]
-struct Place {
+struct SimulatedNode {
     node: NodeId,
     credentials: Option<(String, String, String)>,
 }
 
-impl Place {
-    fn new(node: &NodeId, issuer: Option<&Issuer>) -> Self {
+impl SimulatedNode {
+    fn new(node: &NodeId, issuer: Option<&CertificateIssuer>) -> Self {
         let credentials = issuer.map(|issuer| {
             let key = NodeKey::generate().unwrap();
-            let subject = Subject { node: node.clone(), cluster: issuer.cluster.clone(), role: Role::Worker };
+            let subject =
+                CertificateSubject { node: node.clone(), cluster: issuer.cluster.clone(), role: Role::Worker };
             let (now, life) = (clock::system().now(), Duration::from_secs(90 * 86_400));
             let chain = issuer.authority.issue(&key.request().unwrap(), &subject, now, life).unwrap();
             (key.pem(), chain, issuer.roots.clone())
@@ -239,8 +241,8 @@ impl Place {
     async fn channel(&self, address: &str) -> Channel {
         match &self.credentials {
             Some((key, chain, roots)) => {
-                let credentials = Credentials::new(NodeKey::from_pem(key).unwrap(), chain, roots).unwrap();
-                Link::new(credentials).channel(address, To::Manager)
+                let credentials = NodeCredentials::new(NodeKey::from_pem(key).unwrap(), chain, roots).unwrap();
+                NodeLink::new(credentials).channel(address, DialTarget::Manager)
             }
             None => loop {
                 match Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await {
@@ -259,19 +261,19 @@ async fn until(store: &Store, done: impl Fn(&Tables) -> bool) {
 }
 
 /// One line of the report.
-struct Step {
+struct BenchmarkStep {
     at: Instant,
     cpu: f64,
 }
 
-impl Step {
+impl BenchmarkStep {
     fn begin() -> Self {
         Self { at: Instant::now(), cpu: cpu_seconds() }
     }
 
     /// Prints the usage since the last step; returns the memory in KiB.
     fn done(&mut self, what: &str) -> f64 {
-        hoist_runtime::memory::give_back();
+        hoist_runtime::memory::trim_heap();
         let (seconds, cpu, memory) = (self.at.elapsed().as_secs_f64(), cpu_seconds(), memory_kib());
         println!("{what:<44} {seconds:>9.2} {:>9.2} {:>9.1}", cpu - self.cpu, memory / 1024.0);
         *self = Self::begin();
@@ -279,7 +281,7 @@ impl Step {
     }
 }
 
-/// Returns the processor time of this process.
+/// Returns the CPU time of this process.
 fn cpu_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
@@ -295,7 +297,7 @@ fn memory_kib() -> f64 {
 fn node(id: &NodeId, number: usize) -> Node {
     Node {
         id: id.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec {
             labels: BTreeMap::from([("zone".to_owned(), (number % 5).to_string())]),
             ..NodeSpec::default()
@@ -326,7 +328,7 @@ fn service_of(number: usize, replicas: u32) -> ServiceSpec {
     let mut spec = ServiceSpec {
         name: format!("service{number}"),
         mode: ServiceMode::Replicated { replicas },
-        lifecycle: Lifecycle::Running,
+        lifecycle: ServiceLifecycle::Running,
         ..ServiceSpec::default()
     };
     let container = &mut spec.task.container;
@@ -340,10 +342,10 @@ fn service_of(number: usize, replicas: u32) -> ServiceSpec {
 }
 
 /// The number of sessions that have ended or could not be opened.
-static ENDED: AtomicUsize = AtomicUsize::new(0);
+static ENDED_SESSIONS: AtomicUsize = AtomicUsize::new(0);
 
 /// Runs one agent per node until standard input ends.
-async fn agents(address: &str, nodes: Vec<Place>) {
+async fn agents(address: &str, nodes: Vec<SimulatedNode>) {
     let mut running: JoinSet<()> = JoinSet::new();
     for (number, node) in nodes.into_iter().enumerate() {
         let address = address.to_owned();
@@ -351,7 +353,7 @@ async fn agents(address: &str, nodes: Vec<Place>) {
             // All agents connect at once, and some have to try again, as in practice.
             loop {
                 if let Err(error) = agent(&address, &node, number).await {
-                    if ENDED.fetch_add(1, Ordering::Relaxed) < 3 {
+                    if ENDED_SESSIONS.fetch_add(1, Ordering::Relaxed) < 3 {
                         println!("  the session of node{number} ended: {}", error.message());
                     }
                     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -364,10 +366,10 @@ async fn agents(address: &str, nodes: Vec<Place>) {
         _ = ended => {}
         Some(ended) = running.join_next() => ended.unwrap(),
     }
-    println!("  {} sessions ended before they should", ENDED.load(Ordering::Relaxed));
+    println!("  {} sessions ended before they should", ENDED_SESSIONS.load(Ordering::Relaxed));
 }
 
-async fn agent(address: &str, place: &Place, number: usize) -> Result<(), tonic::Status> {
+async fn agent(address: &str, place: &SimulatedNode, number: usize) -> Result<(), tonic::Status> {
     let mut client = DispatcherClient::new(place.channel(address).await);
     let request = SessionRequest {
         node_id: place.node.to_string(),
@@ -407,7 +409,7 @@ async fn agent(address: &str, place: &Place, number: usize) -> Result<(), tonic:
             }
             let state = task.desired;
             if tasks.insert(task.id.clone(), state) != Some(state) {
-                let status = TaskStatus { state, health: Health::None, ..task.status.clone() };
+                let status = TaskStatus { state, health: HealthState::None, ..task.status.clone() };
                 let status = serde_json::to_vec(&status).unwrap();
                 updates.push(TaskStatusUpdate { task_id: task.id.to_string(), status });
             }

@@ -1,52 +1,52 @@
 //! A snapshot of a cluster's state, from which a new manager restores the cluster.
 
-use hoist_link::{Subject, UnlockKey};
+use hoist_link::{CertificateSubject, UnlockKey};
 use hoist_proto::{
     clock::SharedClock,
     id::NodeId,
     spec::{Cluster, Node, Role},
     wire::Certificate,
 };
-use hoist_store::{Local, Store, Tx, encode_snapshot};
+use hoist_store::{InMemoryProposer, Store, Tx, encode_snapshot};
 
 use crate::{
     ca,
-    control::{Control, ControlError, drop_managers_but},
+    control::{ControlApi, ControlError, drop_managers_but},
 };
 
 /// The name under which the key seals snapshots.
-const PLACE: &str = "snapshot";
+const SNAPSHOT_SEAL_CONTEXT: &str = "snapshot";
 
 /// The whole state of a cluster.
-pub struct Saved {
+pub struct ClusterBackup {
     store: Store,
     index: u64,
     cluster: Cluster,
     clock: SharedClock,
 }
 
-impl std::fmt::Debug for Saved {
+impl std::fmt::Debug for ClusterBackup {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Saved").field("cluster", &self.cluster.id).finish_non_exhaustive()
     }
 }
 
-impl Saved {
-    /// Opens a snapshot that [`Control::save`] made.
+impl ClusterBackup {
+    /// Opens a snapshot that [`ControlApi::save`] made.
     ///
     /// # Errors
-    /// Fails with another key, if the snapshot was changed or truncated, and if a newer program wrote it.
+    /// Fails with another key, if the snapshot was changed or truncated, and if a newer version wrote it.
     pub fn open(sealed: &[u8], key: &UnlockKey, clock: SharedClock) -> Result<Self, ControlError> {
         if !UnlockKey::is_locked(sealed) {
             return Err(ControlError::invalid(
                 "this is not a snapshot of a swarm: create one with hoist swarm snapshot save",
             ));
         }
-        let bytes = key.unlock(PLACE, sealed).ok_or_else(|| {
+        let bytes = key.unlock(SNAPSHOT_SEAL_CONTEXT, sealed).ok_or_else(|| {
             ControlError::invalid("cannot decrypt the snapshot: it has another key, or was changed since it was saved")
         })?;
         // Only this value uses the store, until its tables become the log of a manager.
-        let store = Local::store(clock.clone());
+        let store = InMemoryProposer::store(clock.clone());
         let index = store.restore(&bytes).map_err(|error| ControlError::invalid(error.to_string()))?;
         let cluster = store.view(|tables| tables.cluster().filter(|cluster| cluster.pki.is_some()).cloned());
         let cluster = cluster.ok_or_else(|| ControlError::invalid("the snapshot contains no cluster"))?;
@@ -58,7 +58,7 @@ impl Saved {
     /// # Errors
     /// Fails if the request or the root's key is malformed.
     pub fn issue(&self, node: &NodeId, request: &[u8]) -> Result<Certificate, ControlError> {
-        let subject = Subject { node: node.clone(), cluster: self.cluster.id.clone(), role: Role::Manager };
+        let subject = CertificateSubject { node: node.clone(), cluster: self.cluster.id.clone(), role: Role::Manager };
         Ok(ca::issue(&self.cluster, request, &subject, self.clock.now())?)
     }
 
@@ -79,7 +79,7 @@ impl Saved {
     }
 }
 
-impl Control {
+impl ControlApi {
     /// Returns the whole state of the cluster, encrypted with the key: it contains secrets and the root's private key.
     ///
     /// # Errors
@@ -89,6 +89,6 @@ impl Control {
         self.cluster()?.pki.ok_or_else(|| ControlError::Precondition("this node is not part of a swarm".into()))?;
         let store = self.inner.store.clone();
         let (tables, index) = store.view_at(|tables, index| (tables.clone(), index));
-        Ok(hoist_toolbox::blocking(move || key.lock(PLACE, &encode_snapshot(&tables, index))).await)
+        Ok(hoist_toolbox::blocking(move || key.lock(SNAPSHOT_SEAL_CONTEXT, &encode_snapshot(&tables, index))).await)
     }
 }

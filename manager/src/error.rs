@@ -1,16 +1,16 @@
 //! Why a manager fails.
 
-use hoist_raft::{Failure, LogError, StartError};
+use hoist_raft::{LogError, RaftFailure, RaftStartError};
 use hoist_store::StoreError;
 
-/// Why the control plane did not start, or ended.
+/// Why the control plane did not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
     #[error(transparent)]
-    Start(#[from] StartError),
+    Start(#[from] RaftStartError),
     /// The log cannot be used any longer.
     #[error("cannot apply the cluster's log: {0}")]
-    Log(Failure),
+    Log(RaftFailure),
     #[error("cannot write the cluster's first records")]
     Bootstrap(#[source] StoreError),
     #[error("the {0} ended")]
@@ -22,6 +22,6 @@ pub enum ManagerError {
 impl ManagerError {
     /// Returns whether this manager's own copy of the log is at fault, so that another manager's copy would help.
     pub fn is_log_unusable(&self) -> bool {
-        matches!(self, Self::Log(Failure::Outdated) | Self::Start(StartError::Log(LogError::Damaged { .. })))
+        matches!(self, Self::Log(RaftFailure::Outdated) | Self::Start(RaftStartError::Log(LogError::Damaged { .. })))
     }
 }

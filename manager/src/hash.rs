@@ -5,7 +5,7 @@ use hoist_toolbox::json::digest;
 
 /// Returns the digest of those parts of a service's definition whose change replaces its tasks.
 ///
-/// For a service from a compose file this relies on the file's own digest ([`config_hash`]), so that a newer program,
+/// For a service from a compose file this relies on the file's own digest ([`config_hash`]), so that a newer version,
 /// which may convert the file differently, leaves containers alone.
 ///
 /// [`config_hash`]: hoist_proto::spec::ComposeOrigin::config_hash

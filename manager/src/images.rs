@@ -10,7 +10,7 @@ use tokio::sync::mpsc::Sender;
 
 /// An image that a service needs.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct RequiredImage<'a> {
     /// As the service names it.
     pub image: &'a str,
     /// `os/arch[/variant]`; the machine's own when `None`.
@@ -24,10 +24,10 @@ pub struct Wanted<'a> {
 pub trait ImageSource: Send + Sync + 'static {
     /// Makes sure that the image is here, as the policy says, and returns its id.
     ///
-    /// Progress goes to `events` as [`ProjectEvent::Pull`]. The error is for users.
+    /// Progress goes to `events` as [`ProjectEvent::ImagePullArgs`]. The error is for users.
     fn ensure<'a>(
         &'a self,
-        wanted: Wanted<'a>,
+        wanted: RequiredImage<'a>,
         events: &'a Sender<ProjectEvent>,
     ) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send + 'a>>;
 
@@ -73,7 +73,7 @@ pub struct NoImages;
 impl ImageSource for NoImages {
     fn ensure<'a>(
         &'a self,
-        wanted: Wanted<'a>,
+        wanted: RequiredImage<'a>,
         _: &'a Sender<ProjectEvent>,
     ) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send + 'a>> {
         Box::pin(std::future::ready(Ok(wanted.image.to_owned())))

@@ -9,7 +9,7 @@ use std::{
 };
 
 use hoist_proto::id::NodeId;
-use hoist_raft::{Raft, Status as RaftStatus};
+use hoist_raft::{Raft, RaftLeaderStatus as RaftStatus};
 use hoist_store::{ProposeError, StoreError};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -18,25 +18,25 @@ use tonic::{Status, metadata::MetadataValue};
 use crate::error::ManagerError;
 
 /// The metadata keys under which a refusal names the leader.
-pub const LEADER_ADDRESS: &str = "hoist-leader-address";
-pub const LEADER_NODE: &str = "hoist-leader-node";
+pub const LEADER_ADDRESS_KEY: &str = "hoist-leader-address";
+pub const LEADER_NODE_KEY: &str = "hoist-leader-node";
 
 /// How long a read waits for the leader's confirmation: longer than the managers need to elect another one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Finds a manager's node and address by its raft id.
-pub(crate) type Lookup = Arc<dyn Fn(u64) -> Option<(NodeId, String)> + Send + Sync>;
+pub(crate) type ManagerLookup = Arc<dyn Fn(u64) -> Option<(NodeId, String)> + Send + Sync>;
 
 /// Knows whether this manager leads. Clones share the same state.
 #[derive(Clone)]
 pub struct Leadership {
     raft: Raft,
     status: watch::Receiver<RaftStatus>,
-    /// Whether the last read waited in vain.
+    /// Whether the last read timed out.
     is_cut_off: Arc<AtomicBool>,
     /// Holds a token while this manager leads; it is cancelled when that ends.
     token: Arc<watch::Sender<Option<CancellationToken>>>,
-    lookup: Lookup,
+    lookup: ManagerLookup,
 }
 
 impl std::fmt::Debug for Leadership {
@@ -46,7 +46,7 @@ impl std::fmt::Debug for Leadership {
 }
 
 impl Leadership {
-    pub(crate) fn new(raft: &Raft, lookup: Lookup) -> Self {
+    pub(crate) fn new(raft: &Raft, lookup: ManagerLookup) -> Self {
         Self {
             raft: raft.clone(),
             status: raft.status(),
@@ -62,7 +62,7 @@ impl Leadership {
     }
 
     /// Waits until this manager leads and its loops are running.
-    pub(crate) async fn begun(&self) {
+    pub(crate) async fn wait_until_leading(&self) {
         // The sender lives as long as `self`.
         let _ = self.token.subscribe().wait_for(Option::is_some).await;
     }
@@ -71,11 +71,11 @@ impl Leadership {
     /// Returns false when no leader could confirm that: what it knows may then be out of date.
     #[hoist_toolbox::boxed]
     pub async fn caught_up(&self) -> bool {
-        // Once a read has waited in vain, others do not wait as long as no leader is known.
+        // Once a read has timed out, others do not wait as long as no leader is known.
         if self.is_cut_off.load(Ordering::Relaxed) && self.status().leader == 0 {
             return false;
         }
-        let heard = matches!(tokio::time::timeout(PATIENCE, self.raft.barrier()).await, Ok(Ok(_)));
+        let heard = matches!(tokio::time::timeout(READ_BARRIER_TIMEOUT, self.raft.barrier()).await, Ok(Ok(_)));
         self.is_cut_off.store(!heard, Ordering::Relaxed);
         heard
     }
@@ -86,7 +86,7 @@ impl Leadership {
     }
 
     /// Returns the leader's node and address, if another manager leads.
-    pub fn other(&self) -> Option<(NodeId, String)> {
+    pub fn remote_leader(&self) -> Option<(NodeId, String)> {
         let status = self.status();
         if status.leader == 0 || status.leader == status.id { None } else { (self.lookup)(status.leader) }
     }
@@ -101,13 +101,13 @@ impl Leadership {
         if let Some(token) = self.token() {
             return Ok(token);
         }
-        let Some((node, address)) = self.other() else {
+        let Some((node, address)) = self.remote_leader() else {
             return Err(Status::unavailable("the managers have no leader now: too few of them can reach each other"));
         };
         let mut status = Status::failed_precondition(format!("this manager is not the leader ({address} is)"));
         if let (Ok(node), Ok(address)) = (MetadataValue::try_from(node.as_str()), MetadataValue::try_from(&address)) {
-            status.metadata_mut().insert(LEADER_NODE, node);
-            status.metadata_mut().insert(LEADER_ADDRESS, address);
+            status.metadata_mut().insert(LEADER_NODE_KEY, node);
+            status.metadata_mut().insert(LEADER_ADDRESS_KEY, address);
         }
         Err(status)
     }

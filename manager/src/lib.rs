@@ -44,10 +44,10 @@ mod tasks;
 #[cfg(test)]
 mod testing;
 
-pub use backup::Saved;
+pub use backup::ClusterBackup;
 pub use error::ManagerError;
-pub use hoist_raft::Status as RaftStatus;
-pub use leader::{LEADER_ADDRESS, LEADER_NODE, Leadership};
-pub use manager::{Manager, ManagerConfig, Membership};
-pub use members::take_place;
-pub use progress::{Progress, ProgressEvent};
+pub use hoist_raft::RaftLeaderStatus as RaftStatus;
+pub use leader::{LEADER_ADDRESS_KEY, LEADER_NODE_KEY, Leadership};
+pub use manager::{ClusterMembership, Manager, ManagerConfig};
+pub use members::register_raft_member;
+pub use progress::{ProgressBroadcaster, ProgressEvent};

@@ -2,35 +2,35 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use hoist_link::Link;
+use hoist_link::NodeLink;
 use hoist_proto::{
     clock::SharedClock,
     id::{ClusterId, NodeId},
     protocol::Protocol,
-    spec::{Cluster, ClusterSpec, Meta, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role},
+    spec::{Cluster, ClusterSpec, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, RecordMeta, Role},
     wire::ManagerAddress,
 };
-use hoist_raft::{Alone, Begin, Raft};
+use hoist_raft::{LogBootstrap, NoPeersTransport, Raft};
 use hoist_store::{Store, StoreError};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::service::Routes;
 
 use crate::{
-    Progress, allocator,
+    ProgressBroadcaster, allocator,
     ca::{self, MembershipService},
-    control::{Control, ImageSource},
-    dispatcher::{Callers, Dispatcher, orphans},
+    control::{ControlApi, ImageSource},
+    dispatcher::{CallerPolicy, Dispatcher, orphans},
     error::ManagerError,
     leader::Leadership,
     members, orchestrator,
-    peers::{Peers, RaftService},
+    peers::{RaftPeers, RaftService},
     protocol_version, queue, scheduler,
 };
 
-const HISTORY: u32 = 5;
+const DEFAULT_TASK_HISTORY: u32 = 5;
 /// How long a leader that is stopping waits for another manager to take over.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings with which a manager starts.
 pub struct ManagerConfig {
@@ -38,7 +38,7 @@ pub struct ManagerConfig {
     pub dir: PathBuf,
     /// The log's key; when it is `None`, the key is read from its file in `dir`, or created there.
     pub log_key: Option<[u8; 32]>,
-    /// The tables with which a new log begins ([`crate::Saved::into_tables_of`]).
+    /// The tables with which a new log begins ([`crate::ClusterBackup::into_tables_of`]).
     pub restore: Option<Vec<u8>>,
     /// This machine's own node.
     pub node: NodeId,
@@ -49,14 +49,14 @@ pub struct ManagerConfig {
     /// Fetches images before containers that exist are replaced.
     pub images: Arc<dyn ImageSource>,
     /// How it reaches the other managers; `None` for a cluster of one, which has no port.
-    pub cluster: Option<Membership>,
+    pub cluster: Option<ClusterMembership>,
 }
 
-/// A manager's place among several.
-pub struct Membership {
-    pub link: Link,
+/// The settings of a manager in a cluster with several nodes.
+pub struct ClusterMembership {
+    pub link: NodeLink,
     /// How a log that does not exist yet begins.
-    pub begin: Begin,
+    pub begin: LogBootstrap,
     /// Managers that are known before the log names them.
     pub managers: Vec<ManagerAddress>,
 }
@@ -65,10 +65,10 @@ pub struct Membership {
 pub struct Manager {
     store: Store,
     raft: Raft,
-    control: Control,
+    control: ControlApi,
     dispatcher: Dispatcher,
     leadership: Leadership,
-    peers: Option<Peers>,
+    peers: Option<RaftPeers>,
     /// The loops; the first error ends the control plane.
     running: JoinSet<Result<(), ManagerError>>,
     cancel: CancellationToken,
@@ -77,16 +77,16 @@ pub struct Manager {
 }
 
 /// The parts that a manager is built on.
-struct Opened {
+struct ManagerParts {
     raft: Raft,
     store: Store,
-    peers: Option<Peers>,
-    callers: Callers,
+    peers: Option<RaftPeers>,
+    callers: CallerPolicy,
     cancel: CancellationToken,
 }
 
-/// What belongs to this machine alone.
-struct Own {
+/// The settings that are specific to this machine.
+struct LocalNodeSettings {
     node: NodeId,
     hostname: String,
     images: Arc<dyn ImageSource>,
@@ -104,13 +104,13 @@ impl Manager {
     /// A single manager returns once it leads; one of several as soon as its log is open.
     #[hoist_toolbox::boxed]
     pub async fn start(config: ManagerConfig) -> Result<Self, ManagerError> {
-        let store = Store::speaking(config.clock.clone(), config.protocol);
+        let store = Store::with_protocol(config.clock.clone(), config.protocol);
         let cancel = CancellationToken::new();
         let (begin, callers) = match &config.cluster {
-            Some(membership) => (membership.begin, Callers::Certified),
-            None => (Begin::Alone, Callers::Own),
+            Some(membership) => (membership.begin, CallerPolicy::Certified),
+            None => (LogBootstrap::Alone, CallerPolicy::Own),
         };
-        let raft_config = hoist_raft::Config {
+        let raft_config = hoist_raft::RaftNodeConfig {
             dir: config.dir,
             begin,
             key: config.log_key,
@@ -118,41 +118,43 @@ impl Manager {
             simulated: None,
         };
         let (raft, peers) = match config.cluster {
-            None => (Raft::start(raft_config, store.clone(), Alone).await?, None),
+            None => (Raft::start(raft_config, store.clone(), NoPeersTransport).await?, None),
             Some(membership) => {
-                let peers = Peers::new(membership.link, cancel.child_token());
-                peers.learn(membership.managers);
+                let peers = RaftPeers::new(membership.link, cancel.child_token());
+                peers.update_addresses(membership.managers);
                 let raft = Raft::start(raft_config, store.clone(), peers.clone()).await?;
-                peers.serve(raft.clone());
+                peers.set_raft(raft.clone());
                 (raft, Some(peers))
             }
         };
-        let own = Own { node: config.node, hostname: config.hostname, images: config.images };
-        Self::begin(Opened { raft, store, peers, callers, cancel }, own).await
+        let own = LocalNodeSettings { node: config.node, hostname: config.hostname, images: config.images };
+        Self::begin(ManagerParts { raft, store, peers, callers, cancel }, own).await
     }
 
-    /// Does the same on a raft node that already runs and carries its own messages. Callers are trusted to be the node
+    /// Like `start`, but on a raft node that already runs and has its own transport. Callers are trusted to be the node
     /// that they claim to be. For simulations.
     #[hoist_toolbox::boxed]
-    pub async fn over(
+    pub async fn start_on_raft(
         raft: Raft,
         store: Store,
         node: NodeId,
         hostname: String,
         images: Arc<dyn ImageSource>,
     ) -> Result<Self, ManagerError> {
-        let opened = Opened { raft, store, peers: None, callers: Callers::Own, cancel: CancellationToken::new() };
-        Self::begin(opened, Own { node, hostname, images }).await
+        let opened =
+            ManagerParts { raft, store, peers: None, callers: CallerPolicy::Own, cancel: CancellationToken::new() };
+        Self::begin(opened, LocalNodeSettings { node, hostname, images }).await
     }
 
-    async fn begin(opened: Opened, own: Own) -> Result<Self, ManagerError> {
-        let Opened { raft, store, peers, callers, cancel } = opened;
+    async fn begin(opened: ManagerParts, own: LocalNodeSettings) -> Result<Self, ManagerError> {
+        let ManagerParts { raft, store, peers, callers, cancel } = opened;
         let lookup = peers.clone();
-        let lookup = Arc::new(move |id| lookup.as_ref().and_then(|peers: &Peers| peers.address(id)));
+        let lookup = Arc::new(move |id| lookup.as_ref().and_then(|peers: &RaftPeers| peers.address(id)));
         let leadership = Leadership::new(&raft, lookup);
-        let progress = Progress::default();
+        let progress = ProgressBroadcaster::default();
         let dispatcher = Dispatcher::new(store.clone(), progress.clone(), leadership.clone(), callers);
-        let control = Control::new(store.clone(), progress, own.node.clone(), own.images.clone(), cancel.child_token());
+        let control =
+            ControlApi::new(store.clone(), progress, own.node.clone(), own.images.clone(), cancel.child_token());
         let mut running = JoinSet::new();
         if let Some(peers) = peers.clone() {
             let (store, cancel) = (store.clone(), cancel.child_token());
@@ -163,7 +165,7 @@ impl Manager {
         }
         let me = raft.status().borrow().id;
         let alone = matches!(raft.members().await.as_slice(), [only] if only.voter && only.id == me);
-        let loops = Loops {
+        let loops = LeaderLoopContext {
             store: store.clone(),
             raft: raft.clone(),
             dispatcher: dispatcher.clone(),
@@ -187,7 +189,7 @@ impl Manager {
             let leads = manager.leadership.clone();
             tokio::select! {
                 biased;
-                () = leads.begun() => {}
+                () = leads.wait_until_leading() => {}
                 error = manager.failed() => return Err(error),
             }
         }
@@ -195,7 +197,7 @@ impl Manager {
     }
 
     /// Returns the API for clients.
-    pub fn control(&self) -> &Control {
+    pub fn control(&self) -> &ControlApi {
         &self.control
     }
 
@@ -264,12 +266,16 @@ impl Manager {
         let heirs = members.iter().filter(|member| member.id != me && member.voter && member.active);
         let Some(heir) = heirs.min_by_key(|member| member.behind) else { return };
         self.raft.transfer_to(heir.id);
-        let _ = tokio::time::timeout(HAND_OVER, status.wait_for(|status| !status.leads && status.leader != 0)).await;
+        let _ = tokio::time::timeout(
+            LEADERSHIP_TRANSFER_TIMEOUT,
+            status.wait_for(|status| !status.leads && status.leader != 0),
+        )
+        .await;
     }
 }
 
 /// Everything that the leader's loops need.
-struct Loops {
+struct LeaderLoopContext {
     store: Store,
     raft: Raft,
     dispatcher: Dispatcher,
@@ -278,7 +284,7 @@ struct Loops {
     images: Arc<dyn ImageSource>,
 }
 
-impl Loops {
+impl LeaderLoopContext {
     /// Starts everything that only the leader does.
     async fn begin(&self, token: CancellationToken) -> Result<JoinSet<Result<(), ManagerError>>, ManagerError> {
         bootstrap(&self.store, &self.node, &self.hostname).await.map_err(ManagerError::Bootstrap)?;
@@ -290,7 +296,7 @@ impl Loops {
         loops.spawn(named("scheduler", scheduler::run(store.clone(), token.clone())));
         loops.spawn(named(
             "queue",
-            queue::run(store.clone(), self.dispatcher.uses(), self.images.clone(), token.clone()),
+            queue::run(store.clone(), self.dispatcher.device_usage(), self.images.clone(), token.clone()),
         ));
         loops.spawn(named("members' loop", members::run(store.clone(), self.raft.clone(), token.clone())));
         loops.spawn(named("protocol version loop", protocol_version::run(store.clone(), token.clone())));
@@ -319,17 +325,17 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
             if tx.cluster().is_none() {
                 tx.put(Cluster {
                     id: ClusterId::random(),
-                    meta: Meta::default(),
+                    meta: RecordMeta::default(),
                     name: "default".into(),
-                    task_history_limit: HISTORY,
+                    task_history_limit: DEFAULT_TASK_HISTORY,
                     spec: ClusterSpec::default(),
                     pki: None,
                     // No other manager is there that could be older.
-                    protocol: store.spoken(),
+                    protocol: store.supported_protocol(),
                     mesh_by_hand: false,
                 })?;
                 if tx.nodes().get(node).is_none() {
-                    tx.put(own(node, hostname, store.spoken()))?;
+                    tx.put(own(node, hostname, store.supported_protocol()))?;
                 }
             }
             let ready: Vec<_> = tx
@@ -356,7 +362,7 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
 fn own(node: &NodeId, hostname: &str, protocol: Protocol) -> Node {
     Node {
         id: node.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec { role: Role::Manager, ..NodeSpec::default() },
         description: NodeDescription { hostname: hostname.to_owned(), protocol, ..NodeDescription::default() },
         status: NodeStatus::default(),

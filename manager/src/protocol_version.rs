@@ -1,32 +1,37 @@
 //! The version of the cluster's protocol that all managers use, and which nodes may take part with it.
 //!
 //! All managers use the highest version that each of them supports. Every node's agent reports which versions its
-//! program supports; once the last manager runs a newer program, the leader raises the version in the cluster's record.
-//! That is permanent: from then on the log may contain records that an older program would not understand. Workers may
+//! binary supports; once the last manager runs a newer binary, the leader raises the version in the cluster's record.
+//! That is permanent: from then on the log may contain records that an older binary would not understand. Workers may
 //! be as old as the oldest version that the leader supports.
 
 use hoist_proto::{
     protocol::Protocol,
     spec::{Cluster, Node, Role},
 };
-use hoist_store::{Store, StoreError, Tables, Wake};
+use hoist_store::{Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use crate::sweep::Sweep;
+use crate::sweep::SweepTimer;
 
 /// The range of protocol versions that a node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spoken {
+pub(crate) struct SupportedProtocols {
     pub(crate) oldest: Protocol,
     pub(crate) newest: Protocol,
 }
 
-/// Checks whether a node's program may take part in a cluster whose leader supports versions up to `leader`.
+/// Checks whether a node's binary may take part in a cluster whose leader supports versions up to `leader`.
 ///
 /// # Errors
-/// Says which of the two programs is too old, and what to do.
-pub(crate) fn may_take_part(cluster: &Cluster, leader: Protocol, node: Spoken, role: Role) -> Result<(), String> {
-    let Spoken { oldest, newest } = node;
+/// Reports which of the two binaries is too old, and what to do.
+pub(crate) fn may_take_part(
+    cluster: &Cluster,
+    leader: Protocol,
+    node: SupportedProtocols,
+    role: Role,
+) -> Result<(), String> {
+    let SupportedProtocols { oldest, newest } = node;
     if newest < Protocol::OLDEST {
         return Err(format!(
             "the node supports the cluster's protocol only up to version {newest}, and its managers use versions {} to {leader}: install a newer hoist on the node",
@@ -45,7 +50,7 @@ pub(crate) fn may_take_part(cluster: &Cluster, leader: Protocol, node: Spoken, r
 /// Checks whether a node may be a manager.
 ///
 /// # Errors
-/// When its program does not support the version that the managers use.
+/// When its binary does not support the version that the managers use.
 pub(crate) fn may_manage(cluster: &Cluster, node: &Node) -> Result<(), String> {
     manages(cluster, node.description.protocol)
 }
@@ -98,8 +103,8 @@ fn common(tables: &Tables, leader: Protocol) -> Protocol {
 /// Raises the version once every manager supports a higher one; runs until cancelled.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
-    let spoken = store.spoken();
-    let mut sweep = Sweep::new("protocol version loop");
+    let spoken = store.supported_protocol();
+    let mut sweep = SweepTimer::new("protocol version loop");
     loop {
         let due = |tables: &Tables| {
             tables
@@ -126,7 +131,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
-            wake = watch.next() => if matches!(wake, Wake::Closed) { return Ok(()) },
+            wake = watch.next() => if matches!(wake, WatchWakeup::Closed) { return Ok(()) },
             () = sweep.due() => sweep.begin(&store, &watch),
         }
     }
@@ -135,14 +140,14 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::World;
+    use crate::testing::TestControlPlane;
 
-    fn spoken(oldest: u32, newest: u32) -> Spoken {
-        Spoken { oldest: Protocol::new(oldest), newest: Protocol::new(newest) }
+    fn spoken(oldest: u32, newest: u32) -> SupportedProtocols {
+        SupportedProtocols { oldest: Protocol::new(oldest), newest: Protocol::new(newest) }
     }
 
-    async fn cluster_of(versions: &[u32]) -> World {
-        let world = World::new(u32::try_from(versions.len()).unwrap()).await;
+    async fn cluster_of(versions: &[u32]) -> TestControlPlane {
+        let world = TestControlPlane::new(u32::try_from(versions.len()).unwrap()).await;
         let versions = versions.to_vec();
         let set = world.store.update(move |tx| {
             let cluster = tx.cluster().unwrap().clone();
@@ -162,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_manager_says_what_all_go_by() {
+    async fn oldest_manager_determines_the_protocol_version() {
         let world = cluster_of(&[2, 1, 2]).await;
         world.store.view(|tables| {
             assert_eq!(common(tables, Protocol::NEWEST), Protocol::FIRST);
@@ -194,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_too_old_or_too_new_is_refused_with_what_to_do() {
+    async fn incompatible_node_is_refused_with_upgrade_advice() {
         let world = cluster_of(&[2]).await;
         let mut cluster = (*world.store.view(|tables| tables.cluster().cloned()).unwrap()).clone();
         let take = |cluster: &Cluster, node, role| may_take_part(cluster, Protocol::NEWEST, node, role);

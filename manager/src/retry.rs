@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hoist_store::{ProposeError, StoreError};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const LOG_WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Passes an outcome on. When the log could not be written, waits a little and returns `None`: nothing was changed, and
 /// the pass has to be repeated.
@@ -13,7 +13,7 @@ pub(crate) async fn wait_for_log<T>(outcome: Result<T, StoreError>, who: &str) -
         Ok(value) => Ok(Some(value)),
         Err(StoreError::Propose(error @ ProposeError::Storage(_))) => {
             tracing::error!(%error, "the {who} cannot write to the log yet");
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(LOG_WRITE_RETRY_DELAY).await;
             Ok(None)
         }
         Err(error) => Err(error),

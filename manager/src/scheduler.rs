@@ -8,52 +8,52 @@ use hoist_proto::{
     label,
     spec::{ClusterVolume, Node, Service, Task, TaskState},
 };
-use hoist_scheduler::{Placed, Snapshot, Unsuitable};
-use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
+use hoist_scheduler::{NoSuitableNode, SchedulerSnapshot, TaskPlacement};
+use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    placement::{Home, Homes, volumes},
-    sweep::Sweep,
-    tasks::{Predecessor, is_lost, predecessor, unreachable_hint},
+    placement::{AffinityResolver, NodeAffinity, volumes},
+    sweep::SweepTimer,
+    tasks::{PredecessorState, is_lost, predecessor, unreachable_hint},
 };
 
 /// The most tasks in one transaction: more might not fit into one entry of the log.
-const BATCH: usize = 2000;
+const MAX_TASKS_PER_TRANSACTION: usize = 2000;
 
-/// The loop's memory between passes, so that the cost of a pass depends on what has changed.
+/// The loop's state between passes, so that the cost of a pass depends on what has changed.
 #[derive(Debug, Default)]
-struct Memory {
-    snapshot: Snapshot,
+struct SchedulerLoopState {
+    snapshot: SchedulerSnapshot,
     /// Tasks that wait for a node and have not been looked at since something changed, oldest first.
-    fresh: BTreeSet<Waiting>,
+    fresh: BTreeSet<PendingTaskKey>,
     /// Tasks that no node would take; they are tried again when room is freed or a node changes.
-    waiting: BTreeSet<Waiting>,
+    waiting: BTreeSet<PendingTaskKey>,
     /// Tasks that wait for another task to be created, or to stop.
-    followers: BTreeSet<Waiting>,
+    followers: BTreeSet<PendingTaskKey>,
 }
 
 /// A waiting task, ordered by its age.
-type Waiting = (Timestamp, TaskId);
+type PendingTaskKey = (Timestamp, TaskId);
 
-fn by_age(task: &Task) -> Waiting {
+fn by_age(task: &Task) -> PendingTaskKey {
     (task.meta.created, task.id.clone())
 }
 
-impl Memory {
+impl SchedulerLoopState {
     fn of(tables: &Tables) -> Self {
         let fresh =
             tables.tasks().iter().filter(|task| is_pending(task)).map(|task| by_age(task)).collect::<BTreeSet<_>>();
-        Self { snapshot: Snapshot::of(tables), fresh, ..Self::default() }
+        Self { snapshot: SchedulerSnapshot::of(tables), fresh, ..Self::default() }
     }
 
-    /// Follows a commit; returns `false` when the memory has to be rebuilt.
+    /// Applies a commit; returns `false` when the state has to be rebuilt.
     fn note(&mut self, commit: &Commit) -> bool {
         let mut roomier = false;
         for event in &commit.events {
             if let Some((before, after)) = event.of::<Task>() {
                 let Some(task) = after.or(before) else { continue };
-                roomier |= self.snapshot.note_task(&task.id, after.map(|task| &**task));
+                roomier |= self.snapshot.apply_task_change(&task.id, after.map(|task| &**task));
                 let id = by_age(task);
                 self.fresh.append(&mut self.followers);
                 if after.is_some_and(|task| is_pending(task)) {
@@ -66,7 +66,7 @@ impl Memory {
                 }
             } else if let Some((_, after)) = event.of::<Node>() {
                 let Some(node) = after else { return false };
-                self.snapshot.note_node(node);
+                self.snapshot.apply_node_change(node);
                 self.fresh.append(&mut self.followers);
                 roomier = true;
             } else if event.of::<ClusterVolume>().is_some() {
@@ -88,13 +88,13 @@ impl Memory {
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let noted = store.update(volumes::note_running).await;
     crate::retry::wait_for_log(noted, "scheduler").await?;
-    let (mut memory, mut watch) = store.watch(Memory::of);
-    let mut sweep = Sweep::new("scheduler");
+    let (mut memory, mut watch) = store.watch(SchedulerLoopState::of);
+    let mut sweep = SweepTimer::new("scheduler");
     loop {
         let outcome = place_fresh(&store, &mut memory, &mut sweep).await;
         if crate::retry::wait_for_log(outcome, "scheduler").await?.is_none() {
             // The placements in the snapshot were not written: start again from the store.
-            memory = store.view(Memory::of);
+            memory = store.view(SchedulerLoopState::of);
             continue;
         }
         if !memory.fresh.is_empty() && !cancel.is_cancelled() {
@@ -104,16 +104,16 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             biased;
             () = cancel.cancelled() => return Ok(()),
             wake = watch.next() => match wake {
-                Wake::Commits(commits) => {
+                WatchWakeup::Commits(commits) => {
                     if !commits.iter().all(|commit| memory.note(commit)) {
-                        memory = store.view(Memory::of);
+                        memory = store.view(SchedulerLoopState::of);
                     }
                 }
-                Wake::Resync => memory = store.view(Memory::of),
-                Wake::Closed => return Ok(()),
+                WatchWakeup::Resync => memory = store.view(SchedulerLoopState::of),
+                WatchWakeup::Closed => return Ok(()),
             },
             () = sweep.due() => {
-                memory = store.view(Memory::of);
+                memory = store.view(SchedulerLoopState::of);
                 sweep.begin(&store, &watch);
             }
         }
@@ -123,19 +123,19 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
 /// Places all pending tasks in one transaction.
 #[cfg(test)]
 pub(crate) async fn pass(store: &Store) -> Result<(), StoreError> {
-    let mut memory = store.view(Memory::of);
+    let mut memory = store.view(SchedulerLoopState::of);
     while !memory.fresh.is_empty() {
-        place_fresh(store, &mut memory, &mut Sweep::new("test")).await?;
+        place_fresh(store, &mut memory, &mut SweepTimer::new("test")).await?;
     }
     Ok(())
 }
 
-async fn place_fresh(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> Result<(), StoreError> {
+async fn place_fresh(store: &Store, memory: &mut SchedulerLoopState, sweep: &mut SweepTimer) -> Result<(), StoreError> {
     if memory.fresh.is_empty() {
         return Ok(());
     }
     let mut fresh = std::mem::take(&mut memory.fresh);
-    if let Some(first) = fresh.iter().nth(BATCH).cloned() {
+    if let Some(first) = fresh.iter().nth(MAX_TASKS_PER_TRANSACTION).cloned() {
         // The rest is for the next transaction.
         memory.fresh = fresh.split_off(&first);
     }
@@ -154,7 +154,7 @@ async fn place_fresh(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> R
                 (task.meta.created, is_free, task.service_name.clone(), task.slot)
             };
             pending.sort_by_cached_key(key);
-            let mut homes = Homes::default();
+            let mut homes = AffinityResolver::default();
             for task in pending {
                 place(tx, memory, &mut homes, &task)?;
             }
@@ -164,18 +164,23 @@ async fn place_fresh(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> R
         .await
 }
 
-fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -> Result<(), StoreError> {
+fn place(
+    tx: &mut Tx<'_>,
+    memory: &mut SchedulerLoopState,
+    homes: &mut AffinityResolver,
+    task: &Task,
+) -> Result<(), StoreError> {
     let now: Timestamp = tx.now();
     let snapshot = &mut memory.snapshot;
     let mut on = |node: NodeId| snapshot.place(&Task { node: Some(node), ..task.clone() });
     let placed = match wait_for_predecessor(tx, task).unwrap_or_else(|| homes.find(tx, task)) {
-        Home::Anywhere => place_anywhere(snapshot, task),
-        Home::Rather(nodes) => {
+        NodeAffinity::Anywhere => place_anywhere(snapshot, task),
+        NodeAffinity::Rather(nodes) => {
             let there =
                 nodes.into_iter().filter(|node| task.rejected_on.last() != Some(node)).find_map(|node| on(node).ok());
             there.map_or_else(|| place_anywhere(snapshot, task), Ok)
         }
-        Home::Data { nodes, volume } => {
+        NodeAffinity::Data { nodes, volume } => {
             let mut refused = None;
             let mut there = None;
             for node in nodes {
@@ -187,14 +192,14 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
                     Err(why) => drop(refused.get_or_insert((node, why))),
                 }
             }
-            let explain = |(node, why): (NodeId, Unsuitable)| volumes::explain(tx, &node, &volume, why.reasons());
+            let explain = |(node, why): (NodeId, NoSuitableNode)| volumes::explain(tx, &node, &volume, why.reasons());
             there.ok_or_else(|| refused.map(explain).unwrap_or_default())
         }
-        Home::Nowhere(why) => Err(why),
-        Home::With { node, container } => {
+        NodeAffinity::Nowhere(why) => Err(why),
+        NodeAffinity::With { node, container } => {
             on(node).map_err(|why| format!("must be where container {container} is: {why}"))
         }
-        Home::Waits(why) => {
+        NodeAffinity::Waits(why) => {
             memory.followers.insert(by_age(task));
             // This is not a failure, and will soon pass.
             return match *task.status.message == *why && task.status.error.is_none() {
@@ -208,7 +213,7 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
     match placed {
         Ok(placed) => {
             tracing::debug!(task = task.name, node = %placed.node, devices = placed.devices.len(), "placed");
-            volumes::remember(tx, task, &placed.node)?;
+            volumes::record_volume_nodes(tx, task, &placed.node)?;
             homes.placed(task, &placed.node);
             tx.modify::<Task>(&task.id, |task| {
                 task.node = Some(placed.node);
@@ -230,25 +235,25 @@ fn place(tx: &mut Tx<'_>, memory: &mut Memory, homes: &mut Homes, task: &Task) -
 }
 
 /// Returns why a task has to wait because of the one that it replaces, if it has to.
-fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<Home> {
+fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
     if task.node.is_none() && task.spec.container.labels.contains_key(label::JOB) {
-        return Some(Home::Waits("waits for the queue, which starts the whole job again".into()));
+        return Some(NodeAffinity::Waits("waits for the queue, which starts the whole job again".into()));
     }
     match predecessor(tables, task) {
-        Predecessor::NoObstacle => None,
-        Predecessor::Returned => Some(Home::Waits("is not needed: its predecessor's node is back".into())),
-        Predecessor::Exclusive(other) => Some(match other.node.as_ref().filter(|_| is_lost(tables, other)) {
-            Some(node) => Home::Nowhere(format!(
+        PredecessorState::NoObstacle => None,
+        PredecessorState::Returned => Some(NodeAffinity::Waits("is not needed: its predecessor's node is back".into())),
+        PredecessorState::Exclusive(other) => Some(match other.node.as_ref().filter(|_| is_lost(tables, other)) {
+            Some(node) => NodeAffinity::Nowhere(format!(
                 "must not run twice, and may still be running on {}",
                 unreachable_hint(tables, node)
             )),
-            None => Home::Waits("waits until its predecessor has stopped".into()),
+            None => NodeAffinity::Waits("waits until its predecessor has stopped".into()),
         }),
     }
 }
 
 /// Places a task on any node, but if possible not on those that have just rejected its predecessors, least of all the last.
-fn place_anywhere(snapshot: &mut Snapshot, task: &Task) -> Result<Placed, String> {
+fn place_anywhere(snapshot: &mut SchedulerSnapshot, task: &Task) -> Result<TaskPlacement, String> {
     for first in 0..task.rejected_on.len() {
         let mut elsewhere = task.clone();
         let avoided = task.rejected_on[first..].iter().map(|node| format!("node.id!={node}"));

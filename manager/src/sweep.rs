@@ -6,34 +6,34 @@
 
 use std::time::Duration;
 
-use hoist_store::{Store, Tx, Watch};
+use hoist_store::{CommitWatch, Store, Tx};
 use tokio::time::{Instant, sleep_until};
 
 /// The shortest time between two passes over everything.
-pub(crate) const EVERY: Duration = Duration::from_secs(60);
+pub(crate) const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// In a large cluster, a pass over everything takes longer. The next one follows after this many times that duration.
-const SHARE: u32 = 1000;
+const SWEEP_BACKOFF_FACTOR: u32 = 1000;
 
 /// The slow timer of one loop.
 #[derive(Debug)]
-pub(crate) struct Sweep {
-    /// The loop, for the log.
+pub(crate) struct SweepTimer {
+    /// The loop's name, for the log.
     who: &'static str,
     next: Instant,
     /// The pass over everything that is under way.
-    pass: Option<Pass>,
+    pass: Option<ActiveSweep>,
 }
 
 #[derive(Debug)]
-struct Pass {
+struct ActiveSweep {
     began: Instant,
     /// The store's index at that time, if the loop had processed all changes up to then.
     heard: Option<u64>,
 }
 
-impl Sweep {
+impl SweepTimer {
     pub(crate) fn new(who: &'static str) -> Self {
-        Self { who, next: Instant::now() + EVERY, pass: None }
+        Self { who, next: Instant::now() + MIN_SWEEP_INTERVAL, pass: None }
     }
 
     /// Waits until the next pass over everything is due. Cancel-safe.
@@ -42,11 +42,11 @@ impl Sweep {
     }
 
     /// Begins a pass over everything.
-    pub(crate) fn begin(&mut self, store: &Store, watch: &Watch) {
+    pub(crate) fn begin(&mut self, store: &Store, watch: &CommitWatch) {
         let index = store.index();
         let heard = watch.is_up_to_date().then_some(index);
-        self.next = Instant::now() + EVERY;
-        self.pass = Some(Pass { began: Instant::now(), heard });
+        self.next = Instant::now() + MIN_SWEEP_INTERVAL;
+        self.pass = Some(ActiveSweep { began: Instant::now(), heard });
     }
 
     /// Logs a warning if the pass has found work although the loop had processed every change. Must be called at the
@@ -57,8 +57,8 @@ impl Sweep {
 
     /// Does the same for a loop that determines itself whether it has `found` work, in the tables as of this index.
     pub(crate) fn end_with(&mut self, index: Option<u64>, found: bool) {
-        let Some(Pass { began, heard }) = self.pass.take() else { return };
-        self.next = Instant::now() + EVERY.max(began.elapsed() * SHARE);
+        let Some(ActiveSweep { began, heard }) = self.pass.take() else { return };
+        self.next = Instant::now() + MIN_SWEEP_INTERVAL.max(began.elapsed() * SWEEP_BACKOFF_FACTOR);
         if found && heard.is_some() && heard == index {
             tracing::warn!("the {} found work that no change had announced", self.who);
         }
@@ -72,11 +72,11 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::{allocator, orchestrator, scheduler, testing::World};
+    use crate::{allocator, orchestrator, scheduler, testing::TestControlPlane};
 
     #[tokio::test(start_paused = true)]
-    async fn each_loop_finds_what_it_has_not_heard_of() {
-        let world = World::new(1).await;
+    async fn each_loops_sweep_finds_changes_with_lost_notifications() {
+        let world = TestControlPlane::new(1).await;
         let (cancel, mut loops) = (CancellationToken::new(), JoinSet::new());
         loops.spawn(orchestrator::run(world.store.clone(), cancel.clone()));
         loops.spawn(allocator::run(world.store.clone(), cancel.clone()));
@@ -86,16 +86,16 @@ mod tests {
             world.store.view(|tables| tables.tasks().iter().map(|task| task.status.state).collect())
         };
 
-        world.store.lose_notes(1);
+        world.store.drop_notifications(1);
         world.up("services: {web: {image: web}}").await;
-        sleep(EVERY / 2).await;
+        sleep(MIN_SWEEP_INTERVAL / 2).await;
         assert_eq!(states(), [], "nobody has heard of the service");
 
         // The orchestrator finds the service, but the other loops are not notified of its task.
-        world.store.lose_notes(1);
-        sleep(EVERY).await;
+        world.store.drop_notifications(1);
+        sleep(MIN_SWEEP_INTERVAL).await;
         assert_eq!(states().len(), 1);
-        sleep(EVERY).await;
+        sleep(MIN_SWEEP_INTERVAL).await;
         assert_eq!(states(), [TaskState::Assigned]);
 
         cancel.cancel();

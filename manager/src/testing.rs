@@ -3,49 +3,49 @@
 use std::{sync::Arc, time::Duration};
 
 use hoist_compose::LoadOptions;
-use hoist_convert::{Desired, Inputs, convert};
+use hoist_convert::{ConversionInputs, DesiredProject, convert};
 use hoist_proto::{
     clock::ManualClock,
     id::{ClusterId, NodeId},
     spec::{
-        Cluster, ClusterSpec, DeviceKind, Health, Meta, Node, NodeDescription, NodeDevice, NodeSpec, NodeState,
-        NodeStatus, Pki, Plan, Task, TaskState, TaskStatus, UpOptions,
+        Cluster, ClusterSpec, DeviceKind, HealthState, Node, NodeDescription, NodeDevice, NodeSpec, NodeState,
+        NodeStatus, Pki, Plan, RecordMeta, Task, TaskState, TaskStatus, UpOptions,
     },
 };
-use hoist_store::{Local, Store, StoreError};
+use hoist_store::{InMemoryProposer, Store, StoreError};
 
 use crate::{
     allocator,
     control::{
         ControlError,
-        plan::{Known, plan},
+        plan::{PlanningFacts, plan},
     },
     orchestrator, scheduler,
 };
 
-pub(crate) struct World {
+pub(crate) struct TestControlPlane {
     pub(crate) store: Store,
     pub(crate) clock: Arc<ManualClock>,
-    pub(crate) known: Known,
+    pub(crate) known: PlanningFacts,
 }
 
 /// Loads a compose file's text and converts it to records.
-pub(crate) fn desired(yaml: &str, inputs: &Inputs) -> Result<Desired, Vec<String>> {
+pub(crate) fn desired(yaml: &str, inputs: &ConversionInputs) -> Result<DesiredProject, Vec<String>> {
     let mut options = LoadOptions::new("/work");
     options.project_name = Some("demo".into());
     let loaded = hoist_compose::load_str(yaml, &options).unwrap_or_else(|error| panic!("{error}"));
     convert(&loaded.project, &[], inputs)
 }
 
-impl World {
+impl TestControlPlane {
     pub(crate) async fn new(nodes: u32) -> Self {
         let clock = Arc::new(ManualClock::at_millis(1_700_000_000_000));
-        let store = Local::store(clock.clone());
+        let store = InMemoryProposer::store(clock.clone());
         store
             .update(|tx| {
                 tx.put(Cluster {
                     id: ClusterId::random(),
-                    meta: Meta::default(),
+                    meta: RecordMeta::default(),
                     name: "default".into(),
                     task_history_limit: 3,
                     spec: ClusterSpec::default(),
@@ -58,7 +58,7 @@ impl World {
             })
             .await
             .unwrap();
-        Self { store, clock, known: Known::default() }
+        Self { store, clock, known: PlanningFacts::default() }
     }
 
     /// Does what `hoist swarm init` does to the records.
@@ -80,7 +80,7 @@ impl World {
     }
 
     pub(crate) async fn up_with(&self, yaml: &str, options: UpOptions) -> Result<Plan, ControlError> {
-        let desired = desired(yaml, &Inputs::default()).map_err(ControlError::Invalid)?;
+        let desired = desired(yaml, &ConversionInputs::default()).map_err(ControlError::Invalid)?;
         self.store
             .update(|tx| {
                 let mut planned = plan(tx, &desired, &options, &self.known)?;
@@ -137,7 +137,7 @@ impl World {
             self.settle().await;
             self.clock.advance(Duration::from_millis(10));
             let now = hoist_proto::clock::Clock::now(&*self.clock);
-            if !self.agent(|task| willing(task, now)).await {
+            if !self.agent(|task| next_successful_status(task, now)).await {
                 return;
             }
         }
@@ -148,8 +148,11 @@ impl World {
     pub(crate) fn describe(&self) -> String {
         let mut lines: Vec<String> = self.store.view(|tables| {
             let one = |task: &Arc<Task>| {
-                let health =
-                    if task.status.health == Health::None { String::new() } else { format!(" {}", task.status.health) };
+                let health = if task.status.health == HealthState::None {
+                    String::new()
+                } else {
+                    format!(" {}", task.status.health)
+                };
                 let error = task.status.error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
                 format!(
                     "{:<20} {} should be {}, is {}{health}{error}",
@@ -174,7 +177,7 @@ impl World {
 fn node(number: u32) -> Node {
     Node {
         id: NodeId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec::default(),
         description: NodeDescription { hostname: format!("node{number}"), ..NodeDescription::default() },
         status: NodeStatus { state: NodeState::Ready, ..NodeStatus::default() },
@@ -188,7 +191,7 @@ fn node(number: u32) -> Node {
 }
 
 /// Returns the next status from an agent for which everything goes well.
-pub(crate) fn willing(task: &Task, now: hoist_proto::clock::Timestamp) -> Option<TaskStatus> {
+pub(crate) fn next_successful_status(task: &Task, now: hoist_proto::clock::Timestamp) -> Option<TaskStatus> {
     let mut status = task.status.clone();
     let next = match task.desired {
         TaskState::Remove if status.state == TaskState::Remove => return None,
@@ -198,15 +201,15 @@ pub(crate) fn willing(task: &Task, now: hoist_proto::clock::Timestamp) -> Option
         desired => match status.state {
             TaskState::Assigned => TaskState::Ready,
             TaskState::Ready if desired == TaskState::Running => TaskState::Running,
-            TaskState::Running if status.health == Health::Starting => {
-                status.health = Health::Healthy;
+            TaskState::Running if status.health == HealthState::Starting => {
+                status.health = HealthState::Healthy;
                 return Some(status);
             }
             _ => return None,
         },
     };
     if next == TaskState::Running && task.spec.container.healthcheck.is_some() {
-        status.health = Health::Starting;
+        status.health = HealthState::Starting;
     }
     status.state = next;
     status.at = now;

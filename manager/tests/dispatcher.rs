@@ -33,17 +33,17 @@ use tokio_stream::{
 use tonic::transport::{Channel, Endpoint, Server};
 
 /// How a task behaves; by default, it runs.
-type Fate = fn(&Task) -> Option<TaskStatus>;
+type TaskBehaviour = fn(&Task) -> Option<TaskStatus>;
 
-struct World {
+struct ManagerFixture {
     manager: Manager,
     node: NodeId,
     address: String,
     loops: JoinSet<()>,
 }
 
-impl World {
-    async fn start(dir: &std::path::Path, node: NodeId, fate: Fate) -> Self {
+impl ManagerFixture {
+    async fn start(dir: &std::path::Path, node: NodeId, fate: TaskBehaviour) -> Self {
         let config = ManagerConfig {
             cluster: None,
             log_key: None,
@@ -69,7 +69,7 @@ impl World {
         world
     }
 
-    async fn connect(&mut self, fate: Fate) {
+    async fn connect(&mut self, fate: TaskBehaviour) {
         let channel = Endpoint::from_shared(self.address.clone()).unwrap().connect().await.unwrap();
         let mut client = DispatcherClient::new(channel);
         let request = SessionRequest {
@@ -84,7 +84,7 @@ impl World {
         self.loops.spawn(async move {
             let _ = reporter.progress(UnboundedReceiverStream::new(told)).await;
         });
-        let agent = Agent { client, session: id, tell, fate, tasks: BTreeMap::new(), networks: BTreeSet::new() };
+        let agent = FakeAgent { client, session: id, tell, fate, tasks: BTreeMap::new(), networks: BTreeSet::new() };
         self.loops.spawn(async move {
             agent.run().await;
             drop(session);
@@ -102,16 +102,16 @@ fn description() -> NodeDescription {
 }
 
 /// An agent that runs all tasks successfully, except for those with a different behaviour.
-struct Agent {
+struct FakeAgent {
     client: DispatcherClient<Channel>,
     session: String,
     tell: mpsc::UnboundedSender<ProgressReport>,
-    fate: Fate,
+    fate: TaskBehaviour,
     tasks: BTreeMap<TaskId, Task>,
     networks: BTreeSet<NetworkId>,
 }
 
-impl Agent {
+impl FakeAgent {
     async fn run(mut self) {
         let request = AssignmentsRequest { session_id: self.session.clone(), confirms: false };
         let mut stream = self.client.assignments(request).await.unwrap().into_inner();
@@ -189,7 +189,7 @@ fn request(yaml: &str) -> UpRequest {
 }
 
 /// Returns the reported events about containers and networks, in order, and the last line.
-async fn told(mut events: EventStream) -> (Vec<String>, ProjectEvent) {
+async fn collect_events(mut events: EventStream) -> (Vec<String>, ProjectEvent) {
     let (mut lines, mut last) = (Vec::new(), ProjectEvent::Done);
     while let Some(event) = events.next().await {
         match &event {
@@ -207,32 +207,32 @@ fn assert_order(lines: &[String], wanted: &[&str]) {
     assert!(positions.iter().all(Option::is_some) && positions.is_sorted(), "{wanted:?} in {lines:#?}");
 }
 
-const TWO: &str = "services: {db: {image: db}, web: {image: web, depends_on: [db]}}";
+const TWO_SERVICES_YAML: &str = "services: {db: {image: db}, web: {image: web, depends_on: [db]}}";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_project_goes_up_and_down_and_outlives_the_manager() {
+async fn project_goes_up_and_down_and_survives_manager_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = NodeId::random();
-    let world = World::start(dir.path(), node.clone(), |_| None).await;
+    let world = ManagerFixture::start(dir.path(), node.clone(), |_| None).await;
     let control = world.manager.control().clone();
-    let (lines, last) = told(control.up("demo", request(TWO))).await;
+    let (lines, last) = collect_events(control.up("demo", request(TWO_SERVICES_YAML))).await;
     assert_eq!(last, ProjectEvent::Done, "{lines:?}");
     assert_order(&lines, &["demo-db-1 Started", "demo-web-1 Started"]);
-    let (_, last) = told(control.stop("demo", StopOptions::default())).await;
+    let (_, last) = collect_events(control.stop("demo", StopOptions::default())).await;
     assert_eq!(last, ProjectEvent::Done);
     assert_eq!(control.projects()[0].status(), "exited(2)");
     world.stop().await;
 
-    let world = World::start(dir.path(), node, |_| None).await;
+    let world = ManagerFixture::start(dir.path(), node, |_| None).await;
     let control = world.manager.control().clone();
-    let (_, last) = told(control.start("demo", StartOptions::default())).await;
+    let (_, last) = collect_events(control.start("demo", StartOptions::default())).await;
     assert_eq!(last, ProjectEvent::Done);
     assert_eq!(control.projects()[0].status(), "running(2)");
-    let (lines, last) = told(control.down("demo", DownOptions::default())).await;
+    let (lines, last) = collect_events(control.down("demo", DownOptions::default())).await;
     assert_eq!(last, ProjectEvent::Done, "{lines:?}");
     assert_order(&lines, &["demo-web-1 Removed", "demo-db-1 Removed", "Network demo_default Removed"]);
     assert!(control.projects().is_empty());
-    let (_, last) = told(control.down("demo", DownOptions::default())).await;
+    let (_, last) = collect_events(control.down("demo", DownOptions::default())).await;
     assert_eq!(last, ProjectEvent::Done, "nothing to remove is no error");
     world.stop().await;
 }
@@ -242,12 +242,12 @@ async fn a_project_goes_up_and_down_and_outlives_the_manager() {
 async fn every_start_stop_and_removal_is_reported_in_dependency_order() {
     const SERVICES: usize = 30;
     let dir = tempfile::tempdir().unwrap();
-    let world = World::start(dir.path(), NodeId::random(), |_| None).await;
+    let world = ManagerFixture::start(dir.path(), NodeId::random(), |_| None).await;
     let control = world.manager.control().clone();
     let chain: String = (1..SERVICES).map(|n| format!("  s{n}: {{image: x, depends_on: [s{}]}}\n", n - 1)).collect();
     let file = format!("services:\n  s0: {{image: x}}\n{chain}");
     let check = async |events: EventStream, label: &str, order: &[usize]| {
-        let (lines, last) = told(events).await;
+        let (lines, last) = collect_events(events).await;
         assert_eq!(last, ProjectEvent::Done, "{lines:?}");
         let wanted: Vec<_> = order.iter().map(|n| format!("demo-s{n}-1 {label}")).collect();
         assert_order(&lines, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
@@ -262,21 +262,21 @@ async fn every_start_stop_and_removal_is_reported_in_dependency_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_start_is_told_with_its_cause() {
+async fn start_failure_is_reported_with_its_cause() {
     let dir = tempfile::tempdir().unwrap();
-    let rejected: Fate = |task| {
+    let rejected: TaskBehaviour = |task| {
         (task.spec.container.image == "db").then(|| TaskStatus {
             state: TaskState::Rejected,
             error: Some("command not found: x".into()),
             ..TaskStatus::default()
         })
     };
-    let world = World::start(dir.path(), NodeId::random(), rejected).await;
+    let world = ManagerFixture::start(dir.path(), NodeId::random(), rejected).await;
     let control = world.manager.control().clone();
-    let (_, last) = told(control.up("demo", request(TWO))).await;
+    let (_, last) = collect_events(control.up("demo", request(TWO_SERVICES_YAML))).await;
     assert_eq!(last, ProjectEvent::Error { message: "container demo-db-1: command not found: x".into(), exit_code: 1 });
     let nowhere = "services: {a: {image: a, deploy: {placement: {constraints: [node.labels.x==y]}}}}";
-    let (_, last) = told(control.up("demo", request(nowhere))).await;
+    let (_, last) = collect_events(control.up("demo", request(nowhere))).await;
     let ProjectEvent::Error { message, .. } = last else { panic!("{last:?}") };
     assert_eq!(
         message,
@@ -288,24 +288,24 @@ async fn what_cannot_start_is_told_with_its_cause() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_services_cost_the_control_plane_few_writes() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::start(dir.path(), NodeId::random(), |_| None).await;
+    let world = ManagerFixture::start(dir.path(), NodeId::random(), |_| None).await;
     let control = world.manager.control().clone();
     let services: String = (0..10).map(|n| format!("  s{n}: {{image: x}}\n")).collect();
     let request = request(&format!("services:\n{services}"));
     let (begun, before) = (std::time::Instant::now(), world.manager.store().index());
-    let (_, last) = told(control.up("demo", request)).await;
+    let (_, last) = collect_events(control.up("demo", request)).await;
     assert_eq!(last, ProjectEvent::Done);
     let writes = world.manager.store().index() - before;
     println!("ten services: {writes} writes, {:?}", begun.elapsed());
-    // A write is a wait for the disk; their number says more than a time on a busy machine.
+    // Each write waits for the disk. On a busy machine, the write count is a more reliable measure than elapsed time.
     assert!(writes <= 12, "{writes} writes");
     world.stop().await;
 }
 
 #[tokio::test]
-async fn a_node_that_tells_the_key_of_another_is_refused() {
+async fn node_reporting_another_nodes_key_is_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let world = World::start(dir.path(), NodeId::random(), |_| None).await;
+    let world = ManagerFixture::start(dir.path(), NodeId::random(), |_| None).await;
     let (mut other, own) = world.manager.store().view(|tables| {
         let own = tables.nodes().iter().next().unwrap();
         ((**own).clone(), own.id.clone())

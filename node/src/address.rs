@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
-use super::{MemberError, PORT};
+use super::{DEFAULT_CLUSTER_PORT, MemberError};
 
 /// Returns the host of `host:port`.
 pub fn host(address: &str) -> &str {
@@ -59,9 +59,9 @@ fn resolve(host: &str) -> Result<IpAddr, MemberError> {
 /// Returns the address to listen on.
 pub fn listen(text: &str) -> Result<SocketAddr, MemberError> {
     if text.is_empty() {
-        return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), PORT));
+        return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), DEFAULT_CLUSTER_PORT));
     }
-    let (host, port) = split(text, PORT)?;
+    let (host, port) = split(text, DEFAULT_CLUSTER_PORT)?;
     Ok(SocketAddr::new(resolve(&host)?, port))
 }
 
@@ -85,18 +85,18 @@ pub fn advertise(text: &str, listen: SocketAddr) -> Result<Option<SocketAddr>, M
 /// Fails if either is unavailable. The port is opened and closed again, so that this is known before anything is
 /// changed.
 #[hoist_toolbox::boxed]
-pub async fn of_first(listen: &str, advertise: &str) -> Result<(SocketAddr, SocketAddr), MemberError> {
+pub async fn first_manager_addresses(listen: &str, advertise: &str) -> Result<(SocketAddr, SocketAddr), MemberError> {
     let listen = self::listen(listen)?;
     let advertise = match self::advertise(advertise, listen)? {
         Some(address) => address,
-        None => own(listen.port())?,
+        None => detect_local_address(listen.port())?,
     };
-    drop(hoist_link::Listener::bind(&listen.to_string()).await?);
+    drop(hoist_link::NodeListener::bind(&listen.to_string()).await?);
     Ok((listen, advertise))
 }
 
 /// Returns the address from which this machine reaches others, or its only one.
-fn own(port: u16) -> Result<SocketAddr, MemberError> {
+fn detect_local_address(port: u16) -> Result<SocketAddr, MemberError> {
     // Connecting a datagram socket sends nothing; it only looks up the route.
     let routed = UdpSocket::bind("0.0.0.0:0").and_then(|socket| {
         socket.connect("192.0.2.1:9")?;
@@ -129,7 +129,7 @@ fn own(port: u16) -> Result<SocketAddr, MemberError> {
 /// Parses a manager's address as a user typed it.
 pub fn remote(text: &str) -> Result<String, MemberError> {
     let text = text.trim();
-    let (host, port) = split(text, PORT)?;
+    let (host, port) = split(text, DEFAULT_CLUSTER_PORT)?;
     Ok(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_left_out_is_usual() {
+    fn omitted_host_and_port_use_defaults() {
         assert_eq!(listen("").unwrap().to_string(), "0.0.0.0:2377");
         assert_eq!(listen("127.0.0.1:7").unwrap().to_string(), "127.0.0.1:7");
         assert_eq!(listen("lo:7").unwrap().to_string(), "127.0.0.1:7");
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_reached_at_no_address() {
+    fn unspecified_address_cannot_be_advertised() {
         let any = listen("0.0.0.0:5").unwrap();
         assert_eq!(advertise("", any).unwrap(), None);
         assert!(advertise("0.0.0.0", any).is_err());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_link::{JoinToken, NodeKey, To, stranger};
+use hoist_link::{DialTarget, JoinToken, NodeKey, join_client_config};
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
@@ -15,15 +15,15 @@ use super::{
     Member, MemberError, Supervisor, address,
     file::NodeFile,
     renew,
-    running::{Beginning, dir, forget_all},
+    running::{ManagerStartMode, dir, remove_cluster_data},
 };
 
 /// How long the other nodes may take to admit this one, or to acknowledge that it leaves.
-const PATIENCE: Duration = Duration::from_secs(20);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The parameters of `swarm init`.
 #[derive(Debug, Clone, Default)]
-pub struct Init {
+pub struct SwarmInitOptions {
     pub listen: String,
     pub advertise: String,
     pub data_address: String,
@@ -37,7 +37,7 @@ pub struct Init {
 
 /// The parameters of `swarm join`.
 #[derive(Debug, Clone, Default)]
-pub struct Join {
+pub struct SwarmJoinOptions {
     pub listen: String,
     pub advertise: String,
     pub data_address: String,
@@ -47,7 +47,7 @@ pub struct Join {
 }
 
 /// Turns this machine's single-node cluster into one that others can join.
-pub(super) async fn init(supervisor: &mut Supervisor, init: Init) -> Result<NodeId, MemberError> {
+pub(super) async fn init(supervisor: &mut Supervisor, init: SwarmInitOptions) -> Result<NodeId, MemberError> {
     let member = supervisor.member.clone();
     if member.now().locked {
         return Err(MemberError::Locked);
@@ -59,9 +59,9 @@ pub(super) async fn init(supervisor: &mut Supervisor, init: Init) -> Result<Node
         return Err(MemberError::Already);
     }
     let (Some(control), Some(node)) = (member.control(), member.node()) else {
-        return Err(MemberError::Invalid(member.told().error));
+        return Err(MemberError::Invalid(member.membership_info().error));
     };
-    let (listen, advertise) = address::of_first(&init.listen, &init.advertise).await?;
+    let (listen, advertise) = address::first_manager_addresses(&init.listen, &init.advertise).await?;
     let key = NodeKey::generate()?;
     let opened = control
         .open(&node, &key.request()?, &advertise.to_string(), |cluster, record| {
@@ -81,7 +81,11 @@ pub(super) async fn init(supervisor: &mut Supervisor, init: Init) -> Result<Node
         advertise: advertise.to_string(),
         data_address: init.data_address,
         raft_id: Some(1),
-        managers: vec![super::file::Known { node: node.to_string(), raft_id: 1, address: advertise.to_string() }],
+        managers: vec![super::file::KnownManager {
+            node: node.to_string(),
+            raft_id: 1,
+            address: advertise.to_string(),
+        }],
         ..NodeFile::default()
     };
     let prepared = renew::take(&member, key, &opened.certificate, &dir).and_then(|_| file.save(&dir));
@@ -90,21 +94,21 @@ pub(super) async fn init(supervisor: &mut Supervisor, init: Init) -> Result<Node
         return Err(error);
     }
     drop(control);
-    supervisor.end().await;
-    if let Err(error) = supervisor.begin().await {
+    supervisor.stop_node().await;
+    if let Err(error) = supervisor.start_node().await {
         // The port is now in use, or the disk is full: return to the previous state.
-        back_alone(supervisor).await?;
+        revert_to_standalone(supervisor).await?;
         return Err(error);
     }
     if let Some(control) = member.control() {
         // A timeout is not a failure, as the cluster already exists.
-        let _ = tokio::time::timeout(COMES, control.wait_for_node(&node)).await;
+        let _ = tokio::time::timeout(FIRST_NODE_TIMEOUT, control.wait_for_node(&node)).await;
     }
     Ok(node)
 }
 
 /// How long a new cluster waits for its first node.
-const COMES: Duration = Duration::from_secs(5);
+const FIRST_NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a single-node cluster from this manager's state. The other managers are considered lost.
 async fn force(supervisor: &mut Supervisor) -> Result<NodeId, MemberError> {
@@ -113,9 +117,9 @@ async fn force(supervisor: &mut Supervisor) -> Result<NodeId, MemberError> {
     let (Some(_), Some(node)) = (now.control, now.node) else {
         return Err(MemberError::Invalid("this node is not a manager and does not have the cluster's state".into()));
     };
-    supervisor.end().await;
-    if let Err(error) = supervisor.begin_with(Beginning::Forced).await {
-        supervisor.begin_again().await;
+    supervisor.stop_node().await;
+    if let Err(error) = supervisor.start_node_with(ManagerStartMode::Forced).await {
+        supervisor.restart_node().await;
         return Err(error);
     }
     if let Some(control) = member.control() {
@@ -125,14 +129,14 @@ async fn force(supervisor: &mut Supervisor) -> Result<NodeId, MemberError> {
 }
 
 /// Returns to a single-node cluster that others cannot join, and keeps the log.
-async fn back_alone(supervisor: &mut Supervisor) -> Result<(), MemberError> {
+async fn revert_to_standalone(supervisor: &mut Supervisor) -> Result<(), MemberError> {
     for name in ["node.json", "node.key", "node.crt", "ca.crt"] {
         match fs_err::remove_file(dir(&supervisor.member).join(name)) {
             Err(err) if err.kind() != std::io::ErrorKind::NotFound => return Err(err.into()),
             _ => {}
         }
     }
-    supervisor.begin().await?;
+    supervisor.start_node().await?;
     if let Some(control) = supervisor.member.control() {
         control.close().await?;
     }
@@ -140,7 +144,7 @@ async fn back_alone(supervisor: &mut Supervisor) -> Result<(), MemberError> {
 }
 
 /// Joins an existing cluster.
-pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), MemberError> {
+pub(super) async fn join(supervisor: &mut Supervisor, join: SwarmJoinOptions) -> Result<(), MemberError> {
     let member = supervisor.member.clone();
     if member.now().locked {
         return Err(MemberError::Locked);
@@ -157,7 +161,7 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
     }
     let listen = address::listen(&join.listen)?;
     let advertise = address::advertise(&join.advertise, listen)?;
-    drop(hoist_link::Listener::bind(&listen.to_string()).await?);
+    drop(hoist_link::NodeListener::bind(&listen.to_string()).await?);
     let key = NodeKey::generate()?;
     let request = JoinRequest {
         protocol: Protocol::OLDEST.number(),
@@ -170,16 +174,16 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
         availability: word(join.availability).to_owned(),
         hostname: member.inner.parts.hostname.clone(),
     };
-    let admission = knock(&managers, &token, request).await?;
+    let admission = request_admission(&managers, &token, request).await?;
     let certificate = admission
         .certificate
         .as_ref()
         .ok_or_else(|| MemberError::Refused("the manager did not return a certificate".into()))?;
 
-    supervisor.end().await;
+    supervisor.stop_node().await;
     let dir = dir(&member);
     let settled = async {
-        forget_all(&member).await?;
+        remove_cluster_data(&member).await?;
         renew::take(&member, key, certificate, &dir)?;
         let file = NodeFile {
             listen: listen.to_string(),
@@ -189,11 +193,11 @@ pub(super) async fn join(supervisor: &mut Supervisor, join: Join) -> Result<(), 
             ..NodeFile::default()
         };
         file.save(&dir)?;
-        supervisor.begin().await
+        supervisor.start_node().await
     };
     if let Err(error) = settled.await {
-        forget_all(&member).await?;
-        supervisor.begin_again().await;
+        remove_cluster_data(&member).await?;
+        supervisor.restart_node().await;
         return Err(error);
     }
     Ok(())
@@ -223,21 +227,25 @@ fn word(availability: Availability) -> &'static str {
 }
 
 /// Requests admission from one manager after the other, and from the leader once a manager names it.
-async fn knock(managers: &[String], token: &JoinToken, request: JoinRequest) -> Result<Admission, MemberError> {
-    let config = stranger(&token.fingerprint)?;
-    let until = tokio::time::Instant::now() + PATIENCE;
+async fn request_admission(
+    managers: &[String],
+    token: &JoinToken,
+    request: JoinRequest,
+) -> Result<Admission, MemberError> {
+    let config = join_client_config(&token.fingerprint)?;
+    let until = tokio::time::Instant::now() + MEMBERSHIP_TIMEOUT;
     let mut last = String::new();
     let mut round = managers.to_vec();
     loop {
         let mut next = Vec::new();
         for address in &round {
-            let mut client = MembershipClient::new(To::Manager.channel(address, config.clone()));
+            let mut client = MembershipClient::new(DialTarget::Manager.channel(address, config.clone()));
             let status = match tokio::time::timeout_at(until, client.join(request.clone())).await {
                 Ok(Ok(admission)) => return Ok(admission.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("request timed out"),
             };
-            let leader = status.metadata().get(hoist_manager::LEADER_ADDRESS).and_then(|value| value.to_str().ok());
+            let leader = status.metadata().get(hoist_manager::LEADER_ADDRESS_KEY).and_then(|value| value.to_str().ok());
             if let Some(leader) = leader {
                 next.push(leader.to_owned());
             } else if matches!(status.code(), Code::PermissionDenied | Code::InvalidArgument | Code::FailedPrecondition)
@@ -279,8 +287,8 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
             (true, false) if now.locked => return Err(MemberError::Locked),
             _ => return Err(MemberError::NotPart),
         }
-        forget_all(&member).await?;
-        supervisor.begin_again().await;
+        remove_cluster_data(&member).await?;
+        supervisor.restart_node().await;
         return Ok(());
     };
     let mut last = false;
@@ -297,30 +305,30 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
     if place.role == Role::Manager && !last {
         // Give up the vote while this manager still responds; its silence afterwards could cost the others their
         // majority.
-        give_back(&member).await;
+        give_up_vote(&member).await;
     } else if place.role == Role::Worker {
-        let told = renew::leader(&place.remotes, Duration::from_secs(5), |mut client| async move {
+        let told = renew::call_leader(&place.remotes, Duration::from_secs(5), |mut client| async move {
             client.leave(LeaveRequest { force }).await
         });
         if let Err(status) = told.await {
-            tracing::warn!("cannot tell the managers that this node is leaving: {}", status.message());
+            tracing::warn!("cannot notify the managers that this node is leaving: {}", status.message());
         }
     }
-    supervisor.end().await;
-    forget_all(&member).await?;
+    supervisor.stop_node().await;
+    remove_cluster_data(&member).await?;
     hoist_agent::set_node_id(&member.inner.parts.data_root, &NodeId::random())?;
-    supervisor.begin_again().await;
+    supervisor.restart_node().await;
     Ok(())
 }
 
 /// Gives up this manager's vote, and waits until the others have removed it.
-async fn give_back(member: &Member) {
+async fn give_up_vote(member: &Member) {
     let Some(place) = member.now().place else { return };
-    let told = renew::leader(&place.remotes, Duration::from_secs(5), |mut client| async move {
+    let told = renew::call_leader(&place.remotes, Duration::from_secs(5), |mut client| async move {
         client.leave(LeaveRequest { force: true }).await
     });
     if let Err(status) = told.await {
-        tracing::warn!("cannot tell the managers that this node is leaving: {}", status.message());
+        tracing::warn!("cannot notify the managers that this node is leaving: {}", status.message());
         return;
     }
     let mut record = place.remotes.record.subscribe();

@@ -10,7 +10,7 @@ use std::{
 
 use hoist_agent::ImageNodes;
 use hoist_image::ImagePeer;
-use hoist_link::{Link, To};
+use hoist_link::{DialTarget, NodeLink};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeState, TaskImage},
@@ -28,24 +28,24 @@ use super::{
 };
 
 /// A manager that is running responds within this time.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IMAGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sockets of one daemon, below `<run_root>/peers`.
 #[derive(Debug)]
-pub struct Sockets {
+pub struct PeerImageSockets {
     dir: PathBuf,
-    link: Link,
+    link: NodeLink,
     cancel: CancellationToken,
     open: Mutex<HashMap<(NodeId, String), PathBuf>>,
 }
 
-impl Sockets {
-    pub fn new(run_root: &Path, link: Link, cancel: CancellationToken) -> Self {
+impl PeerImageSockets {
+    pub fn new(run_root: &Path, link: NodeLink, cancel: CancellationToken) -> Self {
         Self { dir: run_root.join("peers"), link, cancel, open: Mutex::default() }
     }
 }
 
-impl ImageNodes for Sockets {
+impl ImageNodes for PeerImageSockets {
     fn socket(&self, node: &NodeId, address: &str) -> io::Result<PathBuf> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (node.clone(), address.to_owned());
@@ -63,7 +63,7 @@ impl ImageNodes for Sockets {
         open.insert(key, path.clone());
         let (link, cancel, node, address) = (self.link.clone(), self.cancel.clone(), node.clone(), address.to_owned());
         tokio::spawn(async move {
-            let channel = link.channel(&address, To::Node(node.clone()));
+            let channel = link.channel(&address, DialTarget::Node(node.clone()));
             loop {
                 let accepted = tokio::select! {
                     () = cancel.cancelled() => return,
@@ -82,14 +82,14 @@ impl ImageNodes for Sockets {
 async fn pass(stream: UnixStream, mut client: TunnelClient<tonic::transport::Channel>, node: NodeId) {
     let (reader, writer) = stream.into_split();
     match client.images(tunnel::outgoing(reader)).await {
-        Ok(incoming) => tunnel::pour(incoming.into_inner(), writer).await,
+        Ok(incoming) => tunnel::copy_to_writer(incoming.into_inner(), writer).await,
         Err(status) => tracing::info!(%node, "cannot connect to the node's images: {}", status.message()),
     }
 }
 
 /// The image that a name refers to on a node.
 #[derive(Debug, serde::Serialize, Deserialize)]
-pub struct Found {
+pub struct ImageLookupResponse {
     pub id: String,
 }
 
@@ -112,7 +112,7 @@ impl Member {
     /// typed the name, then here, then on any other manager. Other nodes get exactly this image, whether it is in a
     /// registry or not.
     #[hoist_toolbox::boxed]
-    pub async fn image_said(&self, name: &str, passed_by: Option<&NodeId>) -> Option<TaskImage> {
+    pub async fn resolve_task_image(&self, name: &str, passed_by: Option<&NodeId>) -> Option<TaskImage> {
         let there = async |node: &Node| {
             let found = self.find_image(node, name).await;
             found.ok().map(|found| TaskImage { id: found.id, node: node.id.clone() })
@@ -152,9 +152,9 @@ impl Member {
             .header("host", "peer")
             .body(axum::body::Body::empty())
             .map_err(|error| refused(error.to_string()))?;
-        let answer = tokio::time::timeout(PATIENCE, sender.send_request(request))
+        let answer = tokio::time::timeout(IMAGE_LOOKUP_TIMEOUT, sender.send_request(request))
             .await
-            .map_err(|_| refused("no answer in time".into()))?
+            .map_err(|_| refused("request timed out".into()))?
             .map_err(|error| refused(error.to_string()))?;
         let status = answer.status();
         let body = axum::body::to_bytes(axum::body::Body::new(answer.into_body()), 64 << 10)
@@ -163,7 +163,7 @@ impl Member {
         if !status.is_success() {
             return Err(refused(String::from_utf8_lossy(&body).into_owned()));
         }
-        let found: Found = json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
+        let found: ImageLookupResponse = json::from_slice(&body).map_err(|error| refused(error.to_string()))?;
         Ok(FoundImage { id: found.id, peer: ImagePeer { name: node.id.to_string(), socket } })
     }
 }

@@ -24,30 +24,30 @@ mod tunnel;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use hoist_engine::Engine;
-use hoist_link::{Link, UnlockKey};
+use hoist_link::{NodeLink, UnlockKey};
 use hoist_manager::{
     Leadership,
-    control::{Control, ImageSource},
+    control::{ControlApi, ImageSource},
 };
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol, spec::Role, wire::ManagerAddress};
 use tokio::sync::{mpsc, oneshot};
 
-pub use change::{Init, Join};
+pub use change::{SwarmInitOptions, SwarmJoinOptions};
 pub use error::MemberError;
-pub use images::Found;
-pub use node_api::{Access, NodeApi};
-pub use restore::Restore;
+pub use images::ImageLookupResponse;
+pub use node_api::{NodeApi, NodeApiAccess};
+pub use restore::SnapshotRestoreOptions;
 pub use supervisor::Supervisor;
 
-use images::Sockets;
-use lock::Lock;
+use images::PeerImageSockets;
+use lock::Autolock;
 use remotes::Remotes;
 
-/// The port of a cluster's nodes.
-pub const PORT: u16 = 2377;
+/// The default port on which cluster nodes listen.
+pub const DEFAULT_CLUSTER_PORT: u16 = 2377;
 
 /// The resources that the supervisor passes to what it starts.
-pub struct Parts {
+pub struct NodeDependencies {
     pub engine: Engine,
     pub images: Arc<dyn ImageSource>,
     pub clock: SharedClock,
@@ -61,25 +61,25 @@ pub struct Parts {
 /// This machine's membership in a cluster. Clones share the same state.
 #[derive(Clone)]
 pub struct Member {
-    inner: Arc<Inner>,
+    inner: Arc<MemberInner>,
 }
 
-struct Inner {
-    parts: Parts,
-    now: RwLock<Now>,
-    wishes: mpsc::Sender<Wish>,
+struct MemberInner {
+    parts: NodeDependencies,
+    now: RwLock<MemberSnapshot>,
+    wishes: mpsc::Sender<MembershipCommand>,
     /// The API, for requests that arrive through the cluster.
     api: OnceLock<Arc<dyn NodeApi>>,
-    lock: Lock,
+    lock: Autolock,
 }
 
 /// This node's current state.
 #[derive(Clone, Default)]
-struct Now {
+struct MemberSnapshot {
     node: Option<NodeId>,
-    control: Option<Control>,
+    control: Option<ControlApi>,
     leadership: Option<Leadership>,
-    place: Option<Place>,
+    place: Option<JoinedCluster>,
     /// Why the node's part of the cluster cannot run, if it cannot.
     error: String,
     locked: bool,
@@ -87,19 +87,19 @@ struct Now {
 
 /// A node's role and its cluster.
 #[derive(Clone)]
-struct Place {
-    link: Link,
+struct JoinedCluster {
+    link: NodeLink,
     role: Role,
     address: String,
     remotes: Arc<Remotes>,
-    images: Arc<Sockets>,
+    images: Arc<PeerImageSockets>,
 }
 
 /// A command for the supervisor.
-enum Wish {
-    Init(Box<Init>, oneshot::Sender<Result<NodeId, MemberError>>),
-    Restore(Box<Restore>, oneshot::Sender<Result<NodeId, MemberError>>),
-    Join(Box<Join>, oneshot::Sender<Result<(), MemberError>>),
+enum MembershipCommand {
+    Init(Box<SwarmInitOptions>, oneshot::Sender<Result<NodeId, MemberError>>),
+    Restore(Box<SnapshotRestoreOptions>, oneshot::Sender<Result<NodeId, MemberError>>),
+    Join(Box<SwarmJoinOptions>, oneshot::Sender<Result<(), MemberError>>),
     Leave {
         force: bool,
         done: oneshot::Sender<Result<(), MemberError>>,
@@ -111,7 +111,7 @@ enum Wish {
 
 /// The cluster's part of `info`.
 #[derive(Debug, Clone, Default)]
-pub struct Told {
+pub struct MembershipInfo {
     pub node: String,
     pub address: String,
     pub state: &'static str,
@@ -121,16 +121,16 @@ pub struct Told {
 }
 
 impl Member {
-    fn now(&self) -> Now {
+    fn now(&self) -> MemberSnapshot {
         self.inner.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, now: Now) {
+    fn set(&self, now: MemberSnapshot) {
         *self.inner.now.write().unwrap_or_else(PoisonError::into_inner) = now;
     }
 
     /// Returns the control plane, if this node has one: on its own, or as a manager.
-    pub fn control(&self) -> Option<Control> {
+    pub fn control(&self) -> Option<ControlApi> {
         self.now().control
     }
 
@@ -143,7 +143,7 @@ impl Member {
     pub fn other_leader(&self) -> Option<NodeId> {
         let now = self.now();
         now.place?;
-        now.leadership.filter(|leadership| !leadership.leads())?.other().map(|(node, _)| node)
+        now.leadership.filter(|leadership| !leadership.leads())?.remote_leader().map(|(node, _)| node)
     }
 
     /// Waits until this node has received everything that was acknowledged before the call, and returns whether it has.
@@ -172,23 +172,23 @@ impl Member {
     }
 
     /// Serves the API to requests that arrive through the cluster.
-    pub fn offer(&self, api: Arc<dyn NodeApi>) {
+    pub fn set_node_api(&self, api: Arc<dyn NodeApi>) {
         // This fails only if it is already set, and the daemon has a single API.
         let _ = self.inner.api.set(api);
     }
 
     /// Returns the cluster's part of `info`.
-    pub fn told(&self) -> Told {
+    pub fn membership_info(&self) -> MembershipInfo {
         let now = self.now();
         if now.locked {
-            return Told { state: "locked", error: now.error, ..Told::default() };
+            return MembershipInfo { state: "locked", error: now.error, ..MembershipInfo::default() };
         }
         match now.place {
-            None if now.error.is_empty() => Told { state: "inactive", ..Told::default() },
-            None => Told { state: "error", error: now.error, ..Told::default() },
+            None if now.error.is_empty() => MembershipInfo { state: "inactive", ..MembershipInfo::default() },
+            None => MembershipInfo { state: "error", error: now.error, ..MembershipInfo::default() },
             Some(place) => {
                 let expelled = place.remotes.expelled();
-                Told {
+                MembershipInfo {
                     node: now.node.map(|node| node.to_string()).unwrap_or_default(),
                     address: address::host(&place.address).to_owned(),
                     state: if expelled.is_some() { "error" } else { "active" },
@@ -205,8 +205,8 @@ impl Member {
     /// # Errors
     /// Fails if it is already in a cluster, or cannot be reached at the given address.
     #[hoist_toolbox::boxed]
-    pub async fn init(&self, init: Init) -> Result<NodeId, MemberError> {
-        self.ask(|done| Wish::Init(Box::new(init), done)).await
+    pub async fn init(&self, init: SwarmInitOptions) -> Result<NodeId, MemberError> {
+        self.ask(|done| MembershipCommand::Init(Box::new(init), done)).await
     }
 
     /// Makes this machine the only manager of a saved cluster.
@@ -215,8 +215,8 @@ impl Member {
     /// Fails if it is in a cluster, if the snapshot cannot be opened, or if others cannot reach it at the given
     /// address.
     #[hoist_toolbox::boxed]
-    pub async fn restore(&self, restore: Restore) -> Result<NodeId, MemberError> {
-        self.ask(|done| Wish::Restore(Box::new(restore), done)).await
+    pub async fn restore(&self, restore: SnapshotRestoreOptions) -> Result<NodeId, MemberError> {
+        self.ask(|done| MembershipCommand::Restore(Box::new(restore), done)).await
     }
 
     /// Adds this machine to a cluster.
@@ -224,8 +224,8 @@ impl Member {
     /// # Errors
     /// Fails if it is already in a cluster, or is refused.
     #[hoist_toolbox::boxed]
-    pub async fn join(&self, join: Join) -> Result<(), MemberError> {
-        self.ask(|done| Wish::Join(Box::new(join), done)).await
+    pub async fn join(&self, join: SwarmJoinOptions) -> Result<(), MemberError> {
+        self.ask(|done| MembershipCommand::Join(Box::new(join), done)).await
     }
 
     /// Removes this machine from its cluster.
@@ -234,7 +234,7 @@ impl Member {
     /// Fails if it is not in a cluster, or is a manager and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn leave(&self, force: bool) -> Result<(), MemberError> {
-        self.ask(|done| Wish::Leave { force, done }).await
+        self.ask(|done| MembershipCommand::Leave { force, done }).await
     }
 
     /// Starts a manager whose keys are locked.
@@ -244,12 +244,12 @@ impl Member {
     #[hoist_toolbox::boxed]
     pub async fn unlock(&self, key: &str) -> Result<(), MemberError> {
         let key: UnlockKey = key.parse().map_err(|_| MemberError::WrongKey)?;
-        self.ask(|done| Wish::Unlock(key, done)).await
+        self.ask(|done| MembershipCommand::Unlock(key, done)).await
     }
 
     async fn ask<R>(
         &self,
-        wish: impl FnOnce(oneshot::Sender<Result<R, MemberError>>) -> Wish,
+        wish: impl FnOnce(oneshot::Sender<Result<R, MemberError>>) -> MembershipCommand,
     ) -> Result<R, MemberError> {
         let (done, answer) = oneshot::channel();
         self.inner.wishes.send(wish(done)).await.map_err(|_| MemberError::Stopping)?;

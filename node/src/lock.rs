@@ -11,25 +11,25 @@ use std::{
 };
 
 use hoist_link::UnlockKey;
-use hoist_manager::control::Control;
-use hoist_toolbox::Replace;
+use hoist_manager::control::ControlApi;
+use hoist_toolbox::AtomicWrite;
 use tokio_util::sync::CancellationToken;
 
 use super::MemberError;
 
-const NODE: &str = "node.key";
-const LOG: &str = "key";
+const NODE_KEY_FILE: &str = "node.key";
+const LOG_KEY_FILE: &str = "key";
 /// How often the cluster's record is checked for another unlock key.
-const LOOK: Duration = Duration::from_millis(250);
+const UNLOCK_KEY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The unlock key, if this daemon knows it.
 #[derive(Debug)]
-pub struct Lock {
+pub struct Autolock {
     dir: PathBuf,
     key: Mutex<Option<UnlockKey>>,
 }
 
-impl Lock {
+impl Autolock {
     pub fn new(dir: PathBuf) -> Self {
         Self { dir, key: Mutex::default() }
     }
@@ -39,14 +39,14 @@ impl Lock {
     }
 
     /// Sets the key that a user has entered.
-    pub fn learn(&self, key: Option<UnlockKey>) {
+    pub fn set_unlock_key(&self, key: Option<UnlockKey>) {
         *self.held() = key;
     }
 
     /// Returns the bytes to write to a key's file, which are locked if there is an unlock key.
     pub fn seal(&self, bytes: Vec<u8>) -> Vec<u8> {
         match &*self.held() {
-            Some(key) => key.lock(NODE, &bytes),
+            Some(key) => key.lock(NODE_KEY_FILE, &bytes),
             None => bytes,
         }
     }
@@ -54,7 +54,7 @@ impl Lock {
     /// Returns the bytes of a file, and unlocks them if necessary.
     ///
     /// # Errors
-    /// [`MemberError::Locked`] without the key, [`MemberError::WrongKey`] with another.
+    /// [`MemberError::LockedCacheMount`] without the key, [`MemberError::WrongKey`] with another.
     fn open(&self, name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, MemberError> {
         if !UnlockKey::is_locked(&bytes) {
             return Ok(bytes);
@@ -75,26 +75,26 @@ impl Lock {
 
     /// Checks that both files can be read. Fails like [`open`](Self::open).
     pub fn check(&self) -> Result<(), MemberError> {
-        self.read(NODE)?;
-        self.read(LOG).map(drop)
+        self.read(NODE_KEY_FILE)?;
+        self.read(LOG_KEY_FILE).map(drop)
     }
 
     /// Unlocks the file of the node's key.
     pub fn open_node(&self, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-        self.open(NODE, bytes).map_err(|error| error.to_string())
+        self.open(NODE_KEY_FILE, bytes).map_err(|error| error.to_string())
     }
 
     /// Returns the log's key if its file exists and is valid. The log cannot read the file itself, which may be locked,
     /// or become locked while the log is in use. If the file is invalid, the log reports the reason.
     pub fn log_key(&self) -> Result<Option<[u8; 32]>, MemberError> {
-        let Some(bytes) = self.read(LOG)? else { return Ok(None) };
-        let mode = fs_err::metadata(self.dir.join(LOG))?.permissions().mode();
+        let Some(bytes) = self.read(LOG_KEY_FILE)? else { return Ok(None) };
+        let mode = fs_err::metadata(self.dir.join(LOG_KEY_FILE))?.permissions().mode();
         Ok(bytes.try_into().ok().filter(|_| mode & 0o077 == 0))
     }
 
     /// Locks both files with another key, or unlocks them for `None`. A file that is already correct is not rewritten.
     pub fn change(&self, key: Option<UnlockKey>) -> Result<(), MemberError> {
-        for name in [NODE, LOG] {
+        for name in [NODE_KEY_FILE, LOG_KEY_FILE] {
             let path = self.dir.join(name);
             let there = match fs_err::read(&path) {
                 Ok(there) => there,
@@ -110,15 +110,15 @@ impl Lock {
             }
             let plain = self.open(name, there)?;
             let bytes = key.as_ref().map_or(plain.clone(), |key| key.lock(name, &plain));
-            Replace::PRIVATE.write(&path, &bytes)?;
+            AtomicWrite::PRIVATE.write(&path, &bytes)?;
         }
-        self.learn(key);
+        self.set_unlock_key(key);
         Ok(())
     }
 
     /// Keeps both files locked or unlocked as the cluster's record requires; runs until cancelled.
     #[hoist_toolbox::boxed]
-    pub async fn follow(&self, control: Control, cancel: CancellationToken) {
+    pub async fn follow(&self, control: ControlApi, cancel: CancellationToken) {
         let mut last = None;
         loop {
             let wanted = control.cluster().ok().and_then(|cluster| cluster.pki.map(|pki| pki.unlock_key));
@@ -130,7 +130,7 @@ impl Lock {
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(UNLOCK_KEY_POLL_INTERVAL) => {}
             }
         }
     }

@@ -11,9 +11,9 @@ use std::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{Wish, file::NodeFile};
+use super::{MembershipCommand, file::NodeFile};
 
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const ADDRESS_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns whether an interface of this machine has the host of `host:port`.
 pub fn is_local(address: &str) -> bool {
@@ -44,13 +44,18 @@ pub fn listen(file: &NodeFile, advertise: &str) -> String {
     }
 }
 
-/// Has the node restarted when its address is no longer `current`; runs until then, or until cancelled.
-pub async fn watch(file: NodeFile, current: String, wishes: mpsc::Sender<Wish>, cancel: CancellationToken) {
+/// Requests a restart of the node when its address is no longer `current`; runs until then, or until cancelled.
+pub async fn watch(
+    file: NodeFile,
+    current: String,
+    wishes: mpsc::Sender<MembershipCommand>,
+    cancel: CancellationToken,
+) {
     let changed = async {
         while advertise(&file).is_none_or(|now| now == current) {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(ADDRESS_POLL_INTERVAL).await;
         }
-        let _ = wishes.send(Wish::Restart).await;
+        let _ = wishes.send(MembershipCommand::Restart).await;
     };
     cancel.run_until_cancelled(changed).await;
 }

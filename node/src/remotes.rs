@@ -7,9 +7,9 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use hoist_agent::{Connection, Dispatchers, connection};
-use hoist_link::{Link, To};
-use hoist_manager::{LEADER_ADDRESS, LEADER_NODE};
+use hoist_agent::{Dispatchers, ManagerConnection, connection};
+use hoist_link::{DialTarget, NodeLink};
+use hoist_manager::{LEADER_ADDRESS_KEY, LEADER_NODE_KEY};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeTls, Role},
@@ -24,9 +24,9 @@ use super::{Member, file::NodeFile};
 /// The known managers, and the leader's record of this node.
 pub struct Remotes {
     member: Member,
-    link: Link,
+    link: NodeLink,
     dir: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<RemotesState>,
     /// The address at which others reach this node now.
     address: String,
     /// Notified when the certificate has to be renewed.
@@ -35,7 +35,7 @@ pub struct Remotes {
     pub record: watch::Sender<Option<Arc<Node>>>,
 }
 
-struct State {
+struct RemotesState {
     file: NodeFile,
     /// The leader that the last manager named when it refused a request.
     leader: Option<(NodeId, String)>,
@@ -44,21 +44,22 @@ struct State {
     current: String,
     /// How many managers have been tried since one last responded.
     tried: usize,
-    /// Why the managers refuse this node for good, if they do.
+    /// Why the managers permanently reject this node, if they do.
     expelled: Option<String>,
 }
 
 impl Remotes {
-    pub fn new(link: Link, dir: PathBuf, file: NodeFile, address: String, member: Member) -> Self {
-        let state = Mutex::new(State { file, leader: None, next: 0, current: String::new(), tried: 0, expelled: None });
+    pub fn new(link: NodeLink, dir: PathBuf, file: NodeFile, address: String, member: Member) -> Self {
+        let state =
+            Mutex::new(RemotesState { file, leader: None, next: 0, current: String::new(), tried: 0, expelled: None });
         Self { member, link, dir, state, address, renew: Notify::new(), record: watch::Sender::new(None) }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RemotesState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns why the managers refuse this node for good, if they do.
+    /// Returns why the managers permanently reject this node, if they do.
     pub fn expelled(&self) -> Option<String> {
         self.state().expelled.clone()
     }
@@ -69,14 +70,14 @@ impl Remotes {
     }
 
     /// Replaces the known managers, and stores them.
-    pub fn learn(&self, managers: Vec<ManagerAddress>) {
+    pub fn set_managers(&self, managers: Vec<ManagerAddress>) {
         if managers.is_empty() {
             return;
         }
         let file = {
             let mut state = self.state();
             let mut managers: Vec<_> = managers.into_iter().map(Into::into).collect();
-            managers.sort_by(|a: &super::file::Known, b| a.node.cmp(&b.node));
+            managers.sort_by(|a: &super::file::KnownManager, b| a.node.cmp(&b.node));
             if state.file.managers == managers {
                 return;
             }
@@ -90,11 +91,11 @@ impl Remotes {
 }
 
 impl Dispatchers for Remotes {
-    fn next(&self) -> Connection {
+    fn next(&self) -> ManagerConnection {
         let mut state = self.state();
         if let Some((node, address)) = state.leader.clone() {
             state.current = address;
-            return connection(self.link.channel(&state.current, To::Node(node)));
+            return connection(self.link.channel(&state.current, DialTarget::Node(node)));
         }
         let count = state.file.managers.len().max(1);
         let at = state.next % count;
@@ -102,13 +103,13 @@ impl Dispatchers for Remotes {
         // If no manager is known, this node itself may be one.
         let address = state.file.managers.get(at).map_or(&state.file.advertise, |manager| &manager.address).clone();
         state.current = if address == state.file.advertise { self.address.clone() } else { address };
-        connection(self.link.channel(&state.current, To::Manager))
+        connection(self.link.channel(&state.current, DialTarget::Manager))
     }
 
     fn ended(&self, why: &Status) -> bool {
         let mut state = self.state();
         let text = |name: &str| why.metadata().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
-        let hint = text(LEADER_NODE).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS));
+        let hint = text(LEADER_NODE_KEY).and_then(|node| node.parse().ok()).zip(text(LEADER_ADDRESS_KEY));
         if text(EXPELLED).is_some() {
             state.expelled = Some(why.message().to_owned());
         }
@@ -141,7 +142,7 @@ impl Dispatchers for Remotes {
             let mut state = self.state();
             (state.tried, state.expelled) = (0, None);
         }
-        self.learn(news.managers);
+        self.set_managers(news.managers);
         let credentials = self.link.credentials();
         if !news.roots.is_empty() && news.roots != credentials.roots_pem() {
             match credentials.with_roots(&news.roots) {

@@ -2,8 +2,8 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use hoist_agent::{Connection, Dispatchers};
-use hoist_link::{Credentials, Link, NodeKey};
+use hoist_agent::{Dispatchers, ManagerConnection};
+use hoist_link::{NodeCredentials, NodeKey, NodeLink};
 use hoist_proto::{
     clock::SharedClock,
     spec::{Node, Role},
@@ -13,19 +13,19 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use super::{Member, MemberError, Wish, remotes::Remotes};
+use super::{Member, MemberError, MembershipCommand, remotes::Remotes};
 
-const PAUSE: Duration = Duration::from_millis(300);
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The part of a certificate's lifetime after which it is renewed.
-const WHEN: f64 = 0.6;
+const RENEWAL_LIFETIME_FRACTION: f64 = 0.6;
 /// Certificates become valid this much earlier than they are issued, because clocks differ.
-const SKEW: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
 
 /// Calls the leader. Tries the known managers until one of them is the leader, for at most `patience`.
-pub async fn leader<R, F>(
+pub async fn call_leader<R, F>(
     remotes: &Remotes,
     patience: Duration,
-    call: impl Fn(MembershipClient<Connection>) -> F,
+    call: impl Fn(MembershipClient<ManagerConnection>) -> F,
 ) -> Result<R, Status>
 where
     F: Future<Output = Result<tonic::Response<R>, Status>>,
@@ -47,16 +47,21 @@ where
         if remotes.ended(&status) {
             continue;
         }
-        if tokio::time::Instant::now() + PAUSE >= until {
+        if tokio::time::Instant::now() + LEADER_RETRY_DELAY >= until {
             return Err(status);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(LEADER_RETRY_DELAY).await;
     }
 }
 
 /// Creates the credentials from a new certificate, and saves them.
-pub fn take(member: &Member, key: NodeKey, certificate: &Certificate, dir: &Path) -> Result<Credentials, MemberError> {
-    let credentials = Credentials::new(key, &certificate.chain, &certificate.roots)?;
+pub fn take(
+    member: &Member,
+    key: NodeKey,
+    certificate: &Certificate,
+    dir: &Path,
+) -> Result<NodeCredentials, MemberError> {
+    let credentials = NodeCredentials::new(key, &certificate.chain, &certificate.roots)?;
     credentials.save(dir, |key| member.inner.lock.seal(key))?;
     Ok(credentials)
 }
@@ -65,19 +70,21 @@ pub fn take(member: &Member, key: NodeKey, certificate: &Certificate, dir: &Path
 #[hoist_toolbox::boxed]
 pub async fn run(
     member: Member,
-    link: Link,
+    link: NodeLink,
     remotes: Arc<Remotes>,
     dir: std::path::PathBuf,
     clock: SharedClock,
-    wishes: mpsc::Sender<Wish>,
+    wishes: mpsc::Sender<MembershipCommand>,
     cancel: CancellationToken,
 ) {
     loop {
         let wait = {
             let credentials = link.credentials();
             let identity = credentials.identity();
-            let life = identity.not_after.as_second() - identity.not_before.as_second() - SKEW.as_secs() as i64;
-            let due = identity.not_after.as_second() - (life.max(1) as f64 * (1.0 - WHEN)) as i64;
+            let life = identity.not_after.as_second()
+                - identity.not_before.as_second()
+                - CLOCK_SKEW_ALLOWANCE.as_secs() as i64;
+            let due = identity.not_after.as_second() - (life.max(1) as f64 * (1.0 - RENEWAL_LIFETIME_FRACTION)) as i64;
             Duration::from_secs((due - clock.now().as_second()).max(0) as u64)
         };
         tokio::select! {
@@ -88,7 +95,7 @@ pub async fn run(
         let before = link.credentials().identity().subject.role;
         let has_expired = link.credentials().identity().not_after <= clock.now();
         let renewed = if has_expired && before == Role::Manager {
-            renew_alone(&member, &link, &dir)
+            renew_locally(&member, &link, &dir)
         } else {
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -102,33 +109,33 @@ pub async fn run(
                 link.replace(credentials);
                 if role != before {
                     // The supervisor ends this loop and starts another one.
-                    let _ = wishes.send(Wish::Restart).await;
+                    let _ = wishes.send(MembershipCommand::Restart).await;
                 }
             }
             Err(error) => tracing::warn!(%error, "cannot renew the node's certificate"),
         }
         tokio::select! {
             () = cancel.cancelled() => return,
-            () = tokio::time::sleep(PAUSE * 3) => {}
+            () = tokio::time::sleep(LEADER_RETRY_DELAY * 3) => {}
         }
     }
 }
 
 /// Renews a manager's expired certificate locally, for example after months without power: other managers would refuse
 /// its request.
-fn renew_alone(member: &Member, link: &Link, dir: &Path) -> Result<Credentials, MemberError> {
+fn renew_locally(member: &Member, link: &NodeLink, dir: &Path) -> Result<NodeCredentials, MemberError> {
     let control = member.now().control.ok_or(MemberError::Refused("the control plane is not running yet".into()))?;
     let key = NodeKey::generate()?;
     let certificate = control
-        .renew_own(&link.credentials().identity().subject, &key.request()?)
+        .renew_own_certificate(&link.credentials().identity().subject, &key.request()?)
         .map_err(|error| MemberError::Refused(error.to_string()))?;
     take(member, key, &certificate, dir)
 }
 
-async fn renew(member: &Member, remotes: &Remotes, dir: &Path) -> Result<Credentials, MemberError> {
+async fn renew(member: &Member, remotes: &Remotes, dir: &Path) -> Result<NodeCredentials, MemberError> {
     let key = NodeKey::generate()?;
     let request = key.request()?;
-    let certificate = leader(remotes, Duration::from_secs(20), |mut client| {
+    let certificate = call_leader(remotes, Duration::from_secs(20), |mut client| {
         let request = RenewRequest { request: request.clone() };
         async move { client.renew(request).await }
     })
@@ -142,10 +149,10 @@ async fn renew(member: &Member, remotes: &Remotes, dir: &Path) -> Result<Credent
 /// The registration can also be lost while the manager runs: if it is promoted again before it has learned of its
 /// demotion, it never stops in between.
 #[hoist_toolbox::boxed]
-pub async fn enlist(remotes: Arc<Remotes>, raft_id: u64, address: String, cancel: CancellationToken) {
+pub async fn keep_manager_registered(remotes: Arc<Remotes>, raft_id: u64, address: String, cancel: CancellationToken) {
     let mut record = remotes.record.subscribe();
     loop {
-        let asked = leader(&remotes, Duration::from_secs(20), |mut client| {
+        let asked = call_leader(&remotes, Duration::from_secs(20), |mut client| {
             let request = EnlistRequest { raft_id, address: address.clone() };
             async move { client.enlist(request).await }
         });
@@ -154,12 +161,12 @@ pub async fn enlist(remotes: Arc<Remotes>, raft_id: u64, address: String, cancel
             answer = asked => answer,
         };
         match answer {
-            Ok(answer) => remotes.learn(answer.managers),
+            Ok(answer) => remotes.set_managers(answer.managers),
             Err(status) => {
                 tracing::warn!("cannot register this node as a manager yet: {}", status.message());
                 tokio::select! {
                     () = cancel.cancelled() => return,
-                    () = tokio::time::sleep(PAUSE) => continue,
+                    () = tokio::time::sleep(LEADER_RETRY_DELAY) => continue,
                 }
             }
         }

@@ -2,22 +2,22 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use hoist_agent::{Agent, AgentConfig, Dispatchers, ImageNodes, NoNodes, One};
-use hoist_link::{Credentials, Link, Listener};
-use hoist_manager::{Manager, ManagerConfig, ManagerError, Membership};
+use hoist_agent::{Agent, AgentConfig, Dispatchers, ImageNodes, NoImageNodes, SingleDispatcher};
+use hoist_link::{NodeCredentials, NodeLink, NodeListener};
+use hoist_manager::{ClusterMembership, Manager, ManagerConfig, ManagerError};
 use hoist_proto::{id::NodeId, spec::Role};
-use hoist_raft::Begin;
+use hoist_raft::LogBootstrap;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::{service::Routes, transport::Server};
 
 use super::{
-    Member, MemberError, Now, Place, Wish, file::NodeFile, images::Sockets, moved, remotes::Remotes, renew, serve,
-    tunnel,
+    JoinedCluster, Member, MemberError, MemberSnapshot, MembershipCommand, file::NodeFile, images::PeerImageSockets,
+    moved, remotes::Remotes, renew, serve, tunnel,
 };
 
 /// A node's running manager, agent and port.
-pub struct Running {
+pub struct RunningNode {
     manager: Option<Manager>,
     agent: Agent,
     tasks: TaskTracker,
@@ -30,11 +30,11 @@ pub fn dir(member: &Member) -> PathBuf {
 }
 
 /// The files of the log and its key.
-const LOG: [&str; 3] = ["log.redb", "key", "log.redb.new"];
+const RAFT_LOG_FILES: [&str; 3] = ["log.redb", "key", "log.redb.new"];
 
 /// Removes the log, so that the node can start with that of another cluster, or without one.
-pub fn forget_log(member: &Member) -> Result<(), MemberError> {
-    remove(&dir(member), &LOG)
+pub fn remove_raft_log(member: &Member) -> Result<(), MemberError> {
+    remove(&dir(member), &RAFT_LOG_FILES)
 }
 
 /// Moves an unusable log aside if other managers have a copy, so that this one fetches theirs. Returns whether it did.
@@ -53,13 +53,13 @@ pub fn set_log_aside(member: &Member, why: &ManagerError) -> Result<bool, Member
 
 /// Removes all data about the cluster.
 #[hoist_toolbox::boxed]
-pub async fn forget_all(member: &Member) -> Result<(), MemberError> {
+pub async fn remove_cluster_data(member: &Member) -> Result<(), MemberError> {
     let dir = dir(member);
     // Without the first of these files the node is not part of a cluster, even if others remain.
     remove(&dir, &["node.json", "node.key", "node.crt", "ca.crt"])?;
-    remove(&dir, &LOG)?;
+    remove(&dir, &RAFT_LOG_FILES)?;
     // This cluster's unlock key must not lock the keys of the next one.
-    member.inner.lock.learn(None);
+    member.inner.lock.set_unlock_key(None);
     // The remaining nodes know this machine by the key of its tunnels, and would refuse another node with the same key.
     if let Err(error) = member.inner.parts.engine.networks().renew_node_key().await {
         tracing::warn!(%error, "cannot remove the encrypted tunnel to the former cluster");
@@ -82,7 +82,7 @@ fn remove(dir: &std::path::Path, names: &[&str]) -> Result<(), MemberError> {
 }
 
 /// The data with which a manager starts.
-pub enum Beginning {
+pub enum ManagerStartMode {
     /// Its own log, or the data that the leader sends.
     Log,
     /// Its own log, but without the other managers.
@@ -91,29 +91,29 @@ pub enum Beginning {
     Restored(Vec<u8>),
 }
 
-impl Running {
+impl RunningNode {
     /// Starts the node in the role that its files define.
     #[hoist_toolbox::boxed]
     pub async fn start(
         member: &Member,
-        wishes: mpsc::Sender<Wish>,
-        with: Beginning,
-    ) -> Result<(Self, Now), MemberError> {
+        wishes: mpsc::Sender<MembershipCommand>,
+        with: ManagerStartMode,
+    ) -> Result<(Self, MemberSnapshot), MemberError> {
         match NodeFile::load(&dir(member))? {
-            Some(file) if file.restoring && !matches!(with, Beginning::Restored(_)) => {
+            Some(file) if file.restoring && !matches!(with, ManagerStartMode::Restored(_)) => {
                 tracing::warn!("the daemon was stopped while it restored a swarm: restore it again");
-                forget_all(member).await?;
-                Self::alone(member).await
+                remove_cluster_data(member).await?;
+                Self::start_standalone(member).await
             }
-            None => Self::alone(member).await,
-            Some(file) => Self::among_others(member, file, wishes, with).await,
+            None => Self::start_standalone(member).await,
+            Some(file) => Self::start_clustered(member, file, wishes, with).await,
         }
     }
 
     fn manager_config(
         member: &Member,
         node: &NodeId,
-        cluster: Option<Membership>,
+        cluster: Option<ClusterMembership>,
         log_key: Option<[u8; 32]>,
         restore: Option<Vec<u8>>,
     ) -> ManagerConfig {
@@ -151,7 +151,7 @@ impl Running {
     }
 
     /// Starts a single-node cluster, in which manager and agent communicate within this process.
-    async fn alone(member: &Member) -> Result<(Self, Now), MemberError> {
+    async fn start_standalone(member: &Member) -> Result<(Self, MemberSnapshot), MemberError> {
         let node = hoist_agent::node_id(&member.inner.parts.data_root)?;
         // Containers can share GPUs, as in Docker, since no other users rely on exclusive access.
         member.inner.parts.engine.devices().share_gpus(true);
@@ -160,35 +160,36 @@ impl Running {
         let (channel, connections) = hoist_link::pipe();
         let routes = Routes::new(manager.dispatcher().server());
         tasks.spawn(serve::until(Server::builder(), routes, connections, cancel.clone()));
-        let agent = Self::agent(member, &node, Arc::new(One(channel)), Arc::new(NoNodes)).await;
-        let now = Now {
+        let agent = Self::agent(member, &node, Arc::new(SingleDispatcher(channel)), Arc::new(NoImageNodes)).await;
+        let now = MemberSnapshot {
             node: Some(node),
             control: Some(manager.control().clone()),
             leadership: Some(manager.leadership().clone()),
-            ..Now::default()
+            ..MemberSnapshot::default()
         };
         Ok((Self { manager: Some(manager), agent, tasks, cancel }, now))
     }
 
     /// Starts a node of a cluster, as a worker or a manager.
-    async fn among_others(
+    async fn start_clustered(
         member: &Member,
         mut file: NodeFile,
-        wishes: mpsc::Sender<Wish>,
-        with: Beginning,
-    ) -> Result<(Self, Now), MemberError> {
+        wishes: mpsc::Sender<MembershipCommand>,
+        with: ManagerStartMode,
+    ) -> Result<(Self, MemberSnapshot), MemberError> {
         let dir = dir(member);
         member.inner.parts.engine.devices().share_gpus(false);
         let lock = &member.inner.lock;
         lock.check()?;
-        let credentials = Credentials::load(&dir, |bytes| lock.open_node(bytes))?.ok_or_else(|| MemberError::File {
-            path: dir.join("node.key"),
-            reason: "the node's key is missing: leave the cluster and join it again".into(),
-        })?;
+        let credentials =
+            NodeCredentials::load(&dir, |bytes| lock.open_node(bytes))?.ok_or_else(|| MemberError::File {
+                path: dir.join("node.key"),
+                reason: "the node's key is missing: leave the cluster and join it again".into(),
+            })?;
         let subject = credentials.identity().subject.clone();
         let node = subject.node.clone();
         hoist_agent::set_node_id(&member.inner.parts.data_root, &node)?;
-        let link = Link::new(credentials);
+        let link = NodeLink::new(credentials);
         if !file.had_address && moved::is_local(&file.advertise) {
             file.had_address = true;
             if let Err(error) = file.save(&dir) {
@@ -200,38 +201,38 @@ impl Running {
             tracing::warn!("this machine no longer has the address {}: the node uses {advertise}", file.advertise);
         }
         let listen = moved::listen(&file, &advertise);
-        let listener = Listener::bind(&listen).await;
+        let listener = NodeListener::bind(&listen).await;
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         let mut manager = None;
         if subject.role == Role::Manager {
-            let has_log = dir.join(LOG[0]).exists();
-            let is_lost = file.raft_id.is_some() && !has_log && !matches!(with, Beginning::Restored(_));
+            let has_log = dir.join(RAFT_LOG_FILES[0]).exists();
+            let is_lost = file.raft_id.is_some() && !has_log && !matches!(with, ManagerStartMode::Restored(_));
             if is_lost {
-                tell_of_lost_log(&file, &node);
+                report_lost_log(&file, &node);
             }
             let raft_id = match file.raft_id.filter(|_| !is_lost) {
                 Some(id) => id,
                 // A manager without its log does not know how it has voted, so it must not vote again with the same ID.
                 None => {
                     // A log from an earlier time as manager is useless, as its ID has been removed from the cluster.
-                    forget_log(member)?;
+                    remove_raft_log(member)?;
                     let id = new_raft_id();
                     file.raft_id = Some(id);
                     file.save(&dir)?;
                     id
                 }
             };
-            let membership = Membership {
+            let membership = ClusterMembership {
                 link: link.clone(),
                 begin: match &with {
-                    Beginning::Log | Beginning::Restored(_) => Begin::Joining(raft_id),
-                    Beginning::Forced => Begin::Forced,
+                    ManagerStartMode::Log | ManagerStartMode::Restored(_) => LogBootstrap::Joining(raft_id),
+                    ManagerStartMode::Forced => LogBootstrap::Forced,
                 },
                 managers: file.managers.iter().cloned().map(Into::into).collect(),
             };
             let restore = match with {
-                Beginning::Restored(tables) => Some(tables),
-                Beginning::Log | Beginning::Forced => None,
+                ManagerStartMode::Restored(tables) => Some(tables),
+                ManagerStartMode::Log | ManagerStartMode::Forced => None,
             };
             let config = Self::manager_config(member, &node, Some(membership), lock.log_key()?, restore);
             manager = Some(Manager::start(config).await?);
@@ -241,10 +242,10 @@ impl Running {
         }
         if subject.role != Role::Manager && file.raft_id.take().is_some() {
             file.save(&dir)?;
-            forget_log(member)?;
+            remove_raft_log(member)?;
         }
         let routes = manager.as_ref().map_or_else(Routes::default, Manager::routes);
-        let routes = routes.add_service(tunnel::Service::new(member.clone(), cancel.clone()).server());
+        let routes = routes.add_service(tunnel::TunnelService::new(member.clone(), cancel.clone()).server());
         match listener {
             Ok(listener) => tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone())),
             Err(error) => {
@@ -259,19 +260,19 @@ impl Running {
         }
         let remotes =
             Arc::new(Remotes::new(link.clone(), dir.clone(), file.clone(), advertise.clone(), member.clone()));
-        let images = Arc::new(Sockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
+        let images = Arc::new(PeerImageSockets::new(&member.inner.parts.run_root, link.clone(), cancel.clone()));
         let agent = Self::agent(member, &node, remotes.clone(), images.clone()).await;
         let clock = member.inner.parts.clock.clone();
         tasks.spawn(renew::run(member.clone(), link.clone(), remotes.clone(), dir, clock, wishes, cancel.clone()));
         if let Some(raft_id) = file.raft_id {
-            tasks.spawn(renew::enlist(remotes.clone(), raft_id, advertise.clone(), cancel.clone()));
+            tasks.spawn(renew::keep_manager_registered(remotes.clone(), raft_id, advertise.clone(), cancel.clone()));
         }
-        let now = Now {
+        let now = MemberSnapshot {
             node: Some(node),
             control: manager.as_ref().map(|manager| manager.control().clone()),
             leadership: manager.as_ref().map(|manager| manager.leadership().clone()),
-            place: Some(Place { link, role: subject.role, address: advertise, remotes, images }),
-            ..Now::default()
+            place: Some(JoinedCluster { link, role: subject.role, address: advertise, remotes, images }),
+            ..MemberSnapshot::default()
         };
         Ok((Self { manager, agent, tasks, cancel }, now))
     }
@@ -299,7 +300,7 @@ impl Running {
 }
 
 /// Logs the consequences for a manager whose log is lost.
-fn tell_of_lost_log(file: &NodeFile, node: &NodeId) {
+fn report_lost_log(file: &NodeFile, node: &NodeId) {
     if file.managers.iter().any(|manager| manager.node != node.as_str()) {
         tracing::warn!("this manager's log is missing: rejoining the managers and fetching the log from them");
     } else {

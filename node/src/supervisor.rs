@@ -8,18 +8,18 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Inner, Member, MemberError, Now, Parts, Wish, change,
-    lock::Lock,
+    Member, MemberError, MemberInner, MemberSnapshot, MembershipCommand, NodeDependencies, change,
+    lock::Autolock,
     restore,
-    running::{Beginning, Running, set_log_aside},
+    running::{ManagerStartMode, RunningNode, set_log_aside},
 };
 
 /// Owns everything that runs. [`Member`] is its handle.
 pub struct Supervisor {
     pub(super) member: Member,
-    running: Option<Running>,
-    wishes: mpsc::Receiver<Wish>,
-    sender: mpsc::Sender<Wish>,
+    running: Option<RunningNode>,
+    wishes: mpsc::Receiver<MembershipCommand>,
+    sender: mpsc::Sender<MembershipCommand>,
 }
 
 impl Supervisor {
@@ -28,20 +28,19 @@ impl Supervisor {
     /// # Errors
     /// Fails if the node cannot start in this role.
     #[hoist_toolbox::boxed]
-    pub async fn start(parts: Parts) -> Result<Self, MemberError> {
+    pub async fn start(parts: NodeDependencies) -> Result<Self, MemberError> {
         let (sender, wishes) = mpsc::channel(8);
-        let lock = Lock::new(parts.data_root.join("cluster"));
-        let inner = Inner { parts, now: RwLock::default(), wishes: sender.clone(), api: OnceLock::new(), lock };
+        let lock = Autolock::new(parts.data_root.join("cluster"));
+        let inner = MemberInner { parts, now: RwLock::default(), wishes: sender.clone(), api: OnceLock::new(), lock };
         let member = Member { inner: Arc::new(inner) };
         let mut supervisor = Self { member, running: None, wishes, sender };
-        match supervisor.begin().await {
+        match supervisor.start_node().await {
             Err(MemberError::Locked) => supervisor.wait_locked(),
             outcome => outcome?,
         }
         Ok(supervisor)
     }
 
-    /// Returns the handle.
     pub fn member(&self) -> &Member {
         &self.member
     }
@@ -50,7 +49,7 @@ impl Supervisor {
     fn wait_locked(&self) {
         tracing::warn!("the manager's keys are locked: run \"hoist swarm unlock\" to start it");
         let node = hoist_agent::node_id(&self.member.inner.parts.data_root).ok();
-        self.member.set(Now { node, locked: true, ..Now::default() });
+        self.member.set(MemberSnapshot { node, locked: true, ..MemberSnapshot::default() });
     }
 
     async fn unlock(&mut self, key: UnlockKey) -> Result<(), MemberError> {
@@ -58,29 +57,29 @@ impl Supervisor {
             return Err(MemberError::NotLocked);
         }
         let lock = &self.member.inner.lock;
-        lock.learn(Some(key));
+        lock.set_unlock_key(Some(key));
         let checked = lock.check();
         if checked.is_err() {
-            lock.learn(None);
+            lock.set_unlock_key(None);
             return checked;
         }
-        self.begin().await
+        self.start_node().await
     }
 
     /// Starts this node in the role that its files define.
-    pub(super) async fn begin(&mut self) -> Result<(), MemberError> {
-        self.begin_with(Beginning::Log).await
+    pub(super) async fn start_node(&mut self) -> Result<(), MemberError> {
+        self.start_node_with(ManagerStartMode::Log).await
     }
 
-    /// Like [`begin`](Self::begin), but may start with something other than the existing log.
-    pub(super) async fn begin_with(&mut self, beginning: Beginning) -> Result<(), MemberError> {
-        let with_own_log = matches!(beginning, Beginning::Log);
-        let (running, now) = match Running::start(&self.member, self.sender.clone(), beginning).await {
+    /// Like [`start_node`](Self::start_node), but may start with something other than the existing log.
+    pub(super) async fn start_node_with(&mut self, beginning: ManagerStartMode) -> Result<(), MemberError> {
+        let with_own_log = matches!(beginning, ManagerStartMode::Log);
+        let (running, now) = match RunningNode::start(&self.member, self.sender.clone(), beginning).await {
             Err(MemberError::Manager(error)) if with_own_log && error.is_log_unusable() => {
                 if !set_log_aside(&self.member, &error)? {
                     return Err(MemberError::OnlyLog(error));
                 }
-                Running::start(&self.member, self.sender.clone(), Beginning::Log).await?
+                RunningNode::start(&self.member, self.sender.clone(), ManagerStartMode::Log).await?
             }
             started => started?,
         };
@@ -90,8 +89,8 @@ impl Supervisor {
     }
 
     /// Stops everything that runs.
-    pub(super) async fn end(&mut self) {
-        self.member.set(Now { node: self.member.node(), ..Now::default() });
+    pub(super) async fn stop_node(&mut self) {
+        self.member.set(MemberSnapshot { node: self.member.node(), ..MemberSnapshot::default() });
         if let Some(running) = self.running.take() {
             running.stop().await;
         }
@@ -115,9 +114,9 @@ impl Supervisor {
             let wish = match wish {
                 Ok(wish) => wish,
                 Err(error) => {
-                    self.end().await;
+                    self.stop_node().await;
                     match set_log_aside(&self.member, &error) {
-                        Ok(true) => Some(Wish::Restart),
+                        Ok(true) => Some(MembershipCommand::Restart),
                         Ok(false) => break Err(error.into()),
                         Err(error) => break Err(error),
                     }
@@ -125,42 +124,42 @@ impl Supervisor {
             };
             match wish {
                 None => break Ok(()),
-                Some(Wish::Unlock(key, done)) => {
+                Some(MembershipCommand::Unlock(key, done)) => {
                     let outcome = self.unlock(key).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Init(init, done)) => {
+                Some(MembershipCommand::Init(init, done)) => {
                     let outcome = change::init(&mut self, *init).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Join(join, done)) => {
+                Some(MembershipCommand::Join(join, done)) => {
                     let outcome = change::join(&mut self, *join).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Restore(restore, done)) => {
+                Some(MembershipCommand::Restore(restore, done)) => {
                     let outcome = restore::restore(&mut self, *restore).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Leave { force, done }) => {
+                Some(MembershipCommand::Leave { force, done }) => {
                     let outcome = change::leave(&mut self, force).await;
                     let _ = done.send(outcome);
                 }
-                Some(Wish::Restart) => {
-                    self.end().await;
-                    self.begin_again().await;
+                Some(MembershipCommand::Restart) => {
+                    self.stop_node().await;
+                    self.restart_node().await;
                 }
             }
         };
-        self.end().await;
+        self.stop_node().await;
         ended
     }
 
     /// Starts this node in the role that its files define. If that fails, the node's status shows the error.
-    pub(super) async fn begin_again(&mut self) {
-        if let Err(error) = self.begin().await {
+    pub(super) async fn restart_node(&mut self) {
+        if let Err(error) = self.start_node().await {
             let error = hoist_toolbox::chain(&error);
             tracing::error!("cannot run this node's part of the cluster: {error}");
-            self.member.set(Now { node: self.member.node(), error, ..Now::default() });
+            self.member.set(MemberSnapshot { node: self.member.node(), error, ..MemberSnapshot::default() });
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{io, pin::Pin};
 
 use futures_util::{Stream, StreamExt};
-use hoist_link::{Peer, To};
+use hoist_link::{DialTarget, PeerInfo};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, Role},
@@ -19,22 +19,22 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming, transport::Channel};
 
-use super::{Access, Member, MemberError};
+use super::{Member, MemberError, NodeApiAccess};
 
 /// The number of bytes that each direction buffers before the writer has to wait.
-const PIPE: usize = 256 << 10;
+const TUNNEL_BUFFER_BYTES: usize = 256 << 10;
 /// The maximum number of bytes in one message.
-const PART: usize = 64 << 10;
+const TUNNEL_CHUNK_BYTES: usize = 64 << 10;
 pub const MAX_MESSAGE: usize = 1 << 20;
 
 /// The tunnel's gRPC service.
 #[derive(Clone)]
-pub struct Service {
+pub struct TunnelService {
     member: Member,
     cancel: CancellationToken,
 }
 
-impl Service {
+impl TunnelService {
     pub fn new(member: Member, cancel: CancellationToken) -> Self {
         Self { member, cancel }
     }
@@ -44,7 +44,7 @@ impl Service {
     }
 
     /// Admits only managers. If this node is a manager too, it also checks that the caller still is one.
-    fn admit(&self, peer: Option<&Peer>) -> Result<(), Status> {
+    fn admit(&self, peer: Option<&PeerInfo>) -> Result<(), Status> {
         let identity = peer.and_then(|peer| peer.identity.as_ref());
         let Some(identity) = identity.filter(|identity| identity.subject.role == Role::Manager) else {
             tracing::warn!(address = ?peer.and_then(|peer| peer.address), "refused a tunnel: the caller is not a manager");
@@ -63,13 +63,13 @@ impl Service {
 }
 
 #[hoist_toolbox::boxed]
-impl tunnel_server::Tunnel for Service {
+impl tunnel_server::Tunnel for TunnelService {
     type OpenStream = Pin<Box<dyn Stream<Item = Result<TunnelBytes, Status>> + Send>>;
     type ImagesStream = Self::OpenStream;
     type QueueStream = Self::OpenStream;
 
     async fn images(&self, request: Request<Streaming<TunnelBytes>>) -> Result<Response<Self::ImagesStream>, Status> {
-        let peer = request.extensions().get::<Peer>();
+        let peer = request.extensions().get::<PeerInfo>();
         let identity = peer.and_then(|peer| peer.identity.as_ref());
         let Some(identity) = identity else {
             return Err(Status::permission_denied("only nodes of the cluster may fetch its images"));
@@ -83,17 +83,17 @@ impl tunnel_server::Tunnel for Service {
             return Err(Status::permission_denied("the caller is no longer a node of the cluster"));
         }
         let images = self.member.inner.parts.engine.images().clone();
-        self.serve(Access::Images(images), request.into_inner())
+        self.serve(NodeApiAccess::Images(images), request.into_inner())
     }
 
     async fn open(&self, request: Request<Streaming<TunnelBytes>>) -> Result<Response<Self::OpenStream>, Status> {
-        self.admit(request.extensions().get::<Peer>())?;
-        self.serve(Access::All, request.into_inner())
+        self.admit(request.extensions().get::<PeerInfo>())?;
+        self.serve(NodeApiAccess::All, request.into_inner())
     }
 
     async fn queue(&self, request: Request<Streaming<TunnelBytes>>) -> Result<Response<Self::QueueStream>, Status> {
         let control = self.member.control().ok_or_else(|| Status::unavailable("this node is not a manager"))?;
-        let identity = request.extensions().get::<Peer>().and_then(|peer| peer.identity.as_ref());
+        let identity = request.extensions().get::<PeerInfo>().and_then(|peer| peer.identity.as_ref());
         let node = identity.and_then(|identity| control.node(identity.subject.node.as_str()).ok());
         let node = node.ok_or_else(|| Status::permission_denied("the caller is not a node of the cluster"))?;
         if !control.queue_spec().workers {
@@ -102,27 +102,27 @@ impl tunnel_server::Tunnel for Service {
                 node.description.hostname
             )));
         }
-        self.serve(Access::Queue(control), request.into_inner())
+        self.serve(NodeApiAccess::Queue(control), request.into_inner())
     }
 }
 
-impl Service {
+impl TunnelService {
     /// Serves the bytes of one connection.
     fn serve(
         &self,
-        access: Access,
+        access: NodeApiAccess,
         incoming: Streaming<TunnelBytes>,
     ) -> Result<Response<<Self as tunnel_server::Tunnel>::OpenStream>, Status> {
         let api = self.member.inner.api.get();
         let api = api.ok_or_else(|| Status::unavailable("the node's daemon is starting"))?;
-        let (ours, theirs) = tokio::io::duplex(PIPE);
+        let (ours, theirs) = tokio::io::duplex(TUNNEL_BUFFER_BYTES);
         tokio::spawn(api.serve(access, theirs, self.cancel.clone()));
         let (reader, writer) = tokio::io::split(ours);
         let cancel = self.cancel.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = cancel.cancelled() => {}
-                () = pour(incoming, writer) => {}
+                () = copy_to_writer(incoming, writer) => {}
             }
         });
         Ok(Response::new(Box::pin(drain(reader).map(Ok))))
@@ -130,7 +130,7 @@ impl Service {
 }
 
 /// Writes the contents of messages to a writer, until either ends.
-pub async fn pour(mut from: Streaming<TunnelBytes>, mut to: impl tokio::io::AsyncWrite + Unpin) {
+pub async fn copy_to_writer(mut from: Streaming<TunnelBytes>, mut to: impl tokio::io::AsyncWrite + Unpin) {
     while let Some(Ok(part)) = from.next().await {
         if to.write_all(&part.data).await.is_err() {
             return;
@@ -142,7 +142,7 @@ pub async fn pour(mut from: Streaming<TunnelBytes>, mut to: impl tokio::io::Asyn
 /// Returns a reader's data as messages.
 fn drain(mut from: impl tokio::io::AsyncRead + Unpin + Send + 'static) -> impl Stream<Item = TunnelBytes> + Send {
     async_stream::stream! {
-        let mut buffer = vec![0; PART];
+        let mut buffer = vec![0; TUNNEL_CHUNK_BYTES];
         loop {
             match from.read(&mut buffer).await {
                 Ok(0) | Err(_) => return,
@@ -174,11 +174,11 @@ async fn connect(
         ReceiverStream<TunnelBytes>,
     ) -> Result<Response<Streaming<TunnelBytes>>, Status>,
 ) -> Result<DuplexStream, Status> {
-    let (ours, theirs) = tokio::io::duplex(PIPE);
+    let (ours, theirs) = tokio::io::duplex(TUNNEL_BUFFER_BYTES);
     let (reader, writer) = tokio::io::split(theirs);
     let client = TunnelClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     let incoming = open(client, outgoing(reader)).await?;
-    tokio::spawn(pour(incoming.into_inner(), writer));
+    tokio::spawn(copy_to_writer(incoming.into_inner(), writer));
     Ok(ours)
 }
 
@@ -197,7 +197,7 @@ impl Member {
         if record.address.is_empty() {
             return Err(MemberError::Invalid(format!("node {node} has no address")));
         }
-        let channel = place.link.channel(&record.address, To::Node(record.id.clone()));
+        let channel = place.link.channel(&record.address, DialTarget::Node(record.id.clone()));
         connect(channel, async |mut client, bytes| client.open(bytes).await).await.map_err(|status| {
             let name =
                 if record.description.hostname.is_empty() { node.to_string() } else { record.description.hostname };
@@ -215,7 +215,7 @@ impl Member {
         let mut refusals = Vec::new();
         for manager in place.remotes.managers() {
             let Ok(node) = manager.node_id.parse() else { continue };
-            let channel = place.link.channel(&manager.address, To::Node(node));
+            let channel = place.link.channel(&manager.address, DialTarget::Node(node));
             match connect(channel, async |mut client, bytes| client.queue(bytes).await).await {
                 Ok(stream) => return Ok(stream),
                 Err(status) if status.code() == Code::PermissionDenied => {

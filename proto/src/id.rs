@@ -13,7 +13,7 @@ use std::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The error for a text that is not an identifier of the expected kind.
+/// The error for a string that is not an identifier of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a {kind} id: expected {expected}")]
 pub struct InvalidId {
@@ -24,18 +24,19 @@ pub struct InvalidId {
 
 thread_local! {
     /// The source of this thread's ids in a simulation.
-    static SEQUENCE: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
+    static SEEDED_ID_RNG: RefCell<Option<fastrand::Rng>> = const { RefCell::new(None) };
 }
 
-/// Makes the ids that this thread generates follow from a seed, so that a simulation can be repeated; with `None` they
-/// are unpredictable again. Ids that follow from a seed must never leave the process.
-pub fn follow_from(seed: Option<u64>) {
-    SEQUENCE.set(seed.map(fastrand::Rng::with_seed));
+/// Derives the ids that this thread generates from a seed, so that a simulation is reproducible; with `None` they are
+/// unpredictable again. Seeded ids must never leave the process.
+pub fn set_thread_seed(seed: Option<u64>) {
+    SEEDED_ID_RNG.set(seed.map(fastrand::Rng::with_seed));
 }
 
 fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    let foreseen = SEQUENCE.with_borrow_mut(|sequence| sequence.as_mut().map(|rng| rng.fill(&mut bytes)).is_some());
+    let foreseen =
+        SEEDED_ID_RNG.with_borrow_mut(|sequence| sequence.as_mut().map(|rng| rng.fill(&mut bytes)).is_some());
     if foreseen {
         return bytes;
     }
@@ -48,25 +49,25 @@ pub fn number() -> u64 {
 }
 
 /// The number of characters in a cluster object's id.
-const SHORT: usize = 25;
+const CLUSTER_ID_LEN: usize = 25;
 
 /// The text of a cluster object's id. It is stored inside the record, as there are many ids in many tables.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Base36([u8; SHORT]);
+struct Base36([u8; CLUSTER_ID_LEN]);
 
 impl Base36 {
     fn random() -> Self {
-        const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+        const BASE36_DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
         let mut number = u128::from_be_bytes(random());
         Self(std::array::from_fn(|_| {
-            let digit = DIGITS[(number % 36) as usize];
+            let digit = BASE36_DIGITS[(number % 36) as usize];
             number /= 36;
             digit
         }))
     }
 
     fn read(text: &str) -> Option<Self> {
-        let bytes: [u8; SHORT] = text.as_bytes().try_into().ok()?;
+        let bytes: [u8; CLUSTER_ID_LEN] = text.as_bytes().try_into().ok()?;
         bytes.iter().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase()).then_some(Self(bytes))
     }
 
@@ -206,7 +207,7 @@ id_type!(
     /// A volume's record in the cluster.
     VolumeId, "volume", "25 digits and lower-case letters", Base36);
 id_type!(
-    /// A job that waits for its turn, runs or has ended.
+    /// A queued, running or finished job.
     JobId, "job", "25 digits and lower-case letters", Base36);
 id_type!(
     /// A container's connection to a network of the cluster, when the container does not belong to a task.
@@ -220,15 +221,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_follow_from_a_seed_on_one_thread_only() {
+    fn seed_determines_ids_on_current_thread_only() {
         let draw = || {
-            follow_from(Some(7));
+            set_thread_seed(Some(7));
             let ids = (TaskId::random(), ContainerId::random());
-            follow_from(None);
+            set_thread_seed(None);
             ids
         };
         assert_eq!(draw(), draw());
-        follow_from(Some(7));
+        set_thread_seed(Some(7));
         assert_ne!(std::thread::spawn(TaskId::random).join().unwrap(), TaskId::random());
     }
 
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_its_text_in_json_and_in_maps() {
+    fn id_serializes_and_hashes_as_its_string() {
         let task = TaskId::random();
         let json = serde_json::to_string(&task).unwrap();
         assert_eq!(json, format!("\"{task}\""));
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_is_refused_by_name() {
+    fn id_of_wrong_kind_is_rejected_naming_expected_kind() {
         let err = "xyz".parse::<ContainerId>().unwrap_err();
         assert_eq!(err.to_string(), "\"xyz\" is not a container id: expected 64 lower-case hexadecimal digits");
     }

@@ -1,8 +1,8 @@
 //! The version of the protocol between nodes, and of the managers' log format.
 //!
-//! A program supports every version from [`Protocol::OLDEST`] to [`Protocol::NEWEST`], so that a cluster can be
-//! upgraded node by node. The managers use the highest version that all of them support, which the cluster's record
-//! names; features of a later version are neither written nor offered until then.
+//! A binary supports every version from [`Protocol::OLDEST`] to [`Protocol::NEWEST`], so that a cluster can be upgraded
+//! node by node. The managers use the highest version that all of them support, which is stored in the cluster's
+//! record; features of a later version are neither written nor offered until then.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,25 +12,25 @@ use serde::{Deserialize, Serialize};
 pub struct Protocol(u32);
 
 impl Protocol {
-    /// The version of programs that do not state one.
+    /// The version assumed for binaries that do not report one.
     pub const FIRST: Self = Self(1);
-    /// The oldest version that this program supports.
+    /// The oldest version that this binary supports.
     pub const OLDEST: Self = Self(1);
-    /// The newest version that this program supports.
+    /// The newest version that this binary supports.
     pub const NEWEST: Self = Self(7);
 
     /// The first version in which the log can record a change of only a task's status.
-    pub const STATUS_ALONE: Self = Self(2);
+    pub const STATUS_ONLY_UPDATES: Self = Self(2);
     /// The first version in which users can create the routing mesh's network themselves: encrypted, or with addresses
     /// of both families.
-    pub const MESH_BY_HAND: Self = Self(2);
+    pub const CUSTOM_INGRESS_NETWORK: Self = Self(2);
     /// The first version in which jobs can continue from checkpoints.
     pub const CHECKPOINTS: Self = Self(2);
     /// The first version in which the queue's rules can admit workers and limit priorities.
-    pub const QUEUE_BOUNDS: Self = Self(3);
+    pub const QUEUE_ACCESS_RULES: Self = Self(3);
     /// The first version in which the queue's rules can limit the size of jobs and arrays, and in which the log can
     /// leave out a job's spec if it has not changed.
-    pub const QUEUE_SIZES: Self = Self(4);
+    pub const QUEUE_SIZE_LIMITS: Self = Self(4);
     /// The first version in which jobs can run Slurm scripts, and depend on each other in all of Slurm's ways.
     pub const BATCH_SCRIPTS: Self = Self(5);
     /// The first version in which unprivileged users can submit jobs. Nodes with an older version do not run them.
@@ -38,16 +38,16 @@ impl Protocol {
     /// The first version in which the queue's rules can set the grace period for nodes that are down.
     pub const NODE_GRACE: Self = Self(7);
 
-    /// Returns the version with this number, without checking that this program supports it.
+    /// Returns the version with this number, without checking that this binary supports it.
     pub const fn new(number: u32) -> Self {
         Self(number)
     }
 
-    /// Returns the version with this number, if this program supports it.
+    /// Returns the version with this number, if this binary supports it.
     ///
     /// # Errors
     /// Fails for other versions, and names those that are supported.
-    pub fn spoken(number: u32) -> Result<Self, UnknownProtocol> {
+    pub fn try_supported(number: u32) -> Result<Self, UnknownProtocol> {
         let version = Self(number);
         if (Self::OLDEST..=Self::NEWEST).contains(&version) { Ok(version) } else { Err(UnknownProtocol { number }) }
     }
@@ -57,7 +57,7 @@ impl Protocol {
         self.0
     }
 
-    /// Returns whether this is the version of programs that do not state one, so that it can be left out.
+    /// Returns whether this is the version assumed when none is reported, so that it can be omitted.
     pub fn is_first(&self) -> bool {
         *self == Self::FIRST
     }
@@ -75,7 +75,7 @@ impl std::fmt::Display for Protocol {
     }
 }
 
-/// A protocol version that this program does not support.
+/// A protocol version that this binary does not support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "version {number} of the cluster's protocol is not supported by this program: expected {} to {}",
@@ -91,12 +91,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_spoken_is_refused_by_name() {
-        assert_eq!(Protocol::spoken(1), Ok(Protocol::FIRST));
+    fn unsupported_version_is_rejected_with_supported_range() {
+        assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
-            Protocol::spoken(9).unwrap_err().to_string(),
+            Protocol::try_supported(9).unwrap_err().to_string(),
             "version 9 of the cluster's protocol is not supported by this program: expected 1 to 7"
         );
-        assert!(Protocol::spoken(0).is_err());
+        assert!(Protocol::try_supported(0).is_err());
     }
 }

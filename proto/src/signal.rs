@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 /// Linux's signals by number, which is the same on all machines that Hoist supports.
-const NAMES: [(&str, i32); 34] = [
+const SIGNAL_NAMES: [(&str, i32); 34] = [
     ("HUP", 1),
     ("INT", 2),
     ("QUIT", 3),
@@ -41,8 +41,8 @@ const NAMES: [(&str, i32); 34] = [
 ];
 
 /// The first real-time signal that programs may use: the C library reserves those below it.
-const FIRST: i32 = 34;
-const LAST: i32 = 64;
+const FIRST_REALTIME_SIGNAL: i32 = 34;
+const LAST_REALTIME_SIGNAL: i32 = 64;
 
 /// A valid signal: `TERM`, `SIGTERM`, `15`, `RTMIN+3`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl Signal {
     }
 }
 
-/// The error for a text that does not name a signal.
+/// The error for a string that does not name a signal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid signal: {0}")]
 pub struct BadSignal(String);
@@ -71,13 +71,13 @@ impl FromStr for Signal {
             Some(digits) => digits.parse::<u8>().ok().map(i32::from),
         };
         let number = if let Ok(number) = text.parse::<i32>() {
-            Some(number).filter(|number| (1..=LAST).contains(number))
+            Some(number).filter(|number| (1..=LAST_REALTIME_SIGNAL).contains(number))
         } else if let Some(rest) = plain.strip_prefix("RTMIN") {
-            offset(rest, '+').map(|more| FIRST + more).filter(|number| *number <= LAST)
+            offset(rest, '+').map(|more| FIRST_REALTIME_SIGNAL + more).filter(|number| *number <= LAST_REALTIME_SIGNAL)
         } else if let Some(rest) = plain.strip_prefix("RTMAX") {
-            offset(rest, '-').map(|less| LAST - less).filter(|number| *number >= FIRST)
+            offset(rest, '-').map(|less| LAST_REALTIME_SIGNAL - less).filter(|number| *number >= FIRST_REALTIME_SIGNAL)
         } else {
-            NAMES.iter().find(|(name, _)| *name == plain).map(|(_, number)| *number)
+            SIGNAL_NAMES.iter().find(|(name, _)| *name == plain).map(|(_, number)| *number)
         };
         number.map(Self).ok_or_else(|| BadSignal(text.to_owned()))
     }
@@ -88,7 +88,7 @@ mod tests {
     use super::Signal;
 
     #[test]
-    fn signals_have_names_and_numbers() {
+    fn signals_parse_from_names_and_numbers() {
         for (text, number) in [
             ("USR1", 10),
             ("sigterm", 15),

@@ -1,10 +1,10 @@
-//! Immutable texts that records share.
+//! Immutable strings that records share.
 
 use std::{fmt, ops::Deref, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// An immutable text whose clones share memory: a hundred thousand tasks of one service store its name only once.
+/// An immutable string whose clones share memory: a hundred thousand tasks of one service store its name only once.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(Arc<str>);
 
@@ -14,7 +14,7 @@ impl Text {
     }
 
     /// Returns how many clones of it exist.
-    pub fn holders(&self) -> usize {
+    pub fn ref_count(&self) -> usize {
         Arc::strong_count(&self.0)
     }
 }
@@ -115,13 +115,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_a_string_in_json_and_in_maps_and_its_clones_are_one() {
+    fn text_acts_as_string_in_json_and_maps_and_clones_share_memory() {
         let text: Text = serde_json::from_str(r#""a \"name\"""#).unwrap();
         assert_eq!(text, r#"a "name""#);
         assert_eq!(serde_json::to_string(&text).unwrap(), r#""a \"name\"""#);
         assert_eq!(format!("{text:?} {text:>9}"), r#""a \"name\""  a "name""#);
         let known = std::collections::HashSet::from([text.clone()]);
-        assert_eq!(known.get(text.as_str()).unwrap().holders(), 2);
+        assert_eq!(known.get(text.as_str()).unwrap().ref_count(), 2);
         assert!(Text::default().is_empty());
     }
 }

@@ -5,14 +5,14 @@
 
 use std::{io, os::unix::fs::PermissionsExt, path::Path};
 
-use hoist_image::{Builtin, BuiltinImage, ContainerConfig, Reference};
+use hoist_image::{BuiltinImage, BuiltinImageSource, ContainerConfig, Reference};
 
 /// The reference of the built-in image.
-pub const REFERENCE: &str = "hoist/hello:latest";
+pub const HELLO_IMAGE_REFERENCE: &str = "hoist/hello:latest";
 
-const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
+const HELLO_BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hello"));
 
-const STEPS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/steps"));
+const STEPS_BINARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/steps"));
 
 #[cfg(test)]
 #[allow(dead_code, clippy::duplicate_mod, clippy::print_stdout, clippy::print_stderr)]
@@ -31,27 +31,28 @@ mod web;
 /// # Errors
 /// Fails if the program cannot be written.
 pub fn install_steps(data_root: &Path) -> io::Result<()> {
-    let path = data_root.join(hoist_proto::spec::JobBatch::PROGRAM_FILE);
-    if std::fs::read(&path).is_ok_and(|there| there == STEPS) {
+    let path = data_root.join(hoist_proto::spec::JobBatch::HELPER_FILE);
+    if std::fs::read(&path).is_ok_and(|there| there == STEPS_BINARY) {
         return Ok(());
     }
     fs_err::create_dir_all(path.parent().unwrap_or(data_root))?;
     let partial = path.with_extension("tmp");
-    fs_err::write(&partial, STEPS)?;
+    fs_err::write(&partial, STEPS_BINARY)?;
     fs_err::set_permissions(&partial, std::fs::Permissions::from_mode(0o755))?;
     fs_err::rename(&partial, &path)
 }
 
 /// The built-in image, to register with the engine's images.
-pub const IMAGE: Builtin = Builtin { reference: REFERENCE, make };
+pub const HELLO_IMAGE: BuiltinImageSource = BuiltinImageSource { reference: HELLO_IMAGE_REFERENCE, make };
 
 /// Builds the image.
 ///
 /// # Errors
 /// Fails only if writing an archive into memory fails, which does not happen.
 fn make() -> Result<BuiltinImage, hoist_image::Error> {
-    let reference = Reference::parse(REFERENCE)?;
-    let layer = layer().map_err(|source| hoist_image::Error::Archive { what: REFERENCE.to_owned(), source })?;
+    let reference = Reference::parse(HELLO_IMAGE_REFERENCE)?;
+    let layer =
+        layer().map_err(|source| hoist_image::Error::Archive { what: HELLO_IMAGE_REFERENCE.to_owned(), source })?;
     let config = ContainerConfig {
         entrypoint: Some(vec!["/hello".to_owned()]),
         cmd: Some(vec!["serve".to_owned()]),
@@ -74,8 +75,8 @@ pub fn layer() -> io::Result<Vec<u8>> {
     header.set_uid(0);
     header.set_gid(0);
     header.set_mtime(0);
-    header.set_size(PROGRAM.len() as u64);
-    let mut archive = tar::Builder::new(Vec::with_capacity(PROGRAM.len() + 2048));
-    archive.append_data(&mut header, "hello", PROGRAM)?;
+    header.set_size(HELLO_BINARY.len() as u64);
+    let mut archive = tar::Builder::new(Vec::with_capacity(HELLO_BINARY.len() + 2048));
+    archive.append_data(&mut header, "hello", HELLO_BINARY)?;
     archive.into_inner()
 }

@@ -1,34 +1,40 @@
-//! Builds the daemon's parts from its settings: images, networks, volumes, the engine.
+//! Builds the daemon's components from its settings: images, networks, volumes, the engine.
 
 use std::{
     path::Path,
     sync::{Arc, OnceLock},
 };
 
-use hoist_api::{Parts, RemoteExecs, State, build::Builds, history::History};
+use hoist_api::{ApiState, ApiStateParts, RemoteExecs, build::BuildApiState, history::AuditHistory};
 use hoist_cluster::Supervisor;
 use hoist_engine::{Engine, EngineOptions};
-use hoist_image::Images;
+use hoist_image::ImageStore;
 use hoist_network::Networks;
 use hoist_proto::clock;
-use hoist_volume::Volumes;
+use hoist_volume::VolumeStore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{DaemonError, DaemonSettings, facts, images::LocalImages, job::Job, names, own, roots::Roots, service};
+use super::{
+    DaemonError, DaemonSettings, facts, images::LocalImages, job::HostBatchJob, names, own, roots::DaemonRoots, service,
+};
 
-/// All running parts of the daemon.
-pub struct Rooms {
-    pub state: State,
+/// All running components of the daemon.
+pub struct DaemonComponents {
+    pub state: ApiState,
     supervisor: Supervisor,
 }
 
-/// Opens the parts, starting with those that the others need.
-pub async fn build(settings: &DaemonSettings, roots: &Roots, stop: CancellationToken) -> Result<Rooms, DaemonError> {
-    let usual = hoist_image::Options::default();
-    let images_options = hoist_image::Options {
+/// Opens the components in dependency order.
+pub async fn build(
+    settings: &DaemonSettings,
+    roots: &DaemonRoots,
+    stop: CancellationToken,
+) -> Result<DaemonComponents, DaemonError> {
+    let usual = hoist_image::ImageStoreOptions::default();
+    let images_options = hoist_image::ImageStoreOptions {
         insecure_registries: settings.insecure_registries.clone(),
         mirrors: settings.registry_mirrors.clone(),
-        proxies: hoist_image::Proxies {
+        proxies: hoist_image::RegistryProxies {
             http: settings.proxies.http_proxy.clone(),
             https: settings.proxies.https_proxy.clone(),
             none_for: settings.proxies.no_proxy.clone(),
@@ -36,21 +42,22 @@ pub async fn build(settings: &DaemonSettings, roots: &Roots, stop: CancellationT
         max_downloads: settings.max_concurrent_downloads.unwrap_or(usual.max_downloads),
         max_uploads: settings.max_concurrent_uploads.unwrap_or(usual.max_uploads),
         max_attempts: settings.max_download_attempts.unwrap_or(usual.max_attempts),
-        builtin: Some(crate::builtin::IMAGE),
+        builtin: Some(crate::builtin::HELLO_IMAGE),
         ..usual
     };
-    let mut networks_options = hoist_network::Options::new(&roots.data, &roots.run);
+    let mut networks_options = hoist_network::NetworksConfig::new(&roots.data, &roots.run);
     networks_options.instance.clone_from(&roots.instance);
     networks_options.own_namespace = own::mapping().is_some();
     super::network::apply(settings, &mut networks_options)?;
-    let heir = names::heir(&roots.run, &networks_options.dns);
+    let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
     // They are independent, so open them at the same time.
-    let (images, networks) = tokio::join!(Images::open(&roots.data, images_options), Networks::open(networks_options));
-    let images = images.map_err(DaemonError::part("cannot open the images"))?;
-    let networks = networks.map_err(DaemonError::part("cannot open the networks"))?;
+    let (images, networks) =
+        tokio::join!(ImageStore::open(&roots.data, images_options), Networks::open(networks_options));
+    let images = images.map_err(DaemonError::part("cannot open the image store"))?;
+    let networks = networks.map_err(DaemonError::part("cannot initialize networking"))?;
     tracing::debug!("images and networks are open");
-    let volumes = Volumes::open(&roots.data).map_err(DaemonError::part("cannot open the volumes"))?;
+    let volumes = VolumeStore::open(&roots.data).map_err(DaemonError::part("cannot open the volume store"))?;
     let clock = clock::system();
     let mut options = EngineOptions::new(&roots.data, &roots.run, images, networks, volumes);
     options.clock = clock.clone();
@@ -75,10 +82,10 @@ pub async fn build(settings: &DaemonSettings, roots: &Roots, stop: CancellationT
     }
     // A full disk must not keep the daemon from starting: only jobs that run scripts need this.
     if let Err(error) = crate::builtin::install_steps(&roots.data) {
-        tracing::warn!(%error, "cannot write the program that runs the steps of jobs: jobs with scripts will fail");
+        tracing::warn!(%error, "cannot install the job step helper: jobs with scripts will fail");
     }
     let member = Arc::new(OnceLock::new());
-    let supervisor = Supervisor::start(hoist_cluster::Parts {
+    let supervisor = Supervisor::start(hoist_cluster::NodeDependencies {
         engine: engine.clone(),
         images: Arc::new(LocalImages { engine: engine.clone(), member: member.clone() }),
         clock: clock.clone(),
@@ -92,46 +99,46 @@ pub async fn build(settings: &DaemonSettings, roots: &Roots, stop: CancellationT
     // It was not set before, so this cannot fail.
     let _ = member.set(supervisor.member().clone());
     tracing::debug!("the control plane is running");
-    let builds = Builds::open(&roots.data.join("build-contexts"), Arc::new(engine.clone()))
+    let builds = BuildApiState::open(&roots.data.join("build-contexts"), Arc::new(engine.clone()))
         .map_err(DaemonError::part("cannot open the build directory"))?;
-    let state = State::new(Parts {
+    let state = ApiState::new(ApiStateParts {
         engine,
         builds,
         member: supervisor.member().clone(),
         remote_execs: RemoteExecs::default(),
-        history: History::default(),
+        history: AuditHistory::default(),
         clock,
-        facts: hoist_api::SharedFacts::new(facts::gather(settings, roots, pools)?),
+        facts: hoist_api::SharedDaemonFacts::new(facts::gather(settings, roots, pools)?),
         tasks: TaskTracker::new(),
         stop,
         dashboard: OnceLock::new(),
     });
-    Ok(Rooms { state, supervisor })
+    Ok(DaemonComponents { state, supervisor })
 }
 
-impl Rooms {
+impl DaemonComponents {
     /// Runs until the token is cancelled or a part fails permanently.
     pub async fn run_until(
         self,
         stop: CancellationToken,
         run_root: &Path,
-        job: Option<&Job>,
+        job: Option<&HostBatchJob>,
     ) -> Result<(), DaemonError> {
         let ended = self.supervisor.run(stop).await;
         self.state.tasks.close();
-        service::tell("STOPPING=1");
-        if job.is_some_and(Job::is_over) {
+        service::notify_state("STOPPING=1");
+        if job.is_some_and(HostBatchJob::is_over) {
             tracing::info!("the batch job has ended: stopping all containers");
             self.state.engine.shut_down().await;
         } else if service::is_being_removed(run_root) {
             tracing::info!("Hoist is being removed: stopping all containers");
-            service::with_patience(self.state.engine.shut_down()).await;
+            service::with_extended_timeout(self.state.engine.shut_down()).await;
         } else if service::is_machine_stopping().await {
             tracing::info!("the machine is shutting down: stopping all containers");
-            service::with_patience(self.state.engine.shut_down()).await;
+            service::with_extended_timeout(self.state.engine.shut_down()).await;
         } else {
             tracing::info!("containers keep running");
-            names::keep(run_root).await;
+            names::start_dns_helper(run_root).await;
         }
         self.state.engine.close().await;
         ended.map_err(DaemonError::part("the control plane failed"))

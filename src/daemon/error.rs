@@ -12,7 +12,7 @@ pub enum DaemonError {
     #[error("the data root {} belongs to {engine}: set data-root to another directory, or remove that setting", root.display())]
     ForeignRoot { root: PathBuf, engine: &'static str },
     /// A daemon that should have handed over did not exit.
-    #[error("cannot take over from the daemon that a command started (pid {pid}): {reason}")]
+    #[error("cannot take over from the auto-started daemon (pid {pid}): {reason}")]
     Handover { pid: i32, reason: String },
     /// The machine cannot run containers.
     #[error("{0}")]
@@ -31,7 +31,7 @@ pub enum DaemonError {
     Setting { setting: &'static str, value: String, reason: String },
     /// A flag with an invalid value.
     #[error(transparent)]
-    Flag(#[from] hoist_cli::BadDaemonFlag),
+    Flag(#[from] hoist_cli::InvalidDaemonFlag),
     /// The flags are invalid, and there is no settings file.
     #[error("{0}")]
     Flags(String),
@@ -66,7 +66,7 @@ pub enum DaemonError {
 }
 
 impl DaemonError {
-    /// Wraps the failure of one part; the text says what failed, such as `cannot open the images`.
+    /// Wraps the failure of one component; the text says what failed, such as `cannot open the image store`.
     pub fn part<E: std::error::Error + Send + Sync + 'static>(part: &'static str) -> impl FnOnce(E) -> Self {
         move |source| Self::Part { part, source: Box::new(source) }
     }

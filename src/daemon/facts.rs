@@ -1,17 +1,17 @@
-//! Facts about the daemon that it determines at its start.
+//! Information about the daemon that is collected at startup.
 
-use hoist_api::Facts;
-use hoist_toolbox::Replace;
+use hoist_api::DaemonFacts;
+use hoist_toolbox::AtomicWrite;
 
-use super::{DaemonError, DaemonSettings, roots::Roots};
+use super::{DaemonError, DaemonSettings, roots::DaemonRoots};
 
 /// Collects the facts that the daemon reports in `/info`.
 pub fn gather(
     settings: &DaemonSettings,
-    roots: &Roots,
+    roots: &DaemonRoots,
     address_pools: Vec<(String, u8)>,
-) -> Result<Facts, DaemonError> {
-    Ok(Facts {
+) -> Result<DaemonFacts, DaemonError> {
+    Ok(DaemonFacts {
         data_root: roots.data.clone(),
         rootless: super::own::mapping(),
         id: identity(roots).map_err(DaemonError::Files)?,
@@ -27,7 +27,7 @@ pub fn gather(
 }
 
 /// Returns the random id of the data root, in the form of a UUID. It is generated once.
-fn identity(roots: &Roots) -> std::io::Result<String> {
+fn identity(roots: &DaemonRoots) -> std::io::Result<String> {
     once(roots, "engine-id", || {
         let random = hoist_proto::id::ContainerId::random();
         let hex = random.as_str();
@@ -36,7 +36,7 @@ fn identity(roots: &Roots) -> std::io::Result<String> {
 }
 
 /// Returns a line that is generated once per data root and then stays the same.
-fn once(roots: &Roots, name: &str, make: impl FnOnce() -> String) -> std::io::Result<String> {
+fn once(roots: &DaemonRoots, name: &str, make: impl FnOnce() -> String) -> std::io::Result<String> {
     let path = roots.data.join(name);
     match fs_err::read_to_string(&path) {
         Ok(text) if !text.trim().is_empty() => return Ok(text.trim().to_owned()),
@@ -45,6 +45,6 @@ fn once(roots: &Roots, name: &str, make: impl FnOnce() -> String) -> std::io::Re
         Err(err) => return Err(err),
     }
     let text = make();
-    Replace::PUBLIC.write(&path, format!("{text}\n").as_bytes())?;
+    AtomicWrite::PUBLIC.write(&path, format!("{text}\n").as_bytes())?;
     Ok(text)
 }

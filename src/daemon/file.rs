@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use super::{DaemonError, DaemonSettings, keys, own};
 
 /// The default settings file, which need not exist.
-const PATH: &str = "/etc/hoist/daemon.json";
+const DEFAULT_SETTINGS_FILE: &str = "/etc/hoist/daemon.json";
 
 /// Returns the settings from the flags, the file, the environment and the defaults.
 ///
@@ -20,8 +20,10 @@ const PATH: &str = "/etc/hoist/daemon.json";
 /// Fails if the named file does not exist or is not a JSON object, for unknown and unsupported keys, for settings that
 /// are given twice, and for invalid values.
 pub fn settings(flags: &DaemonFlags) -> Result<DaemonSettings, DaemonError> {
-    let given = flags.given()?;
-    let usual = || if own::is_users() { hoist_toolbox::user_roots::config_file() } else { PathBuf::from(PATH) };
+    let given = flags.explicit_settings()?;
+    let usual = || {
+        if own::is_rootless() { hoist_toolbox::user_roots::config_file() } else { PathBuf::from(DEFAULT_SETTINGS_FILE) }
+    };
     let path = flags.config_file.clone().unwrap_or_else(usual);
     let file = read(&path, flags.config_file.is_some())?;
     keys::check(&path, &file)?;
@@ -31,7 +33,7 @@ pub fn settings(flags: &DaemonFlags) -> Result<DaemonSettings, DaemonError> {
         return Err(DaemonError::Twice { path, what: both.join(", ") });
     }
     let by_file = !file.is_empty();
-    let without_effect = keys::without_effect(&file);
+    let without_effect = keys::ignored_key_warnings(&file);
     let mut merged = file;
     // Files that list all keys have empty values for those that are not set.
     merged.retain(|_, value| !value.is_null() && value != "");
@@ -86,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_and_mistakes_are_named() {
+    fn settings_file_is_parsed_and_errors_name_their_cause() {
         let good = with(
             r#"{"data-root": "/d", "mtu": 1400, "log-driver": "local", "log-opts": {"max-size": "1m"},
                 "default-address-pools": [{"base": "10.0.0.0/8", "size": 24}], "dns": ["192.0.2.1"],

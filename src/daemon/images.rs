@@ -6,16 +6,16 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use hoist_engine::{Engine, ListOptions};
-use hoist_image::{Phase, PullEvent, PullOptions, Reference, RemoveOptions};
-use hoist_manager::control::{ImageSource, Wanted};
+use hoist_engine::{ContainerListOptions, Engine};
+use hoist_image::{ImageRemoveOptions, LayerPhase, PullEvent, PullOptions, Reference};
+use hoist_manager::control::{ImageSource, RequiredImage};
 use hoist_proto::{
     id::NodeId,
     spec::{ProjectEvent, ResourceKind, TaskImage},
 };
 use tokio::sync::mpsc::Sender;
 
-use hoist_api::{auth, error::ApiError, stream::progress::Board, used_by};
+use hoist_api::{auth, error::ApiError, stream::progress::ProgressQueue, used_by};
 use hoist_cluster::Member;
 
 /// Pulls images for the control plane, and removes them for `down --rmi`.
@@ -49,12 +49,12 @@ impl LocalImages {
         None
     }
 
-    async fn pull(&self, wanted: Wanted<'_>, events: &Sender<ProjectEvent>) -> Result<String, ApiError> {
-        let Wanted { image: name, platform, policy, credentials } = wanted;
+    async fn pull(&self, wanted: RequiredImage<'_>, events: &Sender<ProjectEvent>) -> Result<String, ApiError> {
+        let RequiredImage { image: name, platform, policy, credentials } = wanted;
         let reference = Reference::parse(name)?.with_default_tag();
         let platform =
             platform.map(str::parse).transpose().map_err(|err| ApiError::bad_request(format!("{name}: {err}")))?;
-        let board = Arc::new(Board::default());
+        let board = Arc::new(ProgressQueue::default());
         let auth = credentials.map(auth::decode).transpose()?.flatten();
         let options = PullOptions { platform, auth, policy, ..PullOptions::default() };
         let mut pulling = Box::pin(self.engine.images().pull(&reference, options, board.clone()));
@@ -62,7 +62,7 @@ impl LocalImages {
             tokio::select! {
                 biased;
                 result = &mut pulling => return Ok(result?.id.to_string()),
-                news = board.news() => for event in news {
+                news = board.wait_for_events() => for event in news {
                     // The pull continues even if nobody reads its progress any more.
                     let _ = events.send(told(name, event)).await;
                 },
@@ -80,7 +80,7 @@ fn told(image: &str, event: PullEvent) -> ProjectEvent {
             image: image.to_owned(),
             layer: Some(id),
             phase: phase.to_string(),
-            current: if matches!(phase, Phase::Downloading | Phase::Extracting) { current } else { 0 },
+            current: if matches!(phase, LayerPhase::Downloading | LayerPhase::Extracting) { current } else { 0 },
             total: Some(total).filter(|total| *total > 0),
         },
     }
@@ -89,7 +89,7 @@ fn told(image: &str, event: PullEvent) -> ProjectEvent {
 impl ImageSource for LocalImages {
     fn ensure<'a>(
         &'a self,
-        wanted: Wanted<'a>,
+        wanted: RequiredImage<'a>,
         events: &'a Sender<ProjectEvent>,
     ) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send + 'a>> {
         Box::pin(async move {
@@ -127,7 +127,7 @@ impl ImageSource for LocalImages {
         image: &'a str,
         at: Option<&'a NodeId>,
     ) -> Pin<Box<dyn Future<Output = Option<TaskImage>> + Send + 'a>> {
-        Box::pin(async move { self.member.get()?.image_said(image, at).await })
+        Box::pin(async move { self.member.get()?.resolve_task_image(image, at).await })
     }
 
     fn has<'a>(&'a self, kind: ResourceKind, name: &'a str) -> Pin<Box<dyn Future<Output = Option<bool>> + Send + 'a>> {
@@ -145,9 +145,10 @@ impl ImageSource for LocalImages {
 
     fn remove<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Result<bool, String>> + Send + 'a>> {
         Box::pin(async move {
-            let containers = self.engine.list(ListOptions { all: true, ..ListOptions::default() }).await;
+            let containers =
+                self.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await;
             let used_by = used_by(containers.map_err(|err| err.message())?);
-            let options = RemoveOptions { used_by, ..RemoveOptions::default() };
+            let options = ImageRemoveOptions { used_by, ..ImageRemoveOptions::default() };
             match self.engine.images().remove(image, options).await {
                 Ok(removed) => Ok(!removed.is_empty()),
                 Err(hoist_image::Error::NotFound(_) | hoist_image::Error::InUse(_)) => Ok(false),

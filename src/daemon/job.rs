@@ -17,23 +17,25 @@ use tokio_util::sync::CancellationToken;
 use super::own;
 
 /// Names the job's process for a daemon that is no longer its descendant.
-const PROCESS: &str = "HOIST_JOB_PROCESS";
+const JOB_PROCESS_VARIABLE: &str = "HOIST_JOB_PROCESS";
 
-/// The process that ends with the job: the batch script's shell, or the one that runs the tasks of Slurm's step.
+/// The process that exits with the job: the batch script's shell, or the one that runs the tasks of Slurm's step.
 #[derive(Debug)]
-pub struct Job(OwnedFd);
+pub struct HostBatchJob(OwnedFd);
 
-impl Job {
-    /// Returns the job of this daemon, if it is an ordinary user's in one.
+impl HostBatchJob {
+    /// Returns the batch job that this daemon runs in, if it is a rootless daemon inside one.
     ///
     /// # Errors
     /// If the job for which the daemon was started has ended meanwhile.
     pub fn find() -> std::io::Result<Option<Self>> {
         let open = |pid| pidfd_open(pid, PidfdFlags::empty()).map(Self);
-        if !own::is_users() || !hoist_toolbox::user_roots::is_in_job() {
+        if !own::is_rootless() || !hoist_toolbox::user_roots::is_in_job() {
             return Ok(None);
         }
-        let Ok(told) = std::env::var(PROCESS) else { return Ok(last_process().and_then(|pid| open(pid).ok())) };
+        let Ok(told) = std::env::var(JOB_PROCESS_VARIABLE) else {
+            return Ok(last_process().and_then(|pid| open(pid).ok()));
+        };
         let job = told.parse().ok().and_then(Pid::from_raw).and_then(|pid| open(pid).ok());
         job.map(Some).ok_or_else(|| std::io::Error::other("the batch job has ended"))
     }
@@ -67,25 +69,25 @@ fn last_process() -> Option<Pid> {
 /// containers, and nothing would be left to stop them.
 #[allow(clippy::exit)] // the new process takes over, as it would with execve(2)
 pub fn continue_as(mut daemon: Command) -> std::io::Error {
-    if std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS).is_none() {
+    if std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS_ENV).is_none() {
         return daemon.exec();
     }
     let job = last_process().map_or(0, |pid| pid.as_raw_nonzero().get());
-    match daemon.env(PROCESS, job.to_string()).spawn() {
+    match daemon.env(JOB_PROCESS_VARIABLE, job.to_string()).spawn() {
         Ok(_) => std::process::exit(0),
         Err(error) => error,
     }
 }
 
-/// Removes the roots that were made for a job, which has ended. One with named volumes stays, as they may hold results.
+/// Removes the temporary roots of a finished job. A root with named volumes is kept, as they may hold results.
 pub fn remove_temporary_roots() {
-    let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS).unwrap_or_default();
+    let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS_ENV).unwrap_or_default();
     for root in std::env::split_paths(&roots).filter_map(|root| root.canonicalize().ok()) {
         if has_named_volumes(&root) {
             tracing::warn!(root = %root.display(), "keeping the job's files, because there are volumes among them");
             continue;
         }
-        // A volume may show a directory of the user, whose files must stay.
+        // A volume may be a mount of one of the user's directories, whose files must be kept.
         let removed = unmount_below(&root).and_then(|()| fs_err::remove_dir_all(&root));
         if let Err(error) = removed {
             tracing::warn!(root = %root.display(), "cannot remove the job's files: {error}");

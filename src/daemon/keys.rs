@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::DaemonError;
 
 /// Keys with the same meaning as in dockerd, and `devices` and `cluster-protocol`, which dockerd does not have.
-pub const UNDERSTOOD: &[&str] = &[
+pub const SUPPORTED_KEYS: &[&str] = &[
     "bip",
     "bridge",
     "cdi-spec-dirs",
@@ -74,7 +74,7 @@ pub const UNDERSTOOD: &[&str] = &[
 ];
 
 /// Keys that are only accepted with the value that Hoist always uses.
-const FIXED: &[(&str, &str)] = &[
+const FIXED_VALUE_KEYS: &[(&str, &str)] = &[
     ("iptables", "true"),
     ("ip6tables", "true"),
     ("ip-forward", "true"),
@@ -83,7 +83,7 @@ const FIXED: &[(&str, &str)] = &[
 ];
 
 /// Keys of dockerd that are not supported, and the reason.
-const UNSUPPORTED: &[(&str, &str)] = &[
+const UNSUPPORTED_KEYS: &[(&str, &str)] = &[
     ("allow-direct-routing", "containers can only be reached from outside through published ports"),
     ("allow-nondistributable-artifacts", "such layers are never pushed"),
     ("api-cors-header", "browsers cannot access the API"),
@@ -104,7 +104,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 ];
 
 /// Keys that installers, Docker Desktop and cloud images write for dockerd. They are accepted, but have no effect.
-const WITHOUT_EFFECT: &[(&str, &str)] = &[
+const IGNORED_KEYS: &[(&str, &str)] = &[
     ("builder", "the build cache is limited by \"hoist builder prune --keep-storage\""),
     ("containerd", "Hoist does not use containerd"),
     ("containerd-namespace", "Hoist does not use containerd"),
@@ -116,7 +116,7 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
 ];
 
 /// Returns whether a value is empty, as in a file that lists all existing keys.
-fn is_nothing(value: &Value) -> bool {
+fn is_empty_value(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Bool(true) => false,
@@ -127,9 +127,9 @@ fn is_nothing(value: &Value) -> bool {
     }
 }
 
-/// Returns a sentence for each key in the file that has no effect.
-pub fn without_effect(file: &Map<String, Value>) -> Vec<String> {
-    let known = WITHOUT_EFFECT.iter().filter(|(key, _)| file.get(*key).is_some_and(|value| !is_nothing(value)));
+/// Returns a warning for each key in the file that has no effect.
+pub fn ignored_key_warnings(file: &Map<String, Value>) -> Vec<String> {
+    let known = IGNORED_KEYS.iter().filter(|(key, _)| file.get(*key).is_some_and(|value| !is_empty_value(value)));
     let mut said: Vec<String> = known.map(|(key, why)| format!("{key} has no effect: {why}")).collect();
     let systemd = |option: &Value| option == "native.cgroupdriver=systemd";
     if file.get("exec-opts").and_then(Value::as_array).is_some_and(|options| options.iter().any(systemd)) {
@@ -153,23 +153,23 @@ pub fn without_effect(file: &Map<String, Value>) -> Vec<String> {
 pub fn check(path: &Path, file: &Map<String, Value>) -> Result<(), DaemonError> {
     let mut wrong = Vec::new();
     for (key, value) in file {
-        let is_foreign = UNSUPPORTED.iter().any(|(unsupported, _)| unsupported == key);
-        if UNDERSTOOD.contains(&key.as_str())
-            || WITHOUT_EFFECT.iter().any(|(known, _)| known == key)
-            || is_foreign && is_nothing(value)
+        let is_foreign = UNSUPPORTED_KEYS.iter().any(|(unsupported, _)| unsupported == key);
+        if SUPPORTED_KEYS.contains(&key.as_str())
+            || IGNORED_KEYS.iter().any(|(known, _)| known == key)
+            || is_foreign && is_empty_value(value)
         {
             continue;
         }
-        if let Some((_, only)) = FIXED.iter().find(|(fixed, _)| fixed == key) {
+        if let Some((_, only)) = FIXED_VALUE_KEYS.iter().find(|(fixed, _)| fixed == key) {
             if json::from_str::<Value>(only).ok().as_ref() != Some(value) {
                 wrong.push(format!("{key} must be {only}, not {value}"));
             }
-        } else if let Some((_, why)) = UNSUPPORTED.iter().find(|(unsupported, _)| unsupported == key) {
+        } else if let Some((_, why)) = UNSUPPORTED_KEYS.iter().find(|(unsupported, _)| unsupported == key) {
             wrong.push(format!("{key} is not supported: {why}"));
         } else {
-            let known = UNDERSTOOD
+            let known = SUPPORTED_KEYS
                 .iter()
-                .chain(FIXED.iter().chain(UNSUPPORTED).chain(WITHOUT_EFFECT).map(|(key, _)| key))
+                .chain(FIXED_VALUE_KEYS.iter().chain(UNSUPPORTED_KEYS).chain(IGNORED_KEYS).map(|(key, _)| key))
                 .copied();
             let hint = suggest::did_you_mean(&suggest::nearest(key, known));
             wrong.push(match hint {

@@ -8,20 +8,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_api::Listener;
+use hoist_api::ApiListener;
 use tokio::net::{TcpListener, UnixListener};
 
-use super::{DaemonError, DaemonSettings, roots::Roots, tls};
+use super::{DaemonError, DaemonSettings, roots::DaemonRoots, tls};
 
 /// Groups whose members can use the socket; the first one that exists counts.
-const GROUPS: [&str; 2] = ["hoist", "docker"];
+const SOCKET_GROUPS: [&str; 2] = ["hoist", "docker"];
 
 /// The socket files that this daemon created, with their inodes. They are removed when it exits, so that a leftover
 /// socket is not mistaken for a running daemon.
 #[derive(Debug, Default)]
-pub struct Bound(Vec<(PathBuf, u64)>);
+pub struct BoundSockets(Vec<(PathBuf, u64)>);
 
-impl Drop for Bound {
+impl Drop for BoundSockets {
     fn drop(&mut self) {
         for (path, inode) in &self.0 {
             // The service manager may have created its own socket there in the meantime.
@@ -33,12 +33,12 @@ impl Drop for Bound {
 }
 
 /// The socket in the run root at which everyone on the machine can use the job queue, as far as its rules allow it.
-const FOR_EVERYONE: &str = "jobs.sock";
+const PUBLIC_QUEUE_SOCKET: &str = "jobs.sock";
 
 /// Checks the syntax of a host, and whether the settings allow it.
 ///
 /// # Errors
-/// [`DaemonError::Host`]
+/// [`DaemonError::TestHost`]
 pub fn check(host: &str, settings: &DaemonSettings) -> Result<(), DaemonError> {
     let fail = |reason: &str| Err(DaemonError::Host { host: host.to_owned(), reason: reason.to_owned() });
     if let Some(address) = host.strip_prefix("tcp://") {
@@ -55,7 +55,10 @@ pub fn check(host: &str, settings: &DaemonSettings) -> Result<(), DaemonError> {
 }
 
 /// Opens all listeners that the settings name, or the run root's `hoist.sock` if they name none.
-pub async fn open_all(settings: &DaemonSettings, roots: &Roots) -> Result<(Vec<Listener>, Bound), DaemonError> {
+pub async fn open_all(
+    settings: &DaemonSettings,
+    roots: &DaemonRoots,
+) -> Result<(Vec<ApiListener>, BoundSockets), DaemonError> {
     let group = group_id(settings.group.as_deref())?;
     let mut hosts: Vec<String> = settings.hosts.clone();
     if hosts.is_empty() {
@@ -67,13 +70,13 @@ pub async fn open_all(settings: &DaemonSettings, roots: &Roots) -> Result<(Vec<L
     }
     let mut listeners: Vec<UnixListener> = Vec::new();
     let mut others = Vec::new();
-    let mut bound = Bound::default();
+    let mut bound = BoundSockets::default();
     for host in &hosts {
         check(host, settings)?;
         if let Some(address) = host.strip_prefix("tcp://") {
             let fail = |reason: String| DaemonError::Host { host: host.clone(), reason };
             let listener = TcpListener::bind(address).await.map_err(|err| fail(err.to_string()))?;
-            others.push(Listener::Tls(listener, tls::acceptor(settings)?));
+            others.push(ApiListener::Tls(listener, tls::acceptor(settings)?));
         } else if let Some(path) = host.strip_prefix("unix://") {
             let activated = listeners.iter().any(|listener: &UnixListener| {
                 listener.local_addr().is_ok_and(|address| address.as_pathname() == Some(Path::new(path)))
@@ -94,11 +97,11 @@ pub async fn open_all(settings: &DaemonSettings, roots: &Roots) -> Result<(Vec<L
             }
         }
     }
-    others.extend(listeners.into_iter().map(Listener::Unix));
-    let path = roots.run.join(FOR_EVERYONE);
+    others.extend(listeners.into_iter().map(ApiListener::Unix));
+    let path = roots.run.join(PUBLIC_QUEUE_SOCKET);
     let (listener, inode) = bind(&path, None, 0o666).map_err(DaemonError::Files)?;
     bound.0.push((path, inode));
-    others.push(Listener::Everyone(listener));
+    others.push(ApiListener::Everyone(listener));
     Ok((others, bound))
 }
 
@@ -169,8 +172,8 @@ fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {
             Some(id) => Ok(Some(id)),
             None => Err(DaemonError::Group(name.to_owned())),
         },
-        // A user's own daemon is for that user alone.
-        None if super::own::is_users() => Ok(None),
-        None => Ok(GROUPS.iter().find_map(|name| find(name))),
+        // A rootless daemon is only accessible to its user.
+        None if super::own::is_rootless() => Ok(None),
+        None => Ok(SOCKET_GROUPS.iter().find_map(|name| find(name))),
     }
 }

@@ -20,12 +20,12 @@ use tracing_subscriber::{
 use super::{DaemonError, DaemonSettings, settings::LogFormat};
 
 /// The filter of the subscriber in use.
-static FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static LOG_FILTER: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Changes the log level, unless `HOIST_LOG` sets it.
 pub fn set_level(settings: &DaemonSettings) {
     if std::env::var_os("HOIST_LOG").is_none()
-        && let Some(handle) = FILTER.get()
+        && let Some(handle) = LOG_FILTER.get()
     {
         // The subscriber lives as long as the process.
         let _ = handle.reload(levels(settings));
@@ -56,25 +56,25 @@ pub fn install(settings: &DaemonSettings) -> Result<(), DaemonError> {
     let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false);
     let lines = match settings.log_format {
         LogFormat::Text => lines.boxed(),
-        LogFormat::Json => lines.event_format(Objects).boxed(),
+        LogFormat::Json => lines.event_format(JsonLogFormatter).boxed(),
     };
     // A second daemon in one process exists only in tests; the first one's subscriber serves both.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
-        let _ = FILTER.set(handle);
+        let _ = LOG_FILTER.set(handle);
     }
     Ok(())
 }
 
 /// Formats each line as a JSON object with dockerd's field names: `time`, `level`, `msg`, and the event's fields.
-struct Objects;
+struct JsonLogFormatter;
 
-impl<S, N> FormatEvent<S, N> for Objects
+impl<S, N> FormatEvent<S, N> for JsonLogFormatter
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> std::fmt::Result {
-        let mut fields = Fields(Map::new());
+        let mut fields = JsonLogFields(Map::new());
         fields.0.insert("time".to_owned(), json!(hoist_proto::clock::system().now().to_string()));
         fields.0.insert("level".to_owned(), json!(event.metadata().level().as_str().to_ascii_lowercase()));
         fields.0.insert("msg".to_owned(), Value::Null);
@@ -84,16 +84,16 @@ where
     }
 }
 
-struct Fields(Map<String, Value>);
+struct JsonLogFields(Map<String, Value>);
 
-impl Fields {
+impl JsonLogFields {
     fn set(&mut self, field: &Field, value: Value) {
         let name = if field.name() == "message" { "msg" } else { field.name() };
         self.0.insert(name.to_owned(), value);
     }
 }
 
-impl Visit for Fields {
+impl Visit for JsonLogFields {
     fn record_i64(&mut self, field: &Field, value: i64) {
         self.set(field, value.into());
     }

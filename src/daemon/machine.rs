@@ -9,7 +9,7 @@ use super::DaemonError;
 /// Checks the kernel's version.
 ///
 /// # Errors
-/// Fails with a sentence that says what to do.
+/// Fails with a message that includes the remedy.
 pub fn check_kernel() -> Result<(), DaemonError> {
     match hoist_toolbox::kernel::too_old(&hoist_toolbox::kernel::release()) {
         Some(why) => {
@@ -23,7 +23,7 @@ pub fn check_kernel() -> Result<(), DaemonError> {
 /// again.
 ///
 /// # Errors
-/// Fails with a sentence that says what to do.
+/// Fails with a message that includes the remedy.
 pub fn check_file_types(data: &Path) -> Result<(), DaemonError> {
     let files = |err: rustix::io::Errno| DaemonError::Files(err.into());
     let dir = rustix::fs::open(data, OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

@@ -1,19 +1,19 @@
 //! Serves metrics on `metrics-addr`, without authentication.
 
 use axum::{Router, http::header, response::IntoResponse, routing::get};
-use hoist_api::pages::Arrivals;
-use hoist_api::{State, metrics};
+use hoist_api::pages::IncomingConnections;
+use hoist_api::{ApiState, metrics};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::{DaemonError, DaemonSettings};
 
-const CONTENT: &str = "text/plain; version=0.0.4; charset=utf-8";
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The listener for `metrics-addr`.
-pub struct Listener(TcpListener);
+pub struct MetricsListener(TcpListener);
 
-impl Listener {
+impl MetricsListener {
     /// Listens on the configured address, if there is one.
     pub async fn bind(settings: &DaemonSettings) -> Result<Option<Self>, DaemonError> {
         let Some(address) = settings.metrics_addr else { return Ok(None) };
@@ -29,17 +29,17 @@ impl Listener {
     }
 
     /// Answers `GET /metrics` until `stop` is cancelled.
-    pub async fn serve(self, state: State, stop: CancellationToken) {
+    pub async fn serve(self, state: ApiState, stop: CancellationToken) {
         let router = Router::new().route("/metrics", get(async move || answer(&state).await));
-        if let Err(err) = Arrivals::plain(self.0).serve(router, stop).await {
+        if let Err(err) = IncomingConnections::plain(self.0).serve(router, stop).await {
             tracing::warn!("cannot serve metrics: {err}");
         }
     }
 }
 
-async fn answer(state: &State) -> axum::response::Response {
+async fn answer(state: &ApiState) -> axum::response::Response {
     match metrics::text(state).await {
-        Ok(text) => ([(header::CONTENT_TYPE, CONTENT)], text).into_response(),
+        Ok(text) => ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], text).into_response(),
         Err(err) => err.into_response(),
     }
 }

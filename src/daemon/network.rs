@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
-use hoist_network::Options;
+use hoist_network::NetworksConfig;
 
-use super::{DaemonError, DaemonSettings, settings::wrong};
+use super::{DaemonError, DaemonSettings, settings::invalid_setting};
 
 /// Sets the options of networks from the daemon's settings.
 ///
 /// # Errors
 /// Fails for an invalid setting, and names it.
-pub fn apply(settings: &DaemonSettings, options: &mut Options) -> Result<(), DaemonError> {
+pub fn apply(settings: &DaemonSettings, options: &mut NetworksConfig) -> Result<(), DaemonError> {
     options.mtu = settings.mtu;
     options.relays = settings.userland_proxy.unwrap_or(true);
     options.dns.servers.clone_from(&settings.dns);
@@ -22,7 +22,7 @@ pub fn apply(settings: &DaemonSettings, options: &mut Options) -> Result<(), Dae
 }
 
 /// Sets the options of the default network.
-fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(), DaemonError> {
+fn default_network(settings: &DaemonSettings, options: &mut NetworksConfig) -> Result<(), DaemonError> {
     if let Some(bip) = &settings.bip {
         let subnet = settings.subnet("bip", bip)?;
         options.default_subnets.push(subnet);
@@ -32,14 +32,14 @@ fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(
     }
     match settings.bridge.as_deref() {
         Some("none") => {
-            return Err(wrong(
+            return Err(invalid_setting(
                 "bridge",
                 "none",
                 "the default network cannot be removed; run containers with --network none instead",
             ));
         }
         Some(_) if settings.bip.is_some() => {
-            return Err(wrong(
+            return Err(invalid_setting(
                 "bridge",
                 "with bip",
                 "an existing bridge already has its addresses: set only one of the two",
@@ -55,13 +55,17 @@ fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(
         let Some(text) = text else { continue };
         let range = settings.subnet(setting, text)?;
         if range.is_ipv6() != v6 {
-            return Err(wrong(setting, text, if v6 { "it is not an IPv6 subnet" } else { "it is not an IPv4 subnet" }));
+            return Err(invalid_setting(
+                setting,
+                text,
+                if v6 { "it is not an IPv6 subnet" } else { "it is not an IPv4 subnet" },
+            ));
         }
         // Without a subnet that contains it, the range is the subnet, as in dockerd.
         match options.default_subnets.iter().find(|subnet| subnet.is_ipv6() == v6) {
             None => options.default_subnets.push(range),
             Some(subnet) if subnet.covers(range) => options.default_ranges.push(range),
-            Some(subnet) => return Err(wrong(setting, text, &format!("it is not inside {subnet}"))),
+            Some(subnet) => return Err(invalid_setting(setting, text, &format!("it is not inside {subnet}"))),
         }
     }
     let routers = [
@@ -71,7 +75,11 @@ fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(
     for (setting, router) in routers {
         let Some(router) = router else { continue };
         if !options.default_subnets.iter().any(|subnet| subnet.contains(router)) {
-            return Err(wrong(setting, &router.to_string(), "set the default network's subnet too, with bip"));
+            return Err(invalid_setting(
+                setting,
+                &router.to_string(),
+                "set the default network's subnet too, with bip",
+            ));
         }
         options.default_routers.push(router);
     }
@@ -86,7 +94,7 @@ fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(
     }
     match settings.ip {
         Some(IpAddr::V4(address)) => option("host_binding_ipv4", address.to_string()),
-        Some(address) => return Err(wrong("ip", &address.to_string(), "expected an IPv4 address")),
+        Some(address) => return Err(invalid_setting("ip", &address.to_string(), "expected an IPv4 address")),
         None => {}
     }
     Ok(())
@@ -96,16 +104,16 @@ fn default_network(settings: &DaemonSettings, options: &mut Options) -> Result<(
 mod tests {
     use super::*;
 
-    fn applied(text: &str) -> Result<Options, String> {
+    fn applied(text: &str) -> Result<NetworksConfig, String> {
         let map = serde_json::from_str(text).expect("an object");
         let settings = DaemonSettings::of(map)?;
-        let mut options = Options::new("", "");
+        let mut options = NetworksConfig::new("", "");
         apply(&settings, &mut options).map_err(|err| err.chain())?;
         Ok(options)
     }
 
     #[test]
-    fn the_default_network_is_as_the_settings_say() {
+    fn default_network_follows_daemon_settings() {
         let options = applied(
             r#"{"bip": "10.1.0.5/16", "fixed-cidr": "10.1.7.0/24", "default-gateway": "10.1.0.9", "icc": false,
                 "ip-masq": true, "ip": "127.0.0.1", "fixed-cidr-v6": "fd00:7::/64", "ipv6": true,

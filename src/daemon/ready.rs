@@ -6,9 +6,9 @@ use super::DaemonError;
 
 /// The write end of that process's pipe, if there is one.
 #[derive(Debug)]
-pub struct Ready(Option<File>);
+pub struct ReadyPipe(Option<File>);
 
-impl Ready {
+impl ReadyPipe {
     /// Takes over the descriptor of `--ready-fd`.
     pub fn take(number: Option<i32>) -> Result<Self, DaemonError> {
         let Some(number) = number else { return Ok(Self(None)) };
@@ -27,7 +27,7 @@ impl Ready {
     }
 
     /// Reports that another daemon is already running.
-    pub fn already(&mut self) {
+    pub fn already_running(&mut self) {
         self.say("already");
     }
 

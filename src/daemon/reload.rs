@@ -2,30 +2,30 @@
 
 use std::sync::Arc;
 
-use hoist_api::State;
+use hoist_api::ApiState;
 use hoist_cli::DaemonFlags;
-use hoist_engine::Actor;
+use hoist_engine::EventActor;
 
 use super::{DaemonSettings, file, log, service};
 
 /// Reads the settings again on each SIGHUP. Invalid settings change nothing, and the log warns of changes that need a
 /// restart.
-pub async fn on_hangup(flags: DaemonFlags, first: DaemonSettings, state: State, hangups: Arc<tokio::sync::Notify>) {
+pub async fn on_hangup(flags: DaemonFlags, first: DaemonSettings, state: ApiState, hangups: Arc<tokio::sync::Notify>) {
     let mut now = first;
     loop {
         hangups.notified().await;
         let monotonic = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         let micros = monotonic.tv_sec * 1_000_000 + monotonic.tv_nsec / 1_000;
-        service::tell(&format!("RELOADING=1\nMONOTONIC_USEC={micros}"));
+        service::notify_state(&format!("RELOADING=1\nMONOTONIC_USEC={micros}"));
         match file::settings(&flags) {
             Ok(new) => now = apply(now, new, &state).await,
             Err(err) => tracing::error!("cannot reload the settings, keeping the current ones: {}", err.chain()),
         }
-        service::tell("READY=1");
+        service::notify_state("READY=1");
     }
 }
 
-async fn apply(old: DaemonSettings, new: DaemonSettings, state: &State) -> DaemonSettings {
+async fn apply(old: DaemonSettings, new: DaemonSettings, state: &ApiState) -> DaemonSettings {
     log::set_level(&new);
     state.engine.images().set_registries(new.registry_mirrors.clone(), new.insecure_registries.clone()).await;
     state.engine.set_runtimes(new.runtimes());
@@ -35,7 +35,7 @@ async fn apply(old: DaemonSettings, new: DaemonSettings, state: &State) -> Daemo
     facts.registry_mirrors.clone_from(&new.registry_mirrors);
     facts.insecure_registries.clone_from(&new.insecure_registries);
     let runtimes = state.engine.runtimes();
-    let actor = Actor {
+    let actor = EventActor {
         id: facts.id.clone(),
         attributes: [
             ("name".to_owned(), facts.host_name.clone()),

@@ -20,7 +20,7 @@ pub const RUN_ROOT: &str = "/run/hoist";
 
 /// Directories in a data root. They contain environments, logs, volumes and setuid programs from images, so only root
 /// may enter them. Containers are not affected, as root has mounted the files that they see.
-const IN_DATA: [&str; 11] = [
+const PRIVATE_DATA_DIRS: [&str; 11] = [
     "agent",
     "blobs",
     "build",
@@ -34,14 +34,14 @@ const IN_DATA: [&str; 11] = [
     "volumes",
 ];
 /// The same for a run root. The run root itself stays accessible, because the socket's group must reach the socket.
-const IN_RUN: [&str; 6] = ["build", "containers", "endpoints", "netns", "peers", "secrets"];
+const PRIVATE_RUN_DIRS: [&str; 6] = ["build", "containers", "endpoints", "netns", "peers", "secrets"];
 /// Other names that can occur in a data root that contains only Hoist's files.
-const BESIDE: [&str; 5] = ["daemon.lock", "engine-id", IDS_FILE, "lab", "lost+found"];
+const OTHER_DATA_ENTRIES: [&str; 5] = ["daemon.lock", "engine-id", IDS_FILE, "lab", "lost+found"];
 
 /// The directories of one daemon. The locks are held as long as this value exists, and are released when the process
 /// ends.
 #[derive(Debug)]
-pub struct Roots {
+pub struct DaemonRoots {
     pub data: PathBuf,
     pub run: PathBuf,
     /// Distinguishes this daemon's bridges and tables from those of other daemons on the machine; empty for the default
@@ -51,12 +51,12 @@ pub struct Roots {
     pid_files: Vec<PathBuf>,
 }
 
-impl Roots {
+impl DaemonRoots {
     /// Creates the directories and locks both for this process.
     pub fn claim(settings: &DaemonSettings) -> Result<Self, DaemonError> {
         refuse_foreign(&settings.data_root)?;
         let data = make(&settings.data_root, 0o710)?;
-        let run = make(&settings.run_root, if own::is_users() { 0o700 } else { 0o755 })?;
+        let run = make(&settings.run_root, if own::is_rootless() { 0o700 } else { 0o755 })?;
         let locks = [lock(&data)?, lock(&run)?];
         // Other directories are cleaned by the code that reads them, or removed with their container or volume.
         for directory in [data.clone(), data.join("agent"), data.join("cluster")] {
@@ -73,7 +73,7 @@ impl Roots {
     }
 }
 
-impl Drop for Roots {
+impl Drop for DaemonRoots {
     fn drop(&mut self) {
         for path in &self.pid_files {
             let _ = fs_err::remove_file(path);
@@ -82,7 +82,7 @@ impl Drop for Roots {
 }
 
 /// Paths by which the data root of another engine is recognised.
-const FOREIGN: [(&str, &str); 6] = [
+const FOREIGN_ENGINE_MARKERS: [(&str, &str); 6] = [
     ("volumes/metadata.db", "Docker"),
     ("network/files", "Docker"),
     ("image/overlay2", "Docker"),
@@ -94,7 +94,7 @@ const FOREIGN: [(&str, &str); 6] = [
 /// Refuses a data root that another engine has used: both would take the other's volumes and containers for their own.
 /// One that already has Hoist's data must keep working.
 pub fn refuse_foreign(data: &Path) -> Result<(), DaemonError> {
-    match FOREIGN.iter().find(|(path, _)| data.join(path).exists()) {
+    match FOREIGN_ENGINE_MARKERS.iter().find(|(path, _)| data.join(path).exists()) {
         Some((_, engine)) if !data.join("agent/node-id").exists() => {
             Err(DaemonError::ForeignRoot { root: data.to_owned(), engine })
         }
@@ -116,7 +116,8 @@ fn close(data: &Path, run: &Path) -> std::io::Result<()> {
     if is_ours(data)? {
         own(data, 0o710)?;
     }
-    let inside = IN_DATA.iter().map(|name| data.join(name)).chain(IN_RUN.iter().map(|name| run.join(name)));
+    let inside =
+        PRIVATE_DATA_DIRS.iter().map(|name| data.join(name)).chain(PRIVATE_RUN_DIRS.iter().map(|name| run.join(name)));
     for dir in inside {
         match fs_err::create_dir(&dir) {
             Err(err) if err.kind() != std::io::ErrorKind::AlreadyExists => return Err(err),
@@ -134,7 +135,7 @@ fn close(data: &Path, run: &Path) -> std::io::Result<()> {
 fn is_ours(data: &Path) -> std::io::Result<bool> {
     for entry in fs_err::read_dir(data)? {
         let name = entry?.file_name();
-        if !IN_DATA.iter().chain(&BESIDE).any(|known| name == *known) {
+        if !PRIVATE_DATA_DIRS.iter().chain(&OTHER_DATA_ENTRIES).any(|known| name == *known) {
             return Ok(false);
         }
     }
@@ -180,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_root_has_one_daemon() {
+    fn second_daemon_cannot_claim_the_same_root() {
         let dir = tempfile::tempdir().unwrap();
         let first = lock(dir.path()).unwrap();
         let err = lock(dir.path()).unwrap_err();
@@ -194,7 +195,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; tests/run runs it"]
-    fn other_users_are_kept_out_of_roots_that_let_them_in() {
+    fn permissions_of_existing_roots_are_tightened() {
         let dir = tempfile::tempdir().unwrap();
         let (data, run) = (dir.path().join("data"), dir.path().join("run"));
         fs_err::create_dir_all(data.join("containers")).unwrap();

@@ -5,19 +5,19 @@ use std::{os::unix::net::UnixDatagram, path::Path, time::Duration};
 use tokio::process::Command;
 
 /// How long the service manager may take to report the machine's state.
-const ANSWER: Duration = Duration::from_secs(5);
+const SYSTEM_STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval at which the service manager is asked for more time while containers are being stopped, and how much.
-const MORE_EVERY: Duration = Duration::from_secs(5);
-const MORE: Duration = Duration::from_secs(30);
+const TIMEOUT_EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// Returns whether the service manager started this process as a unit, rather than a process inside of one.
-pub fn started_us() -> bool {
+pub fn is_started_as_unit() -> bool {
     let handed_sockets = std::env::var("LISTEN_PID").is_ok_and(|pid| pid == std::process::id().to_string());
     handed_sockets || std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 
 /// Reports the daemon's state to the service manager (sd_notify(3)). Does nothing if there is none.
-pub fn tell(state: &str) {
+pub fn notify_state(state: &str) {
     if let Err(error) = try_tell(state) {
         tracing::warn!(%error, state, "cannot notify the service manager");
     }
@@ -37,7 +37,7 @@ fn try_tell(state: &str) -> std::io::Result<()> {
 /// Returns whether the machine is shutting down, in which case containers must be stopped too.
 pub async fn is_machine_stopping() -> bool {
     let asked = Command::new("systemctl").arg("is-system-running").kill_on_drop(true).output();
-    match tokio::time::timeout(ANSWER, asked).await {
+    match tokio::time::timeout(SYSTEM_STATE_TIMEOUT, asked).await {
         Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
         // Other service managers do not have this state.
         _ => false,
@@ -51,11 +51,11 @@ pub fn is_being_removed(run_root: &Path) -> bool {
 }
 
 /// Runs long work, and keeps asking the service manager for more time, so that it does not consider the daemon hung.
-pub async fn with_patience(work: impl Future<Output = ()>) {
+pub async fn with_extended_timeout(work: impl Future<Output = ()>) {
     tokio::pin!(work);
     loop {
-        tell(&format!("EXTEND_TIMEOUT_USEC={}", MORE.as_micros()));
-        if tokio::time::timeout(MORE_EVERY, &mut work).await.is_ok() {
+        notify_state(&format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros()));
+        if tokio::time::timeout(TIMEOUT_EXTENSION_INTERVAL, &mut work).await.is_ok() {
             return;
         }
     }

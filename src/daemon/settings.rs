@@ -6,15 +6,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_engine::{ContainerDefaults, OciRuntime, Runtimes};
-use hoist_network::{Pool, Subnet};
+use hoist_engine::{ContainerDefaults, OciRuntime, OciRuntimes};
+use hoist_network::{Subnet, SubnetPool};
 use hoist_proto::{
     protocol::Protocol,
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
 use hoist_toolbox::json;
-use hoist_toolbox::{instance::DATA_ROOT, user_roots};
+use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use tracing::level_filters::LevelFilter;
@@ -25,7 +25,7 @@ use super::{DaemonError, roots::RUN_ROOT};
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct DaemonSettings {
-    /// Sentences about keys of the file that have no effect.
+    /// Warnings about keys of the file that have no effect.
     #[serde(skip)]
     pub without_effect: Vec<String>,
     pub data_root: PathBuf,
@@ -46,7 +46,7 @@ pub struct DaemonSettings {
     pub tlskey: Option<PathBuf>,
     pub insecure_registries: Vec<String>,
     pub registry_mirrors: Vec<String>,
-    pub proxies: Proxies,
+    pub proxies: ProxySettings,
     pub default_address_pools: Vec<AddressPool>,
     pub bip: Option<String>,
     pub bridge: Option<String>,
@@ -67,8 +67,8 @@ pub struct DaemonSettings {
     pub dns_opts: Vec<String>,
     pub log_driver: Option<String>,
     pub log_opts: BTreeMap<String, String>,
-    pub default_ulimits: BTreeMap<String, Limit>,
-    pub default_shm_size: Option<Size>,
+    pub default_ulimits: BTreeMap<String, UlimitSetting>,
+    pub default_shm_size: Option<SizeSetting>,
     pub init: bool,
     pub no_new_privileges: bool,
     pub selinux_enabled: bool,
@@ -78,7 +78,7 @@ pub struct DaemonSettings {
     pub default_cgroupns_mode: Option<String>,
     pub seccomp_profile: Option<String>,
     pub default_runtime: Option<String>,
-    pub runtimes: BTreeMap<String, Runtime>,
+    pub runtimes: BTreeMap<String, RuntimeSetting>,
     pub oom_score_adjust: Option<i32>,
     pub swarm_default_advertise_addr: Option<String>,
     pub userland_proxy: Option<bool>,
@@ -92,13 +92,13 @@ pub struct DaemonSettings {
     /// The newest version of the cluster's protocol that this node may use.
     pub cluster_protocol: Option<u32>,
     /// Devices of this node by kind.
-    pub devices: BTreeMap<String, hoist_device::Declared>,
+    pub devices: BTreeMap<String, hoist_device::DeclaredDevices>,
 }
 
 /// `proxies`: the proxies for registries. The environment's variables apply to those that are not set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Proxies {
+pub struct ProxySettings {
     pub http_proxy: Option<String>,
     pub https_proxy: Option<String>,
     pub no_proxy: Option<String>,
@@ -115,7 +115,7 @@ pub struct AddressPool {
 /// A limit of `default-ulimits`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-pub struct Limit {
+pub struct UlimitSetting {
     pub name: String,
     pub soft: i64,
     pub hard: i64,
@@ -124,7 +124,7 @@ pub struct Limit {
 /// A runtime of `runtimes`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Runtime {
+pub struct RuntimeSetting {
     pub path: PathBuf,
     /// `args` is the name that NVIDIA's installer writes.
     #[serde(alias = "args")]
@@ -134,10 +134,10 @@ pub struct Runtime {
     pub options: Map<String, Value>,
 }
 
-/// A number of bytes, or a text such as `64m`.
+/// A number of bytes, or a string such as `64m`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
-pub enum Size {
+pub enum SizeSetting {
     Bytes(u64),
     Text(String),
 }
@@ -190,11 +190,11 @@ impl DaemonSettings {
                 *path = default.into();
             }
         };
-        if super::own::is_users() {
+        if super::own::is_rootless() {
             or_default(&mut settings.data_root, &user_roots::data_root().path);
             or_default(&mut settings.run_root, &user_roots::run_root());
         }
-        or_default(&mut settings.data_root, Path::new(DATA_ROOT));
+        or_default(&mut settings.data_root, Path::new(DEFAULT_DATA_ROOT));
         or_default(&mut settings.run_root, Path::new(RUN_ROOT));
         settings.check().map_err(|err| err.chain())?;
         Ok(settings)
@@ -207,7 +207,7 @@ impl DaemonSettings {
         self.devices()?;
         for label in &self.labels {
             if !label.contains('=') {
-                return Err(wrong("label", label, "expected KEY=VALUE"));
+                return Err(invalid_setting("label", label, "expected KEY=VALUE"));
             }
         }
         for host in &self.hosts {
@@ -218,29 +218,33 @@ impl DaemonSettings {
             ("max-concurrent-uploads", self.max_concurrent_uploads),
         ] {
             if count == Some(0) {
-                return Err(wrong(setting, "0", "expected a number above zero"));
+                return Err(invalid_setting(setting, "0", "expected a number above zero"));
             }
         }
         if let Some(score) = self.oom_score_adjust.filter(|score| !(-1000..=1000).contains(score)) {
-            return Err(wrong("oom-score-adjust", &score.to_string(), "expected a number from -1000 to 1000"));
+            return Err(invalid_setting(
+                "oom-score-adjust",
+                &score.to_string(),
+                "expected a number from -1000 to 1000",
+            ));
         }
         for option in &self.exec_opts {
             if !matches!(option.as_str(), "native.cgroupdriver=cgroupfs" | "native.cgroupdriver=systemd") {
-                return Err(wrong("exec-opt", option, "only native.cgroupdriver=cgroupfs is supported"));
+                return Err(invalid_setting("exec-opt", option, "only native.cgroupdriver=cgroupfs is supported"));
             }
         }
         self.protocol()?;
-        super::network::apply(self, &mut hoist_network::Options::new("", ""))
+        super::network::apply(self, &mut hoist_network::NetworksConfig::new("", ""))
     }
 
     /// Returns the devices from `cdi-spec-dirs`, `features.cdi`, `node-generic-resources` and `devices`.
-    pub fn devices(&self) -> Result<hoist_device::Devices, DaemonError> {
-        let usual = hoist_device::Options::default();
+    pub fn devices(&self) -> Result<hoist_device::DeviceManager, DaemonError> {
+        let usual = hoist_device::DeviceOptions::default();
         if let Some((feature, on)) = self.features.iter().find(|(name, on)| {
             // Images are always in a content store, so `containerd-snapshotter` has no effect.
             !(matches!(name.as_str(), "cdi" | "containerd-snapshotter") || name.as_str() == "buildkit" && **on)
         }) {
-            return Err(wrong(
+            return Err(invalid_setting(
                 "features",
                 &format!("{feature}={on}"),
                 "is not supported: expected cdi or buildkit=true",
@@ -249,7 +253,7 @@ impl DaemonSettings {
         if let Some(dir) =
             self.cdi_spec_dirs.iter().flatten().find(|dir| !dir.is_absolute() && !dir.as_os_str().is_empty())
         {
-            return Err(wrong("cdi-spec-dir", &dir.to_string_lossy(), "expected an absolute path"));
+            return Err(invalid_setting("cdi-spec-dir", &dir.to_string_lossy(), "expected an absolute path"));
         }
         let named =
             self.cdi_spec_dirs.clone().map(|dirs| dirs.into_iter().filter(|dir| !dir.as_os_str().is_empty()).collect());
@@ -257,41 +261,43 @@ impl DaemonSettings {
             Some(false) => Vec::new(),
             _ => named.unwrap_or(usual.spec_dirs),
         };
-        let options = hoist_device::Options {
+        let options = hoist_device::DeviceOptions {
             spec_dirs,
             declared: self.devices.clone(),
             generic: self.node_generic_resources.clone(),
             hardware: usual.hardware,
         };
-        hoist_device::Devices::new(options).map_err(DaemonError::part("invalid devices"))
+        hoist_device::DeviceManager::new(options).map_err(DaemonError::part("invalid devices"))
     }
 
     /// Returns the protocol version of `cluster-protocol`.
     pub fn protocol(&self) -> Result<Protocol, DaemonError> {
         let Some(version) = self.cluster_protocol else { return Ok(Protocol::NEWEST) };
-        Protocol::spoken(version).map_err(|why| wrong("cluster-protocol", &version.to_string(), &why.to_string()))
+        Protocol::try_supported(version)
+            .map_err(|why| invalid_setting("cluster-protocol", &version.to_string(), &why.to_string()))
     }
 
     /// Returns the pools of `default-address-pools`.
-    pub fn address_pools(&self) -> Result<Vec<Pool>, DaemonError> {
+    pub fn address_pools(&self) -> Result<Vec<SubnetPool>, DaemonError> {
         self.default_address_pools.iter().map(pool).collect()
     }
 
     /// Parses a subnet in the value of a setting.
     pub fn subnet(&self, setting: &'static str, text: &str) -> Result<Subnet, DaemonError> {
-        text.parse().map_err(|_| wrong(setting, text, "expected an address and a prefix length, such as 10.0.0.1/24"))
+        text.parse()
+            .map_err(|_| invalid_setting(setting, text, "expected an address and a prefix length, such as 10.0.0.1/24"))
     }
 
     /// Returns the configured OCI runtimes, and the default one.
-    pub fn runtimes(&self) -> Runtimes {
-        let other = |(name, runtime): (&String, &Runtime)| {
+    pub fn runtimes(&self) -> OciRuntimes {
+        let other = |(name, runtime): (&String, &RuntimeSetting)| {
             let program = runtime.options.get("BinaryName").and_then(Value::as_str).map(PathBuf::from);
             let path = program.filter(|_| runtime.runtime_type.is_some()).unwrap_or_else(|| runtime.path.clone());
             // A shim cannot be run. A container that asks for it gets the error that the runtime does not exist.
             let is_shim = runtime.runtime_type.is_some() && path.as_os_str().is_empty();
             (!is_shim).then(|| (name.clone(), OciRuntime { path, args: runtime.runtime_args.clone() }))
         };
-        Runtimes { others: self.runtimes.iter().filter_map(other).collect(), default: self.default_runtime.clone() }
+        OciRuntimes { others: self.runtimes.iter().filter_map(other).collect(), default: self.default_runtime.clone() }
     }
 
     /// Parses a namespace mode: `private`, or the only other mode that can be set for all containers.
@@ -306,7 +312,7 @@ impl DaemonSettings {
             Some("private") => Ok(Some(NamespaceMode::Private)),
             Some("host") if other == "host" => Ok(Some(NamespaceMode::Host)),
             Some("shareable") if other == "shareable" => Ok(Some(NamespaceMode::Shareable)),
-            Some(mode) => Err(wrong(setting, mode, &format!("expected private or {other}"))),
+            Some(mode) => Err(invalid_setting(setting, mode, &format!("expected private or {other}"))),
         }
     }
 
@@ -325,16 +331,16 @@ impl DaemonSettings {
     pub fn defaults(&self) -> Result<ContainerDefaults, DaemonError> {
         let ulimits = self.default_ulimits.iter().map(|(name, limit)| {
             if !limit.name.is_empty() && limit.name != *name {
-                return Err(wrong("default-ulimit", &limit.name, "its key has a different name"));
+                return Err(invalid_setting("default-ulimit", &limit.name, "its key has a different name"));
             }
             Ok(Ulimit { name: name.clone(), soft: limit.soft, hard: limit.hard })
         });
         let shm_size = match &self.default_shm_size {
             None => None,
-            Some(Size::Bytes(bytes)) => Some(*bytes),
-            Some(Size::Text(text)) => {
-                Some(unit::parse_bytes(text).map_err(|err| wrong("default-shm-size", text, &err.to_string()))?)
-            }
+            Some(SizeSetting::Bytes(bytes)) => Some(*bytes),
+            Some(SizeSetting::Text(text)) => Some(
+                unit::parse_bytes(text).map_err(|err| invalid_setting("default-shm-size", text, &err.to_string()))?,
+            ),
         };
         Ok(ContainerDefaults {
             logging: Logging { driver: self.log_driver.clone(), options: self.log_opts.clone() },
@@ -353,20 +359,20 @@ impl DaemonSettings {
     }
 }
 
-pub(super) fn wrong(setting: &'static str, value: &str, reason: &str) -> DaemonError {
+pub(super) fn invalid_setting(setting: &'static str, value: &str, reason: &str) -> DaemonError {
     DaemonError::Setting { setting, value: value.to_owned(), reason: reason.to_owned() }
 }
 
-fn pool(given: &AddressPool) -> Result<Pool, DaemonError> {
+fn pool(given: &AddressPool) -> Result<SubnetPool, DaemonError> {
     let AddressPool { base, size } = given;
     let text = format!("base={base},size={size}");
-    let fail = |reason: &str| wrong("default-address-pool", &text, reason);
+    let fail = |reason: &str| invalid_setting("default-address-pool", &text, reason);
     let base: Subnet = base.parse().map_err(|_| fail("base is not a valid subnet"))?;
     let most = if base.is_ipv6() { 128 } else { 32 };
     if *size < base.prefix() || *size > most {
         return Err(fail("size must be between the base's prefix length and the length of an address"));
     }
-    Ok(Pool { base, size: *size })
+    Ok(SubnetPool { base, size: *size })
 }
 
 #[cfg(test)]
@@ -374,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pools() {
+    fn address_pools_are_parsed_and_validated() {
         let given = |base: &str, size| pool(&AddressPool { base: base.to_owned(), size });
         let made = given("10.0.0.0/8", 24).unwrap();
         assert_eq!((made.base.to_string(), made.size), ("10.0.0.0/8".to_owned(), 24));

@@ -17,9 +17,9 @@ use bollard::{
 use futures_util::{StreamExt, TryStreamExt};
 use tokio::io::AsyncWriteExt;
 
-use crate::support::Host;
+use crate::support::TestHost;
 
-fn connect(host: &Host) -> Docker {
+fn connect(host: &TestHost) -> Docker {
     Docker::connect_with_unix(&host.docker_host(), 30, API_DEFAULT_VERSION).unwrap()
 }
 
@@ -46,8 +46,8 @@ fn text(pieces: &[LogOutput]) -> String {
 }
 
 #[test]
-fn containers_and_their_streams() {
-    let host = Host::new();
+fn bollard_manages_containers_and_reads_their_streams() {
+    let host = TestHost::new();
     host.busybox();
     block_on(async {
         let docker = connect(&host).negotiate_version().await.unwrap();
@@ -117,8 +117,8 @@ fn containers_and_their_streams() {
 }
 
 #[test]
-fn attaching_by_upgrade_and_by_websocket() {
-    let host = Host::new();
+fn bollard_attaches_by_upgrade_and_by_websocket() {
+    let host = TestHost::new();
     host.busybox();
     block_on(async {
         let docker = connect(&host);
@@ -150,8 +150,8 @@ fn attaching_by_upgrade_and_by_websocket() {
 }
 
 #[test]
-fn images_at_a_registry() {
-    let mut host = Host::new();
+fn bollard_pushes_and_pulls_images() {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     block_on(async {
@@ -189,8 +189,8 @@ fn images_at_a_registry() {
 }
 
 #[test]
-fn networks_volumes_and_the_system() {
-    let host = Host::new();
+fn bollard_uses_network_volume_and_system_endpoints() {
+    let host = TestHost::new();
     host.busybox();
     block_on(async {
         let docker = connect(&host);

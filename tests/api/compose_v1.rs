@@ -1,20 +1,20 @@
 //! Uses the socket with Debian's `docker-compose` 1.29, a client from 2021 with the API version of that time.
 
-use crate::support::{Done, Host, run, wait_until};
+use crate::support::{CommandOutput, TestHost, run, wait_until};
 
-const FILE: &str = include_str!("../clients/compose1.yml");
+const COMPOSE_V1_YAML: &str = include_str!("../clients/compose1.yml");
 
-fn compose(host: &Host, args: &[&str]) -> Done {
+fn compose(host: &TestHost, args: &[&str]) -> CommandOutput {
     let mut command = host.command("docker-compose");
     command.args(["--no-ansi", "-p", "old", "-f", "compose1.yml"]).args(args).env("DOCKER_HOST", host.docker_host());
     run(&mut command)
 }
 
 #[test]
-fn a_project_lives_its_whole_life() {
-    let host = Host::new();
+fn compose_v1_runs_full_project_lifecycle() {
+    let host = TestHost::new();
     host.busybox();
-    host.write("compose1.yml", FILE);
+    host.write("compose1.yml", COMPOSE_V1_YAML);
     compose(&host, &["up", "-d"]).ok();
     let table = compose(&host, &["ps"]).ok();
     for name in ["old_db_1", "old_web_1", "old_worker_1", "0.0.0.0:8080->80/tcp"] {

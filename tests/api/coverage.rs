@@ -13,20 +13,20 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{HOIST, Host, run};
+use crate::support::{HOIST, TestHost, run};
 
-const API: &str = include_str!("../data/docker-api.txt");
-const CLI: &str = include_str!("../data/docker-cli.txt");
-const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/docker.md");
+const DOCKER_API_PATHS: &str = include_str!("../data/docker-api.txt");
+const DOCKER_CLI_FLAGS: &str = include_str!("../data/docker-cli.txt");
+const DOCKER_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/docker.md");
 /// Uses each key of a service, in a service of the same name.
-const COMPOSE: &str = include_str!("../data/compose-keys.yaml");
+const COMPOSE_KEYS_YAML: &str = include_str!("../data/compose-keys.yaml");
 const COMPOSE_SCHEMA: &str = include_str!("../../compose/src/load/schema/compose-spec.json");
 const COMPOSE_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/compose.md");
 /// The test writes the rest of the page below this heading.
 const COMPOSE_HEADING: &str = "## Keys of a service\n";
 
 /// Flags that have no effect on Linux, or no longer have one.
-const NOT_APPLICABLE: &[&str] = &[
+const NOT_APPLICABLE_FLAGS: &[&str] = &[
     "--cpu-count",
     "--cpu-percent",
     "--disable-content-trust",
@@ -40,7 +40,7 @@ const NOT_APPLICABLE: &[&str] = &[
 ];
 
 /// Sends a request and returns the response, up to the first longer pause.
-fn exchange(host: &Host, method: &str, target: &str, body: &[u8]) -> (u16, String) {
+fn exchange(host: &TestHost, method: &str, target: &str, body: &[u8]) -> (u16, String) {
     let mut stream = UnixStream::connect(host.socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
     let length = body.len();
@@ -61,7 +61,7 @@ fn exchange(host: &Host, method: &str, target: &str, body: &[u8]) -> (u16, Strin
 
 /// Returns each method, its path with names that do not exist, and the names of its parameters.
 fn paths() -> impl Iterator<Item = (&'static str, &'static str, Vec<&'static str>)> {
-    API.lines().map(|line| {
+    DOCKER_API_PATHS.lines().map(|line| {
         let (endpoint, parameters) = line.split_once(':').unwrap();
         let (method, path) = endpoint.split_once(' ').unwrap();
         (method, path, parameters.split_whitespace().collect())
@@ -81,7 +81,7 @@ fn message(body: &str) -> String {
     value["message"].as_str().unwrap_or_default().trim_end_matches('.').to_owned()
 }
 
-fn api_table(host: &Host) -> String {
+fn api_table(host: &TestHost) -> String {
     let mut out = String::from("| endpoint | here |\n|---|---|\n");
     for (method, path, _) in paths() {
         let query = if path == "/events" { "?until=1" } else { "" };
@@ -120,7 +120,7 @@ fn flags(words: &[&str]) -> Option<BTreeSet<String>> {
 
 fn cli_table() -> String {
     let mut out = String::from("| command | understood | refused by name | not applicable |\n|---|---|---|---|\n");
-    for line in CLI.lines() {
+    for line in DOCKER_CLI_FLAGS.lines() {
         let (command, wanted) = line.split_once(':').unwrap();
         let words: Vec<&str> = command.split(' ').collect();
         let Some(known) = flags(&words) else {
@@ -139,7 +139,7 @@ fn cli_table() -> String {
         for flag in wanted.split_whitespace() {
             let list = match known.contains(flag) {
                 true => &mut works,
-                false if NOT_APPLICABLE.contains(&flag) => &mut moot,
+                false if NOT_APPLICABLE_FLAGS.contains(&flag) => &mut moot,
                 false => &mut refused,
             };
             list.push(format!("`{flag}`"));
@@ -151,7 +151,7 @@ fn cli_table() -> String {
 }
 
 /// Lists the responses for values that known flags may refuse.
-fn values_table(host: &Host) -> String {
+fn values_table(host: &TestHost) -> String {
     let mut out = String::from("| asked for | answer |\n|---|---|\n");
     for flag in [
         "--runtime runc",
@@ -192,11 +192,11 @@ fn values_table(host: &Host) -> String {
 }
 
 #[test]
-fn the_table_is_current() {
-    let host = Host::new();
+fn docker_compatibility_table_is_up_to_date() {
+    let host = TestHost::new();
     host.busybox();
     // Only a manager has services, nodes and secrets, so ask one.
-    let manager = Host::new();
+    let manager = TestHost::new();
     manager.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     let table = format!(
         "# Docker's interfaces, and what of them is here\n\n\
@@ -210,10 +210,10 @@ fn the_table_is_current() {
         values_table(&host)
     );
     if std::env::var_os("HOIST_UPDATE").is_some() {
-        std::fs::create_dir_all(std::path::Path::new(TABLE).parent().unwrap()).unwrap();
-        std::fs::write(TABLE, &table).unwrap();
+        std::fs::create_dir_all(std::path::Path::new(DOCKER_PAGE).parent().unwrap()).unwrap();
+        std::fs::write(DOCKER_PAGE, &table).unwrap();
     }
-    let kept = std::fs::read_to_string(TABLE).unwrap_or_default();
+    let kept = std::fs::read_to_string(DOCKER_PAGE).unwrap_or_default();
     let differ: Vec<String> = table
         .lines()
         .filter(|line| !kept.lines().any(|other| other == *line))
@@ -226,17 +226,19 @@ fn the_table_is_current() {
 }
 
 /// Returns the generated part of `docs/compose.md`: the keys that `hoist up` accepts, and its answers to the others.
-fn compose_keys(host: &Host) -> String {
+fn compose_keys(host: &TestHost) -> String {
     let schema: serde_json::Value = serde_json::from_str(COMPOSE_SCHEMA).unwrap();
     let specified = schema["definitions"]["service"]["properties"].as_object().unwrap().keys().map(String::as_str);
-    let tried: BTreeSet<&str> =
-        COMPOSE.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(": {").map(|(key, _)| key)).collect();
+    let tried: BTreeSet<&str> = COMPOSE_KEYS_YAML
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split_once(": {").map(|(key, _)| key))
+        .collect();
     let missing: Vec<&str> = specified.filter(|key| !tried.contains(key)).collect();
     assert!(missing.is_empty(), "tests/data/compose-keys.yaml lacks {missing:?}");
 
     host.write("labels", "a=b\n");
     host.write("Dockerfile", "FROM busybox\n");
-    let file = host.write("compose.yaml", COMPOSE);
+    let file = host.write("compose.yaml", COMPOSE_KEYS_YAML);
     let file = file.to_str().unwrap();
     let plan = ["up", "--dry-run", "--profile", "*", "-f"];
     let refusals = host.hoist(&[&plan[..], &[file]].concat()).stderr;
@@ -250,7 +252,7 @@ fn compose_keys(host: &Host) -> String {
         .collect();
 
     // Everything else must be accepted.
-    let accepted: String = COMPOSE
+    let accepted: String = COMPOSE_KEYS_YAML
         .lines()
         .filter(|line| !refused.iter().any(|(key, _)| line.starts_with(&format!("  {key}: "))))
         .map(|line| format!("{line}\n"))
@@ -277,7 +279,7 @@ fn compose_keys(host: &Host) -> String {
 
 #[test]
 fn the_list_of_compose_keys_is_current() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let keys = compose_keys(&host);
     let page = std::fs::read_to_string(COMPOSE_PAGE).unwrap();
@@ -290,8 +292,8 @@ fn the_list_of_compose_keys_is_current() {
 }
 
 #[test]
-fn a_client_s_mistake_is_never_the_daemon_s() {
-    let host = Host::new();
+fn invalid_requests_never_cause_server_errors() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "box", "--stop-signal", "KILL", "busybox", "sleep", "1000"]).ok();
     let bodies: [&[u8]; 12] = [

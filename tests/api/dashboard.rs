@@ -7,9 +7,9 @@ use std::time::Duration;
 use browser::Browser;
 use serde_json::json;
 
-use crate::support::{self, Host, cluster::Cluster, wait_until};
+use crate::support::{self, TestHost, cluster::TestCluster, wait_until};
 
-const PAGES: [&str; 19] = [
+const DASHBOARD_PAGES: [&str; 19] = [
     "/",
     "/containers",
     "/services",
@@ -31,7 +31,7 @@ const PAGES: [&str; 19] = [
     "/disk",
 ];
 
-const PROJECT: &str = "name: demo
+const PROJECT_YAML: &str = "name: demo
 services:
   web:
     image: busybox
@@ -42,20 +42,20 @@ volumes: {data: {}}
 ";
 
 /// Runs `hoist dashboard` and returns its link.
-fn link(host: &Host) -> String {
+fn link(host: &TestHost) -> String {
     host.hoist(&["dashboard"]).ok().trim().to_owned()
 }
 
 /// A browser's requests, without a browser.
-struct Http<'a> {
-    host: &'a Host,
+struct DashboardClient<'a> {
+    host: &'a TestHost,
     /// `http://hoist.localhost:PORT`
     origin: String,
 }
 
-impl<'a> Http<'a> {
+impl<'a> DashboardClient<'a> {
     /// Signs in.
-    fn new(host: &'a Host) -> Self {
+    fn new(host: &'a TestHost) -> Self {
         let link = link(host);
         let origin = link.split("/enter").next().unwrap().to_owned();
         let http = Self { host, origin };
@@ -77,19 +77,19 @@ impl<'a> Http<'a> {
 }
 
 /// Returns the number of listening TCP sockets.
-fn listening(host: &Host) -> usize {
+fn listening(host: &TestHost) -> usize {
     let table = host.other("cat", &["/proc/self/net/tcp"]).ok();
     table.lines().filter(|line| line.split_whitespace().nth(3) == Some("0A")).count()
 }
 
 #[test]
-fn only_the_person_who_asked_gets_in() {
-    let host = Host::new();
+fn only_the_user_who_requested_the_link_can_sign_in() {
+    let host = TestHost::new();
     host.busybox();
     let before = listening(&host);
     let said = host.hoist(&["dashboard", "--stop"]).fails(1);
     assert!(said.contains("not open"), "{said}");
-    let http = Http::new(&host);
+    let http = DashboardClient::new(&host);
     assert_eq!(listening(&host), before + 1);
 
     let used = link(&host);
@@ -135,10 +135,10 @@ fn only_the_person_who_asked_gets_in() {
     assert!(page.contains("default-src 'none'") && page.contains("frame-ancestors 'none'"), "{page}");
     assert_eq!(http.status("/containers/box/kill", &["-X", "POST", "-H", &own]), 303);
     assert!(wait_until(|| !up()));
-    assert!(http.ask("/", &[]).contains("Nothing needs you"), "somebody has stopped it on purpose");
+    assert!(http.ask("/", &[]).contains("Nothing needs attention"), "somebody has stopped it on purpose");
     host.hoist(&["run", "--name", "bad", "busybox", "sh", "-c", "echo no such table; exit 3"]);
     let overview = http.ask("/", &[]);
-    for said in ["1 thing needs you", "exited (3)", "no such table", "/restart", "/start"] {
+    for said in ["1 item needs attention", "exited (3)", "no such table", "/restart", "/start"] {
         assert_eq!(overview.contains(said), said != "/restart", "{said}: {overview}");
     }
 
@@ -153,15 +153,15 @@ fn only_the_person_who_asked_gets_in() {
 }
 
 #[test]
-fn every_page_answers() {
-    let host = Host::new();
+fn every_page_responds() {
+    let host = TestHost::new();
     host.busybox();
-    host.write("compose.yaml", PROJECT);
+    host.write("compose.yaml", PROJECT_YAML);
     host.hoist(&["up", "-d"]).ok();
     host.hoist(&["job", "submit", "--name", "sum", "busybox", "true"]).ok();
     host.hoist(&["exec", "demo-web-1", "sh", "-c", "echo 42 > /data/answer; ln -s /etc/passwd /data/way-out"]).ok();
-    let http = Http::new(&host);
-    for page in PAGES {
+    let http = DashboardClient::new(&host);
+    for page in DASHBOARD_PAGES {
         let answer = http.ask(page, &[]);
         assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("</html>"), "{page}: {answer}");
         assert!(!answer.contains("<b>world") && !answer.contains("cannot be shown"), "{page}: {answer}");
@@ -179,14 +179,14 @@ fn every_page_answers() {
     assert_eq!(http.status("/volumes/demo_data?path=way-out", &[]), 404, "links stay in the volume");
     assert!(http.ask("/logs?q=o%20%3C.%3E&regex=1", &[]).contains("1 line in"));
     assert!(http.ask("/logs?q=(&regex=1", &[]).contains("unclosed group"));
-    assert!(http.ask("/projects/demo/changes", &[]).contains("Everything is as the files say"));
+    assert!(http.ask("/projects/demo/changes", &[]).contains("The project matches its compose files"));
     host.hoist(&["exec", "demo-web-1", "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=7"]).ok();
     let own = format!("Origin: {}", http.origin);
     assert_eq!(http.status("/disk/measure", &["-X", "POST", "-H", &own]), 303);
     let measured = || http.ask("/disk", &[]).split("<tbody>").nth(2).unwrap_or_default().to_owned();
     assert!(wait_until(|| measured().contains("7.34 MB")), "{}", measured());
     assert!(measured().find("demo-web-1") < measured().find("busybox"), "the largest is first: {}", measured());
-    host.write("compose.yaml", &PROJECT.replace("hello", "goodbye"));
+    host.write("compose.yaml", &PROJECT_YAML.replace("hello", "goodbye"));
     let changes = http.ask("/projects/demo/changes", &[]);
     assert!(changes.contains("recreate") && changes.contains("demo-web-1"), "{changes}");
     assert!(http.ask("/find?q=demo-web-1", &[]).contains("location: /containers/"));
@@ -194,34 +194,34 @@ fn every_page_answers() {
 }
 
 #[test]
-fn services_that_fail_again_and_again_need_a_person() {
-    let host = Host::new();
+fn repeatedly_failing_services_are_flagged_on_the_overview() {
+    let host = TestHost::new();
     host.busybox();
     let check = "healthcheck: {test: [CMD, sh, -c, 'echo the queue is full; exit 1'], interval: 1s, retries: 1}";
     let policy = "deploy: {restart_policy: {delay: 100ms}}";
     host.write(
         "compose.yaml",
-        &PROJECT.replace("    init: true", &format!("    init: true\n    {check}\n    {policy}")),
+        &PROJECT_YAML.replace("    init: true", &format!("    init: true\n    {check}\n    {policy}")),
     );
     host.hoist(&["up", "-d"]);
-    let http = Http::new(&host);
+    let http = DashboardClient::new(&host);
     let mut page = String::new();
     let shown = wait_until(|| {
         page = http.ask("/", &[]);
         page.contains("replaced 2 times")
     });
-    for said in ["health check: the queue is full", "1 thing needs you", "<title>(1) Overview"] {
+    for said in ["health check: the queue is full", "1 item needs attention", "<title>(1) Overview"] {
         assert!(shown && page.contains(said), "{said}: {page}");
     }
 }
 
 #[test]
-fn trouble_on_other_nodes_is_shown_with_its_log() {
-    let cluster = Cluster::new(2);
+fn failures_on_other_nodes_are_shown_with_their_logs() {
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
-    cluster.hosts.iter().for_each(Host::busybox);
+    cluster.hosts.iter().for_each(TestHost::busybox);
     let host = &cluster.hosts[0];
     let service = |name: &str, more: &str| {
         format!(
@@ -232,9 +232,10 @@ fn trouble_on_other_nodes_is_shown_with_its_log() {
     let services = [service("db", "init: true"), service("api", "restart: always")].concat();
     host.write("compose.yaml", &format!("name: shop\nservices:\n{services}"));
     host.hoist(&["up", "-d"]);
-    let http = Http::new(host);
+    let http = DashboardClient::new(host);
     let mut page = String::new();
-    let said = ["2 things need you", "db needs a password", "api needs a password", "exited (1)", "restarting (1)"];
+    let said =
+        ["2 items need attention", "db needs a password", "api needs a password", "exited (1)", "restarting (1)"];
     let shown = wait_until(|| {
         page = http.ask("/", &[]);
         said.iter().all(|said| page.contains(said))
@@ -244,7 +245,7 @@ fn trouble_on_other_nodes_is_shown_with_its_log() {
 
 #[test]
 fn newer_images_are_found_and_fetched() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     let image = format!("{}/web:1", host.registry());
     let publish = |version: &str| {
@@ -253,10 +254,10 @@ fn newer_images_are_found_and_fetched() {
         host.hoist(&["push", &image]).ok();
     };
     publish("old");
-    host.write("compose.yaml", &PROJECT.replace("image: busybox", &format!("image: {image}")));
+    host.write("compose.yaml", &PROJECT_YAML.replace("image: busybox", &format!("image: {image}")));
     host.hoist(&["up", "-d"]).ok();
-    let http = Http::new(&host);
-    // The first look at a page asks the registry, without waiting for it.
+    let http = DashboardClient::new(&host);
+    // The first page view queries the registry without waiting for the response.
     let says = |page: &str, text: &str| wait_until(|| http.ask(page, &[]).contains(text));
     assert!(says("/images", "up to date"));
     publish("new");
@@ -270,7 +271,7 @@ fn newer_images_are_found_and_fetched() {
 
 #[test]
 fn an_update_reads_the_files_with_the_same_variables_or_is_refused() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let file = |release: u32| {
         let service = format!(
@@ -286,7 +287,7 @@ fn an_update_reads_the_files_with_the_same_variables_or_is_refused() {
     let inspect = |format: &str| host.hoist(&["inspect", "-f", format, "demo-app-1"]).stdout;
     let mounts = || inspect("{{range .Mounts}}{{.Source}} {{end}}");
     let before = mounts();
-    let http = Http::new(&host);
+    let http = DashboardClient::new(&host);
     let update = || http.ask("/projects/demo/up", &["-H", &format!("Origin: {}", http.origin), "-d", ""]);
     file(2);
     update();
@@ -301,7 +302,7 @@ fn an_update_reads_the_files_with_the_same_variables_or_is_refused() {
 
 #[test]
 fn others_sign_in_with_a_password() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "box", "-e", "KEY=secret-value", "busybox", "sleep", "1000"]).ok();
     let shell = |line: &str| {
@@ -326,7 +327,7 @@ fn others_sign_in_with_a_password() {
     assert!(enter("anna", "another password").contains("is wrong"));
     let answer = enter("anna", "a long password");
     assert!(answer.contains("__Host-hoist") && answer.contains("Secure"), "{answer}");
-    assert!(ask("anna", "/", "").contains("Nothing needs you"));
+    assert!(ask("anna", "/", "").contains("Nothing needs attention"));
     assert!(!ask("anna", "/containers/box/settings", "").contains("secret-value"));
     host.hoist(&["volume", "create", "data"]).ok();
     assert!(ask("anna", "/volumes/data", "").starts_with("HTTP/1.1 403"));
@@ -345,13 +346,13 @@ fn others_sign_in_with_a_password() {
 }
 
 #[test]
-fn everybody_can_use_every_page() {
+fn every_page_passes_accessibility_checks() {
     let axe =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/target/axe/node_modules/axe-core/axe.min.js"));
     let axe = axe.expect("tests/run installs axe-core");
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
-    host.write("compose.yaml", PROJECT);
+    host.write("compose.yaml", PROJECT_YAML);
     host.hoist(&["up", "-d"]).ok();
     host.hoist(&["run", "--name", "bad", "busybox", "sh", "-c", "printf '\\033[31mno such table\\n'; exit 3"]);
     host.hoist(&["job", "submit", "--name", "sum", "busybox", "true"]).ok();
@@ -359,21 +360,21 @@ fn everybody_can_use_every_page() {
     let link = link(&host);
     let origin = link.split("/enter").next().unwrap();
     browser.open(&link);
-    browser.shows("1 thing needs you");
+    browser.shows("1 item needs attention");
     let check = format!(
         "const done = arguments[arguments.length - 1]; {axe};
              axe.run(document, {{ resultTypes: ['violations'] }}).then((found) => done(found.violations
                .filter((one) => one.impact === 'serious' || one.impact === 'critical')
                .map((one) => one.id + ': ' + one.nodes.map((node) => node.html).join('\\n'))));"
     );
-    // Half of the pages on a large light screen, the others on a small dark one: all consist of the same parts.
+    // Check half of the pages on a large light screen and the others on a small dark one: all use the same components.
     let screens = [(1440, "light"), (320, "dark")];
     for (half, (width, scheme)) in screens.into_iter().enumerate() {
         let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false });
         browser.develop("Emulation.setDeviceMetricsOverride", &screen);
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
         browser.develop("Emulation.setEmulatedMedia", &features);
-        for page in PAGES.iter().chain(&["/containers/bad"]).skip(half).step_by(2) {
+        for page in DASHBOARD_PAGES.iter().chain(&["/containers/bad"]).skip(half).step_by(2) {
             browser.open(&format!("{origin}{page}"));
             assert_eq!(browser.run(&check), json!([]), "{page} at {width} px, {scheme}");
             let over = browser.run("arguments[0](document.documentElement.scrollWidth - innerWidth)");
@@ -381,7 +382,7 @@ fn everybody_can_use_every_page() {
         }
     }
 
-    // The keyboard alone: to the search field, to a container, to its button.
+    // Keyboard only: to the search field, to a container, to its button.
     browser.press("/");
     browser.press("demo-web-1\n");
     browser.shows("hello <b>world</b>");
@@ -394,15 +395,15 @@ fn everybody_can_use_every_page() {
 }
 
 #[test]
-fn everything_works_without_scripts() {
-    let host = Host::new();
+fn dashboard_works_without_javascript() {
+    let host = TestHost::new();
     host.busybox();
-    host.write("compose.yaml", PROJECT);
+    host.write("compose.yaml", PROJECT_YAML);
     host.hoist(&["up", "-d"]).ok();
     let state = || host.hoist(&["ps", "-a", "--format", "{{.State}}"]).ok().trim().to_owned();
     let browser = Browser::new(&host, false);
     browser.open(&link(&host));
-    browser.shows("Nothing needs you");
+    browser.shows("Nothing needs attention");
     browser.type_in("//header//input[@type='search']", "demo-web-1\n");
     browser.shows("hello <b>world</b>");
     browser.click("Stop");
@@ -425,13 +426,13 @@ fn everything_works_without_scripts() {
 }
 
 #[test]
-fn pages_and_terminals_are_live() {
-    let host = Host::new();
+fn pages_and_terminals_update_live() {
+    let host = TestHost::new();
     host.busybox();
     let browser = Browser::new(&host, true);
     let link = link(&host);
     browser.open(&link);
-    browser.shows("Nothing needs you");
+    browser.shows("Nothing needs attention");
     browser.open(&link.replace(&link[link.find("/enter").unwrap()..], "/containers"));
     browser.shows("There are no containers");
     host.hoist(&["run", "-d", "--name", "box", "busybox", "sh", "-c", "while read line; do echo $line; done"]).ok();

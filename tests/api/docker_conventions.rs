@@ -9,10 +9,10 @@ use std::{
 
 use serde_json::Value;
 
-use crate::support::Host;
+use crate::support::TestHost;
 
 /// Returns the status and body for one request.
-fn ask(host: &Host, method: &str, path: &str, kind: &str, body: &str) -> (u16, Value) {
+fn ask(host: &TestHost, method: &str, path: &str, kind: &str, body: &str) -> (u16, Value) {
     let mut stream = UnixStream::connect(host.socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let length = body.len();
@@ -27,13 +27,13 @@ fn ask(host: &Host, method: &str, path: &str, kind: &str, body: &str) -> (u16, V
     (status, serde_json::from_str(body.trim()).unwrap_or_default())
 }
 
-fn json(host: &Host, method: &str, path: &str, body: &str) -> (u16, Value) {
+fn json(host: &TestHost, method: &str, path: &str, body: &str) -> (u16, Value) {
     ask(host, method, path, "application/json", body)
 }
 
 #[test]
-fn requests_in_docker_s_words() {
-    let host = Host::new();
+fn invalid_requests_get_docker_error_messages() {
+    let host = TestHost::new();
     host.busybox();
     for (path, body) in [
         ("/volumes/create", "{}"),
@@ -96,8 +96,8 @@ fn requests_in_docker_s_words() {
 }
 
 #[test]
-fn links_are_names() {
-    let host = Host::new();
+fn links_set_variables_and_resolve_as_container_names() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "db", "-e", "A=b", "--expose", "5432", "busybox", "sleep", "100"]).ok();
     host.hoist(&["run", "-d", "--name", "web", "--link", "db:store", "busybox", "sleep", "100"]).ok();
@@ -133,8 +133,8 @@ fn links_are_names() {
 }
 
 #[test]
-fn templates_see_fields_that_are_not_set() {
-    let host = Host::new();
+fn templates_can_read_unset_fields() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "web", "--label", "a=b", "busybox", "true"]).ok();
     host.hoist(&["volume", "create", "data"]).ok();

@@ -1,9 +1,9 @@
 //! Events: all those that Docker publishes, in Docker's order and with its attributes.
 
-use crate::support::{self, Host};
+use crate::support::{self, TestHost};
 
 /// Returns all events of some kinds, one per line, with variable parts replaced by words.
-fn told(host: &Host, filters: &[&str]) -> Vec<String> {
+fn event_lines(host: &TestHost, filters: &[&str]) -> Vec<String> {
     let mut args = vec!["events", "--since", "10m", "--until", "0s"];
     args.extend(filters.iter().flat_map(|filter| ["--filter", filter]));
     args.extend([
@@ -32,8 +32,8 @@ fn shortened(text: &str) -> String {
 }
 
 #[test]
-fn a_containers_networks_and_volumes_are_told_with_its_beginning_and_end() {
-    let host = Host::new();
+fn container_start_and_exit_emit_network_and_volume_events() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "back"]).ok();
     host.hoist(&["run", "--rm", "--name", "one", "-v", "data:/x:ro", "--network", "back", "busybox", "true"]).ok();
@@ -49,7 +49,7 @@ fn a_containers_networks_and_volumes_are_told_with_its_beginning_and_end() {
         "volume unmount container=ID driver=local",
         "container destroy image=busybox name=one",
     ];
-    let mut lines = told(&host, &["type=container", "type=network", "type=volume"]);
+    let mut lines = event_lines(&host, &["type=container", "type=network", "type=volume"]);
     // Files and the network are prepared concurrently, so the order varies.
     let mount = "volume mount container=ID destination=/x driver=local propagation= read/write=false";
     let at = lines.iter().position(|line| line == mount).unwrap_or_else(|| panic!("a mount in {lines:#?}"));
@@ -59,8 +59,8 @@ fn a_containers_networks_and_volumes_are_told_with_its_beginning_and_end() {
 }
 
 #[test]
-fn networks_that_are_none_and_volumes_without_a_name_are_told() {
-    let host = Host::new();
+fn none_and_host_networks_and_anonymous_volumes_emit_events() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "--rm", "--network", "none", "busybox", "true"]).ok();
     host.hoist(&["run", "--name", "two", "--network", "host", "-v", "/anonymous", "busybox", "true"]).ok();
@@ -73,7 +73,8 @@ fn networks_that_are_none_and_volumes_without_a_name_are_told() {
     host.hoist(&["kill", "three"]).ok();
     host.hoist(&["wait", "three"]).ok();
     host.hoist(&["rm", "-v", "two"]).ok();
-    let lines = told(&host, &["type=network", "type=volume", "event=connect", "event=disconnect", "event=destroy"]);
+    let lines =
+        event_lines(&host, &["type=network", "type=volume", "event=connect", "event=disconnect", "event=destroy"]);
     let expected = [
         "network connect container=ID name=none type=null",
         "network disconnect container=ID name=none type=null",
@@ -89,23 +90,23 @@ fn networks_that_are_none_and_volumes_without_a_name_are_told() {
 }
 
 #[test]
-fn a_restarted_daemon_knows_what_its_containers_are_on() {
-    let mut host = Host::new();
+fn disconnect_and_unmount_events_are_emitted_after_daemon_restart() {
+    let mut host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "back"]).ok();
     host.hoist(&["run", "-d", "--name", "web", "--network", "back", "-v", "data:/x", "busybox", "sleep", "1000"]).ok();
     host.kill_daemon();
     host.start_daemon();
     host.hoist(&["rm", "-f", "web"]).ok();
-    let lines = told(&host, &["type=network", "type=volume"]);
+    let lines = event_lines(&host, &["type=network", "type=volume"]);
     let expected =
         ["network disconnect container=ID name=back type=bridge", "volume unmount container=ID driver=local"];
     assert_eq!(lines, expected);
 }
 
 #[test]
-fn what_is_done_with_containers_images_and_caches_is_told() {
-    let host = Host::new();
+fn container_image_and_cache_operations_emit_events() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "web", "busybox", "sleep", "1000"]).ok();
     host.hoist(&["start", "web"]).ok();
@@ -132,7 +133,7 @@ fn what_is_done_with_containers_images_and_caches_is_told() {
     host.hoist(&["builder", "prune", "-f"]).ok();
     let actions = |filters: &[&str]| -> Vec<String> {
         let second = |line: &String| line.split(' ').nth(1).unwrap_or_default().trim_end_matches(':').to_owned();
-        told(&host, filters).iter().map(second).collect()
+        event_lines(&host, filters).iter().map(second).collect()
     };
     let mut containers = actions(&["type=container"]);
     // The position of this event depends on when the command ends.
@@ -145,7 +146,7 @@ fn what_is_done_with_containers_images_and_caches_is_told() {
     assert_eq!(actions(&["type=volume"]), ["prune"]);
     assert_eq!(actions(&["type=network", "event=prune"]), ["prune"]);
     assert_eq!(actions(&["type=builder"]), ["prune"]);
-    let commit = told(&host, &["event=commit"]);
+    let commit = event_lines(&host, &["event=commit"]);
     assert_eq!(commit, ["container commit comment=as it is image=busybox imageID=sha256:ID imageRef=made:1 name=site"]);
     // The event contains the image's id, and its name as an attribute.
     let asked = ["events", "--since", "10m", "--until", "0s", "-f", "event=untag", "--format"];
@@ -155,8 +156,8 @@ fn what_is_done_with_containers_images_and_caches_is_told() {
 }
 
 #[test]
-fn who_leaves_a_process_that_goes_on_is_told() {
-    let host = Host::new();
+fn detaching_emits_detach_and_exec_detach_events() {
+    let host = TestHost::new();
     host.busybox();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/detach.py");
     let left = |program: &str, args: &[&str]| {
@@ -171,8 +172,12 @@ fn who_leaves_a_process_that_goes_on_is_told() {
     left(support::HOIST, &["exec", "-it", "two", "sh", "-c", "echo ready; sleep 1000"]);
     for (name, event) in [("one", "detach"), ("one", "exec_detach"), ("two", "detach"), ("two", "exec_detach")] {
         let name = format!("container={name}");
-        // The daemon notices this after the client has ended.
+        // The daemon notices this after the client has exited.
         let filters = [name.as_str(), &format!("event={event}")];
-        assert!(support::wait_until(|| told(&host, &filters).len() == 1), "{filters:?}: {:?}", told(&host, &[&name]));
+        assert!(
+            support::wait_until(|| event_lines(&host, &filters).len() == 1),
+            "{filters:?}: {:?}",
+            event_lines(&host, &[&name])
+        );
     }
 }

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{HOIST, Host, run, wait_until};
+use crate::support::{HOIST, TestHost, run, wait_until};
 
 /// Sends one request and reads everything until the daemon closes the connection.
-fn exchange(host: &Host, request: &str) -> String {
+fn exchange(host: &TestHost, request: &str) -> String {
     let mut stream = connect(host);
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = Vec::new();
@@ -18,7 +18,7 @@ fn exchange(host: &Host, request: &str) -> String {
     String::from_utf8_lossy(&answer).into_owned()
 }
 
-fn connect(host: &Host) -> UnixStream {
+fn connect(host: &TestHost) -> UnixStream {
     let stream = UnixStream::connect(host.socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     stream
@@ -59,8 +59,8 @@ fn frames(stream: &mut UnixStream) -> Vec<(u8, String)> {
 }
 
 #[test]
-fn versions_errors_and_bad_input() {
-    let host = Host::new();
+fn api_handles_versions_errors_and_bad_input() {
+    let host = TestHost::new();
     let ping = exchange(&host, &request("GET", "/_ping", ""));
     assert!(ping.starts_with("HTTP/1.1 200 OK"), "{ping}");
     assert!(ping.contains("api-version: 1.56") && ping.ends_with("OK"), "{ping}");
@@ -89,8 +89,8 @@ fn versions_errors_and_bad_input() {
 }
 
 #[test]
-fn a_second_daemon_on_the_same_roots_is_refused_by_name() {
-    let host = Host::new();
+fn second_daemon_on_the_same_roots_is_refused() {
+    let host = TestHost::new();
     let mut command = host.command(HOIST);
     command.args(["daemon", "--data-root"]).arg(host.data_root()).arg("--run-root").arg(host.run_root());
     let words = run(&mut command).fails(1);
@@ -98,7 +98,7 @@ fn a_second_daemon_on_the_same_roots_is_refused_by_name() {
 }
 
 /// Attaches with the given upgrade headers, starts the container, and sends it a line.
-fn talk(host: &Host, name: &str, upgrade: &str) -> (String, Vec<(u8, String)>) {
+fn talk(host: &TestHost, name: &str, upgrade: &str) -> (String, Vec<(u8, String)>) {
     let body = r#"{"Image":"busybox","Cmd":["sh","-c","cat; echo done >&2"],"OpenStdin":true,"StdinOnce":true}"#;
     let made = exchange(host, &request("POST", &format!("/containers/create?name={name}"), body));
     assert!(made.starts_with("HTTP/1.1 201 "), "{made}");
@@ -114,8 +114,8 @@ fn talk(host: &Host, name: &str, upgrade: &str) -> (String, Vec<(u8, String)>) {
 }
 
 #[test]
-fn attach_takes_the_connection_in_both_forms() {
-    let host = Host::new();
+fn attach_hijacks_the_connection_in_both_upgrade_forms() {
+    let host = TestHost::new();
     host.busybox();
     let expected = [(1, "hello\n".to_owned()), (2, "done\n".to_owned())];
     let (head, got) = talk(&host, "newer", "Connection: Upgrade\r\nUpgrade: tcp\r\n");
@@ -128,8 +128,8 @@ fn attach_takes_the_connection_in_both_forms() {
 }
 
 #[test]
-fn run_and_exec_on_one_connection() {
-    let host = Host::new();
+fn run_and_exec_each_use_a_single_connection() {
+    let host = TestHost::new();
     host.busybox();
     let ask = |path: &str, body: &str, input: &[u8]| {
         let mut stream = connect(&host);
@@ -175,8 +175,8 @@ fn run_and_exec_on_one_connection() {
 }
 
 #[test]
-fn the_docker_command_works_here() {
-    let host = Host::new();
+fn docker_cli_works_with_the_socket() {
+    let host = TestHost::new();
     host.busybox();
     let docker = |args: &[&str]| run(host.command("docker").args(args).env("DOCKER_HOST", host.docker_host()));
     assert_eq!(docker(&["run", "--rm", "busybox", "echo", "hello"]).ok(), "hello\n");

@@ -4,10 +4,10 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::support::{Done, Host, wait_until};
+use crate::support::{CommandOutput, TestHost, wait_until};
 
 /// Sends a request to the API. Returns the status and the body.
-fn ask(host: &Host, method: &str, path: &str, body: &Value) -> (u16, Value) {
+fn ask(host: &TestHost, method: &str, path: &str, body: &Value) -> (u16, Value) {
     let socket = host.socket().display().to_string();
     let url = format!("http://x{path}");
     let body = body.to_string();
@@ -21,7 +21,7 @@ fn ask(host: &Host, method: &str, path: &str, body: &Value) -> (u16, Value) {
 }
 
 /// Creates a container through the API.
-fn create(host: &Host, version: &str, config: &Value) -> String {
+fn create(host: &TestHost, version: &str, config: &Value) -> String {
     let (status, made) = ask(host, "POST", &format!("{version}/containers/create"), config);
     assert_eq!(status, 201, "{made}");
     made["Id"].as_str().unwrap().to_owned()
@@ -32,15 +32,15 @@ fn busybox(script: &str, host_config: &Value) -> Value {
 }
 
 /// Starts a container and returns its output.
-fn output(host: &Host, id: &str) -> Done {
+fn output(host: &TestHost, id: &str) -> CommandOutput {
     let done = host.hoist(&["start", "-a", id]);
     host.hoist(&["rm", "-f", "-v", id]).ok();
     done
 }
 
 #[test]
-fn checks_leave_nothing_behind() {
-    let host = Host::new();
+fn health_checks_leave_no_processes_behind() {
+    let host = TestHost::new();
     host.busybox();
     let check = "echo before; (sleep 998 &); setsid sleep 997 & sleep 999; true";
     let run = ["run", "-d", "--name", "box", "--health-interval", "200ms", "--health-timeout", "300ms"];
@@ -51,7 +51,7 @@ fn checks_leave_nothing_behind() {
     assert!(wait_until(|| log().matches("exceeded").count() >= 3));
     let sleeping = || host.hoist(&["top", "box"]).ok().matches("sleep 99").count();
     assert!(wait_until(|| sleeping() <= 3), "only those of the check that runs: {}", sleeping());
-    // When a check ends in time, the processes that it has left in the background end too.
+    // When a check finishes in time, the processes that it left in the background are killed too.
     let run = ["run", "-d", "--name", "well", "--health-interval", "100ms", "--health-cmd", "sleep 996 & true"];
     host.hoist(&[&run[..], &["busybox", "sleep", "1000"]].concat()).ok();
     assert!(wait_until(|| host.hoist(&["inspect", "-f", "{{len .State.Health.Log}}", "well"]).ok().trim() == "5"));
@@ -59,8 +59,8 @@ fn checks_leave_nothing_behind() {
 }
 
 #[test]
-fn what_goes_wrong_is_explained() {
-    let host = Host::new();
+fn common_container_mistakes_are_explained() {
+    let host = TestHost::new();
     host.busybox();
     host.write("crlf/entry.sh", "#!/bin/sh\r\necho hi\r\n");
     host.write("crlf/Dockerfile", "FROM busybox\nCOPY --chmod=755 entry.sh /\nENTRYPOINT [\"/entry.sh\"]\n");
@@ -98,8 +98,8 @@ fn what_goes_wrong_is_explained() {
 }
 
 #[test]
-fn terminals_names_and_directories() {
-    let host = Host::new();
+fn terminal_size_hostname_and_working_directory_are_applied() {
+    let host = TestHost::new();
     host.busybox();
     let hosts =
         host.hoist(&["run", "--rm", "--hostname", "db1.example.com", "busybox", "grep", "db1", "/etc/hosts"]).ok();
@@ -154,8 +154,8 @@ fn terminals_names_and_directories() {
 }
 
 #[test]
-fn mounts_are_as_clients_expect_them() {
-    let host = Host::new();
+fn mounts_behave_as_docker_clients_expect() {
+    let host = TestHost::new();
     host.busybox();
     let mounts = |id: &str| ask(&host, "GET", &format!("/containers/{id}/json"), &json!({})).1["Mounts"].clone();
     let id = create(&host, "", &busybox("test -d /dev/mqueue && echo shared", &json!({"IpcMode": "host"})));
@@ -224,7 +224,7 @@ fn mounts_are_as_clients_expect_them() {
 
 #[test]
 fn archives_have_the_names_that_clients_expect() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "box", "busybox", "true"]).ok();
     let socket = host.socket().display().to_string();

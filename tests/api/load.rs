@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn clients_and_followers_leave_nothing() {
+fn load_test_causes_no_errors_or_leftovers() {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/load");
     let size = ["--clients", "8", "--seconds", "5", "--followers", "50", "--megabytes", "20", "--memory", "200"];
     let done = Command::new("python3")

@@ -1,10 +1,10 @@
 //! Uses the socket with the Python SDK (Debian's `python3-docker`); its requests are in `clients/sdk.py`.
 
-use crate::support::{Host, run};
+use crate::support::{TestHost, run};
 
 #[test]
-fn the_python_sdk_finds_docker() {
-    let mut host = Host::new();
+fn docker_python_sdk_works_with_the_socket() {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     let script = host.write("sdk.py", include_str!("../clients/sdk.py"));

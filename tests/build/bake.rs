@@ -2,21 +2,21 @@
 
 use serde_json::Value;
 
-use crate::support::{self, Host};
+use crate::support::{self, TestHost};
 
-fn ready() -> (Host, String) {
-    let mut host = Host::new();
+fn ready() -> (TestHost, String) {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     (host, registry)
 }
 
-fn read(host: &Host, image: &str, file: &str) -> String {
+fn read(host: &TestHost, image: &str, file: &str) -> String {
     host.hoist(&["run", "--rm", "--network", "none", image, "cat", file]).ok()
 }
 
 #[test]
-fn a_file_of_targets_is_baked() {
+fn bake_builds_the_targets_of_a_file() {
     let (host, registry) = ready();
     host.write("context/Dockerfile", "ARG BASE=busybox\nFROM $BASE\nARG V\nRUN echo \"v$V\" > /v\n");
     host.write("context/base.Dockerfile", "FROM busybox\nRUN echo base > /base\n");
@@ -76,14 +76,14 @@ fn a_file_of_targets_is_baked() {
 }
 
 /// Fetches a manifest or blob from the registry, unchanged.
-fn fetch(host: &Host, registry: &str, what: &str) -> Value {
+fn fetch(host: &TestHost, registry: &str, what: &str) -> Value {
     let url = format!("http://{registry}/v2/app/{what}");
     let accept = "Accept: application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json";
     serde_json::from_str(&host.other("curl", &["-sSf", "-H", accept, &url]).ok()).expect("a JSON document")
 }
 
 #[test]
-fn images_say_how_they_were_made_and_what_they_hold() {
+fn images_carry_provenance_and_sbom_attestations() {
     let (host, registry) = ready();
     host.write(
         "context/Dockerfile",

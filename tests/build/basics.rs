@@ -2,10 +2,10 @@
 
 use std::{io::Write, path::PathBuf, process::Stdio};
 
-use crate::support::{self, Done, Host};
+use crate::support::{self, CommandOutput, TestHost};
 
 /// Writes a file below the host's `context` directory.
-fn put(host: &Host, name: &str, text: &str) -> PathBuf {
+fn put(host: &TestHost, name: &str, text: &str) -> PathBuf {
     let path = host.path().join("context").join(name);
     std::fs::create_dir_all(path.parent().expect("a path below the host")).expect("a directory");
     std::fs::write(&path, text).expect("a file");
@@ -15,7 +15,7 @@ fn put(host: &Host, name: &str, text: &str) -> PathBuf {
 }
 
 /// Runs `hoist build` on the `context` directory, without a network.
-fn build(host: &Host, args: &[&str]) -> Done {
+fn build(host: &TestHost, args: &[&str]) -> CommandOutput {
     let context = host.path().join("context").display().to_string();
     let mut all = vec!["build", "--network", "none"];
     all.extend_from_slice(args);
@@ -23,14 +23,14 @@ fn build(host: &Host, args: &[&str]) -> Done {
     host.hoist(&all)
 }
 
-fn ready() -> Host {
-    let host = Host::new();
+fn ready() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host
 }
 
 #[test]
-fn a_directory_becomes_an_image_and_what_changed_is_built_again() {
+fn directory_context_builds_and_only_changed_steps_rerun() {
     let host = ready();
     put(
         &host,
@@ -59,7 +59,7 @@ fn a_directory_becomes_an_image_and_what_changed_is_built_again() {
 
 /// A large file is stored on the daemon's disk only once, for the context and for the layers that contain it unchanged.
 #[test]
-fn large_files_are_shared_and_stay_as_they_were() {
+fn large_files_are_stored_once_and_earlier_images_stay_unchanged() {
     let host = ready();
     let file = "FROM busybox\nRUN ln -s /real /linked && mkdir /real && echo old > /real/big\nCOPY big /linked/\nCOPY . /all/\n\
                 COPY --chmod=711 big /moded\nCOPY big /renamed\nRUN echo more >> /renamed\n";
@@ -98,7 +98,7 @@ fn large_files_are_shared_and_stay_as_they_were() {
 }
 
 #[test]
-fn results_go_where_they_are_wanted() {
+fn build_exports_to_directories_and_archives() {
     let host = ready();
     put(
         &host,
@@ -122,7 +122,7 @@ fn results_go_where_they_are_wanted() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_lines() {
+fn dockerfile_errors_are_reported_with_line_numbers() {
     let host = ready();
     put(&host, "Dockerfile", "FROM busybox\nRUN echo before; echo it broke >&2; exit 3\n");
     let text = build(&host, &["--progress", "plain"]).fails(1);
@@ -145,7 +145,7 @@ fn mistakes_are_told_with_their_lines() {
 }
 
 #[test]
-fn the_checks_find_and_fail() {
+fn build_checks_report_warnings_and_can_fail_the_build() {
     let host = ready();
     put(&host, "Dockerfile", "FROM busybox as base\nENTRYPOINT true\n");
     let text = build(&host, &["--check"]).fails(1);
@@ -162,7 +162,7 @@ fn the_checks_find_and_fail() {
 }
 
 #[test]
-fn a_dockerfile_is_asked_and_nothing_is_built() {
+fn call_flag_inspects_the_dockerfile_without_building() {
     let host = ready();
     let text = "# WHO is greeted\nARG WHO=you\nFROM busybox as base\nARG WHO\nFROM base AS last\nRUN exit 9\n";
     put(&host, "Dockerfile", text);
@@ -182,7 +182,7 @@ fn a_dockerfile_is_asked_and_nothing_is_built() {
 }
 
 #[test]
-fn standard_input_secrets_and_ignored_files() {
+fn build_supports_stdin_secrets_and_ignore_files() {
     let host = ready();
     let mut child = host
         .command(support::HOIST)
@@ -207,7 +207,7 @@ fn standard_input_secrets_and_ignored_files() {
 }
 
 #[test]
-fn dockers_own_client_builds() {
+fn docker_cli_builds_images() {
     let host = ready();
     put(&host, "Dockerfile", "FROM busybox\nARG A\nENV B=$A\nRUN echo $B > /b\nLABEL x=y\n");
     let context = host.path().join("context").display().to_string();
@@ -298,7 +298,7 @@ fn up_builds_services_that_share_a_stage() {
 }
 
 #[test]
-fn watch_does_what_each_rule_says() {
+fn watch_applies_the_action_of_each_rule() {
     let host = ready();
     put(&host, "Dockerfile", "FROM busybox\nRUN echo 1 > /version && mkdir /src /conf /again\n");
     for dir in ["src", "conf", "again", "only"] {

@@ -6,51 +6,51 @@ use std::{path::PathBuf, process::Command};
 use tonic::Code;
 
 use crate::{
-    grpc::{Graph, Nothing, Solve, ask},
-    support::{Done, Host, run},
+    grpc::{EmptyMessage, LlbDefinition, SolveRequest, ask},
+    support::{CommandOutput, TestHost, run},
 };
 
 /// Newer versions have this client in a separate plugin, which is not packaged.
-const DOCKER: &str = "/usr/bin/docker";
+const DOCKER_CLI: &str = "/usr/bin/docker";
 
-fn put(host: &Host, name: &str, text: &str) -> PathBuf {
+fn put(host: &TestHost, name: &str, text: &str) -> PathBuf {
     let path = host.path().join("context").join(name);
     std::fs::create_dir_all(path.parent().expect("a path below the host")).expect("a directory");
     std::fs::write(&path, text).expect("a file");
     path
 }
 
-fn ready() -> Host {
-    let host = Host::new();
+fn ready() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host
 }
 
 /// Makes Docker's client use BuildKit's protocol with the host.
-fn with_client<'c>(command: &'c mut Command, host: &Host) -> &'c mut Command {
+fn with_client<'c>(command: &'c mut Command, host: &TestHost) -> &'c mut Command {
     command.env("DOCKER_BUILDKIT", "1").env("BUILDKIT_PROGRESS", "plain").env("DOCKER_HOST", host.docker_host())
 }
 
 /// Runs `docker build` on the `context` directory, without a network.
-fn build(host: &Host, args: &[&str]) -> Done {
+fn build(host: &TestHost, args: &[&str]) -> CommandOutput {
     let context = host.path().join("context").display().to_string();
     let args = [&["build", "--network", "none"], args, &[&context]].concat();
-    run(with_client(host.command(DOCKER).args(args), host))
+    run(with_client(host.command(DOCKER_CLI).args(args), host))
 }
 
-fn cat(host: &Host, image: &str, file: &str) -> String {
+fn cat(host: &TestHost, image: &str, file: &str) -> String {
     host.hoist(&["run", "--rm", "--network", "none", image, "cat", file]).ok()
 }
 
 /// Returns the lines of a build's output that belong to a step.
-fn told<'t>(text: &'t str, step: &str) -> Vec<&'t str> {
+fn step_lines<'t>(text: &'t str, step: &str) -> Vec<&'t str> {
     let number = text.lines().find(|line| line.ends_with(step)).and_then(|line| line.split(' ').next());
     let number = number.unwrap_or_else(|| panic!("nothing is said of {step}: {text}"));
     text.lines().filter(|line| line.split(' ').next() == Some(number)).collect()
 }
 
 #[test]
-fn a_context_comes_over_the_session_and_what_changed_comes_again() {
+fn session_transfers_the_context_and_resends_only_changes() {
     let host = ready();
     put(
         &host,
@@ -69,8 +69,8 @@ fn a_context_comes_over_the_session_and_what_changed_comes_again() {
     let done = build(&host, &["-t", "one", "--build-arg", "A=hello", "--label", "l=v"]);
     let text = done.stderr.clone();
     done.ok();
-    assert!(told(&text, "[2/4] COPY . /c").iter().any(|line| line.contains("DONE")), "{text}");
-    assert!(told(&text, "ls -l /c/dir").iter().any(|line| line.contains("kept.o")), "{text}");
+    assert!(step_lines(&text, "[2/4] COPY . /c").iter().any(|line| line.contains("DONE")), "{text}");
+    assert!(step_lines(&text, "ls -l /c/dir").iter().any(|line| line.contains("kept.o")), "{text}");
     assert_eq!(cat(&host, "one", "/a"), "hello\n");
     assert_eq!(cat(&host, "one", "/c/link"), "kept");
     let listing = ["run", "--rm", "--network", "none", "one", "sh", "-c", "cd /c; echo *; ls dir; ls many | wc -l"];
@@ -79,7 +79,11 @@ fn a_context_comes_over_the_session_and_what_changed_comes_again() {
     assert_eq!(host.hoist(&["inspect", "-f", "{{.Config.Labels.l}}", "one"]).ok(), "v\n");
     // Nothing changed: every step is cached, and the client sends only the list of files.
     let again = build(&host, &["-t", "one", "--build-arg", "A=hello", "--label", "l=v"]);
-    assert!(told(&again.stderr, "[2/4] COPY . /c").iter().any(|line| line.contains("CACHED")), "{}", again.stderr);
+    assert!(
+        step_lines(&again.stderr, "[2/4] COPY . /c").iter().any(|line| line.contains("CACHED")),
+        "{}",
+        again.stderr
+    );
     again.ok();
     put(&host, "many/7", "seven");
     std::fs::remove_file(host.path().join("context/large")).expect("the file was there");
@@ -93,7 +97,7 @@ fn a_context_comes_over_the_session_and_what_changed_comes_again() {
 }
 
 #[test]
-fn secrets_come_and_results_go_over_the_session() {
+fn session_transfers_secrets_and_build_outputs() {
     let host = ready();
     put(
         &host,
@@ -123,7 +127,7 @@ fn secrets_come_and_results_go_over_the_session() {
 }
 
 #[test]
-fn credentials_come_over_the_session() {
+fn session_provides_registry_credentials() {
     let mut host = ready();
     let registry = host.registry_with_login("me", "secret");
     let (base, app) = (format!("{registry}/base:1"), format!("{registry}/app:1"));
@@ -144,14 +148,14 @@ fn credentials_come_over_the_session() {
 }
 
 #[test]
-fn contexts_come_in_other_ways_and_mistakes_are_told() {
+fn stdin_contexts_build_and_errors_are_reported() {
     let host = ready();
     put(&host, "Dockerfile", "FROM busybox\nCOPY file /\n");
     put(&host, "file", "sent\n");
     let whole = host.path().join("whole.tar");
     run(Command::new("tar").arg("cf").arg(&whole).arg("-C").arg(host.path().join("context")).arg(".")).ok();
     let piped = |image: &str, file: &std::path::Path| {
-        let shell = format!("exec {DOCKER} build --network none -t {image} - < {}", file.display());
+        let shell = format!("exec {DOCKER_CLI} build --network none -t {image} - < {}", file.display());
         run(with_client(host.command("sh").args(["-c", &shell]), &host))
     };
     piped("three", &whole).ok();
@@ -176,13 +180,13 @@ fn contexts_come_in_other_ways_and_mistakes_are_told() {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Workers {
+struct ListWorkersResponse {
     #[prost(message, repeated, tag = "1")]
-    record: Vec<Worker>,
+    record: Vec<WorkerRecord>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Worker {
+struct WorkerRecord {
     #[prost(string, tag = "1")]
     id: String,
     #[prost(message, repeated, tag = "3")]
@@ -198,22 +202,25 @@ struct WorkerPlatform {
 }
 
 #[tokio::test]
-async fn the_services_answer_and_refuse_by_name() {
-    let host = Host::new();
-    let workers: Workers = ask(&host, "/moby.buildkit.v1.Control/ListWorkers", Nothing {}).await.expect("an answer");
+async fn control_service_lists_workers_and_rejects_unsupported_requests() {
+    let host = TestHost::new();
+    let workers: ListWorkersResponse =
+        ask(&host, "/moby.buildkit.v1.Control/ListWorkers", EmptyMessage {}).await.expect("an answer");
     let [worker] = workers.record.as_slice() else { panic!("{workers:?}") };
     assert!(!worker.id.is_empty());
     assert_eq!(worker.platforms[0].os, "linux");
-    let solve = async |solve: Solve| {
-        ask::<Nothing>(&host, "/moby.buildkit.v1.Control/Solve", solve).await.expect_err("it is refused")
+    let solve = async |solve: SolveRequest| {
+        ask::<EmptyMessage>(&host, "/moby.buildkit.v1.Control/Solve", solve).await.expect_err("it is refused")
     };
-    let graph = Some(Graph { def: vec![vec![1]] });
-    let refused = solve(Solve { name: "a".into(), definition: graph, ..Solve::default() }).await;
+    let graph = Some(LlbDefinition { def: vec![vec![1]] });
+    let refused = solve(SolveRequest { name: "a".into(), definition: graph, ..SolveRequest::default() }).await;
     assert_eq!((refused.code(), refused.message().contains("LLB")), (Code::Unimplemented, true), "{refused:?}");
-    let refused = solve(Solve { name: "b".into(), frontend: "gateway.v0".into(), ..Solve::default() }).await;
+    let refused =
+        solve(SolveRequest { name: "b".into(), frontend: "gateway.v0".into(), ..SolveRequest::default() }).await;
     assert_eq!(refused.code(), Code::Unimplemented);
     assert!(refused.message().contains("\"gateway.v0\" is not supported"), "{refused:?}");
-    let refused = solve(Solve { name: "c".into(), frontend: "dockerfile.v0".into(), ..Solve::default() }).await;
+    let refused =
+        solve(SolveRequest { name: "c".into(), frontend: "dockerfile.v0".into(), ..SolveRequest::default() }).await;
     assert!(refused.message().contains("no session"), "{refused:?}");
     assert_eq!(host.leftovers(), [] as [String; 0]);
 }

@@ -1,12 +1,12 @@
 //! Builds with external caches: at a registry, in a directory and in an image; and images for several platforms. Steps
 //! write a random text, so an equal result means that nothing was run again.
 
-use crate::support::{Done, Host};
+use crate::support::{CommandOutput, TestHost};
 
-const TWO_STAGES: &str = "FROM busybox AS make\nRUN cat /proc/sys/kernel/random/uuid > /slow\nRUN cat /slow > /out\n\
+const TWO_STAGE_DOCKERFILE: &str = "FROM busybox AS make\nRUN cat /proc/sys/kernel/random/uuid > /slow\nRUN cat /slow > /out\n\
     FROM busybox\nCOPY --from=make /out /out\nRUN cat /proc/sys/kernel/random/uuid > /own\nCOPY a.txt /\n";
 
-fn build(host: &Host, args: &[&str]) -> Done {
+fn build(host: &TestHost, args: &[&str]) -> CommandOutput {
     let mut all = vec!["build", "--network", "none", "--progress", "plain"];
     all.extend_from_slice(args);
     all.push("context");
@@ -14,8 +14,8 @@ fn build(host: &Host, args: &[&str]) -> Done {
 }
 
 /// Creates a host with a registry, a busybox image and the context that all tests build.
-fn ready(dockerfile: &str) -> (Host, String) {
-    let mut host = Host::new();
+fn ready(dockerfile: &str) -> (TestHost, String) {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     host.write("context/Dockerfile", dockerfile);
@@ -24,24 +24,24 @@ fn ready(dockerfile: &str) -> (Host, String) {
 }
 
 /// Removes everything that was built, as if this were another machine.
-fn forget(host: &Host, images: &[&str]) {
+fn forget(host: &TestHost, images: &[&str]) {
     if !images.is_empty() {
         host.hoist(&[&["rmi", "-f"], images].concat()).ok();
     }
     host.hoist(&["builder", "prune", "-af"]).ok();
 }
 
-fn read(host: &Host, image: &str, file: &str) -> String {
+fn read(host: &TestHost, image: &str, file: &str) -> String {
     host.hoist(&["run", "--rm", "--network", "none", image, "cat", file]).ok()
 }
 
-fn id(host: &Host, image: &str) -> String {
+fn id(host: &TestHost, image: &str) -> String {
     host.hoist(&["inspect", "--type", "image", "-f", "{{.Id}}", image]).ok()
 }
 
 #[test]
-fn a_registry_keeps_the_cache_of_a_build() {
-    let (host, registry) = ready(TWO_STAGES);
+fn build_cache_round_trips_through_a_registry() {
+    let (host, registry) = ready(TWO_STAGE_DOCKERFILE);
     let cache = format!("{registry}/cache:main");
     let (to, from) = (format!("type=registry,ref={cache},mode=max"), format!("type=registry,ref={cache}"));
     // The cache does not exist yet, so the build continues without it.
@@ -60,20 +60,20 @@ fn a_registry_keeps_the_cache_of_a_build() {
     let now = |file| read(&host, "app", file);
     assert_eq!((now("/out"), now("/own"), now("/a.txt")), (out.clone(), own, "two\n".into()));
     // mode=max includes the steps of stages whose files are not in the result.
-    host.write("context/Dockerfile", &TWO_STAGES.replace("cat /slow > /out", "cat /slow /slow > /out"));
+    host.write("context/Dockerfile", &TWO_STAGE_DOCKERFILE.replace("cat /slow > /out", "cat /slow /slow > /out"));
     forget(&host, &["app"]);
     build(&host, &["-t", "app", "--cache-from", &from, "--cache-to", &to]).ok();
     assert_eq!(read(&host, "app", "/out"), out.repeat(2));
     // When the cache is written again, it still contains steps that this build did not need.
-    host.write("context/Dockerfile", &TWO_STAGES.replace("cat /slow > /out", "cat /slow /slow /slow > /out"));
+    host.write("context/Dockerfile", &TWO_STAGE_DOCKERFILE.replace("cat /slow > /out", "cat /slow /slow /slow > /out"));
     forget(&host, &["app"]);
     build(&host, &["-t", "app", "--cache-from", &from]).ok();
     assert_eq!(read(&host, "app", "/out"), out.repeat(3));
 }
 
 #[test]
-fn a_directory_keeps_the_cache_of_a_build() {
-    let (host, _) = ready(TWO_STAGES);
+fn build_cache_round_trips_through_a_directory() {
+    let (host, _) = ready(TWO_STAGE_DOCKERFILE);
     let to = "type=local,dest=cache,compression=zstd";
     let first = build(&host, &["-t", "app", "--cache-from", "type=local,src=cache", "--cache-to", to]);
     assert!(first.stderr.contains("it does not exist yet"), "{}", first.stderr);
@@ -103,8 +103,8 @@ fn a_directory_keeps_the_cache_of_a_build() {
 }
 
 #[test]
-fn an_image_holds_its_own_cache() {
-    let (host, registry) = ready(TWO_STAGES);
+fn inline_cache_is_stored_in_the_image() {
+    let (host, registry) = ready(TWO_STAGE_DOCKERFILE);
     let name = format!("{registry}/app:1");
     build(&host, &["-t", &name, "--cache-to", "type=inline", "--push"]).ok();
     let (whole, own) = (id(&host, &name), read(&host, &name, "/own"));
@@ -122,7 +122,7 @@ fn an_image_holds_its_own_cache() {
 }
 
 /// Pushes an index for two platforms to the registry: busybox, and an image that is marked as arm64.
-fn two_platforms(host: &Host, registry: &str) -> String {
+fn two_platforms(host: &TestHost, registry: &str) -> String {
     host.write("base/Dockerfile", "FROM busybox\nFROM scratch\nCOPY --from=0 / /\n");
     host.write("base/arm.Dockerfile", "FROM scratch\nCOPY other /other\n");
     let name = format!("{registry}/base:1");
@@ -135,8 +135,8 @@ fn two_platforms(host: &Host, registry: &str) -> String {
 }
 
 #[test]
-fn several_platforms_become_an_index() {
-    let (host, registry) = ready(TWO_STAGES);
+fn multi_platform_build_produces_an_index() {
+    let (host, registry) = ready(TWO_STAGE_DOCKERFILE);
     let base = two_platforms(&host, &registry);
     let raw = host.other("skopeo", &["inspect", "--raw", "--tls-verify=false", &format!("docker://{base}")]).ok();
     let index: serde_json::Value = serde_json::from_str(&raw).unwrap();
@@ -184,8 +184,8 @@ fn several_platforms_become_an_index() {
 }
 
 #[test]
-fn commands_of_another_platform_need_an_emulator() {
-    let (host, registry) = ready(TWO_STAGES);
+fn run_steps_for_another_platform_need_an_emulator() {
+    let (host, registry) = ready(TWO_STAGE_DOCKERFILE);
     let base = two_platforms(&host, &registry);
     host.write("context/Dockerfile", &format!("FROM {base}\nRUN true\n"));
     let text = build(&host, &["--platform", "linux/s390x"]).fails(1);

@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::support::{self, Host, run, wait_until};
+use crate::support::{self, TestHost, run, wait_until};
 
-fn ready() -> Host {
-    let host = Host::new();
+fn ready() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host
 }
 
-fn read(host: &Host, image: &str, file: &str) -> String {
+fn read(host: &TestHost, image: &str, file: &str) -> String {
     host.hoist(&["run", "--rm", "--network", "none", image, "cat", file]).ok()
 }
 
 /// A stage that counts its runs, and one stage for each of two builds, which ends only once the other one has started.
-const MEETING: &str = "\
+const RENDEZVOUS_DOCKERFILE: &str = "\
 FROM busybox AS base
 RUN --mount=type=cache,id=count,target=/count echo run >> /count/runs; sleep 0.3; cp /count/runs /runs
 FROM base AS meet
@@ -27,7 +27,7 @@ RUN --mount=type=cache,id=meet,target=/meet set -e; touch /meet/$ME; i=0; \\
     while [ ! -e /meet/$OTHER ] && [ $i -lt 600 ]; do i=$((i + 1)); sleep 0.1; done; test -e /meet/$OTHER; echo $ME > /me
 ";
 
-const BAKE: &str = r#"
+const BAKE_FILE: &str = r#"
 group "default" { targets = ["both", "after"] }
 group "both" { targets = ["one", "two"] }
 target "meet" {
@@ -55,11 +55,11 @@ target "after" {
 "#;
 
 #[test]
-fn targets_are_built_side_by_side_and_share_steps() {
+fn targets_build_in_parallel_and_share_steps() {
     let host = ready();
-    host.write("context/Dockerfile", MEETING);
+    host.write("context/Dockerfile", RENDEZVOUS_DOCKERFILE);
     host.write("more/nothing", "");
-    host.write("docker-bake.hcl", BAKE);
+    host.write("docker-bake.hcl", BAKE_FILE);
     let done = host.hoist(&["bake", "--progress", "plain", "--metadata-file", "metadata.json"]);
     assert!(
         done.stderr.contains("[one meet 1/1] RUN") && done.stderr.contains("[two meet 1/1] RUN"),
@@ -101,7 +101,7 @@ fn services_that_share_a_stage_run_it_once() {
     let host = ready();
     host.write(
         "context/Dockerfile",
-        &format!("{MEETING}FROM base AS third\nARG V\nCOPY --from=second /me /second\nRUN echo third-$V > /me\n"),
+        &format!("{RENDEZVOUS_DOCKERFILE}FROM base AS third\nARG V\nCOPY --from=second /me /second\nRUN echo third-$V > /me\n"),
     );
     host.write(
         "compose.yaml",
@@ -133,7 +133,7 @@ services:
     host.hoist(&["down", "-t", "1"]).ok();
 }
 
-const KEYS: &str = "\
+const BUILD_KEYS_YAML: &str = "\
 name: keys
 services:
   all:
@@ -172,10 +172,10 @@ secrets:
 ";
 
 #[test]
-fn each_key_of_a_build_section_is_heeded() {
+fn every_key_of_a_build_section_is_applied() {
     let host = ready();
     let machine = std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64");
-    host.write("compose.yaml", &KEYS.replace("linux/amd64", &format!("linux/{machine}")));
+    host.write("compose.yaml", &BUILD_KEYS_YAML.replace("linux/amd64", &format!("linux/{machine}")));
     host.write("more/file", "more");
     host.write(
         "context/sub/Other",

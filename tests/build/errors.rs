@@ -7,24 +7,24 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::support::{self, Done, Host, wait_until};
+use crate::support::{self, CommandOutput, TestHost, wait_until};
 
-fn ready() -> Host {
-    let host = Host::new();
+fn ready() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host
 }
 
-fn build(host: &Host, args: &[&str]) -> Done {
+fn build(host: &TestHost, args: &[&str]) -> CommandOutput {
     build_shown(host, "plain", args)
 }
 
-fn build_shown(host: &Host, how: &str, args: &[&str]) -> Done {
+fn build_shown(host: &TestHost, how: &str, args: &[&str]) -> CommandOutput {
     host.hoist(&[&["build", "--network", "none", "--progress", how], args, &["context"]].concat())
 }
 
 /// Invalid Dockerfiles, and the expected messages for each.
-const MISTAKES: [(&str, &[&str]); 24] = [
+const INVALID_DOCKERFILES: [(&str, &[&str]); 24] = [
     // What was found, where, and what was expected.
     (
         "FROM busybox\nRNU true\n",
@@ -46,7 +46,7 @@ const MISTAKES: [(&str, &[&str]); 24] = [
     ("FROM busybox\nCOPY a\n", &["Dockerfile:2:6: found COPY a, expected at least one source and a destination"]),
     (
         "FROM busybox sa x\n",
-        &["Dockerfile:1:14: found \"sa\" behind the image of FROM, expected AS NAME or nothing", "did you mean AS?"],
+        &["Dockerfile:1:14: found \"sa\" after the image of FROM, expected AS NAME or nothing", "did you mean AS?"],
     ),
     (
         "FROM busybox\nHEALTHCHECK --interval=5 CMD true\n",
@@ -88,13 +88,13 @@ const MISTAKES: [(&str, &[&str]); 24] = [
 ];
 
 #[test]
-fn mistakes_are_told_with_their_places_and_what_was_expected() {
+fn dockerfile_errors_report_position_and_expected_input() {
     let host = ready();
     host.write("context/src/main.c", "");
     host.write("context/run.sh", "");
     symlink("/nowhere/etc", host.path().join("context/out")).unwrap();
     symlink("../..", host.path().join("context/up")).unwrap();
-    for (file, words) in MISTAKES {
+    for (file, words) in INVALID_DOCKERFILES {
         host.write("context/Dockerfile", file);
         let text = build(&host, &[]).fails(1);
         for word in words {
@@ -130,7 +130,7 @@ fn mistakes_are_told_with_their_places_and_what_was_expected() {
 }
 
 #[test]
-fn a_huge_context_is_told_with_what_is_large() {
+fn huge_context_is_reported_with_its_largest_paths() {
     let host = ready();
     host.write("context/Dockerfile", "FROM busybox\nRUN true\n");
     host.write("context/small", "x");
@@ -162,7 +162,7 @@ fn holding(text: &str, dir: &Path) -> String {
 }
 
 #[test]
-fn secrets_are_nowhere() {
+fn build_secrets_are_never_stored() {
     let mut host = ready();
     let registry = host.registry();
     let (value, dir) = ("v3ry-s3cret-value-of-n0body", tempfile::tempdir().unwrap());
@@ -206,7 +206,7 @@ fn secrets_are_nowhere() {
 }
 
 #[test]
-fn an_interrupted_build_leaves_nothing() {
+fn interrupted_build_leaves_no_leftovers() {
     let host = ready();
     host.write(
         "context/Dockerfile",

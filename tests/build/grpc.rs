@@ -18,17 +18,17 @@ use tokio::{
 use tonic::{Status, Streaming, client::Grpc, codegen::http::uri::PathAndQuery, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
-use super::support::Host;
+use super::support::TestHost;
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Nothing {}
+pub struct EmptyMessage {}
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Solve {
+pub struct SolveRequest {
     #[prost(string, tag = "1")]
     pub name: String,
     #[prost(message, optional, tag = "2")]
-    pub definition: Option<Graph>,
+    pub definition: Option<LlbDefinition>,
     #[prost(string, tag = "5")]
     pub session: String,
     #[prost(string, tag = "6")]
@@ -36,29 +36,29 @@ pub struct Solve {
     #[prost(map = "string, string", tag = "7")]
     pub attributes: HashMap<String, String>,
     #[prost(message, optional, tag = "8")]
-    pub caches: Option<Caches>,
+    pub caches: Option<CacheOptions>,
     #[prost(map = "string, message", tag = "10")]
-    pub inputs: HashMap<String, Graph>,
+    pub inputs: HashMap<String, LlbDefinition>,
     #[prost(message, repeated, tag = "13")]
-    pub exporters: Vec<Typed>,
+    pub exporters: Vec<TypedAttributes>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Graph {
+pub struct LlbDefinition {
     #[prost(bytes = "vec", repeated, tag = "1")]
     pub def: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Caches {
+pub struct CacheOptions {
     #[prost(message, repeated, tag = "4")]
-    pub exports: Vec<Typed>,
+    pub exports: Vec<TypedAttributes>,
     #[prost(message, repeated, tag = "5")]
-    pub imports: Vec<Typed>,
+    pub imports: Vec<TypedAttributes>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Typed {
+pub struct TypedAttributes {
     #[prost(string, tag = "1")]
     pub kind: String,
     #[prost(map = "string, string", tag = "2")]
@@ -66,7 +66,7 @@ pub struct Typed {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Solved {
+pub struct SolveResponse {
     #[prost(map = "string, string", tag = "1")]
     pub facts: HashMap<String, String>,
 }
@@ -77,7 +77,7 @@ pub fn attributes(pairs: &[(&str, &str)]) -> HashMap<String, String> {
 }
 
 /// Opens a connection and upgrades it.
-async fn upgraded(host: &Host, path: &str, headers: &str) -> UnixStream {
+async fn upgraded(host: &TestHost, path: &str, headers: &str) -> UnixStream {
     let mut stream = UnixStream::connect(host.socket()).await.expect("the daemon listens");
     let request = format!("POST {path} HTTP/1.1\r\nHost: d\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("it is read");
@@ -92,7 +92,7 @@ async fn upgraded(host: &Host, path: &str, headers: &str) -> UnixStream {
 
 /// Calls the builder on a new connection.
 pub async fn ask<A: Message + Default + 'static>(
-    host: &Host,
+    host: &TestHost,
     method: &'static str,
     question: impl Message + 'static,
 ) -> Result<A, Status> {
@@ -111,7 +111,7 @@ pub async fn ask<A: Message + Default + 'static>(
 
 /// The content that a client offers, and the requests that it received.
 #[derive(Clone, Default)]
-pub struct Client {
+pub struct SessionClient {
     /// The files of each directory, sorted by name.
     pub directories: Arc<BTreeMap<String, Vec<(String, String)>>>,
     /// The registries for which credentials were requested. The user is `me`, and the password `secret`.
@@ -120,12 +120,12 @@ pub struct Client {
     pub blobs: Arc<Mutex<BTreeMap<String, Vec<u8>>>>,
 }
 
-const FILES: &str = "/moby.filesync.v1.FileSync/DiffCopy";
-const CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
-const READ: &str = "/containerd.services.content.v1.Content/Read";
-const WRITE: &str = "/containerd.services.content.v1.Content/Write";
+const DIFF_COPY_METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
+const CREDENTIALS_METHOD: &str = "/moby.filesync.v1.Auth/Credentials";
+const CONTENT_READ_METHOD: &str = "/containerd.services.content.v1.Content/Read";
+const CONTENT_WRITE_METHOD: &str = "/containerd.services.content.v1.Content/Write";
 
-impl Client {
+impl SessionClient {
     /// Returns a client with one directory of files, sorted by name, and the context that clients always offer.
     pub fn with(directory: &str, files: &[(&str, &str)]) -> Self {
         let files = files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
@@ -135,8 +135,8 @@ impl Client {
     }
 
     /// Opens a session with this id. It ends with the test.
-    pub async fn open(&self, host: &Host, id: &str) {
-        let methods = [FILES, CREDENTIALS, READ, WRITE];
+    pub async fn open(&self, host: &TestHost, id: &str) {
+        let methods = [DIFF_COPY_METHOD, CREDENTIALS_METHOD, CONTENT_READ_METHOD, CONTENT_WRITE_METHOD];
         let methods: String =
             methods.iter().map(|method| format!("X-Docker-Expose-Session-Grpc-Method: {method}\r\n")).collect();
         let headers = format!("X-Docker-Expose-Session-Uuid: {id}\r\n{methods}");
@@ -150,15 +150,18 @@ impl Client {
 
     async fn answer(self, request: Request) -> axum::response::Response {
         match request.uri().path() {
-            FILES => serve(request, move |request| self.files(request)).await,
-            CREDENTIALS => serve(request, move |request| self.credentials(request)).await,
-            READ => serve(request, move |request| self.read(request)).await,
-            WRITE => serve(request, move |request| self.write(request)).await,
+            DIFF_COPY_METHOD => serve(request, move |request| self.files(request)).await,
+            CREDENTIALS_METHOD => serve(request, move |request| self.credentials(request)).await,
+            CONTENT_READ_METHOD => serve(request, move |request| self.read(request)).await,
+            CONTENT_WRITE_METHOD => serve(request, move |request| self.write(request)).await,
             other => panic!("the daemon asks for {other}"),
         }
     }
 
-    fn files(&self, request: tonic::Request<Streaming<Packet>>) -> impl Stream<Item = Result<Packet, Status>> + use<> {
+    fn files(
+        &self,
+        request: tonic::Request<Streaming<FileSyncPacket>>,
+    ) -> impl Stream<Item = Result<FileSyncPacket, Status>> + use<> {
         let name =
             request.metadata().get("dir-name").and_then(|name| name.to_str().ok()).unwrap_or_default().to_owned();
         let files = self.directories.get(&name).cloned();
@@ -168,17 +171,19 @@ impl Client {
                 return to.send(Err(Status::not_found(format!("no directory {name}")))).await.unwrap_or_default();
             };
             for (path, text) in &files {
-                let stat = Stat { path: path.clone(), mode: 0o644, size: text.len() as i64 };
-                to.send(Ok(Packet { stat: Some(stat), ..Packet::default() })).await.expect("it listens");
+                let stat = FileSyncStat { path: path.clone(), mode: 0o644, size: text.len() as i64 };
+                to.send(Ok(FileSyncPacket { stat: Some(stat), ..FileSyncPacket::default() }))
+                    .await
+                    .expect("it listens");
             }
-            to.send(Ok(Packet::default())).await.expect("it listens");
+            to.send(Ok(FileSyncPacket::default())).await.expect("it listens");
             while let Ok(Some(packet)) = asked.message().await {
                 let answers = match packet.kind {
                     1 => {
                         let data = files[packet.id as usize].1.clone().into_bytes();
                         vec![
-                            Packet { kind: 2, id: packet.id, data, stat: None },
-                            Packet { kind: 2, id: packet.id, ..Packet::default() },
+                            FileSyncPacket { kind: 2, id: packet.id, data, stat: None },
+                            FileSyncPacket { kind: 2, id: packet.id, ..FileSyncPacket::default() },
                         ]
                     }
                     3 => vec![packet],
@@ -195,28 +200,31 @@ impl Client {
 
     fn credentials(
         &self,
-        request: tonic::Request<Streaming<Text>>,
-    ) -> impl Stream<Item = Result<Login, Status>> + use<> {
+        request: tonic::Request<Streaming<StringMessage>>,
+    ) -> impl Stream<Item = Result<CredentialsResponse, Status>> + use<> {
         let registries = Arc::clone(&self.registries);
         request.into_inner().map(move |host| {
             registries.lock().expect("nobody panics").push(host?.text);
-            Ok(Login { name: "me".into(), secret: "secret".into() })
+            Ok(CredentialsResponse { name: "me".into(), secret: "secret".into() })
         })
     }
 
-    fn read(&self, request: tonic::Request<Streaming<Text>>) -> impl Stream<Item = Result<Piece, Status>> + use<> {
+    fn read(
+        &self,
+        request: tonic::Request<Streaming<StringMessage>>,
+    ) -> impl Stream<Item = Result<ReadContentResponse, Status>> + use<> {
         let blobs = Arc::clone(&self.blobs);
         request.into_inner().map(move |digest| {
             let digest = digest?.text;
             let data = blobs.lock().expect("nobody panics").get(&digest).cloned();
-            Ok(Piece { data: data.ok_or_else(|| Status::not_found(format!("no blob {digest}")))? })
+            Ok(ReadContentResponse { data: data.ok_or_else(|| Status::not_found(format!("no blob {digest}")))? })
         })
     }
 
     fn write(
         &self,
-        request: tonic::Request<Streaming<Written>>,
-    ) -> impl Stream<Item = Result<Written, Status>> + use<> {
+        request: tonic::Request<Streaming<WriteContentMessage>>,
+    ) -> impl Stream<Item = Result<WriteContentMessage, Status>> + use<> {
         let blobs = Arc::clone(&self.blobs);
         let mut data = Vec::new();
         request.into_inner().map(move |message| {
@@ -231,7 +239,7 @@ impl Client {
                 assert_eq!(message.total, data.len() as i64);
                 blobs.insert(message.expected, std::mem::take(&mut data));
             }
-            Ok(Written { action: message.action, ..Written::default() })
+            Ok(WriteContentMessage { action: message.action, ..WriteContentMessage::default() })
         })
     }
 }
@@ -264,11 +272,11 @@ fn async_stream<T: Send + 'static, F: Future<Output = ()> + Send + 'static>(
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Packet {
+struct FileSyncPacket {
     #[prost(int32, tag = "1")]
     kind: i32,
     #[prost(message, optional, tag = "2")]
-    stat: Option<Stat>,
+    stat: Option<FileSyncStat>,
     #[prost(uint32, tag = "3")]
     id: u32,
     #[prost(bytes = "vec", tag = "4")]
@@ -276,7 +284,7 @@ struct Packet {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Stat {
+struct FileSyncStat {
     #[prost(string, tag = "1")]
     path: String,
     #[prost(uint32, tag = "2")]
@@ -286,13 +294,13 @@ struct Stat {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Text {
+struct StringMessage {
     #[prost(string, tag = "1")]
     text: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Login {
+struct CredentialsResponse {
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, tag = "2")]
@@ -300,13 +308,13 @@ struct Login {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Piece {
+struct ReadContentResponse {
     #[prost(bytes = "vec", tag = "2")]
     data: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Written {
+struct WriteContentMessage {
     #[prost(int32, tag = "1")]
     action: i32,
     #[prost(int64, tag = "3")]

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::support::{Done, Host};
+use crate::support::{CommandOutput, TestHost};
 
-fn tools(host: &Host, args: &[&str]) -> Done {
+fn tools(host: &TestHost, args: &[&str]) -> CommandOutput {
     host.hoist(&[&["buildx", "imagetools"], args].concat())
 }
 
@@ -13,8 +13,8 @@ fn json(text: &str) -> Value {
 }
 
 /// Creates a host whose registry has `app:1-amd64` with a provenance, and `other/arm:1` for another platform.
-fn ready() -> (Host, String) {
-    let mut host = Host::new();
+fn ready() -> (TestHost, String) {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     host.write("context/file", "text");
@@ -29,7 +29,7 @@ fn ready() -> (Host, String) {
 }
 
 #[test]
-fn images_are_put_together_and_shown() {
+fn imagetools_combines_and_inspects_images() {
     let (host, registry) = ready();
     let (amd, arm) = (format!("{registry}/app:1-amd64"), format!("{registry}/other/arm:1"));
     let (one, two) = (format!("{registry}/app:1"), format!("{registry}/third:2"));
@@ -91,8 +91,8 @@ fn images_are_put_together_and_shown() {
 }
 
 #[test]
-fn there_is_one_builder() {
-    let host = Host::new();
+fn buildx_has_a_single_builder() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "context/Dockerfile",
@@ -115,8 +115,9 @@ fn there_is_one_builder() {
     assert_eq!(host.hoist(&["buildx", "ls", "--format", "{{.Name}} {{.Status}}"]).ok(), "default running\n");
     host.hoist(&["buildx", "use", "default"]).ok();
     assert!(host.hoist(&["buildx", "inspect", "--bootstrap", "default"]).ok().contains("Status:    running"));
-    let entries =
-        |host: &Host| host.hoist(&["buildx", "du", "--format", "{{.ID}} {{.Type}}", "--filter", "type=regular"]).ok();
+    let entries = |host: &TestHost| {
+        host.hoist(&["buildx", "du", "--format", "{{.ID}} {{.Type}}", "--filter", "type=regular"]).ok()
+    };
     assert_eq!(entries(&host).lines().count(), 2);
     // Entries within the limits stay; those beyond them are removed.
     let prune = |flags: &[&str]| host.hoist(&[&["buildx", "prune", "-af"], flags].concat()).ok();

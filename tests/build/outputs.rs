@@ -2,18 +2,18 @@
 
 use serde_json::Value;
 
-use crate::support::{Done, Host};
+use crate::support::{CommandOutput, TestHost};
 
 /// Creates a host with a registry, and a Dockerfile that adds one layer.
-fn ready() -> (Host, String) {
-    let mut host = Host::new();
+fn ready() -> (TestHost, String) {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     host.write("context/Dockerfile", "FROM busybox\nRUN echo built > /file\n");
     (host, registry)
 }
 
-fn build(host: &Host, outputs: &[&str], more: &[&str]) -> Done {
+fn build(host: &TestHost, outputs: &[&str], more: &[&str]) -> CommandOutput {
     let mut args = vec!["build", "--network", "none", "--metadata-file", "metadata.json"];
     for output in outputs {
         args.extend(["-o", output]);
@@ -24,7 +24,7 @@ fn build(host: &Host, outputs: &[&str], more: &[&str]) -> Done {
 }
 
 /// Returns the raw manifest at a registry or in a layout on disk.
-fn raw(host: &Host, place: &str) -> Value {
+fn raw(host: &TestHost, place: &str) -> Value {
     let raw = host.other("skopeo", &["inspect", "--raw", "--tls-verify=false", place]).ok();
     serde_json::from_str(&raw).unwrap_or_else(|err| panic!("{err}: {raw}"))
 }
@@ -37,12 +37,12 @@ fn layers(manifest: &Value) -> Vec<&str> {
     layers.iter().map(|layer| layer["mediaType"].as_str().unwrap().rsplit(['+', '.']).next().unwrap()).collect()
 }
 
-fn tags(host: &Host, registry: &str, name: &str) -> Value {
+fn tags(host: &TestHost, registry: &str, name: &str) -> Value {
     serde_json::from_str::<Value>(&host.get(&format!("http://{registry}/v2/{name}/tags/list"))).unwrap()["tags"].clone()
 }
 
 #[test]
-fn what_is_pushed_is_what_was_asked() {
+fn pushed_images_have_the_requested_names_and_compression() {
     let (host, registry) = ready();
     // Of several images, only the one with a push is sent, under its own names and the common ones.
     let (own, other, every) =
@@ -89,7 +89,7 @@ fn what_is_pushed_is_what_was_asked() {
 }
 
 #[test]
-fn archives_have_the_form_that_was_asked_for() {
+fn exported_archives_have_the_requested_format() {
     let (host, _) = ready();
     let dir = host.path().join("layout").display().to_string();
     let outputs = [
@@ -115,10 +115,10 @@ fn archives_have_the_form_that_was_asked_for() {
     let index = raw(&host, &format!("oci:{dir}:1"));
     assert_eq!((index["annotations"]["c"].as_str(), index["annotations"]["e"].as_str()), (Some("d"), Some("f")));
     for (output, words) in [
-        ("type=image,compression=zstd", "kept here is not compressed"),
+        ("type=image,compression=zstd", "stored images are not compressed"),
         ("type=oci,dest=x,compression=estargz", "estargz is not supported"),
         ("type=image,unpack=false", "unpack=false is not supported"),
-        ("type=image,dangling-name-prefix=x", "known by its id"),
+        ("type=image,dangling-name-prefix=x", "unnamed image by its id"),
         ("type=image,rewrite-timestamp=true", "set SOURCE_DATE_EPOCH"),
     ] {
         let text = build(&host, &[output], &[]).fails(125);

@@ -3,28 +3,28 @@
 
 use std::process::Stdio;
 
-use crate::support::{self, Done, Host};
+use crate::support::{self, CommandOutput, TestHost};
 
-fn build(host: &Host, args: &[&str]) -> Done {
+fn build(host: &TestHost, args: &[&str]) -> CommandOutput {
     let mut all = vec!["build", "--network", "none", "--progress", "plain"];
     all.extend_from_slice(args);
     host.hoist(&all)
 }
 
-fn ready() -> Host {
-    let host = Host::new();
+fn ready() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host
 }
 
-fn read(host: &Host, image: &str, file: &str) -> String {
+fn read(host: &TestHost, image: &str, file: &str) -> String {
     host.hoist(&["run", "--rm", "--network", "none", image, "cat", file]).ok()
 }
 
 /// A server that is stopped at the end of the test.
-struct Server(std::process::Child);
+struct ServerProcess(std::process::Child);
 
-impl Drop for Server {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -32,13 +32,13 @@ impl Drop for Server {
 }
 
 /// Runs a server in the host's namespace.
-fn serve(host: &Host, program: &str, args: &[&str]) -> Server {
+fn serve(host: &TestHost, program: &str, args: &[&str]) -> ServerProcess {
     let mut command = host.command(program);
-    Server(command.args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the server starts"))
+    ServerProcess(command.args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the server starts"))
 }
 
 /// Creates a repository with two commits, a branch, a tag and a submodule; returns the first commit.
-fn repository(host: &Host) -> String {
+fn repository(host: &TestHost) -> String {
     let script = "set -e; export GIT_CONFIG_GLOBAL=/dev/null GIT_AUTHOR_DATE=2020-01-01T00:00:00Z \
         GIT_COMMITTER_DATE=2020-01-01T00:00:00Z GIT_AUTHOR_NAME=t GIT_AUTHOR_EMAIL=t@t GIT_COMMITTER_NAME=t \
         GIT_COMMITTER_EMAIL=t@t\n\
@@ -50,7 +50,7 @@ fn repository(host: &Host) -> String {
     std::fs::read_to_string(host.path().join("first")).expect("the commit").trim().to_owned()
 }
 
-fn git_daemon(host: &Host) -> Server {
+fn git_daemon(host: &TestHost) -> ServerProcess {
     let base = host.path().join("repos").display().to_string();
     let server = serve(
         host,
@@ -63,7 +63,7 @@ fn git_daemon(host: &Host) -> Server {
 }
 
 #[test]
-fn repositories_are_added() {
+fn add_fetches_git_repositories() {
     let host = ready();
     let first = repository(&host);
     let _server = git_daemon(&host);
@@ -121,7 +121,7 @@ fn repositories_are_added() {
 }
 
 #[test]
-fn repositories_and_addresses_are_contexts() {
+fn git_repositories_and_urls_work_as_contexts() {
     let host = ready();
     repository(&host);
     let _git = git_daemon(&host);
@@ -231,7 +231,7 @@ fn archives_of_every_kind_are_unpacked() {
 }
 
 #[test]
-fn results_go_to_registries_and_bases_come_from_them() {
+fn builds_push_to_registries_and_pull_base_images() {
     let mut host = ready();
     let registry = host.registry_with_login("me", "secret");
     let name = format!("{registry}/app:1");
@@ -306,7 +306,7 @@ fn results_go_to_registries_and_bases_come_from_them() {
 }
 
 #[test]
-fn limits_and_entitlements() {
+fn builds_enforce_limits_and_entitlements() {
     let host = ready();
     let see = "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max 2>/dev/null | head -n1 > /limit; \
         cat /sys/fs/cgroup/cpu/cpu.shares /sys/fs/cgroup/cpu.weight 2>/dev/null | head -n1 > /shares; nproc > /cpus";

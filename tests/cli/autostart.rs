@@ -8,9 +8,9 @@ use std::{
 const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
 
 /// The data and run roots of a test; dropping them ends the daemon that was started there.
-struct Roots(tempfile::TempDir);
+struct TestRoots(tempfile::TempDir);
 
-impl Roots {
+impl TestRoots {
     fn new() -> Self {
         Self(tempfile::Builder::new().prefix("hoist-test-").tempdir().expect("a temporary directory"))
     }
@@ -39,7 +39,7 @@ impl Roots {
     }
 }
 
-impl Drop for Roots {
+impl Drop for TestRoots {
     fn drop(&mut self) {
         let Some(pid) = self.pid() else { return };
         let _ = Command::new("kill").args(["-9", &pid]).status();
@@ -62,7 +62,7 @@ fn text(output: &Output) -> (i32, String, String) {
 
 #[test]
 fn a_command_starts_the_daemon_and_the_next_one_finds_it() {
-    let roots = Roots::new();
+    let roots = TestRoots::new();
     let (code, out, err) = text(&roots.hoist(&["ps", "-q"]).output().unwrap());
     assert_eq!((code, out.as_str(), err.as_str()), (0, "", ""));
     let first = roots.pid().unwrap();
@@ -73,8 +73,8 @@ fn a_command_starts_the_daemon_and_the_next_one_finds_it() {
 }
 
 #[test]
-fn commands_at_the_same_time_start_one_daemon() {
-    let roots = Roots::new();
+fn concurrent_commands_start_only_one_daemon() {
+    let roots = TestRoots::new();
     let children: Vec<_> = (0..4)
         .map(|_| {
             roots
@@ -93,7 +93,7 @@ fn commands_at_the_same_time_start_one_daemon() {
 
 #[test]
 fn the_daemon_holds_none_of_the_callers_pipes_open() {
-    let roots = Roots::new();
+    let roots = TestRoots::new();
     // `cat` ends only when no process holds the writing end of descriptor 9 any more.
     let script = "{ \"$@\" ps -q; } 9>&1 | cat";
     let hoist = roots.hoist(&[]);
@@ -107,8 +107,8 @@ fn the_daemon_holds_none_of_the_callers_pipes_open() {
 }
 
 #[test]
-fn a_daemon_that_cannot_start_says_why() {
-    let roots = Roots::new();
+fn daemon_start_failure_is_reported_with_its_cause() {
+    let roots = TestRoots::new();
     std::fs::create_dir(roots.path().join("run")).unwrap();
     std::fs::write(roots.path().join("data"), "a file where a directory is needed").unwrap();
     let (code, out, err) = text(&roots.hoist(&["ps"]).output().unwrap());

@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
-use crate::support::{HOIST, Host};
+use crate::support::{HOIST, TestHost};
 
 /// Returns the candidates that bash would show for this line.
-fn bash(host: &Host, line: &str) -> Vec<String> {
+fn bash(host: &TestHost, line: &str) -> Vec<String> {
     let script = host.hoist(&["completion", "bash"]).ok();
     host.write("completion.bash", &script);
     // The script calls the program by the name that was typed.
@@ -18,8 +18,8 @@ fn bash(host: &Host, line: &str) -> Vec<String> {
 }
 
 #[test]
-fn bash_offers_commands_flags_and_names() {
-    let host = Host::new();
+fn bash_completes_commands_flags_and_names() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "web-1", "busybox"]).ok();
     host.hoist(&["run", "-d", "--name", "web-2", "busybox", "sleep", "1000"]).ok();
@@ -49,7 +49,7 @@ fn bash_offers_commands_flags_and_names() {
 }
 
 /// Returns a shell that finds the program by its name.
-fn shell(host: &Host, name: &str) -> Command {
+fn shell(host: &TestHost, name: &str) -> Command {
     let mut command = host.command(name);
     let beside = std::path::Path::new(HOIST).parent().unwrap();
     let path = format!("{}:{}", beside.display(), std::env::var("PATH").unwrap());
@@ -58,7 +58,7 @@ fn shell(host: &Host, name: &str) -> Command {
 }
 
 /// Returns fish's candidates for a line, with their descriptions.
-fn fish(host: &Host, line: &str) -> Vec<String> {
+fn fish(host: &TestHost, line: &str) -> Vec<String> {
     let run = "source completion.fish; complete -C $argv[1]";
     let said = shell(host, "fish").args(["--no-config", "-c", run, line]).output().unwrap();
     let said = String::from_utf8(said.stdout).unwrap();
@@ -68,7 +68,7 @@ fn fish(host: &Host, line: &str) -> Vec<String> {
 }
 
 /// Types lines into an interactive zsh and returns everything that it shows.
-fn zsh(host: &Host, lines: &[&str]) -> String {
+fn zsh(host: &TestHost, lines: &[&str]) -> String {
     let run = r#"
         zmodload zsh/zpty
         zpty -b typed zsh -f -i
@@ -88,8 +88,8 @@ fn zsh(host: &Host, lines: &[&str]) -> String {
 }
 
 #[test]
-fn fish_and_zsh_offer_the_same() {
-    let host = Host::new();
+fn fish_and_zsh_complete_like_bash() {
+    let host = TestHost::new();
     host.busybox();
     for name in ["web-1", "web-2", "other"] {
         host.hoist(&["create", "--name", name, "busybox"]).ok();
@@ -113,8 +113,8 @@ fn fish_and_zsh_offer_the_same() {
 }
 
 #[test]
-fn other_shells_ask_the_same() {
-    let host = Host::new();
+fn complete_command_returns_candidates_for_other_shells() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "box", "busybox"]).ok();
     let said = host.hoist(&["__complete", "rm", ""]).ok();

@@ -5,16 +5,16 @@ use std::{
     process::{Child, Stdio},
 };
 
-use crate::support::{self, HOIST, Host, run, wait_until};
+use crate::support::{self, HOIST, TestHost, run, wait_until};
 
 /// A command in the background; its output is written to a file in the test's directory.
-struct Running {
+struct BackgroundCommand {
     child: Child,
     log: std::path::PathBuf,
 }
 
-impl Running {
-    fn new(host: &Host, args: &[&str]) -> Self {
+impl BackgroundCommand {
+    fn new(host: &TestHost, args: &[&str]) -> Self {
         let log = host.path().join(format!("{}.log", args.join("-").replace('/', "_")));
         let file = File::create(&log).unwrap();
         let mut command = host.command(HOIST);
@@ -32,7 +32,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for BackgroundCommand {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -41,7 +41,7 @@ impl Drop for Running {
 
 #[test]
 fn a_job_runs_again_at_each_up_in_its_own_container() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -59,7 +59,7 @@ services:
     let id = || host.hoist(&["inspect", "-f", "{{.Id}}", "again-job-1"]).ok();
     host.hoist(&["up", "-d"]).ok();
     let first = id();
-    // More often than the number of ended tasks that are remembered.
+    // More often than the task history limit.
     for _ in 0..7 {
         let done = host.hoist(&["up", "-d"]);
         assert!(done.stderr.contains("job-1  Starting") && !done.stderr.contains("Creating"), "{}", done.stderr);
@@ -72,8 +72,8 @@ services:
 }
 
 #[test]
-fn the_foreground_shows_each_line_and_each_end_once() {
-    let host = Host::new();
+fn foreground_up_prints_each_log_line_and_exit_once() {
+    let host = TestHost::new();
     host.busybox();
     host.write("compose.yaml", "name: job\nservices:\n  job: {image: busybox, command: echo hello}\n");
     for _ in 0..5 {
@@ -104,14 +104,14 @@ services:
 }
 
 #[test]
-fn wait_means_up_to_stay() {
-    let host = Host::new();
+fn wait_succeeds_only_when_services_stay_up() {
+    let host = TestHost::new();
     host.busybox();
     let file =
         |web: &str| format!("name: up\nservices:\n  web:\n    image: busybox\n    stop_grace_period: 0s\n    {web}\n");
     host.write("compose.yaml", &file("command: sh -c 'echo no config; exit 3'\n    restart: always"));
     let error = host.hoist(&["up", "-d", "--wait"]).fails(1);
-    assert!(error.contains("web has ended 3 times, last with 3"), "{error}");
+    assert!(error.contains("web has exited 3 times, most recently with code 3"), "{error}");
     assert!(error.contains("up-web-1 | no config"), "its last lines: {error}");
     host.write("compose.yaml", &file("command: sh -c 'exit 4'"));
     assert!(host.hoist(&["up", "-d", "--wait"]).fails(1).contains("exited (4)"));
@@ -137,8 +137,8 @@ fn wait_means_up_to_stay() {
 }
 
 #[test]
-fn flags_are_understood_as_people_type_them() {
-    let host = Host::new();
+fn common_flag_spellings_are_accepted() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -164,8 +164,8 @@ fn flags_are_understood_as_people_type_them() {
 }
 
 #[test]
-fn a_command_is_about_the_services_that_it_names() {
-    let host = Host::new();
+fn commands_affect_only_the_named_services() {
+    let host = TestHost::new();
     host.busybox();
     // One service is in a profile, one cannot be started, and one is linked to before it exists.
     host.write(
@@ -209,7 +209,7 @@ networks: {back: , front: , side: }
 
 #[test]
 fn logs_are_followed_through_restarts() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -221,8 +221,8 @@ services:
 ",
     );
     host.hoist(&["up", "-d"]).ok();
-    let one = Running::new(&host, &["compose", "logs", "-f", "test"]);
-    let all = Running::new(&host, &["compose", "logs", "-f"]);
+    let one = BackgroundCommand::new(&host, &["compose", "logs", "-f", "test"]);
+    let all = BackgroundCommand::new(&host, &["compose", "logs", "-f"]);
     for starts in 1..=4 {
         one.says(starts, "begin");
         all.says(starts, "begin");
@@ -238,8 +238,8 @@ services:
 }
 
 #[test]
-fn watch_goes_by_the_builds_ignore_file_and_starts_what_a_mistake_has_ended() {
-    let host = Host::new();
+fn watch_honours_dockerignore_and_restarts_crashed_services() {
+    let host = TestHost::new();
     host.busybox();
     host.write("app/docker/Dockerfile", "FROM busybox\nWORKDIR /app\nCOPY . .\n");
     host.write("app/docker/Dockerfile.dockerignore", "secret\n");
@@ -258,7 +258,7 @@ services:
     );
     let compose = |args: &[&str]| host.hoist(&[&["compose", "-f", "app/compose.yaml"], args].concat());
     compose(&["up", "-d", "--build"]).ok();
-    let watch = Running::new(&host, &["watch", "--no-up", "-f", "app/compose.yaml"]);
+    let watch = BackgroundCommand::new(&host, &["watch", "--no-up", "-f", "app/compose.yaml"]);
     watch.says(1, "enabled");
     host.write("app/secret", "x");
     host.write("app/public", "x");
@@ -281,7 +281,7 @@ services:
 
 #[test]
 fn a_published_project_runs_elsewhere() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     host.write("shop/common.yaml", "services: {base: {env_file: common.env}}");
@@ -324,8 +324,8 @@ services:
 }
 
 #[test]
-fn services_can_use_the_daemon_and_be_managed_by_other_programs() {
-    let host = Host::new();
+fn services_support_use_api_socket_and_providers() {
+    let host = TestHost::new();
     host.busybox();
     let calls = host.path().join("calls");
     let provider = host.write(

@@ -2,16 +2,16 @@
 
 use std::{io::Write, process::Stdio};
 
-use crate::support::{self, Host, run, wait_until};
+use crate::support::{self, TestHost, run, wait_until};
 
 /// Returns the exit code, standard output and standard error.
-fn said(host: &Host, args: &[&str]) -> String {
+fn said(host: &TestHost, args: &[&str]) -> String {
     let done = host.hoist(args);
     format!("exit code: {}\n----- stdout -----\n{}\n----- stderr -----\n{}", done.code, done.stdout, done.stderr)
 }
 
 /// Replaces ids, times and the test's own directory, which differ each time.
-fn settings(host: &Host) -> insta::Settings {
+fn settings(host: &TestHost) -> insta::Settings {
     let mut settings = insta::Settings::clone_current();
     settings.add_filter(&host.path().display().to_string(), "[ROOT]");
     settings.add_filter(r"\b[0-9a-f]{64}\b", "[ID]");
@@ -23,8 +23,8 @@ fn settings(host: &Host) -> insta::Settings {
 }
 
 #[test]
-fn exit_codes_and_streams_are_the_containers() {
-    let host = Host::new();
+fn run_forwards_the_container_exit_code_and_streams() {
+    let host = TestHost::new();
     host.busybox();
     settings(&host).bind(|| {
         insta::assert_snapshot!("run_echo", said(&host, &["run", "--rm", "busybox", "echo", "hi"]));
@@ -46,8 +46,8 @@ fn exit_codes_and_streams_are_the_containers() {
 }
 
 #[test]
-fn standard_input_is_passed_on_to_its_end() {
-    let host = Host::new();
+fn stdin_is_forwarded_until_eof() {
+    let host = TestHost::new();
     host.busybox();
     let mut child = host
         .command(support::HOIST)
@@ -66,7 +66,7 @@ fn standard_input_is_passed_on_to_its_end() {
 
 #[test]
 fn a_container_is_listed_inspected_used_and_removed() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let id = host
         .hoist(&[
@@ -109,8 +109,8 @@ fn a_container_is_listed_inspected_used_and_removed() {
 }
 
 #[test]
-fn logs_have_both_streams_and_can_be_cut() {
-    let host = Host::new();
+fn logs_separate_streams_and_support_tail_and_until() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "--name", "talk", "busybox", "sh", "-c", "for i in 1 2 3; do echo out $i; done; echo err >&2"])
         .ok();
@@ -127,8 +127,8 @@ fn logs_have_both_streams_and_can_be_cut() {
 }
 
 #[test]
-fn files_are_copied_in_and_out_under_dockers_names() {
-    let host = Host::new();
+fn cp_copies_files_in_and_out_with_docker_naming_rules() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "box", "busybox", "sleep", "1000"]).ok();
     host.write("tree/sub/file", "inside\n");
@@ -157,7 +157,7 @@ fn files_are_copied_in_and_out_under_dockers_names() {
 
 #[test]
 fn signals_reach_the_container() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let mut child = host
         .command(support::HOIST)
@@ -184,8 +184,8 @@ fn signals_reach_the_container() {
 }
 
 #[test]
-fn a_cid_file_holds_the_id_and_a_taken_one_stops_all() {
-    let host = Host::new();
+fn cidfile_gets_the_id_and_an_existing_file_aborts_the_run() {
+    let host = TestHost::new();
     host.busybox();
     let id = host.hoist(&["create", "--cidfile", "cid", "busybox", "true"]).ok();
     assert_eq!(std::fs::read_to_string(host.path().join("cid")).unwrap(), id.trim());
@@ -195,10 +195,10 @@ fn a_cid_file_holds_the_id_and_a_taken_one_stops_all() {
     assert!(!host.path().join("other").exists());
 }
 
-/// The reason why a container cannot start is reported, and clients that wait for its end are notified.
+/// The reason why a container cannot start is reported, and clients that wait for its exit are notified.
 #[test]
-fn what_cannot_start_is_told_to_both_clients() {
-    let host = Host::new();
+fn start_failure_is_reported_to_both_clients() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "web", "busybox", "sleep", "1000"]).ok();
     let docker = |args: &[&str]| host.other("docker", args);
@@ -246,7 +246,7 @@ fn a_container_continues_from_a_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_with_unusable_criu_is_refused_and_the_container_runs_on() {
+fn checkpoint_with_unusable_criu_is_refused_and_container_keeps_running() {
     checkpoint_counter(|host| {
         host.break_criu();
         let error = host.other("docker", &["checkpoint", "create", "box", "one"]).fails(1);
@@ -256,8 +256,8 @@ fn a_checkpoint_with_unusable_criu_is_refused_and_the_container_runs_on() {
 }
 
 /// Runs `step` on the container `box`, and checks that it then continues to count where it was.
-fn checkpoint_counter(step: impl FnOnce(&Host)) {
-    let host = Host::new();
+fn checkpoint_counter(step: impl FnOnce(&TestHost)) {
+    let host = TestHost::new();
     host.busybox();
     let count = "i=0; while true; do i=$((i+1)); echo $i; sleep 0.1; done";
     host.hoist(&["run", "-d", "--name", "box", "busybox", "sh", "-c", count]).ok();
@@ -283,8 +283,8 @@ fn checkpoint_counter(step: impl FnOnce(&Host)) {
 }
 
 #[test]
-fn a_container_that_is_removed_at_its_end_syncs_nothing_and_can_be_restarted() {
-    let host = Host::new();
+fn auto_removed_container_uses_volatile_overlay_and_can_restart() {
+    let host = TestHost::new();
     host.busybox();
     let options = |flags: &[&str]| {
         host.hoist(&[&["run"], flags, &["busybox", "grep", "^overlay / ", "/proc/mounts"]].concat()).ok()

@@ -2,23 +2,23 @@
 
 use std::{os::unix::fs::PermissionsExt, process::Command};
 
-use crate::support::{Done, HOIST, Host, run};
+use crate::support::{CommandOutput, HOIST, TestHost, run};
 
 /// Runs `hoist` with the host's own helpers in its PATH.
-fn hoist(host: &Host, args: &[&str]) -> Done {
+fn hoist(host: &TestHost, args: &[&str]) -> CommandOutput {
     let path = format!("{}:{}", host.path().join("bin").display(), std::env::var("PATH").unwrap_or_default());
     let command: &mut Command = &mut host.command(HOIST);
     run(command.args(args).env("PATH", path))
 }
 
 /// Makes `config.json` name a helper for the registry.
-fn with_helper(host: &Host, registry: &str, name: &str) {
+fn with_helper(host: &TestHost, registry: &str, name: &str) {
     host.write(".docker/config.json", &format!(r#"{{"credHelpers":{{"{registry}":"{name}"}},"auths":null}}"#));
 }
 
 #[test]
-fn a_build_asks_the_helper_of_each_registry_that_it_meets() {
-    let mut host = Host::new();
+fn build_calls_the_credential_helper_of_each_registry() {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry_with_login("me", "secret");
     // The helper does not read its input, and records each call.
@@ -48,8 +48,8 @@ fn a_build_asks_the_helper_of_each_registry_that_it_meets() {
 }
 
 #[test]
-fn public_images_need_no_helper() {
-    let mut host = Host::new();
+fn public_images_need_no_credential_helper() {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     let image = format!("{registry}/public:1");

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use crate::support::{HOIST, Host};
+use crate::support::{HOIST, TestHost};
 
 #[test]
 fn services_of_inactive_profiles_keep_their_containers_and_volumes() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -33,7 +33,7 @@ volumes: {cache: {}, data: {}}
 
 #[test]
 fn the_data_root_of_docker_is_refused() {
-    let host = Host::new();
+    let host = TestHost::new();
     let container = host.write(&format!("docker/containers/{}/config.v2.json", "a1".repeat(32)), "{}");
     host.write("docker/volumes/metadata.db", "");
     let root = host.path().join("docker").display().to_string();
@@ -46,7 +46,7 @@ fn the_data_root_of_docker_is_refused() {
 
 #[test]
 fn a_container_with_an_unreadable_record_keeps_its_files() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     let id = host.hoist(&["run", "-d", "busybox", "echo", "only copy"]).ok();
     host.hoist(&["wait", id.trim()]).ok();
@@ -63,7 +63,7 @@ fn a_container_with_an_unreadable_record_keeps_its_files() {
 
 #[test]
 fn services_that_share_a_new_volume_all_see_its_whole_content() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write("many/Dockerfile", "FROM busybox\nRUN mkdir /d && cd /d && seq 2000 | xargs touch\n");
     host.hoist(&["build", "-t", "many", "many"]).ok();

@@ -1,6 +1,6 @@
 //! Every compose file under `examples/` runs unchanged.
 
-use crate::support::{self, Host};
+use crate::support::{self, TestHost};
 
 fn file(name: &str) -> String {
     format!("{}/examples/{name}/compose.yaml", env!("CARGO_MANIFEST_DIR"))
@@ -25,8 +25,8 @@ fn every_example_is_a_valid_file() {
 }
 
 #[test]
-fn scale_answers_from_three_workers() {
-    let host = Host::new();
+fn scale_example_responds_from_three_workers() {
+    let host = TestHost::new();
     host.hoist(&["up", "-d", "--wait", "-f", &file("scale")]).ok();
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..60 {
@@ -43,8 +43,8 @@ fn scale_answers_from_three_workers() {
 }
 
 #[test]
-fn files_shows_configs_and_secrets() {
-    let host = Host::new();
+fn files_example_shows_configs_and_secrets() {
+    let host = TestHost::new();
     let mut up = host.command(support::HOIST);
     support::run(up.args(["up", "-d", "-f", &file("files")]).env("TOKEN", "sesame").env("GREETING", "ahoy")).ok();
     let page = host.get("http://127.0.0.1:8082/");

@@ -3,11 +3,11 @@
 
 use serde_json::Value;
 
-use crate::support::{Done, Host};
+use crate::support::{CommandOutput, TestHost};
 
 /// Creates a host whose registry has `app:1-amd64`, and the same image as `other/arm:1` in another repository.
-fn ready() -> (Host, String) {
-    let mut host = Host::new();
+fn ready() -> (TestHost, String) {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     for name in ["app:1-amd64", "other/arm:1"] {
@@ -19,11 +19,11 @@ fn ready() -> (Host, String) {
     (host, registry)
 }
 
-fn manifest(host: &Host, args: &[&str]) -> Done {
+fn manifest(host: &TestHost, args: &[&str]) -> CommandOutput {
     host.hoist(&[&["manifest"], args].concat())
 }
 
-fn docker(host: &Host, args: &[&str]) -> Done {
+fn docker(host: &TestHost, args: &[&str]) -> CommandOutput {
     host.other("docker", &[&["manifest"], args].concat())
 }
 
@@ -32,7 +32,7 @@ fn json(text: &str) -> Value {
 }
 
 #[test]
-fn a_list_is_made_annotated_pushed_and_forgotten() {
+fn manifest_list_is_created_annotated_pushed_and_removed() {
     let (host, registry) = ready();
     let (list, amd, arm) =
         (format!("{registry}/app:1"), format!("{registry}/app:1-amd64"), format!("{registry}/other/arm:1"));
@@ -82,7 +82,7 @@ fn a_list_is_made_annotated_pushed_and_forgotten() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_manifest_operations_are_refused() {
     let (host, registry) = ready();
     let (list, amd) = (format!("{registry}/app:1"), format!("{registry}/app:1-amd64"));
     let missing = manifest(&host, &["inspect", &format!("{registry}/app:none")]).fails(1);
@@ -111,8 +111,8 @@ fn what_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_name_keeps_its_platforms_and_dockers_own_client_sees_them() {
-    let host = Host::new();
+fn tag_keeps_all_platforms_and_docker_cli_sees_them() {
+    let host = TestHost::new();
     host.write("context/Dockerfile", "FROM scratch\nARG TARGETARCH\nCOPY $TARGETARCH /arch\n");
     for arch in ["amd64", "arm64", "s390x"] {
         host.write(&format!("context/{arch}"), arch);
@@ -150,7 +150,7 @@ fn a_name_keeps_its_platforms_and_dockers_own_client_sees_them() {
     assert!(lacks.contains("multi:1 has no image for linux/arm64; it offers linux/amd64, linux/s390x"), "{lacks}");
     for command in ["save", "rmi", "history", "push"] {
         let wrong = host.hoist(&[command, "--platform", "bogus", "multi:1"]).fails(1);
-        assert!(wrong.contains("invalid platform \"bogus\": want os[/architecture[/variant]]"), "{wrong}");
+        assert!(wrong.contains("invalid platform \"bogus\": expected os[/architecture[/variant]]"), "{wrong}");
     }
     host.hoist(&["rmi", "multi:1"]).ok();
     docker(&["load", "-i", "arm64.tar"]).ok();

@@ -21,7 +21,7 @@ fn hoist(args: &[&str]) -> String {
 }
 
 #[test]
-fn help_teaches() {
+fn help_output_matches_snapshots() {
     insta::assert_snapshot!("help", hoist(&["--help"]));
     insta::assert_snapshot!("help_ps", hoist(&["ps", "--help"]));
     insta::assert_snapshot!("help_run", hoist(&["run", "--help"]));
@@ -80,7 +80,7 @@ fn every_command_has_help_with_an_example() {
 }
 
 #[test]
-fn what_is_mistyped_is_named_and_something_near_is_offered() {
+fn typos_are_reported_with_suggestions() {
     let cases: [&[&str]; 16] = [
         &["psuh"],
         &["frobnicate"],
@@ -104,7 +104,7 @@ fn what_is_mistyped_is_named_and_something_near_is_offered() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_with_125_before_anything_happens() {
+fn invalid_arguments_exit_with_125_before_any_action() {
     let cases: [&[&str]; 15] = [
         &["run", "--memory", "lots", "x"],
         &["run", "--cpus", "many", "x"],
@@ -128,7 +128,7 @@ fn what_cannot_be_is_refused_with_125_before_anything_happens() {
 }
 
 #[test]
-fn a_daemon_that_cannot_be_reached_is_named() {
+fn unreachable_daemon_is_named_in_the_error() {
     let cases: [&[&str]; 4] =
         [&["ps"], &["-H", "npipe://host", "ps"], &["-H", "tcp://127.0.0.1:1", "ps"], &["run", "busybox"]];
     let said: Vec<String> = cases.iter().map(|args| format!("$ hoist {}\n{}\n", args.join(" "), hoist(args))).collect();
@@ -136,7 +136,7 @@ fn a_daemon_that_cannot_be_reached_is_named() {
 }
 
 #[test]
-fn completion_scripts_are_made_for_each_shell() {
+fn completion_scripts_are_generated_for_each_shell() {
     for (shell, mark) in [("bash", "complete -F _hoist"), ("zsh", "#compdef hoist"), ("fish", "complete -c hoist")] {
         let script = hoist(&["completion", shell]);
         assert!(script.starts_with("exit code: 0") && script.contains(mark), "{shell}");
@@ -144,7 +144,7 @@ fn completion_scripts_are_made_for_each_shell() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_error_message() {
+fn closed_output_pipe_prints_no_error() {
     let output = Command::new("bash")
         .args(["-c", "set -o pipefail; \"$0\" completion bash | head -c 10 >/dev/null", env!("CARGO_BIN_EXE_hoist")])
         .output()

@@ -1,13 +1,13 @@
 //! Images, networks, volumes and the system from the command line with a real daemon.
 
-use crate::support::{self, Host, run};
+use crate::support::{self, TestHost, run};
 
-fn said(host: &Host, args: &[&str]) -> String {
+fn said(host: &TestHost, args: &[&str]) -> String {
     let done = host.hoist(args);
     format!("exit code: {}\n----- stdout -----\n{}\n----- stderr -----\n{}", done.code, done.stdout, done.stderr)
 }
 
-fn settings(host: &Host) -> insta::Settings {
+fn settings(host: &TestHost) -> insta::Settings {
     let mut settings = insta::Settings::clone_current();
     settings.add_filter(&host.path().display().to_string(), "[ROOT]");
     settings.add_filter(r"\b[0-9a-f]{64}\b", "[ID]");
@@ -20,7 +20,7 @@ fn settings(host: &Host) -> insta::Settings {
 
 #[test]
 fn images_are_imported_tagged_saved_loaded_and_removed() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["tag", "busybox", "mine:1"]).ok();
     host.hoist(&["save", "-o", "all.tar", "mine:1"]).ok();
@@ -48,8 +48,8 @@ fn images_are_imported_tagged_saved_loaded_and_removed() {
 }
 
 #[test]
-fn networks_and_volumes_are_made_used_and_removed() {
-    let host = Host::new();
+fn networks_and_volumes_are_created_used_and_removed() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "--subnet", "10.77.0.0/24", "--label", "a=b", "back"]).ok();
     host.hoist(&["volume", "create", "--label", "a=b", "data"]).ok();
@@ -97,8 +97,8 @@ fn networks_and_volumes_are_made_used_and_removed() {
 }
 
 #[test]
-fn the_system_is_described() {
-    let host = Host::new();
+fn version_info_df_and_events_describe_the_system() {
+    let host = TestHost::new();
     host.busybox();
     assert_eq!(host.hoist(&["version", "-f", "{{.Server.Os}}"]).ok(), "linux\n");
     let info = host.hoist(&["info"]).ok();
@@ -121,8 +121,8 @@ fn the_system_is_described() {
 }
 
 #[test]
-fn a_pull_from_a_registry_shows_the_name_and_near_names_when_there_is_none() {
-    let mut host = Host::new();
+fn pull_prints_the_name_and_suggests_similar_names_when_missing() {
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry();
     let name = format!("{registry}/team/busybox:1");
@@ -139,8 +139,8 @@ fn a_pull_from_a_registry_shows_the_name_and_near_names_when_there_is_none() {
 }
 
 #[test]
-fn what_happens_is_told_once_and_as_it_was() {
-    let host = Host::new();
+fn events_are_emitted_once_and_commit_records_the_container() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "web", "busybox", "sleep", "1000"]).ok();
     host.hoist(&["network", "create", "back"]).ok();
@@ -172,8 +172,8 @@ fn what_happens_is_told_once_and_as_it_was() {
 }
 
 #[test]
-fn templates_see_what_docker_s_client_shows_them() {
-    let host = Host::new();
+fn format_templates_have_the_same_fields_as_docker_cli() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "--label", "a=b", "back"]).ok();
     host.hoist(&["volume", "create", "data"]).ok();
@@ -214,8 +214,8 @@ fn templates_see_what_docker_s_client_shows_them() {
 }
 
 #[test]
-fn an_archive_is_imported_from_an_address_and_names_are_checked() {
-    let host = Host::new();
+fn import_accepts_a_url_and_validates_names() {
+    let host = TestHost::new();
     host.busybox();
     let mut server = host.command("python3");
     server.args(["-m", "http.server", "--bind", "127.0.0.1", "8000"]);
@@ -241,8 +241,8 @@ fn an_archive_is_imported_from_an_address_and_names_are_checked() {
 }
 
 #[test]
-fn commands_end_with_docker_s_codes() {
-    let host = Host::new();
+fn exit_codes_match_docker() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["create", "--name", "web", "busybox"]).ok();
     // Too few or too many arguments, and requests that the daemon refuses; `run` has its own exit codes.
@@ -265,8 +265,8 @@ fn commands_end_with_docker_s_codes() {
 }
 
 #[test]
-fn what_a_cluster_has_is_inspected_by_name_alone() {
-    let host = Host::new();
+fn inspect_finds_cluster_objects_by_name() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["inspect", "--type", "service", "web"]).fails(1);
     host.hoist(&["inspect", "web"]).fails(1);

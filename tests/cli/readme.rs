@@ -7,55 +7,55 @@
 use std::fs;
 
 /// A line of the table "Use it", identified by its first column.
-struct Line {
+struct UsageTableRow {
     to: &'static str,
     /// Everything in backticks in its second column, in order.
     says: &'static [&'static str],
-    typed: Typed,
+    typed: RowRunner,
 }
 
 /// The way in which the commands are run; the functions get the texts from the page.
 #[derive(Clone, Copy)]
-enum Typed {
+enum RowRunner {
     /// On a machine with a daemon.
-    At(fn(&Person<'_>, &[&str])),
+    At(fn(&ShellUser<'_>, &[&str])),
     /// In a lab on that machine.
-    Lab(fn(&Lab, &[&str])),
+    Lab(fn(&TestLab, &[&str])),
 }
-use Typed::{At, Lab as InLab};
+use RowRunner::{At, Lab as InLab};
 
-use crate::support::{Done, HOIST, Host, lab::Lab, run, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, lab::TestLab, run, wait_until};
 
 /// In the order in which they are run.
-const LINES: &[Line] = &[
-    Line {
+const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
+    UsageTableRow {
         to: "run a compose file",
         says: &["hoist up", "hoist up -d --wait", "hoist down -v"],
         typed: At(compose_file),
     },
-    Line { to: "see what would change, and why", says: &["hoist up --dry-run"], typed: At(dry_run) },
-    Line {
+    UsageTableRow { to: "see what would change, and why", says: &["hoist up --dry-run"], typed: At(dry_run) },
+    UsageTableRow {
         to: "look at a project",
         says: &["hoist compose ps", "logs -f", "top", "stats", "events"],
         typed: At(project),
     },
-    Line {
+    UsageTableRow {
         to: "run containers without root, as on clusters with Apptainer",
         says: &["hoist apptainer exec --nv image.sif python3 train.py"],
         typed: At(apptainer),
     },
-    Line { to: "see what needs you, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
-    Line {
+    UsageTableRow { to: "see what needs you, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
+    UsageTableRow {
         to: "check a compose file",
         says: &["hoist compose config", "--format json", "--variables", "--hash '*'"],
         typed: At(config),
     },
-    Line {
+    UsageTableRow {
         to: "build images",
         says: &["hoist build -t app .", "docker build", "hoist builder prune"],
         typed: At(build),
     },
-    Line {
+    UsageTableRow {
         to: "share GPU machines",
         says: &[
             "hoist job submit --gpus 2 --time 4h trainer python train.py",
@@ -66,39 +66,39 @@ const LINES: &[Line] = &[
         ],
         typed: At(jobs),
     },
-    Line {
+    UsageTableRow {
         to: "have a container go on later where it was",
         says: &["hoist checkpoint create web noon", "hoist start --checkpoint noon web"],
         typed: At(checkpoint),
     },
-    Line { to: "run one container", says: &["hoist run --rm -it busybox"], typed: At(run_one) },
-    Line {
+    UsageTableRow { to: "run one container", says: &["hoist run --rm -it busybox"], typed: At(run_one) },
+    UsageTableRow {
         to: "keep images of several platforms",
         says: &["hoist pull --platform linux/arm64 debian:12", "images --tree", "save", "push", "rmi", "--platform"],
         typed: At(platforms),
     },
-    Line {
+    UsageTableRow {
         to: "everything Docker's command line does",
         says: &["hoist ps", "images", "exec", "logs", "cp", "network", "volume"],
         typed: At(as_docker),
     },
-    Line {
+    UsageTableRow {
         to: "use Docker's own clients",
         says: &["export DOCKER_HOST=unix:///run/hoist/hoist.sock"],
         typed: At(dockers_client),
     },
-    Line {
+    UsageTableRow {
         to: "talk to a daemon elsewhere",
         says: &["hoist context create far --docker host=tcp://…:2376,ca=…,cert=…,key=…", "hoist -c far ps"],
         typed: At(elsewhere),
     },
-    Line { to: "use the OCI runtime alone", says: &["hoist oci run …", "hoist-oci"], typed: At(oci) },
-    Line {
+    UsageTableRow { to: "use the OCI runtime alone", says: &["hoist oci run …", "hoist-oci"], typed: At(oci) },
+    UsageTableRow {
         to: "make a cluster",
         says: &["hoist swarm init", "hoist swarm join", "hoist up", "hoist service create -p 8080:80 …"],
         typed: At(cluster),
     },
-    Line {
+    UsageTableRow {
         to: "try a cluster on one machine",
         says: &["hoist lab up", "hoist -c lab-m1 node ls", "hoist lab kill w1", "hoist lab down"],
         typed: InLab(lab),
@@ -128,11 +128,11 @@ fn quoted(text: &str) -> Vec<&str> {
 }
 
 /// A user at a shell, in a directory with a project.
-struct Person<'a> {
-    host: &'a Host,
+struct ShellUser<'a> {
+    host: &'a TestHost,
 }
 
-impl Person<'_> {
+impl ShellUser<'_> {
     fn shell(&self, program: &str) -> std::process::Command {
         let mut command = self.host.command(program);
         let own = std::path::Path::new(HOIST).parent().expect("the program is in a directory").display().to_string();
@@ -141,12 +141,12 @@ impl Person<'_> {
         command
     }
 
-    fn types(&self, line: &str) -> Done {
+    fn types(&self, line: &str) -> CommandOutput {
         run(self.shell("sh").args(["-c", line]))
     }
 
     /// Runs a command in a terminal, and types `input` once it runs.
-    fn types_at_a_terminal(&self, line: &str, input: &str) -> Done {
+    fn types_at_a_terminal(&self, line: &str, input: &str) -> CommandOutput {
         let script = format!("(sleep 1; printf '{input}') | script -qec \"{line}\" /dev/null");
         run(self.shell("sh").args(["-c", &script]))
     }
@@ -168,7 +168,7 @@ impl Person<'_> {
     }
 }
 
-const PROJECT: &str = "name: demo
+const PROJECT_YAML: &str = "name: demo
 services:
   web:
     image: busybox
@@ -180,21 +180,21 @@ volumes: {data: {}}
 ";
 
 #[test]
-fn every_line_of_use_it_works() {
+fn every_command_in_the_usage_table_works() {
     let commands = page("docs/commands.md");
     let rows = rows(section(&commands, "Use it"));
     assert!(!rows.is_empty(), "docs/commands.md has no table under \"Use it\"");
     for (to, say) in &rows {
-        let line = LINES.iter().find(|line| line.to == *to);
+        let line = USAGE_TABLE_ROWS.iter().find(|line| line.to == *to);
         let line = line
             .unwrap_or_else(|| panic!("docs/commands.md tells how to {to:?}, and no test types it: add it to LINES"));
         assert_eq!(quoted(say), line.says, "docs/commands.md, {to:?}: the test types other commands");
     }
-    for line in LINES {
+    for line in USAGE_TABLE_ROWS {
         assert!(rows.iter().any(|(to, _)| *to == line.to), "docs/commands.md no longer tells how to {:?}", line.to);
     }
 
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     // The machine appears to have two GPUs and to reach Docker Hub.
     let hub = host.registry();
     let settings = serde_json::json!({
@@ -209,11 +209,11 @@ fn every_line_of_use_it_works() {
     host.hoist(&["build", "--platform", "linux/arm64", "-t", &debian, "hub"]).ok();
     host.hoist(&["push", &debian]).ok();
     host.hoist(&["rmi", &debian]).ok();
-    host.write("project/compose.yaml", PROJECT);
+    host.write("project/compose.yaml", PROJECT_YAML);
     host.write("project/Dockerfile", "FROM busybox\nCOPY page /page\n");
     host.write("project/page", "text\n");
-    let person = Person { host: &host };
-    for line in LINES {
+    let person = ShellUser { host: &host };
+    for line in USAGE_TABLE_ROWS {
         if let At(typed) = line.typed {
             typed(&person, line.says);
         }
@@ -221,41 +221,41 @@ fn every_line_of_use_it_works() {
 }
 
 #[test]
-fn the_lab_of_use_it_works() {
-    for line in LINES {
+fn lab_commands_in_the_usage_table_work() {
+    for line in USAGE_TABLE_ROWS {
         if let InLab(typed) = line.typed {
             // This runs `hoist lab up` with the test's own directory.
-            let lab = Lab::up(&[]);
+            let lab = TestLab::up(&[]);
             typed(&lab, line.says);
         }
     }
 }
 
 #[test]
-fn try_it_works() {
+fn readme_quick_start_works() {
     let readme = page("README.md");
     let section = section(&readme, "Try it");
-    const UP: &str = "cargo run -- up -f examples/hello/compose.yaml";
-    const CURL: &str = "curl http://127.0.0.1:8080/";
-    for said in [UP, CURL, "-d", "hoist down", "hoist down -v"] {
+    const UP_COMMAND: &str = "cargo run -- up -f examples/hello/compose.yaml";
+    const CURL_COMMAND: &str = "curl http://127.0.0.1:8080/";
+    for said in [UP_COMMAND, CURL_COMMAND, "-d", "hoist down", "hoist down -v"] {
         assert!(section.contains(said), "README.md, \"Try it\", no longer says {said:?}");
     }
-    let host = Host::new();
+    let host = TestHost::new();
     fs::create_dir(host.path().join("project")).unwrap();
-    let person = Person { host: &host };
-    let up = UP.replace("cargo run --", "hoist").replace("examples", &root("examples"));
-    person.interrupts(&up, |_| person.types(CURL).code == 0);
-    assert_ne!(person.types(CURL).code, 0, "Ctrl-C stops it");
+    let person = ShellUser { host: &host };
+    let up = UP_COMMAND.replace("cargo run --", "hoist").replace("examples", &root("examples"));
+    person.interrupts(&up, |_| person.types(CURL_COMMAND).code == 0);
+    assert_ne!(person.types(CURL_COMMAND).code, 0, "Ctrl-C stops it");
     let file = format!("-f {}", root("examples/hello/compose.yaml"));
     person.types(&format!("{up} -d")).ok();
     host.get("http://127.0.0.1:8080/");
     person.types(&format!("hoist down {file}")).ok();
-    assert_ne!(person.types(CURL).code, 0);
+    assert_ne!(person.types(CURL_COMMAND).code, 0);
     person.types(&format!("hoist down -v {file}")).ok();
 }
 
 #[test]
-fn all_pages_can_be_found_from_the_readme() {
+fn readme_links_to_all_doc_pages() {
     let readme = page("README.md");
     for page in fs::read_dir(root("docs")).unwrap() {
         let name = page.unwrap().file_name().to_string_lossy().into_owned();
@@ -267,9 +267,9 @@ fn all_pages_can_be_found_from_the_readme() {
     }
 }
 
-/// The README's few figures are copies, so they must change with the page that says how they were measured.
+/// The README's few measurements are copies, so they must change with the page that describes how they were taken.
 #[test]
-fn headline_figures_are_those_of_their_page() {
+fn readme_measurements_match_their_source_page() {
     let (readme, figures) = (page("README.md"), page("docs/figures.md"));
     let rows = rows(section(&readme, "What it costs"));
     assert!(!rows.is_empty(), "README.md has no figures");
@@ -283,7 +283,7 @@ fn root(path: &str) -> String {
     format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))
 }
 
-fn compose_file(person: &Person<'_>, says: &[&str]) {
+fn compose_file(person: &ShellUser<'_>, says: &[&str]) {
     person
         .interrupts(says[0], |said| said.contains("ready") && person.types("curl -s http://127.0.0.1:8080/").code == 0);
     person.types(says[1]).ok();
@@ -292,13 +292,13 @@ fn compose_file(person: &Person<'_>, says: &[&str]) {
     assert_eq!(person.types("hoist volume ls -q").ok(), "");
 }
 
-fn dry_run(person: &Person<'_>, says: &[&str]) {
+fn dry_run(person: &ShellUser<'_>, says: &[&str]) {
     let said = person.types(says[0]).ok();
     assert!(said.contains("web"), "{said}");
     assert_eq!(person.types("hoist ps -aq").ok(), "");
 }
 
-fn project(person: &Person<'_>, says: &[&str]) {
+fn project(person: &ShellUser<'_>, says: &[&str]) {
     person.types("hoist up -d --wait").ok();
     assert!(person.types(says[0]).ok().contains("demo-web-1"));
     person.interrupts(&format!("hoist compose {}", says[1]), |said| said.contains("ready"));
@@ -311,7 +311,7 @@ fn project(person: &Person<'_>, says: &[&str]) {
     person.types("hoist down -v").ok();
 }
 
-fn apptainer(person: &Person<'_>, says: &[&str]) {
+fn apptainer(person: &ShellUser<'_>, says: &[&str]) {
     person.host.write("python/python3", "#!/bin/sh\necho ran $*\n");
     person.host.write("python/Dockerfile", "FROM busybox\nCOPY --chmod=755 python3 /bin/\n");
     person.types("hoist build -q -t python ../python && hoist save -o ../python.tar python && hoist rmi python").ok();
@@ -321,12 +321,12 @@ fn apptainer(person: &Person<'_>, says: &[&str]) {
     fs::remove_file(person.host.path().join("project/image.sif")).unwrap();
 }
 
-fn dashboard(person: &Person<'_>, says: &[&str]) {
+fn dashboard(person: &ShellUser<'_>, says: &[&str]) {
     let link = person.types(says[0]).ok();
     assert!(person.types(&format!("curl -s '{}'", link.trim())).ok().contains("Signed in"), "{link}");
 }
 
-fn config(person: &Person<'_>, says: &[&str]) {
+fn config(person: &ShellUser<'_>, says: &[&str]) {
     let config = |flags: &str| person.types(&format!("{} {flags}", says[0])).ok();
     assert!(config("").contains("image: busybox"));
     assert!(config(says[1]).starts_with('{'));
@@ -334,7 +334,7 @@ fn config(person: &Person<'_>, says: &[&str]) {
     assert!(config(says[3]).starts_with("web "));
 }
 
-fn build(person: &Person<'_>, says: &[&str]) {
+fn build(person: &ShellUser<'_>, says: &[&str]) {
     person.types(says[0]).ok();
     assert_eq!(person.types("hoist run --rm app cat /page").ok(), "text\n");
     person.types(&format!("{} -t other .", says[1])).ok();
@@ -343,7 +343,7 @@ fn build(person: &Person<'_>, says: &[&str]) {
 }
 
 /// The image's `python` is a shell, which is enough for this training script.
-fn jobs(person: &Person<'_>, says: &[&str]) {
+fn jobs(person: &ShellUser<'_>, says: &[&str]) {
     person.host.write("project/trainer/Dockerfile", "FROM busybox\nCOPY --chmod=755 python /bin/\nCOPY train.py /\n");
     person.host.write("project/trainer/python", "#!/bin/sh\nexec sh \"$@\"\n");
     person.host.write("project/trainer/train.py", "echo trained; exec sleep 1000\n");
@@ -359,7 +359,7 @@ fn jobs(person: &Person<'_>, says: &[&str]) {
 }
 
 /// If CRIU is missing or not supported by the kernel, the error must name it.
-fn checkpoint(person: &Person<'_>, says: &[&str]) {
+fn checkpoint(person: &ShellUser<'_>, says: &[&str]) {
     let script = "i=0; while :; do i=$((i+1)); echo $i; sleep 1; done";
     person.types(&format!("hoist run -d --name web busybox sh -c '{script}'")).ok();
     let done = person.types(says[0]);
@@ -373,13 +373,13 @@ fn checkpoint(person: &Person<'_>, says: &[&str]) {
     person.types("hoist rm -f web").ok();
 }
 
-fn run_one(person: &Person<'_>, says: &[&str]) {
+fn run_one(person: &ShellUser<'_>, says: &[&str]) {
     let done = person.types_at_a_terminal(says[0], "echo $((40+2)); exit 5\\n");
     assert!(done.stdout.contains("42"), "{}", done.stdout);
     assert_eq!(done.code, 5);
 }
 
-fn platforms(person: &Person<'_>, says: &[&str]) {
+fn platforms(person: &ShellUser<'_>, says: &[&str]) {
     person.types(says[0]).ok();
     assert_eq!(person.types("hoist image inspect -f '{{.Architecture}}' debian:12").ok(), "arm64\n");
     assert!(person.types(&format!("hoist {}", says[1])).ok().contains("busybox"));
@@ -395,7 +395,7 @@ fn platforms(person: &Person<'_>, says: &[&str]) {
     person.types(&format!("hoist {} {} {native} 127.0.0.1:5000/app", says[4], says[5])).ok();
 }
 
-fn as_docker(person: &Person<'_>, says: &[&str]) {
+fn as_docker(person: &ShellUser<'_>, says: &[&str]) {
     person.types("hoist run -d --name web busybox sh -c 'echo hello; exec sleep 1000'").ok();
     assert!(person.types(says[0]).ok().contains("web"));
     assert!(person.types(&format!("hoist {}", says[1])).ok().contains("busybox"));
@@ -407,12 +407,12 @@ fn as_docker(person: &Person<'_>, says: &[&str]) {
     person.types("hoist rm -f web").ok();
 }
 
-fn dockers_client(person: &Person<'_>, says: &[&str]) {
+fn dockers_client(person: &ShellUser<'_>, says: &[&str]) {
     let export = says[0].replace("/run/hoist", &person.host.run_root().display().to_string());
     assert!(person.types(&format!("{export}; docker images")).ok().contains("busybox"));
 }
 
-fn elsewhere(person: &Person<'_>, says: &[&str]) {
+fn elsewhere(person: &ShellUser<'_>, says: &[&str]) {
     let script = "mkdir -p tls && cd tls
 openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=127.0.0.1 -days 2";
     person.types(script).ok();
@@ -427,7 +427,7 @@ openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /C
     assert!(said.contains("127.0.0.1:2376"), "{said}");
 }
 
-fn oci(person: &Person<'_>, says: &[&str]) {
+fn oci(person: &ShellUser<'_>, says: &[&str]) {
     person
         .types("mkdir -p box/rootfs && hoist create --name files busybox && hoist export files | tar -x -C box/rootfs")
         .ok();
@@ -440,7 +440,7 @@ fn oci(person: &Person<'_>, says: &[&str]) {
 }
 
 /// The lab covers a second machine. Without an address, joining reports that it is missing.
-fn cluster(person: &Person<'_>, says: &[&str]) {
+fn cluster(person: &ShellUser<'_>, says: &[&str]) {
     assert!(person.types(says[0]).ok().contains("join"));
     assert_ne!(person.types(says[1]).code, 0);
     person.types(&format!("{} -d --wait && hoist down -v", says[2])).ok();
@@ -450,7 +450,7 @@ fn cluster(person: &Person<'_>, says: &[&str]) {
     person.types("hoist service rm page && hoist swarm leave --force").ok();
 }
 
-fn lab(lab: &Lab, says: &[&str]) {
+fn lab(lab: &TestLab, says: &[&str]) {
     let typed = |line: &str| {
         let own = std::path::Path::new(HOIST).parent().expect("the program is in a directory").display().to_string();
         let path = format!("{own}:{}", std::env::var("PATH").unwrap_or_default());

@@ -2,10 +2,10 @@
 
 use std::{os::unix::fs::PermissionsExt, process::Command};
 
-use crate::support::{HOIST, Host, run, wait_until};
+use crate::support::{HOIST, TestHost, run, wait_until};
 
 #[test]
-fn a_settings_file_is_checked_by_name() {
+fn settings_validation_names_the_invalid_key() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("daemon.json");
     let validate = |text: &str, flags: &[&str]| {
@@ -34,7 +34,7 @@ fn a_settings_file_is_checked_by_name() {
 }
 
 #[test]
-fn defaults_for_containers_and_a_reload() {
+fn container_defaults_are_applied_and_reloaded() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("daemon.json");
     let settings = |label: &str| {
@@ -44,7 +44,7 @@ fn defaults_for_containers_and_a_reload() {
         )
     };
     std::fs::write(&path, settings("a=1")).unwrap();
-    let host = Host::with_flags(&["--config-file", path.to_str().unwrap()]);
+    let host = TestHost::with_flags(&["--config-file", path.to_str().unwrap()]);
     host.busybox();
     assert_eq!(host.hoist(&["run", "--rm", "busybox", "sh", "-c", "ulimit -n"]).ok(), "77\n");
     assert_eq!(host.hoist(&["run", "--rm", "--ulimit", "nofile=66", "busybox", "sh", "-c", "ulimit -n"]).ok(), "66\n");
@@ -69,8 +69,8 @@ fn defaults_for_containers_and_a_reload() {
 }
 
 #[test]
-fn log_details_and_the_first_size_of_a_terminal() {
-    let host = Host::new();
+fn log_details_and_initial_console_size_are_applied() {
+    let host = TestHost::new();
     host.busybox();
     let options = ["--log-opt", "labels=who", "--log-opt", "env=WHERE", "--label", "who=me", "-e", "WHERE=here, there"];
     host.hoist(&[&["run", "--name", "box"], &options[..], &["busybox", "echo", "line"]].concat()).ok();
@@ -86,8 +86,8 @@ fn log_details_and_the_first_size_of_a_terminal() {
 }
 
 #[test]
-fn the_socket_is_its_group_s() {
-    let host = Host::with_flags(&["--group", "adm"]);
+fn socket_belongs_to_the_configured_group() {
+    let host = TestHost::with_flags(&["--group", "adm"]);
     let mode = std::fs::metadata(host.socket()).unwrap();
     assert_eq!(mode.permissions().mode() & 0o777, 0o660);
     let group = run(Command::new("getent").args(["group", "adm"])).ok();
@@ -96,7 +96,7 @@ fn the_socket_is_its_group_s() {
 }
 
 /// Creates an authority, and certificates for the daemon and for clients.
-fn certificates(host: &Host) {
+fn certificates(host: &TestHost) {
     let script = r#"
 set -e
 mkdir -p tls other && cd tls
@@ -114,8 +114,8 @@ cp ../tls/ca.pem ca.pem
 }
 
 #[test]
-fn a_daemon_over_mutual_tls_and_contexts() {
-    let mut host = Host::new();
+fn daemon_is_reachable_over_mutual_tls_and_through_contexts() {
+    let mut host = TestHost::new();
     certificates(&host);
     let root = host.path().to_owned();
     let at = |name: &str| root.join(name).display().to_string();
@@ -178,7 +178,7 @@ fn a_daemon_over_mutual_tls_and_contexts() {
 }
 
 #[test]
-fn a_socket_from_the_service_manager() {
+fn daemon_supports_socket_activation() {
     // Does what systemd does for socket activation: passes a listening socket as descriptor 3, with two variables that
     // describe it.
     let script = r#"
@@ -192,7 +192,7 @@ os.set_inheritable(3, True)
 os.environ.update(LISTEN_FDS="1", LISTEN_PID=str(os.getpid()))
 os.execv(args[0], args)
 "#;
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.kill_daemon();
     let socket = host.path().join("activated.sock");
     let mut command = host.command("/usr/bin/python3");
@@ -209,7 +209,7 @@ os.execv(args[0], args)
 }
 
 #[test]
-fn metrics_the_default_network_and_namespaces() {
+fn metrics_default_network_and_namespace_settings_are_applied() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("daemon.json");
     let settings = r#"{"metrics-addr": "127.0.0.1:9323", "bip": "10.91.0.1/16", "fixed-cidr": "10.91.7.0/24",
@@ -217,7 +217,7 @@ fn metrics_the_default_network_and_namespaces() {
         "host-gateway-ips": ["192.0.2.7", "2001:db8::7"], "icc": false, "log-format": "json", "seccomp-profile": "unconfined",
         "default-network-opts": {"bridge": {"com.docker.network.driver.mtu": "1333"}}, "max-concurrent-uploads": 2}"#;
     std::fs::write(&path, settings).unwrap();
-    let host = Host::with_flags(&["--config-file", path.to_str().unwrap()]);
+    let host = TestHost::with_flags(&["--config-file", path.to_str().unwrap()]);
     host.busybox();
     let script =
         "cat /etc/hosts; ip addr show eth0; ip route; grep Seccomp: /proc/self/status; readlink /proc/self/ns/cgroup";
@@ -253,8 +253,8 @@ fn metrics_the_default_network_and_namespaces() {
 }
 
 #[test]
-fn networks_on_a_wire_and_from_a_configuration() {
-    let host = Host::new();
+fn macvlan_and_config_from_networks_work() {
+    let host = TestHost::new();
     host.busybox();
     host.other("ip", &["link", "add", "wire", "type", "veth", "peer", "name", "far"]).ok();
     for end in ["wire", "far"] {
@@ -287,8 +287,8 @@ fn networks_on_a_wire_and_from_a_configuration() {
 }
 
 #[test]
-fn the_clients_own_file_says_what_is_left_open() {
-    let host = Host::new();
+fn client_config_file_provides_defaults() {
+    let host = TestHost::new();
     host.busybox();
     let config = r#"{"psFormat": "{{.Names}}!", "networksFormat": "table {{.Name}}", "pluginsFormat": "{{.Name}}",
         "pruneFilters": ["label!=keep"], "HttpHeaders": {"X-Meta": "yes"},
@@ -318,9 +318,9 @@ fn the_clients_own_file_says_what_is_left_open() {
 
 /// Keys, headers and proxies from the client's own configuration file are applied.
 #[test]
-fn the_clients_own_file_is_kept_to_in_terminals_requests_and_projects() {
+fn client_config_applies_to_terminals_requests_and_projects() {
     use std::io::{Read as _, Write as _};
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let config = r#"{"detachKeys": "ctrl-x,x", "HttpHeaders": {"X-Meta": "yes"},
         "proxies": {"default": {"httpProxy": "http://proxy.example:3128"}}}"#;
@@ -367,8 +367,8 @@ fn the_clients_own_file_is_kept_to_in_terminals_requests_and_projects() {
 }
 
 #[test]
-fn there_are_no_plugins() {
-    let host = Host::new();
+fn plugin_commands_list_nothing_and_refuse_installs() {
+    let host = TestHost::new();
     assert_eq!(host.hoist(&["plugin", "ls"]).ok(), "ID        NAME      DESCRIPTION   ENABLED\n");
     assert_eq!(host.hoist(&["plugin", "ls", "-q"]).ok(), "");
     for (args, words) in [
@@ -385,8 +385,8 @@ fn there_are_no_plugins() {
 }
 
 #[test]
-fn the_daemon_is_spared_advertised_and_carries_only_if_it_may() {
-    let mut host = Host::new();
+fn oom_score_advertise_address_and_userland_proxy_flags_are_applied() {
+    let mut host = TestHost::new();
     host.busybox();
     host.restart_with(&["--oom-score-adjust", "50", "--userland-proxy=false", "--swarm-default-advertise-addr", "lo"]);
     let score = std::fs::read_to_string(format!("/proc/{}/oom_score_adj", host.daemon_pid())).unwrap();

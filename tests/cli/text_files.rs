@@ -4,10 +4,10 @@ use std::{fs, path::Path, process::Command};
 
 const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
 
-/// The encoding with which an editor saves a text.
-type Saved = fn(&str) -> Vec<u8>;
+/// Encodes a string the way an editor saves it.
+type EncodeFn = fn(&str) -> Vec<u8>;
 
-const EDITORS: &[(&str, Saved)] = &[
+const EDITOR_ENCODINGS: &[(&str, EncodeFn)] = &[
     ("Unix", |text| text.as_bytes().to_vec()),
     ("Notepad", |text| [b"\xef\xbb\xbf", text.replace('\n', "\r\n").as_bytes()].concat()),
     ("PowerShell", |text| {
@@ -25,11 +25,11 @@ fn hoist(directory: &Path, args: &[&str]) -> Result<String, String> {
 }
 
 #[test]
-fn a_project_means_the_same_whatever_saved_it() {
+fn project_loads_identically_in_every_encoding() {
     let compose =
         "name: saved\nservices:\n  web:\n    image: $IMAGE\n    env_file: web.env\n    labels:\n      city: Zürich\n";
     let mut expected = None;
-    for (editor, save) in EDITORS {
+    for (editor, save) in EDITOR_ENCODINGS {
         let directory = tempfile::tempdir().unwrap();
         for (name, text) in [
             ("compose.yaml", compose),
@@ -46,11 +46,11 @@ fn a_project_means_the_same_whatever_saved_it() {
 }
 
 #[test]
-fn settings_of_the_daemon_mean_the_same_whatever_saved_them() {
+fn daemon_settings_load_identically_in_every_encoding() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("daemon.json");
     let validate = ["daemon", "--validate", "--config-file", path.to_str().unwrap()];
-    for (editor, save) in EDITORS {
+    for (editor, save) in EDITOR_ENCODINGS {
         fs::write(&path, save("{\n  \"log-level\": \"info\"\n}\n")).unwrap();
         assert_eq!(hoist(directory.path(), &validate).as_deref(), Ok("configuration OK\n"), "{editor}");
         fs::write(&path, save("{\n  \"log-level\": \"loud\"\n}\n")).unwrap();
@@ -60,7 +60,7 @@ fn settings_of_the_daemon_mean_the_same_whatever_saved_them() {
 }
 
 #[test]
-fn a_file_in_an_old_encoding_is_told_by_line() {
+fn legacy_encoding_is_reported_with_line_number() {
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("compose.yaml"), b"services:\n  web:\n    image: caf\xe9\n").unwrap();
     let refusal = hoist(directory.path(), &["compose", "config"]).unwrap_err();

@@ -1,6 +1,6 @@
 //! `hoist up` and related commands with real compose files, as users run them.
 
-use crate::support::{self, Host, wait_until};
+use crate::support::{self, TestHost, wait_until};
 
 /// Returns the path of the README's example.
 fn hello() -> String {
@@ -9,7 +9,7 @@ fn hello() -> String {
 
 #[test]
 fn the_hello_example_comes_up_answers_and_goes_down() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.hoist(&["up", "-d", "-f", &hello()]).ok();
     let page = host.get("http://127.0.0.1:8080/");
     assert!(page.contains("service:   web") && page.contains("store says:"), "{page}");
@@ -37,8 +37,8 @@ fn the_hello_example_comes_up_answers_and_goes_down() {
 }
 
 #[test]
-fn a_change_replaces_only_what_changed_and_the_plan_says_why() {
-    let host = Host::new();
+fn up_recreates_only_changed_services_and_plan_shows_the_cause() {
+    let host = TestHost::new();
     host.busybox();
     let file = |greeting: &str| {
         let text = format!(
@@ -61,8 +61,8 @@ fn a_change_replaces_only_what_changed_and_the_plan_says_why() {
 }
 
 #[test]
-fn scale_up_and_down_and_names_by_number() {
-    let host = Host::new();
+fn scaling_up_and_down_names_containers_by_number() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -83,8 +83,8 @@ fn scale_up_and_down_and_names_by_number() {
 }
 
 #[test]
-fn stop_keeps_containers_and_start_brings_the_same_back() {
-    let host = Host::new();
+fn stop_keeps_containers_and_start_reuses_them() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -105,8 +105,8 @@ services:
 }
 
 #[test]
-fn a_dependency_that_fails_is_told_and_nothing_waits_for_ever() {
-    let host = Host::new();
+fn failed_dependency_is_reported_without_hanging() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -117,8 +117,8 @@ fn a_dependency_that_fails_is_told_and_nothing_waits_for_ever() {
 }
 
 #[test]
-fn exit_code_from_is_the_containers_own() {
-    let host = Host::new();
+fn exit_code_from_returns_the_container_exit_code() {
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -132,7 +132,7 @@ fn exit_code_from_is_the_containers_own() {
 
 #[test]
 fn an_unhealthy_container_is_replaced_only_if_the_file_asks_for_that() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write(
         "compose.yaml",
@@ -161,8 +161,8 @@ services:
 }
 
 #[test]
-fn services_run_as_the_person_who_brings_them_up() {
-    let host = Host::new();
+fn as_me_runs_services_as_the_calling_user() {
+    let host = TestHost::new();
     host.busybox();
     let text = "name: mine\nx-hoist-as-me: true\nservices:\n  me:\n    image: busybox\n    command: sh -c 'touch made; echo $$(id -u):$$(id -g) $$PWD $$HOME'\n  not:\n    image: busybox\n    x-hoist-as-me: false\n    command: sh -c 'echo $$PWD'\n  own:\n    image: busybox\n    user: \"7\"\n    working_dir: /tmp\n    command: sh -c 'echo $$(id -u) $$PWD'\n";
     let file = host.write("compose.yaml", text);
@@ -181,8 +181,8 @@ fn services_run_as_the_person_who_brings_them_up() {
 }
 
 #[test]
-fn errors_name_the_place_and_the_way_out() {
-    let host = Host::new();
+fn errors_include_location_and_remedy() {
+    let host = TestHost::new();
     host.write("compose.yaml", "services:\n  web:\n    image: busybox\n    prots: ['80:80']\n");
     let error = host.hoist(&["up", "-d"]).fails(1);
     assert!(error.contains("compose.yaml:4:5") && error.contains("did you mean \"ports\"?"), "{error}");
@@ -193,8 +193,8 @@ fn errors_name_the_place_and_the_way_out() {
 }
 
 #[test]
-fn preparation_runs_once_in_order_before_its_service() {
-    let host = Host::new();
+fn pre_start_steps_run_once_in_order_before_their_service() {
+    let host = TestHost::new();
     host.busybox();
     let file = |second: &str, command: &str| {
         format!(
@@ -228,7 +228,7 @@ fn preparation_runs_once_in_order_before_its_service() {
 
 #[test]
 fn images_are_pulled_and_pushed_with_the_callers_login() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     let registry = host.registry_with_login("ann", "word");
     let image = format!("{registry}/box");
@@ -255,7 +255,7 @@ fn images_are_pulled_and_pushed_with_the_callers_login() {
 
 #[test]
 fn a_dry_run_plans_with_images_that_are_to_be_built() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     host.write("Dockerfile", "FROM busybox\nRUN true\n");
     host.write("compose.yaml", "name: dry\nservices:\n  app:\n    build: .\n    command: sleep 1000\n");

@@ -11,35 +11,35 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_simulation::linear::{self, Action, Operation};
+use hoist_simulation::linear::{self, RegisterAction, RegisterOperation};
 use serde_json::Value;
 
-use crate::support::{self, cluster::until, lab::Lab};
+use crate::support::{self, cluster::until, lab::TestLab};
 
-const MANAGERS: [&str; 3] = ["m1", "m2", "m3"];
-const ALL: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
-const REGISTERS: u32 = 2;
+const MANAGER_NODES: [&str; 3] = ["m1", "m2", "m3"];
+const ALL_NODES: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
+const REGISTER_COUNT: u32 = 2;
 /// How long the faults last.
-const FAULTS: Duration = Duration::from_secs(25);
+const FAULT_DURATION: Duration = Duration::from_secs(25);
 
 /// Returns a random number generator for one thread.
-fn chance(seed: u64) -> impl FnMut(usize) -> usize {
+fn seeded_rng(seed: u64) -> impl FnMut(usize) -> usize {
     let mut rng = fastrand::Rng::with_seed(seed);
     move |end| rng.usize(0..end)
 }
 
 /// The state that all clients share.
-struct Clients {
+struct SharedClientState {
     sockets: BTreeMap<&'static str, String>,
     began: Instant,
-    history: Mutex<Vec<Operation>>,
+    history: Mutex<Vec<RegisterOperation>>,
     /// The configs whose creation was acknowledged.
     made: Mutex<BTreeSet<String>>,
     next: AtomicU64,
     goes_on: AtomicBool,
 }
 
-impl Clients {
+impl SharedClientState {
     fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_micros()).unwrap()
     }
@@ -61,13 +61,13 @@ impl Clients {
 
     /// Changes registers, which are labels of services, and creates configs.
     fn run(&self, client: usize, seed: u64) {
-        let mut below = chance(seed);
+        let mut below = seeded_rng(seed);
         while self.goes_on.load(Ordering::Relaxed) {
-            let node = MANAGERS[below(MANAGERS.len())];
+            let node = MANAGER_NODES[below(MANAGER_NODES.len())];
             let value = self.next.fetch_add(1, Ordering::Relaxed);
             let what = below(6);
             if what == 0 {
-                let register = u32::try_from(below(REGISTERS as usize)).unwrap();
+                let register = u32::try_from(below(REGISTER_COUNT as usize)).unwrap();
                 self.read(client, register, node);
             } else if what == 1 {
                 let name = format!("config{value}");
@@ -76,7 +76,7 @@ impl Clients {
                     self.made.lock().unwrap().insert(name);
                 }
             } else {
-                let register = u32::try_from(below(REGISTERS as usize)).unwrap();
+                let register = u32::try_from(below(REGISTER_COUNT as usize)).unwrap();
                 self.swap(client, register, node, value);
             }
             thread::sleep(Duration::from_millis(below(150) as u64));
@@ -86,8 +86,8 @@ impl Clients {
     fn read(&self, client: usize, register: u32, node: &str) {
         let called = self.now();
         if let Some((200, service)) = self.ask(node, "GET", &format!("/services/register{register}"), None) {
-            let (action, answered) = (Action::Read(value_of(&service)), Some(self.now()));
-            self.history.lock().unwrap().push(Operation { client, register, action, called, answered });
+            let (action, answered) = (RegisterAction::Read(value_of(&service)), Some(self.now()));
+            self.history.lock().unwrap().push(RegisterOperation { client, register, action, called, answered });
         }
     }
 
@@ -107,7 +107,13 @@ impl Clients {
             Some((_, why)) if why["message"].as_str().is_some_and(|why| why.contains("out of sequence")) => return,
             _ => None,
         };
-        let operation = Operation { client, register, action: Action::Swap { saw, wrote: value }, called, answered };
+        let operation = RegisterOperation {
+            client,
+            register,
+            action: RegisterAction::Swap { saw, wrote: value },
+            called,
+            answered,
+        };
         self.history.lock().unwrap().push(operation);
     }
 }
@@ -117,10 +123,10 @@ fn value_of(service: &Value) -> u64 {
 }
 
 /// Causes one fault after another, and repairs each of them.
-fn break_things(lab: &Lab, seed: u64) -> usize {
-    let (mut below, began, mut count) = (chance(seed), Instant::now(), 0);
-    while began.elapsed() < FAULTS {
-        let (node, other) = (ALL[below(ALL.len())], MANAGERS[below(MANAGERS.len())]);
+fn break_things(lab: &TestLab, seed: u64) -> usize {
+    let (mut below, began, mut count) = (seeded_rng(seed), Instant::now(), 0);
+    while began.elapsed() < FAULT_DURATION {
+        let (node, other) = (ALL_NODES[below(ALL_NODES.len())], MANAGER_NODES[below(MANAGER_NODES.len())]);
         let wait = Duration::from_millis(500 + below(4_000) as u64);
         count += 1;
         match below(6) {
@@ -154,9 +160,10 @@ fn break_things(lab: &Lab, seed: u64) -> usize {
 }
 
 /// Returns the running containers of a service on all machines.
-fn running(lab: &Lab, service: &str) -> Vec<String> {
+fn running(lab: &TestLab, service: &str) -> Vec<String> {
     let filter = format!("label=hoist.service.name={service}");
-    ALL.iter()
+    ALL_NODES
+        .iter()
         .flat_map(|node| {
             let lines = lab.on(node, &["ps", "-q", "-f", &filter]).stdout;
             lines.lines().map(|id| format!("{node} {id}")).collect::<Vec<_>>()
@@ -165,11 +172,11 @@ fn running(lab: &Lab, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_was_acknowledged_outlives_machines_and_lines() {
-    let lab = Lab::up(&["--managers", "3", "--workers", "2"]);
+fn acknowledged_writes_survive_crashes_and_partitions() {
+    let lab = TestLab::up(&["--managers", "3", "--workers", "2"]);
     let tar = lab.path().join("busybox.tar");
     support::busybox_tar(&tar);
-    for node in ALL {
+    for node in ALL_NODES {
         lab.on(node, &["import", "-c", "CMD [\"sleep\",\"600\"]", tar.to_str().unwrap(), "busybox"]).ok();
     }
     lab.on("m1", &["swarm", "update", "--dispatcher-heartbeat", "1s"]).ok();
@@ -178,7 +185,7 @@ fn what_was_acknowledged_outlives_machines_and_lines() {
         let restart = ["--restart-delay", "500ms", "busybox", "sleep", "600"];
         lab.on("m1", &[&create[..], &restart[..]].concat()).ok();
     };
-    (0..REGISTERS).for_each(|register| create(&format!("register{register}"), "0"));
+    (0..REGISTER_COUNT).for_each(|register| create(&format!("register{register}"), "0"));
     create("stays", "4");
     create("goes", "3");
     assert!(until(|| running(&lab, "stays").len() == 4 && running(&lab, "goes").len() == 3));
@@ -187,8 +194,8 @@ fn what_was_acknowledged_outlives_machines_and_lines() {
         let host = lab.hoist(&["context", "inspect", &format!("lab-{node}"), "-f", "{{.Endpoints.docker.Host}}"]).ok();
         host.trim().trim_start_matches("unix://").to_owned()
     };
-    let clients = Arc::new(Clients {
-        sockets: MANAGERS.iter().map(|node| (*node, socket(node))).collect(),
+    let clients = Arc::new(SharedClientState {
+        sockets: MANAGER_NODES.iter().map(|node| (*node, socket(node))).collect(),
         began: Instant::now(),
         history: Mutex::default(),
         made: Mutex::default(),
@@ -205,8 +212,8 @@ fn what_was_acknowledged_outlives_machines_and_lines() {
     let faults = thread::scope(|scope| {
         let faults = scope.spawn(|| break_things(&lab, seed));
         // In the middle of the faults, a service is removed.
-        thread::sleep(FAULTS / 3);
-        assert!(until(|| MANAGERS.iter().any(|node| lab.on(node, &["service", "rm", "goes"]).code == 0)));
+        thread::sleep(FAULT_DURATION / 3);
+        assert!(until(|| MANAGER_NODES.iter().any(|node| lab.on(node, &["service", "rm", "goes"]).code == 0)));
         faults.join().unwrap()
     });
     clients.goes_on.store(false, Ordering::Relaxed);
@@ -217,12 +224,12 @@ fn what_was_acknowledged_outlives_machines_and_lines() {
     let ready = || {
         let lines = lab.on("m1", &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"]).stdout;
         let able = lines.lines().filter(|line| line.ends_with("Leader") || line.ends_with("Reachable")).count();
-        lines.lines().filter(|line| line.starts_with("Ready")).count() == ALL.len() && able == MANAGERS.len()
+        lines.lines().filter(|line| line.starts_with("Ready")).count() == ALL_NODES.len() && able == MANAGER_NODES.len()
     };
     assert!(until(ready), "{told}: not all nodes are back:\n{}", lab.on("m1", &["node", "ls"]).stdout);
-    let is_change = |operation: &&Operation| !matches!(operation.action, Action::Read(_));
-    for register in 0..REGISTERS {
-        MANAGERS.iter().for_each(|node| clients.read(9, register, node));
+    let is_change = |operation: &&RegisterOperation| !matches!(operation.action, RegisterAction::Read(_));
+    for register in 0..REGISTER_COUNT {
+        MANAGER_NODES.iter().for_each(|node| clients.read(9, register, node));
     }
     let operations = history();
     let changes = operations.iter().filter(is_change).count();
@@ -230,7 +237,7 @@ fn what_was_acknowledged_outlives_machines_and_lines() {
     assert!(acknowledged > 10, "{told}: {acknowledged} of {changes} changes were acknowledged");
     assert!(operations.len() - changes > 10, "{told}: few reads were answered");
     linear::check(&operations).unwrap_or_else(|error| panic!("{told}: {error}"));
-    for node in MANAGERS {
+    for node in MANAGER_NODES {
         let there = lab.on(node, &["config", "ls", "--format", "{{.Name}}"]).ok();
         let there: BTreeSet<&str> = there.lines().collect();
         let lost: Vec<_> =

@@ -2,12 +2,12 @@
 
 use crate::support::{
     self,
-    cluster::{Cluster, until},
+    cluster::{TestCluster, until},
 };
 
 #[test]
-fn what_is_built_on_one_machine_runs_on_all() {
-    let cluster = Cluster::new(3);
+fn image_built_on_one_node_runs_on_all_nodes() {
+    let cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "worker");
@@ -32,7 +32,7 @@ services:
 ",
     );
     second.hoist(&["compose", "-f", "app/compose.yaml", "up", "-d", "--build"]).ok();
-    let id = |host: &support::Host| host.hoist(&["image", "inspect", "-f", "{{.Id}}", "shop-web"]).stdout;
+    let id = |host: &support::TestHost| host.hoist(&["image", "inspect", "-f", "{{.Id}}", "shop-web"]).stdout;
     let built = id(second);
     assert!(built.starts_with("sha256:"), "{built}");
     for host in &cluster.hosts {
@@ -42,7 +42,7 @@ services:
         assert_eq!(id(host), built, "the very image");
     }
     // The layer was transferred in parts, and is complete.
-    let large = |host: &support::Host| {
+    let large = |host: &support::TestHost| {
         let container = host.hoist(&["ps", "-q", "-f", "label=com.docker.compose.service=web"]).ok();
         host.hoist(&["exec", container.trim(), "sha256sum", "/large"]).ok()
     };
@@ -62,8 +62,8 @@ services:
 }
 
 #[test]
-fn a_service_takes_the_image_that_its_manager_has() {
-    let cluster = Cluster::new(2);
+fn service_uses_the_local_image_of_its_manager() {
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);

@@ -1,12 +1,12 @@
-//! Several people and one queue: shares and priorities, and people without root.
+//! Several users and one queue: fair share, priorities, and unprivileged users.
 
-use crate::support::{self, Host, cluster::Cluster, processors, wait_until};
+use crate::support::{self, TestHost, cluster::TestCluster, processors, wait_until};
 
 #[test]
-fn three_people_share_a_machine() {
+fn three_users_share_one_queue_by_priority() {
     use std::{fs, os::unix::fs::PermissionsExt as _};
 
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     // Other members of the socket's group may use the daemon.
     for dir in [host.path().to_owned(), host.run_root()] {
@@ -83,21 +83,21 @@ fn three_people_share_a_machine() {
 }
 
 /// Runs a command as a user who has no rights on the host's files and no entry in /etc/passwd.
-fn as_user(host: &Host, user: &str, args: &[&str]) -> support::Done {
+fn as_user(host: &TestHost, user: &str, args: &[&str]) -> support::CommandOutput {
     let mut command = host.command("setpriv");
     command.args(["--reuid", user, "--regid", user, "--clear-groups", support::HOIST]).args(args);
     support::run(&mut command)
 }
 
 #[test]
-fn people_without_root_use_the_queue_as_themselves() {
+fn unprivileged_users_run_jobs_as_themselves() {
     use std::{
         fs,
         os::unix::fs::{MetadataExt, PermissionsExt, chown},
     };
-    const ANN: &str = "61001";
-    const BOB: &str = "61002";
-    let mut cluster = Cluster::new(0);
+    const ANN_UID: &str = "61001";
+    const BOB_UID: &str = "61002";
+    let mut cluster = TestCluster::new(0);
     cluster.add().busybox();
     cluster.add();
     cluster.init(&[]);
@@ -107,9 +107,9 @@ fn people_without_root_use_the_queue_as_themselves() {
     for host in [manager, worker] {
         fs::set_permissions(host.path(), fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let told = as_user(manager, ANN, &["ps"]).fails(1);
+    let told = as_user(manager, ANN_UID, &["ps"]).fails(1);
     assert!(told.contains("ermission denied"), "{told}");
-    let told = as_user(manager, ANN, &["job", "run", "busybox", "id"]).fails(125);
+    let told = as_user(manager, ANN_UID, &["job", "run", "busybox", "id"]).fails(125);
     assert!(told.contains("unprivileged: true in hoist queue rules"), "{told}");
     let rules = manager.write("rules.yaml", "unprivileged: true\nworkers: true\n").display().to_string();
     manager.hoist(&["queue", "rules", &rules]).ok();
@@ -125,7 +125,7 @@ fn people_without_root_use_the_queue_as_themselves() {
     chown(&own, Some(61_001), Some(61_001)).unwrap();
     let here = ["--constraint", "node.role==manager"];
     let with = |mount: &str, command: &str| {
-        as_user(manager, ANN, &[&["job", "run"], &here[..], &["-v", mount, "trap", "sh", "-c", command]].concat())
+        as_user(manager, ANN_UID, &[&["job", "run"], &here[..], &["-v", mount, "trap", "sh", "-c", command]].concat())
     };
     let tries = "id -u; id -g; grep -E 'CapBnd|NoNewPrivs' /proc/self/status; echo x >/mine/file";
     let done = with(&format!("{}:/mine", own.display()), tries);
@@ -147,28 +147,28 @@ fn people_without_root_use_the_queue_as_themselves() {
     assert!(done.stdout.starts_with("1\n /host ") && done.stdout.ends_with(" ro\n"), "{}{}", done.stdout, done.stderr);
     for asks in [&["--privileged"][..], &["-u", "0"], &["-v", "db:/x"], &["--cap-add", "SYS_ADMIN"], &["--for", "root"]]
     {
-        let done = as_user(manager, ANN, &[&["job", "submit"], asks, &["busybox", "true"]].concat());
+        let done = as_user(manager, ANN_UID, &[&["job", "submit"], asks, &["busybox", "true"]].concat());
         assert!(done.code != 0 && done.stderr.contains("needs root"), "{asks:?}: {}{}", done.stdout, done.stderr);
     }
 
     // Users only see and change their own jobs, from any node; the admin sees everything.
     let submitted =
-        as_user(worker, BOB, &["job", "submit", "--grace", "0s", "--name", "long", "busybox", "sleep", "600"]);
+        as_user(worker, BOB_UID, &["job", "submit", "--grace", "0s", "--name", "long", "busybox", "sleep", "600"]);
     let of_bob = submitted.ok().trim().to_owned();
-    assert!(wait_until(|| as_user(worker, BOB, &["job", "exec", &of_bob, "id", "-u"]).stdout == "61002\n"));
-    let users = |done: support::Done| {
+    assert!(wait_until(|| as_user(worker, BOB_UID, &["job", "exec", &of_bob, "id", "-u"]).stdout == "61002\n"));
+    let users = |done: support::CommandOutput| {
         let mut users: Vec<String> = done.ok().lines().map(str::to_owned).collect();
         users.sort_unstable();
         users.dedup();
         users
     };
     let list = ["job", "ls", "-a", "--format", "{{.User}}"];
-    assert_eq!(users(as_user(manager, ANN, &list)), [ANN]);
-    assert_eq!(users(as_user(worker, BOB, &list)), [BOB]);
-    assert_eq!(users(manager.hoist(&list)), [ANN, BOB]);
+    assert_eq!(users(as_user(manager, ANN_UID, &list)), [ANN_UID]);
+    assert_eq!(users(as_user(worker, BOB_UID, &list)), [BOB_UID]);
+    assert_eq!(users(manager.hoist(&list)), [ANN_UID, BOB_UID]);
     for command in ["show", "logs", "cancel", "exec"] {
         let words = [&["job", command, of_bob.as_str()][..], if command == "exec" { &["id"] } else { &[] }].concat();
-        let told = as_user(manager, ANN, &words);
+        let told = as_user(manager, ANN_UID, &words);
         assert!(told.code != 0 && told.stderr.contains("no such job"), "{command}: {}{}", told.stdout, told.stderr);
     }
     let container = manager.hoist(&["job", "show", &of_bob, "--format", "{{.State}}"]).ok();
@@ -176,8 +176,9 @@ fn people_without_root_use_the_queue_as_themselves() {
     // Requests that are not about the queue are refused, even for users who know the socket.
     let socket = manager.run_root().join("jobs.sock").display().to_string();
     let asks = ["--clear-groups", "curl", "-s", "--unix-socket", &socket, "http://x/containers/json"];
-    let answer = support::run(manager.command("setpriv").args(["--reuid", ANN, "--regid", ANN]).args(asks)).ok();
+    let answer =
+        support::run(manager.command("setpriv").args(["--reuid", ANN_UID, "--regid", ANN_UID]).args(asks)).ok();
     assert!(answer.contains("this needs root"), "{answer}");
-    as_user(worker, BOB, &["job", "cancel", &of_bob]).ok();
+    as_user(worker, BOB_UID, &["job", "cancel", &of_bob]).ok();
     assert!(wait_until(|| manager.job_state(&of_bob) == "cancelled"));
 }

@@ -1,10 +1,10 @@
 //! Jobs from the command line with a real daemon: queued, run, followed, ended, accounted.
 
-use crate::support::{self, Host, cluster::Cluster, processors, wait_until};
+use crate::support::{self, TestHost, cluster::TestCluster, processors, wait_until};
 
 #[test]
-fn a_job_runs_is_followed_and_ends_with_its_code() {
-    let host = Host::new();
+fn job_run_follows_output_and_returns_the_exit_code() {
+    let host = TestHost::new();
     host.busybox();
     let done =
         host.hoist(&["job", "run", "--cpus", "1", "busybox", "sh", "-c", "echo rank $RANK of $WORLD_SIZE; exit 3"]);
@@ -19,8 +19,8 @@ fn a_job_runs_is_followed_and_ends_with_its_code() {
 }
 
 #[test]
-fn jobs_wait_for_each_other_and_outlive_the_daemon() {
-    let mut host = Host::new();
+fn jobs_wait_for_each_other_and_survive_daemon_restart() {
+    let mut host = TestHost::new();
     host.busybox();
     let all = processors();
     let first = [
@@ -55,8 +55,8 @@ fn jobs_wait_for_each_other_and_outlive_the_daemon() {
 }
 
 #[test]
-fn arrays_limits_holds_and_cancels() {
-    let host = Host::new();
+fn jobs_support_arrays_time_limits_holds_and_cancellation() {
+    let host = TestHost::new();
     host.busybox();
     let script =
         host.write("sweep.sh", "#!/bin/sh\n#HOIST --image busybox --array 1-3%1\necho index $HOIST_ARRAY_INDEX\n");
@@ -80,8 +80,8 @@ fn arrays_limits_holds_and_cancels() {
 }
 
 #[test]
-fn a_gang_shares_a_network_and_a_compose_service_is_a_job() {
-    let host = Host::new();
+fn multi_task_job_shares_a_network_and_compose_service_runs_as_job() {
+    let host = TestHost::new();
     host.busybox();
     // Keep the caller's input open: at its end, the other side may exit before it has sent anything.
     let talk = "if [ $RANK = 0 ]; then echo hello | nc -l -p 29500; \
@@ -111,8 +111,8 @@ fn a_gang_shares_a_network_and_a_compose_service_is_a_job() {
 }
 
 #[test]
-fn what_is_typed_goes_over_what_a_script_or_a_compose_file_says() {
-    let host = Host::new();
+fn command_line_options_override_script_and_compose_file() {
+    let host = TestHost::new();
     host.busybox();
     let file = host.write(
         "compose.yaml",
@@ -163,8 +163,8 @@ fn what_is_typed_goes_over_what_a_script_or_a_compose_file_says() {
 }
 
 #[test]
-fn a_job_is_warned_before_its_time_is_up() {
-    let host = Host::new();
+fn job_is_signalled_before_its_time_limit() {
+    let host = TestHost::new();
     host.busybox();
     let save = "trap 'echo saved; exit 0' USR1; echo ready; while true; do sleep 0.1; done";
     let flags = ["job", "run", "--time", "1h", "--signal", "USR1@3598s", "busybox", "sh", "-c", save];
@@ -175,8 +175,8 @@ fn a_job_is_warned_before_its_time_is_up() {
 }
 
 #[test]
-fn a_job_comes_again_and_again() {
-    let host = Host::new();
+fn recurring_job_runs_on_schedule() {
+    let host = TestHost::new();
     host.busybox();
     let submit = |flags: &[&str]| host.hoist(&[&["job", "submit"], flags, &["busybox", "true"]].concat());
     assert_eq!(submit(&["--cron", "0 3 * * *", "--zone", "Europe/Berlin", "--name", "nightly"]).ok(), "nightly\n");
@@ -207,10 +207,10 @@ fn a_job_comes_again_and_again() {
 }
 
 #[test]
-fn ports_of_a_job_come_to_the_caller() {
+fn job_ports_are_forwarded_to_the_client() {
     use std::io::{BufRead as _, BufReader};
 
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     // The server listens only on its loopback address, as notebooks do.
     let serve = "echo hello from rank $RANK > page; exec busybox httpd -f -p 127.0.0.1:8888";
@@ -234,8 +234,8 @@ fn ports_of_a_job_come_to_the_caller() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
-    let host = Host::new();
+fn invalid_submissions_are_refused_with_the_reason() {
+    let host = TestHost::new();
     host.busybox();
     let refused = |args: &[&str], words: &str| {
         let done = host.hoist(&[&["job", "submit"], args].concat());
@@ -262,10 +262,10 @@ fn what_cannot_be_is_refused_by_name() {
 #[test]
 #[ignore = "needs a kernel that CRIU works with; tests/run --vm runs it"]
 fn a_preempted_job_continues_from_its_checkpoint() {
-    let host = Host::new();
+    let host = TestHost::new();
     let first_line = preempt_and_resume_counter(&host);
     assert_ne!(first_line, "1");
-    // The manager hears of the restore a moment after the processes have gone on.
+    // The manager learns of the restore shortly after the processes have resumed.
     let show = || host.hoist(&["job", "show", "1"]).ok();
     assert!(wait_until(|| show().contains("the job continued from it")), "{}", show());
     host.hoist(&["job", "cancel", "1"]).ok();
@@ -274,7 +274,7 @@ fn a_preempted_job_continues_from_its_checkpoint() {
 
 #[test]
 fn a_preempted_job_starts_again_if_criu_is_unusable() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.break_criu();
     assert_eq!(preempt_and_resume_counter(&host), "1");
     let shown = host.hoist(&["job", "show", "1"]).ok();
@@ -293,8 +293,8 @@ fn a_preempted_job_starts_again_if_criu_is_unusable() {
     }
 }
 
-/// Has a counting job give way to another one and run again. Returns the first line of its second run.
-fn preempt_and_resume_counter(host: &Host) -> String {
+/// Preempts a counting job with another one and lets it run again. Returns the first line of its second run.
+fn preempt_and_resume_counter(host: &TestHost) -> String {
     host.busybox();
     let all = processors();
     let rules = host.write("rules.yaml", "partitions:\n  - {name: all, preempt: true}\n");
@@ -346,8 +346,8 @@ fn preempt_and_resume_counter(host: &Host) -> String {
 }
 
 #[test]
-fn a_job_with_input_that_ends_at_once_keeps_its_output_and_its_code() {
-    let host = Host::new();
+fn short_job_with_stdin_keeps_its_output_and_exit_code() {
+    let host = TestHost::new();
     host.busybox();
     for round in 0..12 {
         let done = host.hoist(&["job", "run", "-i", "busybox", "sh", "-c", "echo said; echo told >&2; exit 7"]);
@@ -368,8 +368,8 @@ fn a_job_with_input_that_ends_at_once_keeps_its_output_and_its_code() {
 }
 
 #[test]
-fn a_job_gets_its_image_from_where_it_is_and_workers_ask_where_the_rules_let_them() {
-    let mut cluster = Cluster::new(0);
+fn jobs_fetch_images_from_other_nodes_and_workers_submit_if_allowed() {
+    let mut cluster = TestCluster::new(0);
     cluster.add().busybox();
     cluster.add();
     cluster.init(&[]);
@@ -402,10 +402,10 @@ fn a_job_gets_its_image_from_where_it_is_and_workers_ask_where_the_rules_let_the
 }
 
 #[test]
-fn ports_of_a_job_on_another_node_come_to_the_caller() {
+fn job_ports_on_another_node_are_forwarded_to_the_client() {
     use std::io::{BufRead as _, BufReader};
 
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     for _ in 0..2 {
         cluster.add().busybox();
     }
@@ -431,7 +431,7 @@ fn ports_of_a_job_on_another_node_come_to_the_caller() {
     let command = ["-h", "notebook", "busybox", "sh", "-c", serve];
     let (mut run, page) = forwarded(&[&["job", "run", "-p", "0:8888"], &there[..], &command[..]].concat());
     assert_eq!(page, "hello from notebook\n");
-    let on = |host: &Host| host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok().lines().count();
+    let on = |host: &TestHost| host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok().lines().count();
     assert_eq!((on(caller), on(worker)), (0, 1), "it runs there");
     // Another connection to it, made later.
     let (mut forward, page) = forwarded(&["job", "forward", "1", "0:8888"]);

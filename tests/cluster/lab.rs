@@ -1,23 +1,23 @@
 //! `hoist lab`: machines are created, disconnected, slowed down, killed and removed, as the kernel shows.
 #![allow(clippy::print_stderr)]
 
-use crate::support::{lab::Lab, wait_until};
+use crate::support::{lab::TestLab, wait_until};
 
 /// Returns whether a machine gets a response from an address, which may be a refusal.
-fn reaches(lab: &Lab, from: &str, to: &str) -> bool {
+fn reaches(lab: &TestLab, from: &str, to: &str) -> bool {
     let words = format!("exec 3<>/dev/tcp/{to}/9");
     let done = lab.lab(&["exec", from, "--", "timeout", "1", "bash", "-c", &words]);
     done.stderr.contains("refused")
 }
 
 /// Waits for a response, which may take a moment on a busy machine.
-fn is_reached(lab: &Lab, from: &str, to: &str) -> bool {
+fn is_reached(lab: &TestLab, from: &str, to: &str) -> bool {
     wait_until(|| reaches(lab, from, to))
 }
 
 #[test]
-fn machines_are_made_cut_off_and_taken_away() {
-    let lab = Lab::up(&["--managers", "2", "--workers", "1", "--no-swarm"]);
+fn lab_machines_are_created_partitioned_and_removed() {
+    let lab = TestLab::up(&["--managers", "2", "--workers", "1", "--no-swarm"]);
     let (m1, m2, w1) = ("10.213.0.1", "10.213.0.2", "10.213.0.3");
     let states = lab.lab(&["ls", "--format", "{{.Name}} {{.Role}} {{.Address}} {{.State}}"]).ok();
     assert_eq!(states, "m1 manager 10.213.0.1 running\nm2 manager 10.213.0.2 running\nw1 worker 10.213.0.3 running\n");
@@ -48,9 +48,9 @@ fn machines_are_made_cut_off_and_taken_away() {
 }
 
 #[test]
-fn a_machine_without_power_loses_its_containers_and_one_without_daemon_does_not() {
-    let lab = Lab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]);
-    let status = |lab: &Lab| lab.on("m1", &["ps", "-a", "--format", "{{.State}}"]).ok();
+fn power_loss_kills_containers_but_daemon_loss_does_not() {
+    let lab = TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]);
+    let status = |lab: &TestLab| lab.on("m1", &["ps", "-a", "--format", "{{.State}}"]).ok();
     lab.on("m1", &["run", "-d", "hoist/hello"]).ok();
 
     lab.lab(&["kill", "--daemon", "m1"]).ok();
@@ -71,9 +71,9 @@ fn a_machine_without_power_loses_its_containers_and_one_without_daemon_does_not(
 }
 
 #[test]
-fn a_line_is_slowed_down() {
-    let lab = Lab::up(&["--managers", "2", "--workers", "0", "--no-swarm"]);
-    let queue = |lab: &Lab| lab.lab(&["exec", "m1", "--", "tc", "qdisc", "show", "dev", "eth0"]).ok();
+fn lab_slow_throttles_a_link() {
+    let lab = TestLab::up(&["--managers", "2", "--workers", "0", "--no-swarm"]);
+    let queue = |lab: &TestLab| lab.lab(&["exec", "m1", "--", "tc", "qdisc", "show", "dev", "eth0"]).ok();
     lab.lab(&["slow", "m1", "--rate", "1m"]).ok();
     assert!(queue(&lab).contains("tbf") && queue(&lab).contains("rate 8388Kbit"), "{}", queue(&lab));
     assert_eq!(lab.lab(&["ls", "--format", "{{.Faults}}"]).ok(), "slow (rate 1m)\n\n");
@@ -90,7 +90,7 @@ fn a_line_is_slowed_down() {
 }
 
 /// Returns the ids and states of the nodes as a machine's daemon shows them. All machines have the same hostname.
-fn nodes(lab: &Lab, at: &str) -> Vec<String> {
+fn nodes(lab: &TestLab, at: &str) -> Vec<String> {
     let done = lab.on(at, &["node", "ls", "--format", "{{.ID}} {{.Status}} {{.ManagerStatus}}"]);
     done.stdout.lines().map(|line| line.trim().to_owned()).collect()
 }
@@ -103,8 +103,8 @@ fn count(nodes: &[String], word: &str) -> usize {
 /// the leader itself. A machine that is disconnected from the others does not take part in their decisions, and learns
 /// of them once it is connected again.
 #[test]
-fn a_cluster_outlives_its_leader_and_a_partition() {
-    let lab = Lab::up(&["--managers", "3", "--workers", "1"]);
+fn cluster_survives_leader_loss_and_a_partition() {
+    let lab = TestLab::up(&["--managers", "3", "--workers", "1"]);
     // From the start, the cluster tolerates the loss of any manager.
     assert_eq!(count(&nodes(&lab, "m1"), "Reachable"), 2, "{:?}", nodes(&lab, "m1"));
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 4), "{:?}", nodes(&lab, "m1"));
@@ -148,8 +148,8 @@ fn a_cluster_outlives_its_leader_and_a_partition() {
 /// A machine that cannot be reached is recognised as lost long before it has missed three heartbeats. One without a
 /// daemon still answers, and keeps its tasks for that time.
 #[test]
-fn a_lost_machine_is_told_from_a_silent_one() {
-    let lab = Lab::up(&["--managers", "1", "--workers", "2"]);
+fn unreachable_machine_is_detected_sooner_than_a_stopped_daemon() {
+    let lab = TestLab::up(&["--managers", "1", "--workers", "2"]);
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 3), "{:?}", nodes(&lab, "m1"));
     lab.lab(&["kill", "w2"]).ok();
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Down") == 1), "{:?}", nodes(&lab, "m1"));
@@ -167,7 +167,7 @@ fn a_lost_machine_is_told_from_a_silent_one() {
 /// like those that are still looking for it; their machines answer, so they are not down.
 #[test]
 fn the_tasks_of_a_lost_leader_run_elsewhere() {
-    let lab = Lab::up(&["--managers", "3", "--workers", "2"]);
+    let lab = TestLab::up(&["--managers", "3", "--workers", "2"]);
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 5), "{:?}", nodes(&lab, "m1"));
     lab.on("m1", &["swarm", "update", "--dispatcher-heartbeat", "10m"]).ok();
     let on_managers = ["--constraint", "node.role==manager", "--replicas", "3", "hoist/hello"];

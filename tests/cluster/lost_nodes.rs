@@ -4,31 +4,31 @@ use std::fs;
 
 use crate::support::{
     cluster::until,
-    lab::Lab,
-    shop::{DATABASE, Shop},
+    lab::TestLab,
+    shop::{DATABASE_YAML, ShopLab},
 };
 
-const SECRET: &str = "
+const SECRET_PROJECT_YAML: &str = "
 services:
   db: {image: busybox, init: true, restart: always, command: sleep 1000, secrets: [password], deploy: {mode: global}}
 secrets: {password: {file: password}}
 ";
-const STARTED: &str = "inspect -f '{{.Id}} {{.State.StartedAt}}' shop-db-1";
+const INSPECT_STARTED_AT: &str = "inspect -f '{{.Id}} {{.State.StartedAt}}' shop-db-1";
 
-fn reboot(shop: &Shop, node: &str) {
+fn reboot(shop: &ShopLab, node: &str) {
     shop.lab(&["kill", node]).ok();
     shop.lab(&["start", node]).ok();
 }
 
-fn has_secret(shop: &Shop, node: &str) -> bool {
+fn has_secret(shop: &ShopLab, node: &str) -> bool {
     shop.shell(node, "hoist exec $(hoist ps -q) cat /run/secrets/password").stdout == "hunter2"
 }
 
 #[test]
 fn a_disconnected_node_keeps_its_database_and_its_job() {
-    let shop = Shop::new(1, 1);
-    shop.up(DATABASE).ok();
-    let started = shop.at("w1", STARTED).ok();
+    let shop = ShopLab::new(1, 1);
+    shop.up(DATABASE_YAML).ok();
+    let started = shop.at("w1", INSPECT_STARTED_AT).ok();
     let script = "sh -c 'echo run >>/lab/runs; until test -e /lab/end; do sleep 0.1; done'";
     shop.m1("node update --availability pause m1").ok();
     shop.m1(&format!("job submit --name j -v $PWD:/lab busybox {script}")).ok();
@@ -50,18 +50,18 @@ fn a_disconnected_node_keeps_its_database_and_its_job() {
     assert_eq!(fs::read_to_string(shop.path().join("runs")).unwrap(), "run\n");
     shop.m1("up -d").ok();
 
-    let started_again = shop.at("w1", STARTED).ok();
+    let started_again = shop.at("w1", INSPECT_STARTED_AT).ok();
     assert_eq!(started.split(' ').next(), started_again.split(' ').next());
     shop.lab(&["cut", "w1"]).ok();
     shop.wait_until_down("w1");
     shop.lab(&["heal"]).ok();
     shop.node_of("shop_db");
-    assert_eq!(shop.at("w1", STARTED).ok(), started_again);
+    assert_eq!(shop.at("w1", INSPECT_STARTED_AT).ok(), started_again);
 }
 
 #[test]
 fn an_exclusive_task_waits_until_its_node_is_removed_which_then_stops_it() {
-    let shop = Shop::new(1, 2);
+    let shop = ShopLab::new(1, 2);
     let create = "service create -q --init --constraint node.role==worker";
     shop.m1("node update --availability pause w2").ok();
     shop.m1(&format!("{create} --name single --label hoist.exclusive=true busybox sleep 1000")).ok();
@@ -82,9 +82,9 @@ fn an_exclusive_task_waits_until_its_node_is_removed_which_then_stops_it() {
 
 #[test]
 fn secrets_return_after_a_reboot_without_managers() {
-    let shop = Shop::new(1, 1);
+    let shop = ShopLab::new(1, 1);
     shop.write("password", "hunter2");
-    shop.up(SECRET).ok();
+    shop.up(SECRET_PROJECT_YAML).ok();
     let saved = shop.path().join("d/lab/lab/w1/agent/secrets");
     assert!(until(|| saved.exists() && has_secret(&shop, "w1")));
     assert_eq!(shop.shell("m1", "grep -rlE 'hunter2|aHVudGVyMg' d").stdout, "", "the secret is readable on a disk");
@@ -102,9 +102,9 @@ fn secrets_return_after_a_reboot_without_managers() {
 
 #[test]
 fn secrets_return_after_the_reboot_of_a_standalone_machine() {
-    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "0", "--no-swarm"]));
     shop.write("password", "hunter2");
-    shop.up(&SECRET.replace(", deploy: {mode: global}", "")).ok();
+    shop.up(&SECRET_PROJECT_YAML.replace(", deploy: {mode: global}", "")).ok();
     let id = shop.m1("ps -q").ok();
     reboot(&shop, "m1");
     assert!(until(|| has_secret(&shop, "m1")), "{}", shop.m1("ps -a").stdout);
@@ -112,8 +112,8 @@ fn secrets_return_after_the_reboot_of_a_standalone_machine() {
 }
 
 #[test]
-fn a_worker_with_a_new_address_and_a_narrow_link_is_reached() {
-    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "1", "--no-swarm"]));
+fn worker_is_reachable_with_a_new_address_and_a_narrow_link() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "1", "--no-swarm"]));
     for node in ["m1", "w1"] {
         shop.lab(&["exec", node, "--", "ip", "link", "set", "eth0", "mtu", "1280"]).ok();
     }
@@ -142,8 +142,8 @@ services:
 }
 
 #[test]
-fn a_copy_of_a_machine_is_refused() {
-    let shop = Shop::in_lab(Lab::up(&["--managers", "1", "--workers", "2", "--no-swarm"]));
+fn cloned_node_is_refused() {
+    let shop = ShopLab::in_lab(TestLab::up(&["--managers", "1", "--workers", "2", "--no-swarm"]));
     shop.m1("swarm init --advertise-addr 10.213.0.1").ok();
     shop.join("w1");
     shop.lab(&["kill", "w2"]).ok();
@@ -155,7 +155,7 @@ fn a_copy_of_a_machine_is_refused() {
 
 #[test]
 fn connections_to_a_dead_machine_are_reset() {
-    let shop = Shop::new(1, 2);
+    let shop = ShopLab::new(1, 2);
     shop.up("
 x-common: &common {image: busybox, init: true}
 services:

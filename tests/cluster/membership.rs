@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use crate::support::{
     self,
-    cluster::{Cluster, address, until},
+    cluster::{TestCluster, address, until},
 };
 
 #[test]
 fn a_worker_and_a_manager_join() {
-    let cluster = Cluster::new(3);
+    let cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -37,8 +37,8 @@ fn a_worker_and_a_manager_join() {
 }
 
 #[test]
-fn who_does_not_belong_is_refused() {
-    let cluster = Cluster::new(3);
+fn invalid_join_and_leave_requests_are_refused() {
+    let cluster = TestCluster::new(3);
     cluster.init(&[]);
     let manager = format!("{}:2377", address(0));
     let (old, token) = (cluster.token("worker"), cluster.token("worker"));
@@ -69,14 +69,14 @@ fn who_does_not_belong_is_refused() {
 }
 
 #[test]
-fn a_leader_is_killed_and_the_others_go_on() {
-    let mut cluster = Cluster::new(3);
+fn remaining_managers_continue_after_the_leader_is_killed() {
+    let mut cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "manager");
     // A manager that does not know yet that the third one has a vote would wait for the first one forever.
     (0..3).for_each(|at| cluster.wait_for(at, 3, 3));
-    let label = |host: &support::Host, label: &str, node: &str| {
+    let label = |host: &support::TestHost, label: &str, node: &str| {
         host.hoist(&["node", "update", "--label-add", label, node]).ok()
     };
     let node = cluster.node_id(2);
@@ -97,7 +97,7 @@ fn a_leader_is_killed_and_the_others_go_on() {
 
 #[test]
 fn roles_change_and_nodes_leave() {
-    let cluster = Cluster::new(3);
+    let cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.join(2, "worker");
@@ -127,8 +127,8 @@ fn roles_change_and_nodes_leave() {
 }
 
 #[test]
-fn the_first_node_takes_part_when_the_cluster_is_there() {
-    let cluster = Cluster::new(1);
+fn first_node_is_ready_when_init_returns() {
+    let cluster = TestCluster::new(1);
     let made = std::time::Instant::now();
     cluster.init(&[]);
     println!("made in {:?}", made.elapsed());
@@ -142,8 +142,8 @@ fn the_first_node_takes_part_when_the_cluster_is_there() {
 }
 
 #[test]
-fn a_node_whose_leaving_nobody_heard_joins_as_another() {
-    let cluster = Cluster::new(2);
+fn node_that_left_while_partitioned_rejoins_with_a_new_id() {
+    let cluster = TestCluster::new(2);
     cluster.init(&["--dispatcher-heartbeat", "1s"]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -169,8 +169,8 @@ fn a_node_whose_leaving_nobody_heard_joins_as_another() {
 }
 
 #[test]
-fn the_root_is_replaced_while_all_runs() {
-    let cluster = Cluster::new(2);
+fn root_ca_rotates_while_the_cluster_runs() {
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -187,13 +187,13 @@ fn the_root_is_replaced_while_all_runs() {
 }
 
 #[test]
-fn certificates_of_a_minute_are_renewed_while_all_runs() {
-    let mut cluster = Cluster::new(2);
+fn short_lived_certificates_are_renewed_while_the_cluster_runs() {
+    let mut cluster = TestCluster::new(2);
     cluster.init(&["--cert-expiry", "1m"]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
     cluster.hosts.iter().for_each(|host| host.busybox());
-    let serial = |cluster: &Cluster, at: usize| {
+    let serial = |cluster: &TestCluster, at: usize| {
         let certificate = cluster.hosts[at].data_root().join("cluster/node.crt");
         let done =
             cluster.hosts[at].other("openssl", &["x509", "-noout", "-serial", "-in", certificate.to_str().unwrap()]);
@@ -211,29 +211,29 @@ fn certificates_of_a_minute_are_renewed_while_all_runs() {
 }
 
 #[test]
-fn a_cluster_comes_back_after_its_certificates_have_expired() {
-    let mut cluster = Cluster::new(3);
+fn cluster_recovers_after_its_certificates_have_expired() {
+    let mut cluster = TestCluster::new(3);
     cluster.init(&["--cert-expiry", "1m"]);
     cluster.join(1, "manager");
     cluster.join(2, "worker");
     cluster.wait_for(0, 3, 2);
-    cluster.hosts.iter_mut().for_each(support::Host::kill_daemon);
+    cluster.hosts.iter_mut().for_each(support::TestHost::kill_daemon);
     // The shortest lifetime of a certificate, counted from the last renewal.
     std::thread::sleep(Duration::from_secs(62));
-    cluster.hosts.iter_mut().for_each(support::Host::start_daemon);
+    cluster.hosts.iter_mut().for_each(support::TestHost::start_daemon);
     cluster.wait_for(0, 3, 2);
 }
 
 #[test]
-fn a_manager_whose_log_is_gone_takes_its_place_anew() {
-    let mut cluster = Cluster::new(3);
+fn manager_that_lost_its_log_rejoins_as_a_new_voter() {
+    let mut cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "manager");
     cluster.wait_for(0, 3, 3);
     let gone = cluster.node_id(1);
-    let file = |cluster: &Cluster, name| cluster.hosts[1].data_root().join("cluster").join(name);
-    let raft_id = |cluster: &Cluster| {
+    let file = |cluster: &TestCluster, name| cluster.hosts[1].data_root().join("cluster").join(name);
+    let raft_id = |cluster: &TestCluster| {
         let text = std::fs::read_to_string(file(cluster, "node.json")).unwrap();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()["raft_id"].as_u64().unwrap()
     };
@@ -264,10 +264,10 @@ fn a_manager_whose_log_is_gone_takes_its_place_anew() {
 }
 
 /// A small disk for a manager's log, which exists as long as this value.
-struct Disk(std::path::PathBuf);
+struct SmallLogDisk(std::path::PathBuf);
 
-impl Disk {
-    fn under(host: &support::Host, size: &str) -> Self {
+impl SmallLogDisk {
+    fn under(host: &support::TestHost, size: &str) -> Self {
         let dir = host.data_root().join("cluster");
         let kept = host.path().join("kept");
         let mount = format!(
@@ -285,7 +285,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for SmallLogDisk {
     fn drop(&mut self) {
         let _ = std::process::Command::new("umount").arg("-l").arg(&self.0).status();
     }
@@ -293,9 +293,9 @@ impl Drop for Disk {
 
 #[test]
 fn a_manager_whose_disk_was_full_for_long_catches_up() {
-    let mut cluster = Cluster::new(3);
+    let mut cluster = TestCluster::new(3);
     cluster.hosts[2].kill_daemon();
-    let disk = Disk::under(&cluster.hosts[2], "4m");
+    let disk = SmallLogDisk::under(&cluster.hosts[2], "4m");
     cluster.hosts[2].start_daemon();
     cluster.init(&[]);
     cluster.join(1, "manager");
@@ -324,8 +324,8 @@ fn a_manager_whose_disk_was_full_for_long_catches_up() {
 }
 
 #[test]
-fn a_manager_without_the_others_makes_the_cluster_anew() {
-    let mut cluster = Cluster::new(3);
+fn force_new_cluster_recovers_from_a_single_manager() {
+    let mut cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "worker");
@@ -347,7 +347,7 @@ fn a_manager_without_the_others_makes_the_cluster_anew() {
 
 #[test]
 fn a_task_is_reached_from_a_manager_wherever_it_runs() {
-    let cluster = Cluster::new(2);
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -414,8 +414,8 @@ volumes: {data: {}}
 }
 
 #[test]
-fn a_locked_manager_needs_its_key() {
-    let mut cluster = Cluster::new(1);
+fn locked_manager_needs_the_unlock_key() {
+    let mut cluster = TestCluster::new(1);
     cluster.init(&["--autolock"]);
     let host = &cluster.hosts[0];
     host.busybox();
@@ -437,7 +437,7 @@ fn a_locked_manager_needs_its_key() {
     assert!(host.hoist(&["node", "ls"]).fails(1).contains("needs to be unlocked"));
     assert_eq!(host.hoist(&["info", "-f", "{{.Swarm.LocalNodeState}}"]).ok().trim(), "locked");
     assert_eq!(host.hoist(&["ps", "-q"]).ok().lines().count(), 1);
-    let unlock = |host: &support::Host, key: &str| {
+    let unlock = |host: &support::TestHost, key: &str| {
         host.other("sh", &["-c", &format!("echo {key} | {} swarm unlock", support::HOIST)])
     };
     let wrong = unlock(host, "SWMKEY-1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA").fails(1);
@@ -471,8 +471,8 @@ fn a_locked_manager_needs_its_key() {
 }
 
 #[test]
-fn a_swarm_that_was_saved_begins_again_where_it_was() {
-    let cluster = Cluster::new(2);
+fn cluster_is_restored_from_a_snapshot() {
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -521,8 +521,8 @@ fn a_swarm_that_was_saved_begins_again_where_it_was() {
 }
 
 #[test]
-fn a_monitor_reads_what_is_in_the_cluster() {
-    let mut cluster = Cluster::new(2);
+fn metrics_endpoint_reports_cluster_state() {
+    let mut cluster = TestCluster::new(2);
     let settings = cluster.hosts[0].write("daemon.json", r#"{"metrics-addr": "127.0.0.1:9323"}"#).display().to_string();
     cluster.hosts[0].restart_with(&["--config-file", &settings]);
     cluster.init(&[]);

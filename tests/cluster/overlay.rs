@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::support::{
     self,
-    cluster::{Cluster, until},
+    cluster::{TestCluster, until},
 };
 
 /// Creates a manager and a worker that have the image.
-fn two() -> Cluster {
-    let cluster = Cluster::new(2);
+fn two() -> TestCluster {
+    let cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "worker");
     cluster.wait_for(0, 2, 1);
@@ -18,10 +18,10 @@ fn two() -> Cluster {
 }
 
 /// Sends the container's hostname to every client.
-const SERVER: &str = "while :; do hostname | nc -l -p 80; done";
+const HOSTNAME_SERVER: &str = "while :; do hostname | nc -l -p 80; done";
 
 /// Returns the only container of a service on a host.
-fn container(cluster: &Cluster, at: usize, service: &str) -> String {
+fn container(cluster: &TestCluster, at: usize, service: &str) -> String {
     let mut found = String::new();
     let filter = format!("label=hoist.service.name={service}");
     assert!(
@@ -35,7 +35,7 @@ fn container(cluster: &Cluster, at: usize, service: &str) -> String {
 }
 
 #[test]
-fn the_compose_file_of_a_laptop_spans_the_machines() {
+fn single_host_compose_file_runs_across_nodes() {
     let cluster = two();
     let manager = &cluster.hosts[0];
     manager.write(
@@ -46,12 +46,12 @@ name: shop
 services:
   web:
     image: busybox
-    command: [sh, -c, '{SERVER}']
+    command: [sh, -c, '{HOSTNAME_SERVER}']
     stop_grace_period: 0s
     deploy: {{ replicas: 2, placement: {{ max_replicas_per_node: 1 }} }}
   db:
     image: busybox
-    command: [sh, -c, '{SERVER}']
+    command: [sh, -c, '{HOSTNAME_SERVER}']
     stop_grace_period: 0s
     deploy: {{ endpoint_mode: dnsrr, placement: {{ constraints: [node.role==worker] }} }}
   client:
@@ -107,7 +107,7 @@ services:
 }
 
 #[test]
-fn a_network_is_made_by_hand_and_holds_what_is_given_out() {
+fn manually_created_overlay_network_keeps_its_allocations() {
     let cluster = two();
     let manager = &cluster.hosts[0];
     let id = manager
@@ -148,7 +148,7 @@ fn a_network_is_made_by_hand_and_holds_what_is_given_out() {
 }
 
 #[test]
-fn an_encrypted_network_spans_the_machines_and_outlives_their_daemons() {
+fn encrypted_overlay_spans_nodes_and_survives_daemon_restarts() {
     let mut cluster = two();
     let manager = &cluster.hosts[0];
     manager.write(
@@ -161,12 +161,12 @@ networks:
 services:
   near:
     image: busybox
-    command: [sh, -c, '{SERVER}']
+    command: [sh, -c, '{HOSTNAME_SERVER}']
     stop_grace_period: 0s
     deploy: {{ placement: {{ constraints: [node.role==manager] }} }}
   far:
     image: busybox
-    command: [sh, -c, '{SERVER}']
+    command: [sh, -c, '{HOSTNAME_SERVER}']
     stop_grace_period: 0s
     deploy: {{ placement: {{ constraints: [node.role==worker] }} }}
 "
@@ -178,7 +178,7 @@ services:
     assert_eq!(shown.trim(), "overlay true");
     let (near, far) = (container(&cluster, 0, "quiet_near"), container(&cluster, 1, "quiet_far"));
     // By the service's address and by the task's own, each from the other machine.
-    let talk = |cluster: &Cluster| {
+    let talk = |cluster: &TestCluster| {
         [(0, &near, "far", &far), (1, &far, "near", &near)].into_iter().all(|(at, from, name, to)| {
             [name.to_owned(), format!("tasks.{name}")].iter().all(|name| {
                 let ask = format!("nc -w 2 {name} 80 </dev/null");
@@ -190,7 +190,7 @@ services:
         })
     };
     assert!(talk(&cluster));
-    let forwards = |cluster: &Cluster, at: usize| cluster.hosts[at].other("bridge", &["fdb", "show"]).stdout;
+    let forwards = |cluster: &TestCluster, at: usize| cluster.hosts[at].other("bridge", &["fdb", "show"]).stdout;
     for at in 0..2 {
         let all = forwards(&cluster, at);
         assert!(all.contains("dst fd") && !all.contains("dst 10."), "to inner addresses only: {all}");
@@ -206,7 +206,7 @@ services:
     let refused = manager.hoist(&["network", "create", "-d", "overlay", "--opt", "encrypted=perhaps", "odd"]).fails(1);
     assert!(refused.contains("driver option encrypted=\"perhaps\": expected true or false"), "{refused}");
     manager.hoist(&["network", "create", "-d", "overlay", "--opt", "encrypted", "--attachable", "open"]).ok();
-    let serve = ["run", "-d", "--name", "by-hand", "--network", "open", "busybox", "sh", "-c", SERVER];
+    let serve = ["run", "-d", "--name", "by-hand", "--network", "open", "busybox", "sh", "-c", HOSTNAME_SERVER];
     cluster.hosts[1].hoist(&serve).ok();
     let ask = "for i in 1 2 3 4 5 6 7 8 9; do nc -w 1 by-hand 80 </dev/null && break; sleep 1; done";
     let answer = manager.hoist(&["run", "--rm", "--network", "open", "busybox", "sh", "-c", ask]).stdout;
@@ -220,7 +220,7 @@ services:
 }
 
 #[test]
-fn containers_of_people_come_to_networks_that_span_machines() {
+fn standalone_containers_attach_to_overlay_networks() {
     let cluster = two();
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     manager.hoist(&["network", "create", "-d", "overlay", "--subnet", "10.9.0.0/29", "closed"]).ok();
@@ -229,7 +229,7 @@ fn containers_of_people_come_to_networks_that_span_machines() {
     assert!(refused.code != 0 && refused.stderr.contains("closed is not manually attachable"), "{refused:?}");
     assert!(worker.hoist(&["run", "--network", "nowhere", "busybox", "true"]).stderr.contains("nowhere"));
 
-    let serve = ["busybox", "sh", "-c", SERVER];
+    let serve = ["busybox", "sh", "-c", HOSTNAME_SERVER];
     worker.hoist(&[&["run", "-d", "--name", "far", "--network", "open"][..], &serve[..]].concat()).ok();
     let fixed = ["run", "-d", "--name", "fixed", "--network", "open", "--ip", "10.8.0.77"];
     worker.hoist(&[&fixed[..], &serve[..]].concat()).ok();
@@ -258,12 +258,12 @@ fn containers_of_people_come_to_networks_that_span_machines() {
 }
 
 #[test]
-fn a_published_port_is_every_machines() {
+fn published_port_is_reachable_on_every_node() {
     let cluster = two();
     let manager = &cluster.hosts[0];
     let create =
         ["service", "create", "--name", "web", "-p", "8080:80", "--replicas", "2", "--replicas-max-per-node", "1"];
-    let server = ["--stop-grace-period", "0s", "busybox", "sh", "-c", SERVER];
+    let server = ["--stop-grace-period", "0s", "busybox", "sh", "-c", HOSTNAME_SERVER];
     manager.hoist(&[&create[..], &server[..]].concat()).ok();
     let shown = manager.hoist(&["service", "ls", "--format", "{{.Name}} {{.Ports}}"]).ok();
     assert_eq!(shown.trim(), "web *:8080->80/tcp");
@@ -302,7 +302,7 @@ fn a_published_port_is_every_machines() {
 }
 
 /// Creates a cluster of two nodes with IPv4 and IPv6, and a third host as an external client.
-fn two_and_a_caller() -> Cluster {
+fn two_and_a_caller() -> TestCluster {
     let mut cluster = two();
     cluster.add();
     for (at, host) in cluster.hosts.iter().enumerate() {
@@ -312,7 +312,7 @@ fn two_and_a_caller() -> Cluster {
 }
 
 /// Runs a server on the worker that logs its clients' addresses, and calls it through both machines with IPv4 and IPv6.
-fn is_called_by_both_families(cluster: &Cluster) {
+fn is_called_by_both_families(cluster: &TestCluster) {
     let manager = &cluster.hosts[0];
     let create = ["service", "create", "--name", "web", "-p", "8080:80", "--constraint", "node.role==worker"];
     let server = ["--stop-grace-period", "0s", "busybox", "httpd", "-f", "-vv", "-p", "80"];
@@ -337,7 +337,7 @@ fn is_called_by_both_families(cluster: &Cluster) {
 }
 
 #[test]
-fn an_overlay_of_both_families_carries_both() {
+fn dual_stack_overlay_carries_ipv4_and_ipv6() {
     let cluster = two();
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     manager.hoist(&["network", "create", "-d", "overlay", "--ipv6", "--attachable", "dual"]).ok();
@@ -371,7 +371,7 @@ fn an_overlay_of_both_families_carries_both() {
 }
 
 #[test]
-fn a_published_port_is_called_by_ipv6_and_the_caller_is_seen() {
+fn published_port_works_over_ipv6_and_preserves_client_address() {
     let cluster = two_and_a_caller();
     is_called_by_both_families(&cluster);
     let manager = &cluster.hosts[0];
@@ -392,7 +392,7 @@ fn a_published_port_is_called_by_ipv6_and_the_caller_is_seen() {
 }
 
 #[test]
-fn the_routing_mesh_is_made_by_hand_and_encrypted() {
+fn ingress_network_can_be_created_manually_and_encrypted() {
     let cluster = two_and_a_caller();
     let manager = &cluster.hosts[0];
     let there = manager.hoist(&["network", "create", "-d", "overlay", "--ingress", "mine"]).fails(1);
@@ -428,7 +428,7 @@ fn the_routing_mesh_is_made_by_hand_and_encrypted() {
 
 /// Calls a port repeatedly from a host until it is stopped; returns the number of calls, and the failed ones.
 fn caller(
-    host: &support::Host,
+    host: &support::TestHost,
     address: &str,
     stop: std::sync::Arc<std::sync::atomic::AtomicBool>,
 ) -> std::thread::JoinHandle<(usize, Vec<String>)> {
@@ -464,8 +464,8 @@ fn caller(
 }
 
 #[test]
-fn no_call_fails_while_a_service_is_replaced_and_its_leader_dies() {
-    let mut cluster = Cluster::new(3);
+fn no_request_fails_during_service_update_and_leader_loss() {
+    let mut cluster = TestCluster::new(3);
     cluster.init(&[]);
     cluster.join(1, "manager");
     cluster.join(2, "manager");
@@ -517,7 +517,7 @@ fn no_call_fails_while_a_service_is_replaced_and_its_leader_dies() {
 }
 
 #[test]
-fn a_task_is_not_stopped_while_a_slow_node_still_sends_it_calls() {
+fn task_is_not_stopped_while_a_slow_node_still_routes_to_it() {
     let cluster = two();
     let (manager, worker) = (&cluster.hosts[0], &cluster.hosts[1]);
     let create =
@@ -548,7 +548,7 @@ fn a_task_is_not_stopped_while_a_slow_node_still_sends_it_calls() {
 }
 
 #[test]
-fn no_call_fails_while_a_daemon_starts() {
+fn no_request_fails_while_a_daemon_starts() {
     let mut cluster = two();
     let worker = format!("node.id=={}", cluster.node_id(1));
     let create = |name: &str, more: &[&str], script: &str| {
@@ -558,7 +558,7 @@ fn no_call_fails_while_a_daemon_starts() {
     };
     cluster.hosts[0].hoist(&["network", "create", "-d", "overlay", "net"]).ok();
     create("web", &["-p", "8080:80"], "mkdir /www && echo hello >/www/index.html && exec httpd -f -p 80 -h /www");
-    // The client calls the virtual address, so that names play no part.
+    // The client connects to the virtual IP, so that DNS is not involved.
     let script = r#"until to=$(wget -O /dev/null web 2>&1 | sed -n 's/.*(\(.*\))$/\1/p'); wget -qO- "$to"; do :; done 2>/dev/null
         while :; do wget -qO /dev/null "$to"; done"#;
     create("client", &[], script);

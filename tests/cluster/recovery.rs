@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use crate::support::shop::{DATABASE, Shop};
+use crate::support::shop::{DATABASE_YAML, ShopLab};
 
 /// Returns the commands of each section that has some.
 fn sections() -> BTreeMap<String, String> {
@@ -16,11 +16,11 @@ fn sections() -> BTreeMap<String, String> {
     page.split("\n#").filter_map(commands).collect()
 }
 
-fn follow(shop: &Shop, node: &str, section: &str) {
+fn follow(shop: &ShopLab, node: &str, section: &str) {
     shop.shell(node, &sections()[section]).ok();
 }
 
-fn join_again(shop: &Shop, node: &str, role: &str) {
+fn join_again(shop: &ShopLab, node: &str, role: &str) {
     let token = shop.m1(&format!("swarm join-token -q {role}")).ok();
     let commands = &sections()["Joining again"];
     shop.shell(node, &format!("TOKEN={} MANAGER=10.213.0.1:2377\n{commands}", token.trim())).ok();
@@ -43,9 +43,9 @@ fn every_section_with_commands_has_a_test() {
 
 #[test]
 fn a_backup_replaces_a_lost_worker() {
-    let shop = Shop::new(1, 2);
+    let shop = ShopLab::new(1, 2);
     shop.m1("node update --availability pause w2").ok();
-    shop.up(DATABASE).ok();
+    shop.up(DATABASE_YAML).ok();
     let rows = shop.rows();
     shop.wait_for("m1", "volume ls --all-nodes --format '{{.Name}} {{.Node}}'", "shop_data w1");
     assert_ne!(shop.shell("m1", &sections()["Volumes"]).code, 0, "m1 does not have the volume");
@@ -62,7 +62,7 @@ fn a_backup_replaces_a_lost_worker() {
 
 #[test]
 fn a_lost_manager_is_removed() {
-    let shop = Shop::new(3, 0);
+    let shop = ShopLab::new(3, 0);
     shop.lab(&["kill", "m3"]).ok();
     shop.wait_until_down("m3");
     follow(&shop, "m1", "A manager is lost, but a majority is left");
@@ -71,11 +71,11 @@ fn a_lost_manager_is_removed() {
 
 #[test]
 fn a_former_manager_brings_its_volume_into_the_new_cluster() {
-    let shop = Shop::new(3, 1);
+    let shop = ShopLab::new(3, 1);
     for node in ["m1", "m3", "w1"] {
         shop.m1(&format!("node update --availability pause {node}")).ok();
     }
-    shop.up(&DATABASE.replace("node.role == worker", "node.hostname != m3")).ok();
+    shop.up(&DATABASE_YAML.replace("node.role == worker", "node.hostname != m3")).ok();
     let rows = shop.rows();
     shop.m1("node update --availability active w1").ok();
 
@@ -89,7 +89,7 @@ fn a_former_manager_brings_its_volume_into_the_new_cluster() {
 
 #[test]
 fn a_snapshot_replaces_all_managers() {
-    let shop = Shop::new(1, 1);
+    let shop = ShopLab::new(1, 1);
     shop.write("Dockerfile", "FROM busybox\nRUN echo built >/page\n");
     shop.write("password", "hunter2");
     let web = "services:
@@ -100,7 +100,7 @@ fn a_snapshot_replaces_all_managers() {
     command: sleep 1000
     secrets: [password]
     deploy: {placement: {constraints: [node.role == manager]}}";
-    shop.up(&(DATABASE.replace("services:", web) + "secrets: {password: {file: password}}\n")).ok();
+    shop.up(&(DATABASE_YAML.replace("services:", web) + "secrets: {password: {file: password}}\n")).ok();
     let rows = shop.rows();
     follow(&shop, "m1", "The cluster's state and images");
 
@@ -117,7 +117,7 @@ fn a_snapshot_replaces_all_managers() {
 
 #[test]
 fn a_manager_with_a_damaged_or_outdated_log_fetches_it_again() {
-    let shop = Shop::new(3, 0);
+    let shop = ShopLab::new(3, 0);
     let log = shop.path().join("d/lab/lab/m3/cluster/log.redb");
     let restart_with = |change: &dyn Fn(Vec<u8>) -> Vec<u8>, config: &str| {
         shop.lab(&["stop", "m3"]).ok();

@@ -1,12 +1,12 @@
 //! Releases that fail, rollbacks, and what is kept of earlier releases.
 
-use crate::support::{cluster::until, shop::Shop};
+use crate::support::{cluster::until, shop::ShopLab};
 
-const UPDATE_STATE: &str = "service inspect -f {{.UpdateStatus.State}} shop_web";
+const INSPECT_UPDATE_STATE: &str = "service inspect -f {{.UpdateStatus.State}} shop_web";
 
 #[test]
 fn a_release_that_restarts_in_place_is_rolled_back() {
-    let shop = Shop::new(1, 1);
+    let shop = ShopLab::new(1, 1);
     let file = |command: &str| {
         format!(
             "services:
@@ -20,7 +20,7 @@ fn a_release_that_restarts_in_place_is_rolled_back() {
     };
     shop.up(&file("exec sleep 1000")).ok();
     shop.up(&file("sleep 1; echo out of memory; exit 3"));
-    shop.wait_for("m1", UPDATE_STATE, "rollback_completed");
+    shop.wait_for("m1", INSPECT_UPDATE_STATE, "rollback_completed");
     shop.wait_for("m1", "service ls --format {{.Replicas}}", "2/2");
     shop.wait_for("m1", "service logs shop_web", "out of memory");
 
@@ -31,7 +31,7 @@ fn a_release_that_restarts_in_place_is_rolled_back() {
 
 #[test]
 fn the_previous_release_is_kept_and_earlier_ones_are_collected() {
-    let shop = Shop::new(1, 1);
+    let shop = ShopLab::new(1, 1);
     let file = "
 services:
   web: {build: ., init: true, command: sleep 1000, secrets: [release], deploy: {placement: {constraints: [node.role == worker]}}}
@@ -64,7 +64,7 @@ secrets: {release: {file: release}}
 
 #[test]
 fn a_rejected_task_is_tried_on_another_node() {
-    let shop = Shop::new(1, 2);
+    let shop = ShopLab::new(1, 2);
     shop.at("w1", "import root.tar other").ok();
     shop.at("w1", "run -d -p 8080:80 --init other sleep 1000").ok();
     // The broken node has the fewest tasks.
@@ -84,7 +84,7 @@ services:
 
 #[test]
 fn a_paused_update_keeps_the_earlier_release_running() {
-    let shop = Shop::new(1, 0);
+    let shop = ShopLab::new(1, 0);
     shop.m1("service create -q --name web --replicas 2 --restart-delay 100ms --init busybox sleep 1000").ok();
     assert_ne!(shop.m1("service update -q --args false web").code, 0);
     shop.wait_for("m1", "service inspect -f {{.UpdateStatus.State}} web", "paused");
@@ -95,8 +95,8 @@ fn a_paused_update_keeps_the_earlier_release_running() {
 }
 
 #[test]
-fn a_drain_starts_the_successor_first() {
-    let shop = Shop::new(1, 2);
+fn drain_starts_the_replacement_task_first() {
+    let shop = ShopLab::new(1, 2);
     shop.m1("service create -q --name web --constraint node.role==worker --update-order start-first --init \
         --health-cmd 'test -e /up' --health-interval 200ms --health-start-period 1m --health-start-interval 200ms \
         busybox sh -c 'sleep 2; touch /up; exec sleep 1000'")

@@ -2,10 +2,10 @@
 
 use serde_json::Value;
 
-use crate::support::{Host, wait_until};
+use crate::support::{TestHost, wait_until};
 
 /// A service with all settings that a single machine can run.
-const EVERYTHING: &str = r#"
+const ALL_SETTINGS_YAML: &str = r#"
 services:
   web:
     image: busybox
@@ -78,29 +78,29 @@ secrets: {key: {file: ./key}}
 configs: {conf: {content: text}}
 "#;
 
-fn api(host: &Host, words: &[&str]) -> Value {
+fn api(host: &TestHost, words: &[&str]) -> Value {
     let socket = host.socket().display().to_string();
     let said = host.other("curl", &[&["-sS", "--unix-socket", &socket], words].concat()).ok();
     serde_json::from_str(&said).unwrap_or_else(|error| panic!("{words:?}: {error}: {said}"))
 }
 
-fn service(host: &Host, name: &str) -> Value {
+fn service(host: &TestHost, name: &str) -> Value {
     api(host, &[&format!("http://d/v1.50/services/{name}")])
 }
 
-fn containers(host: &Host) -> Vec<String> {
+fn containers(host: &TestHost) -> Vec<String> {
     let mut ids: Vec<String> = host.hoist(&["ps", "-aq", "--no-trunc"]).ok().lines().map(str::to_owned).collect();
     ids.sort();
     ids
 }
 
 #[test]
-fn an_update_changes_what_it_names_and_nothing_else() {
-    let host = Host::new();
+fn update_changes_only_the_given_settings() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     host.write("key", "s3cret");
-    host.write("compose.yaml", EVERYTHING);
+    host.write("compose.yaml", ALL_SETTINGS_YAML);
     host.hoist(&["compose", "-p", "shop", "up", "-d", "--wait"]).ok();
     let before = containers(&host);
     let dry = || host.hoist(&["compose", "-p", "shop", "up", "--dry-run"]).ok();
@@ -138,8 +138,8 @@ fn an_update_changes_what_it_names_and_nothing_else() {
 }
 
 #[test]
-fn what_tools_around_swarm_rely_on() {
-    let host = Host::new();
+fn api_behaves_as_third_party_swarm_tools_expect() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     host.hoist(&["network", "create", "-d", "overlay", "wide"]).ok();
@@ -184,7 +184,7 @@ fn what_tools_around_swarm_rely_on() {
     assert!(said.contains("network traefik") && said.contains("hoist network create -d overlay"), "{said}");
     assert_eq!(host.hoist(&["service", "ls", "-q", "--filter", "name=site_web"]).ok(), "");
 
-    // A number with a zero too many is refused at once, and named in the error.
+    // A number that is ten times too large is refused at once, and named in the error.
     for words in [
         &["service", "create", "--replicas", "100000000", "busybox"][..],
         &["service", "scale", "db=100000000"],

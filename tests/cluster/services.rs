@@ -1,21 +1,21 @@
 //! Services, secrets and configs on a single-node cluster, with the real `docker` client and with `hoist`.
 
-use crate::support::{self, Host, wait_until};
+use crate::support::{self, TestHost, wait_until};
 
 /// Creates a single-node cluster.
-fn cluster() -> Host {
-    let host = Host::new();
+fn cluster() -> TestHost {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     host
 }
 
-fn docker(host: &Host, args: &[&str]) -> support::Done {
+fn docker(host: &TestHost, args: &[&str]) -> support::CommandOutput {
     host.other("docker", args)
 }
 
 /// Waits until the output of a command contains a text.
-fn until(host: &Host, args: &[&str], wanted: &str) -> String {
+fn until(host: &TestHost, args: &[&str], wanted: &str) -> String {
     let mut last = String::new();
     let seen = wait_until(|| {
         last = docker(host, args).ok();
@@ -26,8 +26,8 @@ fn until(host: &Host, args: &[&str], wanted: &str) -> String {
 }
 
 #[test]
-fn a_node_in_no_cluster_says_so() {
-    let host = Host::new();
+fn swarm_commands_fail_on_a_standalone_node() {
+    let host = TestHost::new();
     for words in [&["service", "ls"][..], &["secret", "ls"], &["config", "ls"], &["stack", "ls"]] {
         let said = host.hoist(words).fails(1);
         assert!(said.contains("not a swarm manager"), "{words:?}: {said}");
@@ -35,7 +35,7 @@ fn a_node_in_no_cluster_says_so() {
 }
 
 #[test]
-fn docker_s_client_makes_changes_and_removes_a_service() {
+fn docker_cli_creates_updates_and_removes_a_service() {
     let host = cluster();
     host.write("key", "s3cret");
     docker(&host, &["secret", "create", "--label", "a=b", "key", "key"]).ok();
@@ -124,7 +124,7 @@ fn docker_s_client_makes_changes_and_removes_a_service() {
 }
 
 #[test]
-fn a_failed_update_is_rolled_back_and_said_so() {
+fn failed_update_is_rolled_back_and_reported() {
     let host = cluster();
     host.hoist(&[
         "service",
@@ -164,7 +164,7 @@ fn a_failed_update_is_rolled_back_and_said_so() {
 }
 
 #[test]
-fn jobs_end_and_tasks_without_a_place_say_why() {
+fn jobs_complete_and_unschedulable_tasks_report_the_reason() {
     let host = cluster();
     host.hoist(&[
         "service",
@@ -208,7 +208,7 @@ fn jobs_end_and_tasks_without_a_place_say_why() {
 }
 
 #[test]
-fn a_secret_changes_in_place_and_its_services_roll() {
+fn updating_a_secret_triggers_a_rolling_update_of_its_services() {
     let host = cluster();
     host.write("one", "one");
     host.write("two", "two");

@@ -2,10 +2,10 @@
 
 use std::{fs, os::unix::fs::MetadataExt};
 
-use crate::support::{Done, HOIST, Host, run, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, run, wait_until};
 
 /// Returns one of Slurm's commands by its own name, as scripts and programs call it.
-fn slurm_link(host: &Host, name: &str) -> String {
+fn slurm_link(host: &TestHost, name: &str) -> String {
     let links = host.path().join("links");
     fs::create_dir_all(&links).unwrap();
     let link = links.join(name);
@@ -15,19 +15,19 @@ fn slurm_link(host: &Host, name: &str) -> String {
     link.display().to_string()
 }
 
-fn slurm(host: &Host, name: &str, args: &[&str]) -> Done {
+fn slurm(host: &TestHost, name: &str, args: &[&str]) -> CommandOutput {
     run(host.command(&slurm_link(host, name)).env("HOIST_IMAGE", "busybox").args(args))
 }
 
 /// Runs a script as a job and follows it.
-fn script(host: &Host, text: &str, args: &[&str]) -> Done {
+fn script(host: &TestHost, text: &str, args: &[&str]) -> CommandOutput {
     let path = host.write("job.sh", text).display().to_string();
     host.hoist(&[&["job", "run", "--image", "busybox", "--script", &path], args].concat())
 }
 
 #[test]
-fn a_script_is_a_file_in_its_container() {
-    let host = Host::new();
+fn script_runs_as_a_file_in_its_container() {
+    let host = TestHost::new();
     host.busybox();
     // Windows line ends, the interpreter's options, arguments, and text that looks like options after the first command.
     let text = "#!/bin/sh -eu\r\n#SBATCH --time=5\r\n\r\ncat >/tmp/next <<'N'\r\n#SBATCH --licenses=x --array=1-3\r\nN\r\necho \"$1 ${0##*/} ${SLURM_JOB_ID} ${SLURM_ARRAY_TASK_ID-none}\"\r\n";
@@ -44,8 +44,8 @@ fn a_script_is_a_file_in_its_container() {
 }
 
 #[test]
-fn a_script_finds_the_variables_of_slurm() {
-    let host = Host::new();
+fn script_gets_slurm_environment_variables() {
+    let host = TestHost::new();
     host.busybox();
     let names = "JOB_ID JOBID JOB_NAME JOB_NODELIST NODELIST NNODES JOB_NUM_NODES NTASKS PROCID LOCALID NODEID CPUS_PER_TASK \
                  CPUS_ON_NODE MEM_PER_NODE SUBMIT_DIR SUBMIT_HOST JOB_USER JOB_UID TASKS_PER_NODE JOB_PARTITION";
@@ -63,8 +63,8 @@ fn a_script_finds_the_variables_of_slurm() {
 }
 
 #[test]
-fn a_script_gets_the_variables_of_the_shell_and_the_programs_of_the_machine() {
-    let host = Host::new();
+fn script_inherits_shell_variables_and_host_programs() {
+    let host = TestHost::new();
     host.busybox();
     let text = "#!/bin/sh\necho \"$LR $KEPT $TMPDIR $USER ${HOME#/}\"; srun echo step\n";
     let path = host.write("env.sh", text).display().to_string();
@@ -90,8 +90,8 @@ fn a_script_gets_the_variables_of_the_shell_and_the_programs_of_the_machine() {
 }
 
 #[test]
-fn steps_name_their_container_as_for_pyxis() {
-    let host = Host::new();
+fn steps_accept_pyxis_container_options() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["tag", "busybox", "registry.example/lab/tool:1"]).ok();
     host.write("input/file", "content\n");
@@ -112,8 +112,8 @@ fn steps_name_their_container_as_for_pyxis() {
 }
 
 #[test]
-fn output_files_are_where_and_whose_people_expect_them() {
-    let host = Host::new();
+fn output_files_have_the_expected_path_and_owner() {
+    let host = TestHost::new();
     host.busybox();
     fs::create_dir(host.path().join("logs")).unwrap();
     let text = "#!/bin/sh\n#SBATCH -J net -a 1-2 -o logs/%x-%A_%a.out --error=err-%3a\necho \"I am $SLURM_ARRAY_TASK_ID\"\necho bad >&2\n";
@@ -145,7 +145,7 @@ fn output_files_are_where_and_whose_people_expect_them() {
 
 #[test]
 fn steps_run_on_all_tasks() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let text = "#!/bin/sh\n#SBATCH -n 2\necho once\nsrun -l sh -c 'echo $SLURM_PROCID/$SLURM_NTASKS $RANK'\n\
                 srun -n1 -o step.%t echo in a file; cat step.0\nsrun sh -c 'exit $((SLURM_PROCID * 3))'; echo $?\n";
@@ -167,8 +167,8 @@ fn steps_run_on_all_tasks() {
 }
 
 #[test]
-fn signals_reach_programs_and_leave_them_time() {
-    let host = Host::new();
+fn signals_reach_job_processes_with_a_grace_period() {
+    let host = TestHost::new();
     host.busybox();
     let program = |signal: &str, options: &str| {
         format!(
@@ -178,7 +178,7 @@ fn signals_reach_programs_and_leave_them_time() {
     // Before the limit: the program saves its state, and the script continues.
     let done = script(&host, &program("USR1", "--time=1:00 --signal=SIGUSR1@58"), &[]);
     assert_eq!((done.code, done.stdout.as_str()), (0, "saved\nafter\n"), "{}", done.stderr);
-    // At the limit all programs are asked to end.
+    // At the limit all processes are asked to exit.
     let done = script(&host, &program("TERM", "--time=0:01"), &[]);
     assert_eq!((done.code, done.stdout.as_str()), (1, "saved\n"), "{}", done.stderr);
     // The same happens when the job is cancelled.
@@ -191,8 +191,8 @@ fn signals_reach_programs_and_leave_them_time() {
 }
 
 #[test]
-fn a_script_that_asks_to_run_again_may_end_at_once() {
-    let host = Host::new();
+fn script_may_exit_immediately_after_requeue() {
+    let host = TestHost::new();
     host.busybox();
     let text = "#!/bin/sh\n#SBATCH --open-mode=append -o out\necho ${SLURM_RESTART_COUNT:-0}\n\
                 [ ${SLURM_RESTART_COUNT:-0} = 6 ] || { scontrol requeue $SLURM_JOB_ID; exit 7; }\n";
@@ -202,8 +202,8 @@ fn a_script_that_asks_to_run_again_may_end_at_once() {
 }
 
 #[test]
-fn a_job_trains_is_stopped_and_goes_on_until_it_is_done() {
-    let host = Host::new();
+fn training_job_resumes_after_each_stop_until_done() {
+    let host = TestHost::new();
     host.busybox();
     let example =
         |name: &str| fs::read_to_string(format!("{}/examples/train/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
@@ -221,8 +221,8 @@ fn a_job_trains_is_stopped_and_goes_on_until_it_is_done() {
 }
 
 #[test]
-fn commands_have_the_output_that_scripts_read() {
-    let host = Host::new();
+fn slurm_commands_print_output_that_scripts_can_parse() {
+    let host = TestHost::new();
     host.busybox();
     host.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     let job = |name: &str, args: &[&str]| slurm(&host, name, args).ok();
@@ -255,7 +255,7 @@ fn commands_have_the_output_that_scripts_read() {
     assert_eq!(job("sbatch", &["--wait", ".command.run"]), "Submitted batch job 5\n");
     assert_eq!(fs::read_to_string(host.path().join(".command.log")).unwrap(), "ran\n");
     assert!(job("squeue", &["--noheader", "-o", "%i %t", "-t", "all", "-u", "root"]).ends_with("\n5 CD\n"));
-    // What seff and people ask, with fields that have no equivalent here.
+    // Queries of seff and of users, with fields that have no equivalent here.
     let rows = job("sacct", &["-XPnj5", "--format=JobID,MaxRSS,AveDiskRead,TRESUsageInMax,NCPUS,Timelimit"]);
     assert_eq!(rows, "5||||1|01:00:00\n");
     assert!(slurm(&host, "sacct", &["-j5", "--format=Nosuch"]).fails(125).contains("Nosuch"));
@@ -275,8 +275,8 @@ fn commands_have_the_output_that_scripts_read() {
 }
 
 #[test]
-fn options_are_done_passed_over_or_refused_by_name() {
-    let host = Host::new();
+fn slurm_options_are_applied_ignored_or_refused() {
+    let host = TestHost::new();
     host.busybox();
     let submit = |option: &str| {
         let path = host.write("o.sh", &format!("#!/bin/sh\n#SBATCH {option}\ntrue\n")).display().to_string();

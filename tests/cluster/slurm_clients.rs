@@ -2,20 +2,20 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::support::{HOIST, Host, run};
+use crate::support::{HOIST, TestHost, run};
 
 /// A host with Slurm's commands in `PATH`, and the mounts with which this machine's Python runs in busybox's image.
-struct Lab {
-    host: Host,
+struct SlurmClientHost {
+    host: TestHost,
     programs: String,
     mounts: String,
 }
 
-impl Lab {
+impl SlurmClientHost {
     fn new() -> Self {
         let programs = format!("{}/target/slurm", env!("CARGO_MANIFEST_DIR"));
         assert!(Path::new(&programs).join("installed.txt").exists(), "tests/run installs submitit and Snakemake");
-        let host = Host::new();
+        let host = TestHost::new();
         host.busybox();
         fs::create_dir(host.path().join("links")).unwrap();
         for name in ["sbatch", "srun", "squeue", "sinfo", "scancel", "sacct", "scontrol", "sacctmgr", "sshare"] {
@@ -41,7 +41,7 @@ impl Lab {
 
 #[test]
 fn submitit_gets_results_errors_and_continues_after_the_time_limit() {
-    let lab = Lab::new();
+    let lab = SlurmClientHost::new();
     let script = lab.host.write("lab.py", include_str!("../clients/lab.py"));
     let wrote = run(lab.command("python").arg(script).arg(&lab.mounts)).ok();
     assert_eq!(wrote, "[0, 1, 4]\nValueError: no data for ann\n130 epochs, interrupted: True\n");
@@ -49,11 +49,11 @@ fn submitit_gets_results_errors_and_continues_after_the_time_limit() {
 
 #[test]
 fn snakemake_runs_a_workflow_and_retries_what_fails() {
-    let lab = Lab::new();
+    let lab = SlurmClientHost::new();
     lab.host.write("Snakefile", include_str!("../clients/Snakefile"));
     let mounts = format!("slurm_extra='--container-mounts={}'", lab.mounts);
     let options = ["--executor", "slurm", "--jobs", "2", "--retries", "1", "--default-resources", &mounts];
-    // By default, it waits 40 seconds before it asks for the first time.
+    // By default, it waits 40 seconds before its first status check.
     let often = ["--slurm-init-seconds-before-status-checks", "1", "--seconds-between-status-checks", "1"];
     run(lab.command("snakemake").args(options).args(often)).ok();
     assert_eq!(fs::read_to_string(lab.host.path().join("report.txt")).unwrap(), "sum: 14\n");

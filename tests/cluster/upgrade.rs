@@ -1,12 +1,12 @@
 //! Upgrades a cluster node by node while its services run, with two builds side by side.
 //!
-//! The older build is this program, limited to the first version of the cluster's protocol. It states no version, and a
-//! manager that receives a feature of a later version stops, as a program of that time would. With
-//! `HOIST_EARLIER_BUILD=/path/to/hoist` it is a real program of that time.
+//! The older build is this binary, limited to the first version of the cluster's protocol. It reports no version, and a
+//! manager that receives a feature of a later version stops, as a real older binary would. With
+//! `HOIST_EARLIER_BUILD=/path/to/hoist`, a real older binary is used.
 
 use crate::support::{
-    HOIST, Host,
-    cluster::{Cluster, address, until},
+    HOIST, TestHost,
+    cluster::{TestCluster, address, until},
 };
 
 /// Returns the older build, and the flags of its daemon.
@@ -18,22 +18,22 @@ fn earlier() -> (String, &'static [&'static str]) {
 }
 
 /// Returns the protocol version that the managers have agreed on, as a host with this program shows it.
-fn agreed(host: &Host) -> String {
+fn agreed(host: &TestHost) -> String {
     let shown = host.other("curl", &["-s", "--unix-socket", host.socket().to_str().unwrap(), "http://x/swarm"]).ok();
     let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
     shown["Protocol"].to_string()
 }
 
 /// Returns the number of a service's running tasks, as its manager reports it.
-fn running(host: &Host, service: &str) -> usize {
+fn running(host: &TestHost, service: &str) -> usize {
     let shown = host.hoist(&["service", "ps", "-f", "desired-state=running", "--format", "{{.CurrentState}}", service]);
     shown.stdout.lines().filter(|line| line.starts_with("Running")).count()
 }
 
 /// Returns the containers of a service on all hosts, with their start times.
-fn containers(cluster: &Cluster, service: &str) -> Vec<String> {
+fn containers(cluster: &TestCluster, service: &str) -> Vec<String> {
     let filter = format!("label=hoist.service.name={service}");
-    let of = |host: &Host| {
+    let of = |host: &TestHost| {
         let ids = host.hoist(&["ps", "-q", "--no-trunc", "-f", &filter]).ok();
         let ids: Vec<&str> = ids.split_whitespace().collect();
         if ids.is_empty() {
@@ -48,17 +48,17 @@ fn containers(cluster: &Cluster, service: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_cluster_is_replaced_node_by_node_while_its_services_run() {
+fn cluster_is_upgraded_node_by_node_while_services_run() {
     let (program, flags) = earlier();
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     for _ in 0..4 {
-        cluster.add_host(Host::of(&program, flags));
+        cluster.add_host(TestHost::of(&program, flags));
     }
     cluster.init(&[]);
     (1..3).for_each(|at| cluster.join(at, "manager"));
     cluster.join(3, "worker");
     (0..3).for_each(|at| cluster.wait_for(at, 4, 3));
-    cluster.hosts.iter().for_each(Host::busybox);
+    cluster.hosts.iter().for_each(TestHost::busybox);
     let create = ["service", "create", "--name", "web", "--mode", "global", "--stop-grace-period", "0s"];
     cluster.hosts[0].hoist(&[&create[..], &["busybox", "sleep", "600"]].concat()).ok();
     assert!(until(|| running(&cluster.hosts[0], "web") == 4));
@@ -98,7 +98,7 @@ fn a_cluster_is_replaced_node_by_node_while_its_services_run() {
     assert!(after.iter().all(|container| !before.contains(container)), "the update reached all: {after:?}");
 
     // Older programs are now refused with a clear message: as a new manager, on promotion, and on a former manager.
-    cluster.add_host(Host::of(&program, flags));
+    cluster.add_host(TestHost::of(&program, flags));
     let (token, manager) = (cluster.token("manager"), format!("{}:2377", address(0)));
     let refused = cluster.hosts[4].hoist(&["swarm", "join", "--token", &token, &manager]).fails(1);
     assert!(refused.contains("only up to version 1"), "{refused}");
@@ -114,8 +114,8 @@ fn a_cluster_is_replaced_node_by_node_while_its_services_run() {
 }
 
 #[test]
-fn an_older_program_does_not_take_over_what_it_cannot_read() {
-    let mut cluster = Cluster::new(2);
+fn older_binary_refuses_state_that_it_cannot_read() {
+    let mut cluster = TestCluster::new(2);
     cluster.init(&[]);
     cluster.join(1, "manager");
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
@@ -134,7 +134,7 @@ fn an_older_program_does_not_take_over_what_it_cannot_read() {
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
 
     // A cluster that is limited to the older version can go back to the older program.
-    let mut kept = Cluster::new(0);
+    let mut kept = TestCluster::new(0);
     kept.add_with(&flags);
     kept.init(&[]);
     kept.wait_for(0, 1, 1);

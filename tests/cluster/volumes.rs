@@ -1,11 +1,11 @@
 //! A volume's data is found where it is, and is not deleted or created empty elsewhere.
 
-use crate::support::shop::{DATABASE, Shop};
+use crate::support::shop::{DATABASE_YAML, ShopLab};
 
 #[test]
-fn jobs_go_to_the_data_and_containers_elsewhere_are_refused() {
-    let shop = Shop::new(1, 2);
-    shop.up(DATABASE).ok();
+fn jobs_run_on_the_volume_node_and_containers_elsewhere_are_refused() {
+    let shop = ShopLab::new(1, 2);
+    shop.up(DATABASE_YAML).ok();
     let (node, rows) = (shop.node_of("shop_db"), shop.rows());
     assert_eq!(shop.m1("job run -v shop_data:/data:ro busybox cat /data/rows").ok(), rows);
     for line in [
@@ -28,8 +28,8 @@ fn jobs_go_to_the_data_and_containers_elsewhere_are_refused() {
 
 #[test]
 fn a_drained_node_keeps_the_volume_that_a_task_waits_for() {
-    let shop = Shop::new(1, 2);
-    shop.up(DATABASE).ok();
+    let shop = ShopLab::new(1, 2);
+    shop.up(DATABASE_YAML).ok();
     let (node, rows) = (shop.node_of("shop_db"), shop.rows());
     let drained = shop.m1(&format!("node update --availability drain --wait {node}"));
     assert!(drained.code == 0 && drained.stderr.contains("its volume shop_data is on this node"), "{drained:?}");
@@ -43,7 +43,7 @@ fn a_drained_node_keeps_the_volume_that_a_task_waits_for() {
 
 #[test]
 fn files_that_only_the_client_has_are_not_replaced_by_an_empty_directory() {
-    let shop = Shop::new(1, 0);
+    let shop = ShopLab::new(1, 0);
     let script = format!(
         "mount -t tmpfs none laptop; cd laptop; mkdir site; echo hello >site/index.html
         echo 'services: {{web: {{image: busybox, volumes: [./site:/www]}}}}' >compose.yaml
@@ -58,7 +58,7 @@ fn files_that_only_the_client_has_are_not_replaced_by_an_empty_directory() {
 
 #[test]
 fn stopped_containers_keep_their_files() {
-    let shop = Shop::new(1, 1);
+    let shop = ShopLab::new(1, 1);
     let file = "services: {web: {image: busybox, pull_policy: never, init: true, command: sleep 1000, ports: ['8080:80'], deploy: {replicas: 2}}}";
     shop.up(file).ok();
     let in_both = |command: &str| {

@@ -1,4 +1,4 @@
-//! Apptainer's commands, as a user without any rights types them.
+//! Apptainer's commands, run by an unprivileged user.
 
 mod original;
 
@@ -7,35 +7,35 @@ use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::support::{self, Done, HOIST, Host, busybox_tar, run};
+use crate::support::{self, CommandOutput, HOIST, TestHost, busybox_tar, run};
 
-/// The number of a user that exists only in these tests.
-const USER: u32 = 61_234;
+/// The uid of a user that exists only in these tests.
+const TEST_UID: u32 = 61_234;
 
 /// A user with a home directory, who has no lines in `/etc/subuid` and belongs to no group.
-struct Plain {
+struct UnprivilegedUser {
     root: tempfile::TempDir,
     /// The process whose network the user shares; the machine's own if `None`.
     network: Option<u32>,
 }
 
-impl Plain {
+impl UnprivilegedUser {
     fn new() -> Self {
         let root = tempfile::Builder::new().prefix("hoist-plain-").tempdir().unwrap();
         fs::set_permissions(root.path(), PermissionsExt::from_mode(0o755)).unwrap();
         let plain = Self { root, network: None };
         for name in ["home", "home/project", "bin"] {
             fs::create_dir(plain.path(name)).unwrap();
-            chown(plain.path(name), Some(USER), Some(USER)).unwrap();
+            chown(plain.path(name), Some(TEST_UID), Some(TEST_UID)).unwrap();
         }
         for name in ["apptainer", "singularity", "run-singularity"] {
             fs::write(plain.path("bin").join(name), "").unwrap();
         }
         let home = plain.path("home").display().to_string();
         let passwd = fs::read_to_string("/etc/passwd").unwrap();
-        fs::write(plain.path("passwd"), format!("{passwd}plain:x:{USER}:{USER}::{home}:/bin/sh\n")).unwrap();
+        fs::write(plain.path("passwd"), format!("{passwd}plain:x:{TEST_UID}:{TEST_UID}::{home}:/bin/sh\n")).unwrap();
         let group = fs::read_to_string("/etc/group").unwrap();
-        fs::write(plain.path("group"), format!("{group}plain:x:{USER}:\n")).unwrap();
+        fs::write(plain.path("group"), format!("{group}plain:x:{TEST_UID}:\n")).unwrap();
         plain
     }
 
@@ -61,7 +61,7 @@ impl Plain {
     }
 
     #[track_caller]
-    fn says(&self, line: &str) -> Done {
+    fn says(&self, line: &str) -> CommandOutput {
         run(&mut self.command(line))
     }
 
@@ -71,14 +71,14 @@ impl Plain {
         busybox_tar(&tar);
         fs::create_dir(&root).unwrap();
         run(Command::new("tar").arg("-xf").arg(&tar).arg("-C").arg(&root)).ok();
-        run(Command::new("chown").args(["-R", &format!("{USER}:{USER}")]).arg(&root)).ok();
+        run(Command::new("chown").args(["-R", &format!("{TEST_UID}:{TEST_UID}")]).arg(&root)).ok();
         root
     }
 }
 
 #[test]
 fn a_program_runs_as_if_it_were_on_the_host() {
-    let plain = Plain::new();
+    let plain = UnprivilegedUser::new();
     plain.busybox("image");
     plain.says("apptainer -q build image.sif image").ok();
     for image in ["image", "image.sif"] {
@@ -108,8 +108,8 @@ fn a_program_runs_as_if_it_were_on_the_host() {
 }
 
 #[test]
-fn mounts_and_variables_are_those_that_were_asked_for() {
-    let plain = Plain::new();
+fn requested_mounts_and_variables_are_applied() {
+    let plain = UnprivilegedUser::new();
     let image = plain.busybox("image");
     let own = image.join(".singularity.d/env");
     fs::create_dir_all(&own).unwrap();
@@ -181,8 +181,8 @@ fn mounts_and_variables_are_those_that_were_asked_for() {
 }
 
 #[test]
-fn images_come_from_registries_and_can_be_read_by_others() {
-    let mut host = Host::new();
+fn images_are_pulled_from_registries_and_readable_by_other_tools() {
+    let mut host = TestHost::new();
     let registry = host.registry();
     host.busybox();
     let file = "FROM busybox\nENV WORD='a $HOME \"b\"'\nLABEL who=me\nRUN mkdir /gone && touch /gone/x && chown 33 /bin/busybox\n\
@@ -202,7 +202,7 @@ fn images_come_from_registries_and_can_be_read_by_others() {
     fs::copy("/bin/busybox", host.path().join("context/echo")).unwrap();
     host.hoist(&["build", "-q", "-t", &bare, &context]).ok();
     host.hoist(&["push", "-q", &bare]).ok();
-    let plain = Plain { network: Some(host.namespace.id()), ..Plain::new() };
+    let plain = UnprivilegedUser { network: Some(host.namespace.id()), ..UnprivilegedUser::new() };
     // An image without a shell has the same default command.
     assert_eq!(
         plain.says(&format!("apptainer run docker://{bare}; apptainer run docker://{bare} x")).ok(),
@@ -253,7 +253,7 @@ fn images_come_from_registries_and_can_be_read_by_others() {
 
 #[test]
 fn images_are_built_from_definitions() {
-    let plain = Plain::new();
+    let plain = UnprivilegedUser::new();
     plain.busybox("base");
     fs::write(plain.path("home/project/note.txt"), "a note\n").unwrap();
     let definition = "Bootstrap: localimage\nFrom: base\nStage: first\n%post\n    echo made > /made; chmod 555 /made\n\n\
@@ -287,11 +287,11 @@ fn images_are_built_from_definitions() {
 }
 
 #[test]
-fn nothing_of_a_build_that_was_killed_remains() {
-    let plain = Plain::new();
+fn killed_build_leaves_no_leftovers() {
+    let plain = UnprivilegedUser::new();
     plain.busybox("base");
     let is_running = |number: &str| {
-        run(Command::new("pgrep").args(["-u", &USER.to_string(), "-f", &format!("^sleep {number}")])).code == 0
+        run(Command::new("pgrep").args(["-u", &TEST_UID.to_string(), "-f", &format!("^sleep {number}")])).code == 0
     };
     // A script on the host and one in the image, each with a process of its own session. The last one ignores signals.
     for (number, section, signal) in [("61236", "setup", "KILL"), ("61237", "post", "KILL"), ("61238", "post", "INT")] {
@@ -308,7 +308,7 @@ fn nothing_of_a_build_that_was_killed_remains() {
         let left = || plain.says("ls -A ../cache/cache/tmp; ls -A | grep killed.sif; true").ok();
         assert!(support::wait_until(|| left().is_empty()), "{}", left());
     }
-    // What a script leaves running ends with it.
+    // Processes that a script leaves running are killed when it exits.
     let text = "Bootstrap: localimage\nFrom: base\n%post\n    setsid sleep 61239 &\n";
     fs::write(plain.path("home/project/kept.def"), text).unwrap();
     plain.says("apptainer build kept.sif kept.def").ok();
@@ -316,8 +316,8 @@ fn nothing_of_a_build_that_was_killed_remains() {
 }
 
 #[test]
-fn an_image_has_apps() {
-    let plain = Plain::new();
+fn image_apps_are_built_and_run() {
+    let plain = UnprivilegedUser::new();
     plain.busybox("base");
     fs::write(plain.path("home/project/plot.sh"), "#!/bin/sh\necho plotting \"$@\" in $COLOUR\n").unwrap();
     let definition = "Bootstrap: localimage\nFrom: base\n%post\n    MADE=post\n\
@@ -353,7 +353,7 @@ fn an_image_has_apps() {
 
 #[test]
 fn instances_run_in_the_background_until_they_are_stopped() {
-    let plain = Plain::new();
+    let plain = UnprivilegedUser::new();
     let image = plain.busybox("image");
     fs::create_dir_all(image.join(".singularity.d")).unwrap();
     let script = image.join(".singularity.d/startscript");
@@ -374,7 +374,7 @@ fn instances_run_in_the_background_until_they_are_stopped() {
     assert_eq!(seen.code, 7);
     // A program in an instance ends with the command that has started it.
     let mut joined = plain.command("exec apptainer exec instance://web sleep 61233").spawn().unwrap();
-    let is_running = || run(Command::new("pgrep").args(["-u", &USER.to_string(), "-f", "^sleep 61233"])).code == 0;
+    let is_running = || run(Command::new("pgrep").args(["-u", &TEST_UID.to_string(), "-f", "^sleep 61233"])).code == 0;
     assert!(support::wait_until(is_running));
     joined.kill().unwrap();
     joined.wait().unwrap();
@@ -396,14 +396,19 @@ fn instances_run_in_the_background_until_they_are_stopped() {
     assert!(line.trim().parse::<u32>().unwrap() < 5, "{line}");
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(support::wait_until(|| run(Command::new("pgrep").args(["-u", &USER.to_string(), "-f", "sleep 61235"]))
-        .code
+    assert!(support::wait_until(|| run(Command::new("pgrep").args([
+        "-u",
+        &TEST_UID.to_string(),
+        "-f",
+        "sleep 61235"
+    ]))
+    .code
         != 0));
 }
 
 #[test]
-fn a_kernel_that_forbids_user_namespaces_is_explained() {
-    let plain = Plain::new();
+fn disabled_user_namespaces_are_explained() {
+    let plain = UnprivilegedUser::new();
     plain.busybox("image");
     // The limit only applies to the namespace in which it is set.
     let line = "unshare --user --map-root-user sh -c 'echo 0 > /proc/sys/user/max_user_namespaces; exec apptainer exec image true'";

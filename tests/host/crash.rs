@@ -2,12 +2,12 @@
 
 use std::{fs, process::Command};
 
-use crate::support::{Host, run, wait_until};
+use crate::support::{TestHost, run, wait_until};
 
 /// Runs twenty containers of six kinds. Through its directory `/ctl`, the test tells them when events happen.
 #[test]
-fn killing_the_daemon_stops_no_container_and_loses_no_line_and_no_code() {
-    let mut host = Host::new();
+fn killing_the_daemon_loses_no_containers_log_lines_or_exit_codes() {
+    let mut host = TestHost::new();
     host.busybox();
     let control = host.path().join("ctl");
     fs::create_dir(&control).expect("a directory");
@@ -51,13 +51,13 @@ fn killing_the_daemon_stops_no_container_and_loses_no_line_and_no_code() {
     assert_eq!(all.lines().count(), 20, "{all}");
     let stay =
         ["writer2", "writer3", "checked0", "checked1", "checked2", "terminal", "paused", "quiet"].map(str::to_owned);
-    let look = |host: &Host, names: &[String], what: &str| -> Vec<String> {
+    let look = |host: &TestHost, names: &[String], what: &str| -> Vec<String> {
         let names = names.iter().map(String::as_str);
         let args: Vec<&str> = ["inspect", "-f", what].into_iter().chain(names).collect();
         host.hoist(&args).ok().lines().map(str::to_owned).collect()
     };
-    const RUN: &str = "{{.Name}} {{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}";
-    let before = look(&host, &stay, RUN);
+    const RUN_STATE_FORMAT: &str = "{{.Name}} {{.State.Status}} {{.State.Pid}} {{.State.StartedAt}}";
+    let before = look(&host, &stay, RUN_STATE_FORMAT);
     let leave: Vec<String> = (0..6).map(|n| format!("leaver{n}")).chain(["writer0".into(), "writer1".into()]).collect();
     let leaving = look(&host, &leave, "{{.State.Pid}}");
     say("well0");
@@ -68,7 +68,7 @@ fn killing_the_daemon_stops_no_container_and_loses_no_line_and_no_code() {
     assert!(wait_until(|| leaving.iter().all(gone)), "they end without a daemon");
     host.start_daemon();
 
-    assert_eq!(look(&host, &stay, RUN), before, "the others run on");
+    assert_eq!(look(&host, &stay, RUN_STATE_FORMAT), before, "the others run on");
     assert_eq!(
         look(&host, &leave, "{{.State.Status}} {{.State.ExitCode}}"),
         [10, 11, 12, 13, 14, 15, 20, 21].map(|code| format!("exited {code}"))
@@ -105,8 +105,8 @@ fn killing_the_daemon_stops_no_container_and_loses_no_line_and_no_code() {
 }
 
 #[test]
-fn a_project_outlives_the_daemon() {
-    let mut host = Host::new();
+fn project_survives_a_daemon_crash() {
+    let mut host = TestHost::new();
     let file = format!("{}/examples/hello/compose.yaml", env!("CARGO_MANIFEST_DIR"));
     host.hoist(&["up", "-d", "-f", &file]).ok();
     let before = host.hoist(&["ps", "-q", "--no-trunc"]).ok();
@@ -120,8 +120,8 @@ fn a_project_outlives_the_daemon() {
 }
 
 #[test]
-fn a_daemon_that_stops_takes_its_socket_along_and_leaves_containers() {
-    let mut host = Host::new();
+fn stopped_daemon_removes_its_socket_and_leaves_containers_running() {
+    let mut host = TestHost::new();
     host.busybox();
     host.hoist(&["run", "-d", "--name", "stays", "busybox", "sleep", "600"]).ok();
     let pid = host.hoist(&["inspect", "-f", "{{.State.Pid}}", "stays"]).ok();
@@ -135,7 +135,7 @@ fn a_daemon_that_stops_takes_its_socket_along_and_leaves_containers() {
 
 #[test]
 fn names_resolve_while_no_daemon_runs() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     host.hoist(&["network", "create", "back"]).ok();
     for name in ["db", "web"] {
@@ -166,7 +166,7 @@ fn names_resolve_while_no_daemon_runs() {
     assert!(finds("db"), "with the next daemon");
     let gone = || !std::path::Path::new(&format!("/proc/{keeper}/exe")).exists();
     assert!(wait_until(gone), "the process between them ends");
-    // One that is killed cannot prepare for it.
+    // A daemon that is killed cannot prepare the handover.
     host.kill_daemon();
     assert!(wait_until(|| finds("db") && finds("web")) && !finds("nosuch"), "after a daemon that was killed");
     host.start_daemon();

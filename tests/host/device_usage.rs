@@ -6,8 +6,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::support::{
-    Host,
-    cluster::{Cluster, until},
+    TestHost,
+    cluster::{TestCluster, until},
     run, wait_until,
 };
 
@@ -41,17 +41,17 @@ fn measure(dir: &Path, index: u32, figures: &Value) {
     std::fs::rename(next, dir.join(format!("{index}.json"))).unwrap();
 }
 
-fn top(host: &Host) -> Vec<String> {
+fn top(host: &TestHost) -> Vec<String> {
     let format = "{{.Device}}|{{.Utilisation}}|{{.Memory}}|{{.Power}}|{{.Temperature}}|{{.State}}|{{.Holders}}";
     let text = host.hoist(&["gpu", "top", "--no-stream", "--format", format]).ok();
     text.lines().map(|line| line.replace("lab.example/gpu=", "")).collect()
 }
 
 #[test]
-fn devices_are_measured_and_counted_for_those_who_hold_them() {
+fn device_usage_is_measured_and_accounted_to_its_users() {
     let dir = tempfile::tempdir().unwrap();
     let file = settings(dir.path());
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     cluster.add_with(&["--config-file", &file]).busybox();
     let host = &cluster.hosts[0];
     assert_eq!(top(host), ["0||16GiB|||free|", "1||16GiB|||free|"]);
@@ -118,17 +118,17 @@ fn devices_are_measured_and_counted_for_those_who_hold_them() {
 }
 
 #[test]
-fn a_job_leaves_a_faulty_device_and_the_device_returns() {
+fn job_moves_off_a_faulty_device_and_the_device_recovers() {
     let dir = tempfile::tempdir().unwrap();
     let file = settings(dir.path());
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     cluster.add_with(&["--config-file", &file]).busybox();
     let host = &cluster.hosts[0];
     host.hoist(&["job", "submit", "--gpus", "1", "--grace", "1s", "busybox", "sleep", "1000"]).ok();
     assert!(until(|| top(host)[0].ends_with("|held|job 1 of root")), "{:?}", top(host));
     std::fs::write(dir.path().join("0.health"), "fan stands still\n").unwrap();
     assert!(until(|| top(host)[1].ends_with("|held|job 1 of root")), "{:?}", top(host));
-    // The first container may still be on its way out.
+    // The first container may still be exiting.
     assert!(until(|| top(host)[0] == "0||16GiB|||faulty: fan stands still|"), "{:?}", top(host));
     let show = host.hoist(&["job", "show", "1", "--format", "{{.State}} {{.Attempts}}"]).ok();
     assert_eq!(show, "running 2\n");
@@ -138,7 +138,7 @@ fn a_job_leaves_a_faulty_device_and_the_device_returns() {
     // It is used again once it has been healthy for a while.
     std::fs::remove_file(dir.path().join("0.health")).unwrap();
     assert!(until(|| top(host)[0].contains("|free|")), "{:?}", top(host));
-    // A command can also set a device aside; its current user keeps it.
+    // A command can also drain a device; its current user keeps it.
     host.hoist(&["gpu", "drain", "--reason", "to be cleaned", "lab.example/gpu=1"]).ok();
     assert_eq!(top(host)[1], "1||16GiB|||set aside: to be cleaned|job 1 of root");
     host.hoist(&["gpu", "return", "lab.example/gpu=1"]).ok();
@@ -149,7 +149,7 @@ fn a_job_leaves_a_faulty_device_and_the_device_returns() {
 #[test]
 fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     for dir in &dirs {
         cluster.add_with(&["--config-file", &settings(dir.path())]).busybox();
     }
@@ -172,7 +172,7 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
     let create = ["service", "create", "-d", "--no-resolve-image", "--name", "train", "--generic-resource", "gpu=1"];
     let tail = ["--replicas", "3", "--stop-grace-period", "0s", "busybox", "sleep", "1000"];
     manager.hoist(&[&create[..], &tail[..]].concat()).ok();
-    let held = |host: &Host| top(host).iter().filter(|line| line.contains("|held|train.")).count();
+    let held = |host: &TestHost| top(host).iter().filter(|line| line.contains("|held|train.")).count();
     let both = || {
         let all = manager.hoist(&["gpu", "top", "--no-stream", "--format", "{{.Holders}}"]).ok();
         all.lines().filter(|line| line.starts_with("train.")).count()
@@ -184,7 +184,7 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
     let local = || manager.hoist(&["device", "ls", "--format", "{{.State}}: {{.Holders}}"]).ok();
     let moved = || local().lines().nth(place).is_some_and(|line| line == "set aside: XID 79: ");
     assert!(until(|| moved() && both() == 3), "{}\n{}", local(), list(&[]));
-    // A manager can set aside a device of another node.
+    // A manager can drain a device of another node.
     let name = cluster.node_id(1);
     manager.hoist(&["gpu", "drain", "--node", &name, "lab.example/gpu=0"]).ok();
     assert!(until(|| list(&["--node", &name]).contains("set aside: by command")), "{}", list(&[]));
@@ -193,10 +193,10 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
 }
 
 #[test]
-fn a_job_that_does_not_use_its_device_is_warned_and_ended() {
+fn job_with_an_idle_device_is_warned_and_terminated() {
     let dir = tempfile::tempdir().unwrap();
     let file = settings(dir.path());
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     cluster.add_with(&["--config-file", &file]).busybox();
     let host = &cluster.hosts[0];
     let rules = |grace: u32| {

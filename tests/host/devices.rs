@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use crate::support::{
-    Host,
-    cluster::{Cluster, until},
+    TestHost,
+    cluster::{TestCluster, until},
     run, wait_until,
 };
 
 /// A machine with two devices of one kind, a counter, and a directory for CDI files.
-struct Lab {
-    host: Host,
+struct DeviceHost {
+    host: TestHost,
     cdi: PathBuf,
     _dir: tempfile::TempDir,
 }
@@ -20,7 +20,7 @@ fn node(path: &Path, major: u64, minor: u64) -> String {
     path.to_string_lossy().into_owned()
 }
 
-impl Lab {
+impl DeviceHost {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cdi = dir.path().join("cdi");
@@ -34,7 +34,7 @@ impl Lab {
         });
         let file = dir.path().join("daemon.json");
         std::fs::write(&file, settings.to_string()).unwrap();
-        let host = Host::with_flags(&["--config-file", file.to_str().unwrap()]);
+        let host = TestHost::with_flags(&["--config-file", file.to_str().unwrap()]);
         host.busybox();
         Self { host, cdi, _dir: dir }
     }
@@ -54,8 +54,8 @@ impl Lab {
 }
 
 #[test]
-fn two_containers_have_two_devices_and_the_third_is_told_who_has_them() {
-    let mut lab = Lab::new();
+fn two_containers_get_both_devices_and_a_third_is_told_the_holders() {
+    let mut lab = DeviceHost::new();
     lab.start("train-a", &["--gpus", "1"]);
     lab.start("train-b", &["--gpus", "1"]);
     assert_eq!(lab.holders(), "lab.example/gpu=0:train-a lab.example/gpu=1:train-b SSD=0: ");
@@ -89,8 +89,8 @@ fn two_containers_have_two_devices_and_the_third_is_told_who_has_them() {
 }
 
 #[test]
-fn what_can_never_be_is_refused_when_the_container_is_made() {
-    let lab = Lab::new();
+fn unsatisfiable_device_requests_are_refused_at_create() {
+    let lab = DeviceHost::new();
     for (flags, words) in [
         (&["--gpus", "3"][..], "3 devices of lab.example/gpu were asked for, and this machine has 2"),
         (&["--gpus", "device=7"], "no such device: 7 (there are lab.example/gpu=0, lab.example/gpu=1)"),
@@ -111,8 +111,8 @@ fn what_can_never_be_is_refused_when_the_container_is_made() {
 }
 
 #[test]
-fn cdi_files_are_followed_and_their_mistakes_named() {
-    let lab = Lab::new();
+fn cdi_files_are_reloaded_and_their_errors_reported() {
+    let lab = DeviceHost::new();
     let zero = lab.cdi.parent().unwrap().join("two");
     let spec = |env: &str| {
         serde_json::json!({
@@ -163,8 +163,8 @@ fn cdi_files_are_followed_and_their_mistakes_named() {
 }
 
 #[test]
-fn what_nvidias_toolkit_leaves_to_a_program_is_done_without_it() {
-    let lab = Lab::new();
+fn nvidia_cdi_hooks_are_applied_without_the_hook_binary() {
+    let lab = DeviceHost::new();
     let drivers = lab.cdi.parent().unwrap().join("driver");
     std::fs::create_dir(&drivers).unwrap();
     for name in ["libcuda", "libnvidia-allocator"] {
@@ -205,7 +205,7 @@ fn what_nvidias_toolkit_leaves_to_a_program_is_done_without_it() {
                 head -c 3 /dev/dri/by-path/pci-card | wc -c; stat -c %a /dev/dri";
     let seen = lab.host.hoist(&["run", "--rm", "--device", "nvidia.com/gpu=0", "busybox", "sh", "-c", show]).ok();
     assert_eq!(seen, "libcuda\nlibcuda\nlibnvidia-allocator\n3\n755\n");
-    // An image of such a container has nothing of the driver, not even the empty files that were mounted over.
+    // An image committed from such a container contains no driver files, not even the empty mount points.
     let work = "touch /usr/own";
     lab.host.hoist(&["run", "--name", "work", "--device", "nvidia.com/gpu=0", "busybox", "sh", "-c", work]).ok();
     lab.host.hoist(&["commit", "work", "made"]).ok();
@@ -219,8 +219,8 @@ fn what_nvidias_toolkit_leaves_to_a_program_is_done_without_it() {
 }
 
 #[test]
-fn nvidias_runtime_gives_what_the_image_asks_for_and_the_loader_finds_it() {
-    let lab = Lab::new();
+fn nvidia_runtime_provides_requested_gpus_and_loadable_libraries() {
+    let lab = DeviceHost::new();
     let dir = lab.cdi.parent().unwrap();
     std::fs::write(dir.join("libcuda.so.570.1"), "").unwrap();
     std::os::unix::fs::symlink("libcuda.so.570.1", dir.join("libcuda.so.1")).unwrap();
@@ -263,8 +263,8 @@ fn nvidias_runtime_gives_what_the_image_asks_for_and_the_loader_finds_it() {
 }
 
 #[test]
-fn a_job_whose_device_cannot_be_given_gets_another_one() {
-    let lab = Lab::new();
+fn job_gets_another_device_if_its_device_is_unavailable() {
+    let lab = DeviceHost::new();
     let one = lab.cdi.parent().unwrap().join("one");
     std::fs::remove_file(&one).unwrap();
     let script = "ls /dev | grep lab; df -m /dev/shm | tail -n 1 | awk '{ print ($2 > 64) }'";
@@ -280,7 +280,7 @@ fn a_job_whose_device_cannot_be_given_gets_another_one() {
 
 #[test]
 fn compose_services_have_devices_and_counters() {
-    let lab = Lab::new();
+    let lab = DeviceHost::new();
     let file = "name: lab
 services:
   gpu:
@@ -309,8 +309,8 @@ services:
 }
 
 #[test]
-fn a_device_is_set_aside_and_returned_and_a_specification_is_generated() {
-    let lab = Lab::new();
+fn device_is_drained_and_restored_and_a_cdi_spec_is_generated() {
+    let lab = DeviceHost::new();
     lab.host.hoist(&["device", "set-aside", "--reason", "fan is broken", "lab.example/gpu=0"]).ok();
     let told = lab.refused(&["--gpus", "2"]);
     assert!(told.contains("this machine has 1 (0 is set aside: fan is broken)"), "{told}");
@@ -337,8 +337,8 @@ fn a_device_is_set_aside_and_returned_and_a_specification_is_generated() {
 }
 
 #[test]
-fn jobs_share_the_devices_with_plain_containers_by_turns() {
-    let lab = Lab::new();
+fn jobs_and_plain_containers_take_turns_on_devices() {
+    let lab = DeviceHost::new();
     let show = |job: &str| lab.host.hoist(&["job", "show", job, "--format", "{{.State}}"]).ok().trim().to_owned();
     // A job that takes both devices, one that waits for them, and one that is too large to ever run.
     let both = ["busybox", "sh", "-c", "ls /dev | grep lab; until [ -e /go ]; do sleep 0.1; done"];
@@ -346,7 +346,7 @@ fn jobs_share_the_devices_with_plain_containers_by_turns() {
     let one = ["job", "submit", "--gpus", "1", "busybox", "sh", "-c", "ls /dev | grep lab"];
     assert_eq!(lab.host.hoist(&one).ok(), "2\n");
     let told = lab.host.hoist(&["job", "submit", "--gpus", "3", "busybox", "true"]).fails(125);
-    assert!(told.contains("no node has 3 gpu; the most that could be had: 2 gpu"), "{told}");
+    assert!(told.contains("no node has 3 gpu; the largest possible request: 2 gpu"), "{told}");
     let running = || lab.host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok();
     assert!(wait_until(|| show("1") == "running" && !running().is_empty()));
     assert_eq!(show("2"), "pending");
@@ -358,8 +358,8 @@ fn jobs_share_the_devices_with_plain_containers_by_turns() {
 }
 
 #[test]
-fn jobs_ask_for_a_model_a_share_and_a_device_by_its_name() {
-    let lab = Lab::new();
+fn jobs_request_devices_by_model_share_and_name() {
+    let lab = DeviceHost::new();
     let show = |job: &str| lab.host.hoist(&["job", "show", job, "--format", "{{.State}}: {{.Reason}}"]).ok();
     let submit = |flags: &[&str]| {
         let tail = ["busybox", "sh", "-c", "until [ -e /go ]; do sleep 0.1; done"];
@@ -376,7 +376,7 @@ fn jobs_ask_for_a_model_a_share_and_a_device_by_its_name() {
     assert_eq!(shared.matches("(1/2)").count(), 2, "both shares are of the first device: {holders}");
     assert!(wait_until(|| show("4").contains("1 node has too little free")), "{}", show("4"));
     let told = submit(&["--gpus", r#""options=model=lab 10""#]).fails(125);
-    assert!(told.contains("2 devices of lab.example/gpu") || told.contains("that will do, of 2"), "{told}");
+    assert!(told.contains("2 devices of lab.example/gpu") || told.contains("matching, out of 2"), "{told}");
     assert!(told.contains("the nearest that can be met is 1 gpu"), "{told}");
     assert!(submit(&["--gpus", "all"]).fails(125).contains("whole-nodes"));
     for job in ["1", "2", "3", "4"] {
@@ -385,8 +385,8 @@ fn jobs_ask_for_a_model_a_share_and_a_device_by_its_name() {
 }
 
 #[test]
-fn commands_of_builds_have_devices_that_are_allowed() {
-    let lab = Lab::new();
+fn build_steps_get_only_allowed_devices() {
+    let lab = DeviceHost::new();
     let zero = lab.cdi.parent().unwrap().join("two");
     let card = |name: &str, notes: serde_json::Value| {
         serde_json::json!({ "name": name, "annotations": notes, "containerEdits": {
@@ -453,7 +453,7 @@ fn commands_of_builds_have_devices_that_are_allowed() {
 }
 
 #[test]
-fn services_of_a_cluster_have_devices_that_nobody_else_has() {
+fn cluster_services_get_exclusive_devices() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = [node(&dir.path().join("one"), 10, 200), node(&dir.path().join("two"), 1, 5)];
     let settings = serde_json::json!({
@@ -461,7 +461,7 @@ fn services_of_a_cluster_have_devices_that_nobody_else_has() {
     });
     let file = dir.path().join("daemon.json");
     std::fs::write(&file, settings.to_string()).unwrap();
-    let mut cluster = Cluster::new(0);
+    let mut cluster = TestCluster::new(0);
     for _ in 0..2 {
         cluster.add_with(&["--config-file", file.to_str().unwrap()]).busybox();
     }
@@ -491,7 +491,7 @@ fn services_of_a_cluster_have_devices_that_nobody_else_has() {
     manager.hoist(&["service", "rm", "large"]).ok();
 
     create("train", 1, &["--replicas", "3"]).ok();
-    let holders = |host: &Host| host.hoist(&["device", "ls", "--format", "{{.Holders}}"]).ok();
+    let holders = |host: &TestHost| host.hoist(&["device", "ls", "--format", "{{.Holders}}"]).ok();
     let held = || {
         let all = holders(manager) + &holders(worker);
         let mut names: Vec<String> = all.lines().map(str::to_owned).collect();

@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::support::{Host, run, wait_until};
+use crate::support::{TestHost, run, wait_until};
 
 /// Returns what a user without groups can read, write or list below a directory.
 fn seen_by_others(roots: &[&Path]) -> Vec<String> {
@@ -27,8 +27,8 @@ fn mode(path: &Path) -> u32 {
 }
 
 #[test]
-fn other_users_of_the_machine_read_nothing() {
-    let mut host = Host::new();
+fn other_users_cannot_read_daemon_files() {
+    let mut host = TestHost::new();
     // The test's own directory is not accessible to others, but the parents of a real root are.
     set_mode(host.path(), 0o755);
     host.busybox();
@@ -60,7 +60,7 @@ fn other_users_of_the_machine_read_nothing() {
     assert!(wait_until(|| host.hoist(&["service", "logs", "job"]).stdout.contains("hidden")));
 
     let (data, run_root) = (host.data_root(), host.run_root());
-    let open = |host: &Host| {
+    let open = |host: &TestHost| {
         let mut seen = seen_by_others(&[&data, &run_root]);
         // The run root must be accessible because of the socket, and the daemon's process id is not secret.
         seen.retain(|path| *path != run_root.display().to_string() && !path.ends_with("/hoist.pid"));
@@ -96,11 +96,11 @@ fn other_users_of_the_machine_read_nothing() {
 }
 
 /// A host whose data root is on a small separate disk.
-struct Small(Host);
+struct SmallDiskHost(TestHost);
 
-impl Small {
+impl SmallDiskHost {
     fn new() -> Self {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         host.kill_daemon();
         let _ = fs::remove_dir_all(host.data_root());
         fs::create_dir(host.data_root()).unwrap();
@@ -126,8 +126,8 @@ impl Small {
 }
 
 #[test]
-fn a_full_disk_is_emptied_with_hoists_own_commands() {
-    let mut small = Small::new();
+fn full_disk_can_be_freed_with_hoist_commands() {
+    let mut small = SmallDiskHost::new();
     let project = small
         .0
         .write("app/compose.yaml", "services:\n  web: {image: busybox, command: sleep 600, stop_grace_period: 0s}\n");
@@ -146,7 +146,7 @@ fn a_full_disk_is_emptied_with_hoists_own_commands() {
         host.hoist(&["kill", "one"]).ok();
         host.hoist(&["stop", "-t", "0", "two"]).ok();
         host.hoist(&["rm", "-f", "three"]).ok();
-        let state = |host: &Host, name: &str| {
+        let state = |host: &TestHost, name: &str| {
             host.hoist(&["inspect", "-f", "{{.State.Status}} {{.State.ExitCode}}", name]).ok()
         };
         assert_eq!(state(host, "one"), "exited 137\n", "{with}");

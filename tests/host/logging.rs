@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{Host, wait_until};
+use crate::support::{TestHost, wait_until};
 
 #[test]
 fn lines_are_sent_to_syslog_and_kept() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     let path = host.path().join("log.sock");
     let server = UnixDatagram::bind(&path).unwrap();
@@ -53,10 +53,10 @@ fn lines_are_sent_to_syslog_and_kept() {
     assert!(said.contains("keeps no logs"), "{said}");
 }
 
-/// Lost lines are reported beside the log.
+/// Lines that were removed by rotation are reported on standard error.
 #[test]
-fn lost_lines_are_told_beside_the_log() {
-    let host = Host::new();
+fn lines_lost_to_rotation_are_reported_on_stderr() {
+    let host = TestHost::new();
     host.busybox();
     let small = ["--log-opt", "max-size=1k", "--log-opt", "max-file=2"];
     let write = |name: &str, count: &str| {
@@ -73,7 +73,7 @@ fn lost_lines_are_told_beside_the_log() {
 }
 
 /// Returns the container's first process, found without the daemon.
-fn pid_of(host: &Host) -> String {
+fn pid_of(host: &TestHost) -> String {
     let root = host.path().display().to_string();
     let supervisor = |pid: &str| std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(&root));
     let all = || std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().into_string().ok());
@@ -87,8 +87,8 @@ fn pid_of(host: &Host) -> String {
 }
 
 #[test]
-fn servers_over_the_network_and_those_that_do_not_listen() {
-    let host = Host::new();
+fn syslog_works_over_tcp_and_udp_and_handles_unreachable_servers() {
+    let host = TestHost::new();
     host.busybox();
     let server = "import socket, sys\n\
         s = socket.socket(type=socket.SOCK_DGRAM if sys.argv[1] == 'udp' else socket.SOCK_STREAM)\n\
@@ -123,8 +123,8 @@ fn servers_over_the_network_and_those_that_do_not_listen() {
 }
 
 #[test]
-fn a_server_over_tls_that_shows_who_it_is() {
-    let host = Host::new();
+fn syslog_over_tls_verifies_certificates() {
+    let host = TestHost::new();
     host.busybox();
     let script = "set -e\n\
         openssl req -x509 -newkey rsa:2048 -nodes -keyout ca-key.pem -out ca.pem -subj /CN=authority -days 2\n\
@@ -176,8 +176,8 @@ fn a_server_over_tls_that_shows_who_it_is() {
 }
 
 #[test]
-fn a_server_that_reads_nothing_holds_up_only_who_wants_it() {
-    let host = Host::new();
+fn stalled_log_server_blocks_only_containers_in_blocking_mode() {
+    let host = TestHost::new();
     host.busybox();
     let path = host.path().join("log.sock");
     // Connections are never accepted, so their buffers fill up quickly.

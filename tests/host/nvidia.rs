@@ -1,7 +1,7 @@
 //! Detects, assigns and measures the GPUs of a machine with NVIDIA's driver. Run it there with
 //! `cargo test --test host nvidia -- --ignored`.
 
-use crate::support::{self, Host};
+use crate::support::{self, TestHost};
 
 /// Returns the GPUs that `nvidia-smi` lists, as `GPU-…`.
 fn gpus() -> Vec<String> {
@@ -12,9 +12,9 @@ fn gpus() -> Vec<String> {
 
 #[test]
 #[ignore = "needs an NVIDIA GPU"]
-fn a_gpu_is_given_to_one_container_with_the_driver_s_files() {
+fn gpu_is_assigned_to_one_container_with_driver_files() {
     let gpus = gpus();
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     let names = host.hoist(&["device", "ls", "--format", "{{.Kind}} {{.ID}}"]).ok();
     for uuid in &gpus {

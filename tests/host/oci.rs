@@ -8,15 +8,15 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{self, Done, HOIST, run, wait_until};
+use crate::support::{self, CommandOutput, HOIST, run, wait_until};
 
 /// A busybox bundle, and both ways to call the runtime.
-struct Caller {
+struct OciRuntimeFixture {
     dir: tempfile::TempDir,
     id: String,
 }
 
-impl Caller {
+impl OciRuntimeFixture {
     fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("hoist-oci-").tempdir().unwrap();
         let tar = dir.path().join("root.tar");
@@ -39,7 +39,7 @@ impl Caller {
     }
 
     /// Runs `hoist oci …`.
-    fn oci(&self, words: &[&str]) -> Done {
+    fn oci(&self, words: &[&str]) -> CommandOutput {
         run(&mut self.command(words))
     }
 
@@ -60,15 +60,15 @@ impl Caller {
     }
 }
 
-impl Drop for Caller {
+impl Drop for OciRuntimeFixture {
     fn drop(&mut self) {
         self.oci(&["delete", "--force", &self.id]);
     }
 }
 
 #[test]
-fn a_person_runs_a_bundle() {
-    let caller = Caller::new();
+fn oci_command_runs_a_bundle() {
+    let caller = OciRuntimeFixture::new();
     assert!(caller.oci(&["--help"]).ok().contains("create"));
     assert!(caller.oci(&["-v"]).ok().contains("spec: 1."));
     assert_eq!(serde_json::from_str::<Value>(&caller.oci(&["features"]).ok()).unwrap()["ociVersionMin"], "1.0.0");
@@ -94,8 +94,8 @@ fn a_person_runs_a_bundle() {
 }
 
 #[test]
-fn an_engine_drives_it_by_its_path() {
-    let caller = Caller::new();
+fn engine_calls_the_runtime_by_path() {
+    let caller = OciRuntimeFixture::new();
     caller.oci(&["spec"]).ok();
     caller.config(|config| {
         config["process"]["terminal"] = json!(false);

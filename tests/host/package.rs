@@ -7,16 +7,16 @@ use hoist_cli::commands::job::slurm;
 
 use crate::support::{HOIST, run};
 
-/// The options for other programs' names, with the names.
-const NAMES: [(&str, &[&str]); 3] = [
+/// The options that install Hoist under other programs' names, each with those names.
+const ALIAS_OPTIONS: [(&str, &[&str]); 3] = [
     ("docker", &["docker"]),
-    ("slurm", &slurm::NAMES),
+    ("slurm", &slurm::SLURM_COMMAND_NAMES),
     ("apptainer", &["apptainer", "singularity", "run-singularity"]),
 ];
 
 /// `contrib/release` links against glibc 2.28, and would fail at the end of its build.
 #[test]
-fn the_program_calls_only_what_the_oldest_c_library_has() {
+fn binary_uses_only_symbols_of_the_oldest_supported_glibc() {
     // Returns the symbols that are not weak, each with the minor number of its version.
     let symbols = |file: &str| -> Vec<(String, u32)> {
         let symbol = |line: &str| {
@@ -44,7 +44,7 @@ fn the_program_calls_only_what_the_oldest_c_library_has() {
 
 /// One test, as making the packages takes most of the time.
 #[test]
-fn packages_have_program_units_completion_and_man_pages() {
+fn packages_contain_binary_units_completions_and_man_pages() {
     let dir = tempfile::tempdir().unwrap();
     // Strip the debug information, as packaging it would take most of the time.
     let program = dir.path().join("hoist");
@@ -94,7 +94,7 @@ fn check_format(packages: &[&str], list: impl Fn(&str) -> String, zsh: &str, lic
         assert!(listed.lines().any(|line| line.ends_with(file)), "{file}: {listed}");
     }
     assert!(!listed.contains(" -> "), "other names are optional: {listed}");
-    for (package, (option, names)) in packages[1..].iter().zip(NAMES) {
+    for (package, (option, names)) in packages[1..].iter().zip(ALIAS_OPTIONS) {
         assert!(package.contains(&format!("/hoist-{option}")), "{package}");
         let listed = list(package);
         assert_eq!(listed.matches(" -> ").count(), names.len(), "{listed}");
@@ -129,7 +129,7 @@ fn check_installer(installer: &Path, root: &Path) {
     let version = |name: &str| run(Command::new(bin.join(name)).arg("--version")).ok();
     assert_eq!(version("docker"), version("hoist"));
     assert!(version("singularity").starts_with("apptainer version "));
-    assert!(NAMES.iter().flat_map(|(_, names)| *names).all(|name| bin.join(name).exists()));
+    assert!(ALIAS_OPTIONS.iter().flat_map(|(_, names)| *names).all(|name| bin.join(name).exists()));
     let unit = fs::read_to_string(root.join("etc/systemd/system/hoist.service")).unwrap();
     assert!(unit.contains("\nExecStart=/usr/local/bin/hoist daemon --host fd://\n"), "{unit}");
     let removed = install(&["--remove"]);

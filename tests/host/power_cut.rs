@@ -7,11 +7,11 @@ use std::{
     process::Command,
 };
 
-use crate::support::{Host, run, wait_until};
+use crate::support::{TestHost, run, wait_until};
 
 /// The possible states of a file whose last writes were not synced.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Damage {
+enum FileDamage {
     /// The second half is missing.
     Half,
     /// The file is empty.
@@ -24,7 +24,7 @@ enum Damage {
     Gone,
 }
 
-impl Damage {
+impl FileDamage {
     fn apply(self, path: &Path) {
         let mut bytes = fs::read(path).expect("the file is there");
         let middle = bytes.len() / 2;
@@ -40,16 +40,16 @@ impl Damage {
 }
 
 /// A host with some objects of each kind at the time of the power cut, and a copy of its data root from then.
-struct Cut {
-    host: Host,
+struct PowerCutHost {
+    host: TestHost,
     pristine: PathBuf,
     /// The names of the containers.
     containers: Vec<String>,
 }
 
-impl Cut {
+impl PowerCutHost {
     fn new() -> Self {
-        let mut host = Host::new();
+        let mut host = TestHost::new();
         host.busybox();
         host.hoist(&["volume", "create", "kept"]).ok();
         host.hoist(&["network", "create", "wire"]).ok();
@@ -173,8 +173,8 @@ impl Cut {
 /// Only running processes were lost: containers start again as their policies say. Files left by interrupted writes are
 /// ignored.
 #[test]
-fn what_was_synced_is_there() {
-    let mut cut = Cut::new();
+fn synced_state_survives_a_power_cut() {
+    let mut cut = PowerCutHost::new();
     cut.restore();
     let half = |path: PathBuf| fs::write(path, "{\"version\":1,\"na").expect("a half-written file");
     let beside = [
@@ -225,8 +225,8 @@ fn what_was_synced_is_there() {
 
 /// Files that are written without a sync, because they can be created again or describe processes that are dead anyway.
 #[test]
-fn what_was_not_synced_may_be_in_any_state() {
-    let mut cut = Cut::new();
+fn daemon_tolerates_any_damage_to_unsynced_files() {
+    let mut cut = PowerCutHost::new();
     let unsynced = [
         "containers/*/state.json",
         "containers/*/hosts",
@@ -234,7 +234,7 @@ fn what_was_not_synced_may_be_in_any_state() {
         "containers/*/resolv.conf",
         "containers/*/*-json.log",
     ];
-    for damage in [Damage::Half, Damage::Empty, Damage::Zeros, Damage::Garbled, Damage::Gone] {
+    for damage in [FileDamage::Half, FileDamage::Empty, FileDamage::Zeros, FileDamage::Garbled, FileDamage::Gone] {
         cut.restore();
         for file in unsynced.iter().flat_map(|shape| cut.files(shape)) {
             damage.apply(&file);
@@ -253,7 +253,7 @@ fn what_was_not_synced_may_be_in_any_state() {
 /// Records that are synced before anything relies on them, so a power cut can at most leave them out. A disk may still
 /// damage them: then the daemon works without them, or names the file that it needs.
 #[test]
-fn damaged_records_of_the_engine_are_never_believed() {
+fn damaged_engine_records_are_never_trusted() {
     let shapes = [
         "containers/*/container.json",
         "volumes/*/volume.json",
@@ -265,7 +265,7 @@ fn damaged_records_of_the_engine_are_never_believed() {
 }
 
 #[test]
-fn damaged_records_of_the_cluster_are_never_believed() {
+fn damaged_cluster_records_are_never_trusted() {
     let shapes = ["engine-id", "agent/node-id", "agent/assignments.json", "cluster/key", "cluster/log.redb"];
     assert_eq!(
         refused(&shapes),
@@ -275,11 +275,11 @@ fn damaged_records_of_the_cluster_are_never_believed() {
 
 /// Damages the files of each shape in turn; returns the cases in which the daemon refuses to start.
 fn refused(shapes: &[&str]) -> Vec<String> {
-    let mut cut = Cut::new();
+    let mut cut = PowerCutHost::new();
     let mut refused = Vec::new();
     for shape in shapes {
-        for damage in [Damage::Half, Damage::Gone] {
-            if (*shape, damage) == ("agent/node-id", Damage::Gone) {
+        for damage in [FileDamage::Half, FileDamage::Gone] {
+            if (*shape, damage) == ("agent/node-id", FileDamage::Gone) {
                 // The machine would become another node, and tasks wait for the lost one as long as nodes may be away.
                 continue;
             }
@@ -310,15 +310,15 @@ fn refused(shapes: &[&str]) -> Vec<String> {
 /// Builds write their cache in the background. Whatever a power cut leaves of it, the next daemon builds correctly, and
 /// uses only correct results from the cache.
 #[test]
-fn a_damaged_build_cache_costs_steps_and_nothing_else() {
-    let mut host = Host::new();
+fn damaged_build_cache_only_causes_steps_to_rerun() {
+    let mut host = TestHost::new();
     host.busybox();
     host.write(
         "context/Dockerfile",
         "FROM busybox\nRUN echo one > /one\nCOPY file /file\nRUN cat /one /file > /both\n",
     );
     host.write("context/file", "two\n");
-    let build = |host: &Host| host.hoist(&["build", "--network", "none", "-q", "-t", "app", "context"]);
+    let build = |host: &TestHost| host.hoist(&["build", "--network", "none", "-q", "-t", "app", "context"]);
     build(&host).ok();
     host.power_cut();
     let pristine = host.path().join("pristine");
@@ -328,9 +328,9 @@ fn a_damaged_build_cache_costs_steps_and_nothing_else() {
         // The journal has already been written into the database; a new one may appear at any time.
         fs::write(&journal, format!("\n{} [\"step\",\"{{}}\"]\n", "0".repeat(64))).expect("a journal");
     }
-    for damage in [Damage::Half, Damage::Empty, Damage::Zeros, Damage::Garbled, Damage::Gone] {
+    for damage in [FileDamage::Half, FileDamage::Empty, FileDamage::Zeros, FileDamage::Garbled, FileDamage::Gone] {
         for file in ["cache.redb", "cache.journal"] {
-            if (file, damage) == ("cache.redb", Damage::Garbled) {
+            if (file, damage) == ("cache.redb", FileDamage::Garbled) {
                 // The database checks its pages only if it was not closed. Damage to a closed one is not the result of
                 // a power cut.
                 continue;

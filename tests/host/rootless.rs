@@ -1,4 +1,4 @@
-//! Containers, networks and builds of ordinary users, who exist only in these tests.
+//! Rootless containers, networks and builds, with users that exist only in these tests.
 
 mod batch;
 mod corpus;
@@ -11,14 +11,14 @@ use std::{
 };
 
 use crate::support::{
-    self, HOIST, Host, run,
-    user::{User, machine, processes},
+    self, HOIST, TestHost, run,
+    user::{TestUser, machine, processes},
     wait_until,
 };
 
 #[test]
-fn one_id_runs_containers_and_all_files_are_the_users() {
-    let user = User::plain(64101);
+fn single_id_mapping_runs_containers_and_user_owns_all_files() {
+    let user = TestUser::plain(64101);
     assert_eq!(user.hoist(&["run", "--rm", "busybox", "id", "-u"]).ok(), "0\n");
     let info = user.hoist(&["info"]).ok();
     assert!(info.contains("User IDs: one id: /etc/subuid has no line for tester"), "{info}");
@@ -43,7 +43,7 @@ fn one_id_runs_containers_and_all_files_are_the_users() {
     assert_eq!(user.hoist(&["exec", "-u", "7", "box", "id", "-u"]).ok(), "7\n");
     assert!(user.hoist(&["top", "box"]).ok().contains("sleep 600"));
     let limited = user.hoist(&["run", "--rm", "--memory", "64m", "busybox", "true"]);
-    let wanted = "the limit of memory (--memory, mem_limit) cannot be set: an ordinary user needs a cgroup";
+    let wanted = "the memory limit (--memory, mem_limit) cannot be set: an ordinary user needs a cgroup";
     assert!(limited.stderr.contains(wanted), "{limited:?}");
 
     let limited = user.hoist(&["run", "--rm", "--ulimit", "nofile=9999999", "busybox", "true"]);
@@ -93,8 +93,8 @@ fn one_id_runs_containers_and_all_files_are_the_users() {
 }
 
 #[test]
-fn networks_have_names_and_published_ports_show_the_caller() {
-    let user = User::plain(64102);
+fn networks_resolve_names_and_published_ports_preserve_client_address() {
+    let user = TestUser::plain(64102);
     // Another machine, whose address the server must see.
     let mut other = machine(user.root.path(), "true");
     let (near, far) = (user.machine.id(), other.id());
@@ -138,7 +138,7 @@ fn networks_have_names_and_published_ports_show_the_caller() {
 
 #[test]
 fn images_are_built_and_projects_come_up() {
-    let user = User::plain(64103);
+    let user = TestUser::plain(64103);
     user.write(
         "made/Dockerfile",
         "FROM busybox\nRUN echo 'ann:x:1000:1000::/home/ann:/bin/sh' >>/etc/passwd && mkdir /home/ann && chown ann /home/ann\n\
@@ -185,8 +185,8 @@ fn images_are_built_and_projects_come_up() {
 }
 
 #[test]
-fn subordinate_ids_are_used_where_there_are_some() {
-    let user = User::new(64104, "tester:3000000:65536\n");
+fn subordinate_ids_are_used_when_available() {
+    let user = TestUser::new(64104, "tester:3000000:65536\n");
     let info = user.hoist(&["info"]).ok();
     assert!(info.contains("User IDs: subordinate ids"), "{info}");
     let script = "touch /w/f && chown 33 /w/f && stat -c %u /w/f && su nobody -s /bin/sh -c 'id -u'";
@@ -212,8 +212,8 @@ fn subordinate_ids_are_used_where_there_are_some() {
 }
 
 #[test]
-fn a_cgroup_that_was_given_to_the_user_limits_containers() {
-    let user = User::plain(64109);
+fn delegated_cgroup_limits_containers() {
+    let user = TestUser::plain(64109);
     let pure = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let root = Path::new(if pure { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/unified" });
     if pure {
@@ -229,7 +229,8 @@ fn a_cgroup_that_was_given_to_the_user_limits_containers() {
     let inside = |args: &[&str]| {
         let hoist = user.command(&user.program);
         let mut command = Command::new("sh");
-        // A daemon moves what runs there to a cgroup below, as the kernel wants it before it limits containers.
+        // The daemon moves existing processes into a child cgroup, which the kernel requires before containers can be
+        // limited.
         let outside = given.join("hoist-outside");
         let current = if outside.exists() { &outside } else { &given };
         command.args(["-c", "echo $$ >\"$0/cgroup.procs\" && exec \"$@\""]).arg(current);
@@ -257,7 +258,7 @@ fn a_cgroup_that_was_given_to_the_user_limits_containers() {
 
 #[test]
 fn package_managers_work_with_one_id() {
-    let user = User::plain(64106);
+    let user = TestUser::plain(64106);
     let dir = user.home().join("build");
     fs::create_dir(&dir).unwrap();
     // Debian's own programs with their libraries, and a package whose files belong to another user.
@@ -295,12 +296,12 @@ fn package_managers_work_with_one_id() {
 
 /// Twenty services, each of which prints what it finds of one part of the Compose Specification.
 #[test]
-fn a_compose_file_means_the_same_as_for_root() {
+fn compose_file_behaves_the_same_as_for_root() {
     let file = include_str!("../data/rootless.yaml");
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
-    let user = User::plain(64107);
-    let printed = |hoist: &dyn Fn(&[&str]) -> support::Done| {
+    let user = TestUser::plain(64107);
+    let printed = |hoist: &dyn Fn(&[&str]) -> support::CommandOutput| {
         let up = hoist(&["up", "-d"]);
         assert_eq!(up.code, 0, "{up:?}");
         let ended = || hoist(&["compose", "ps", "-aq", "--status", "exited"]).stdout.lines().count();
@@ -325,8 +326,8 @@ fn a_compose_file_means_the_same_as_for_root() {
 }
 
 #[test]
-fn layers_are_not_kept_in_a_home_that_cannot_hold_them() {
-    let user = User::on(64108, "", "bindfs home home");
+fn layers_are_stored_elsewhere_if_home_file_system_is_unsuitable() {
+    let user = TestUser::on(64108, "", "bindfs home home");
     let elsewhere = format!("/var/tmp/hoist-{}", user.id);
     let info = user.hoist(&["info"]).ok();
     let why =
@@ -341,7 +342,7 @@ fn layers_are_not_kept_in_a_home_that_cannot_hold_them() {
 }
 
 #[test]
-fn a_machine_that_forbids_it_names_the_setting() {
+fn disabled_user_namespaces_error_names_the_setting() {
     let id = 64105;
     let root = tempfile::Builder::new().prefix("hoist-user-").tempdir_in("/var/tmp").unwrap();
     fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();

@@ -1,13 +1,13 @@
 //! Containers that other OCI runtimes run: the same commands have the same results, and nothing is left behind.
 
-use crate::support::{HOIST, Host, run, wait_until};
+use crate::support::{HOIST, TestHost, run, wait_until};
 
-const RUNTIMES: [&str; 2] = ["runc", "crun"];
+const EXTERNAL_RUNTIMES: [&str; 2] = ["runc", "crun"];
 
 #[test]
-fn the_same_containers() {
-    for runtime in RUNTIMES {
-        let host = Host::new();
+fn containers_behave_the_same_with_external_runtimes() {
+    for runtime in EXTERNAL_RUNTIMES {
+        let host = TestHost::new();
         host.busybox();
         let hoist = |args: &[&str]| host.hoist(args);
         let once = |args: &[&str]| hoist(&[&["run", "--rm", "--runtime", runtime], args].concat());
@@ -54,9 +54,9 @@ fn the_same_containers() {
 }
 
 #[test]
-fn terminals_and_input() {
-    for runtime in RUNTIMES {
-        let host = Host::new();
+fn external_runtimes_support_terminals_and_stdin() {
+    for runtime in EXTERNAL_RUNTIMES {
+        let host = TestHost::new();
         host.busybox();
         // `script` runs the command line in a terminal.
         let typed = |words: &str| {
@@ -76,9 +76,9 @@ fn terminals_and_input() {
 }
 
 #[test]
-fn they_outlive_the_daemon() {
-    for runtime in RUNTIMES {
-        let mut host = Host::new();
+fn external_runtime_containers_survive_a_daemon_crash() {
+    for runtime in EXTERNAL_RUNTIMES {
+        let mut host = TestHost::new();
         host.busybox();
         let script = "i=0; while [ ! -e /end ]; do i=$((i+1)); echo $i; sleep 0.05; done; exit 9";
         host.hoist(&["run", "-d", "--name", "box", "--runtime", runtime, "busybox", "sh", "-c", script]).ok();
@@ -104,8 +104,8 @@ fn they_outlive_the_daemon() {
 }
 
 #[test]
-fn the_settings_name_them() {
-    let mut host = Host::new();
+fn runtimes_are_configured_by_daemon_settings() {
+    let mut host = TestHost::new();
     host.busybox();
     let said = host.hoist(&["create", "--runtime", "runsc", "busybox"]).fails(1);
     assert!(said.contains("unknown or invalid runtime name: runsc") && said.contains("hoist"), "{said}");

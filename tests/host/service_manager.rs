@@ -11,17 +11,17 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{HOIST, Host, run, wait_until};
+use crate::support::{HOIST, TestHost, run, wait_until};
 
 /// Writes a script that commands find before the real program with that name; returns the PATH for it.
-fn script(host: &Host, name: &str, text: &str) -> String {
+fn script(host: &TestHost, name: &str, text: &str) -> String {
     let path = host.write(&format!("bin/{name}"), &format!("#!/bin/sh\n{text}\n"));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     format!("{}:{}", path.parent().unwrap().display(), std::env::var("PATH").unwrap())
 }
 
 /// Starts a daemon on the host's roots in the way that a unit does.
-fn unit(host: &Host, path: &str) -> (Child, UnixDatagram) {
+fn unit(host: &TestHost, path: &str) -> (Child, UnixDatagram) {
     let address = host.path().join("notify");
     let _ = fs::remove_file(&address);
     let notes = UnixDatagram::bind(&address).unwrap();
@@ -43,13 +43,13 @@ fn end(mut daemon: Child) {
     assert!(daemon.wait().unwrap().success());
 }
 
-fn pid(host: &Host) -> String {
+fn pid(host: &TestHost) -> String {
     fs::read_to_string(host.run_root().join("hoist.pid")).unwrap().trim().to_owned()
 }
 
 #[test]
-fn a_daemon_that_a_command_started_gives_way_to_the_unit() {
-    let mut host = Host::new();
+fn auto_started_daemon_hands_over_to_the_systemd_unit() {
+    let mut host = TestHost::new();
     host.busybox();
     let id = host.hoist(&["run", "-d", "busybox", "sleep", "600"]).ok();
     host.kill_daemon();
@@ -71,7 +71,7 @@ fn a_daemon_that_a_command_started_gives_way_to_the_unit() {
 
 #[test]
 fn when_the_machine_shuts_down_containers_stop_in_order() {
-    let mut host = Host::new();
+    let mut host = TestHost::new();
     host.busybox();
     host.kill_daemon();
     let (daemon, notes) = unit(&host, &script(&host, "systemctl", "echo stopping; exit 1"));
@@ -104,8 +104,8 @@ fn when_the_machine_shuts_down_containers_stop_in_order() {
 }
 
 #[test]
-fn a_removal_stops_containers_and_the_tasks_of_services() {
-    let mut host = Host::new();
+fn uninstall_stops_containers_and_service_tasks() {
+    let mut host = TestHost::new();
     host.busybox();
     host.kill_daemon();
     let (daemon, notes) = unit(&host, &std::env::var("PATH").unwrap());
@@ -123,8 +123,8 @@ fn a_removal_stops_containers_and_the_tasks_of_services() {
 }
 
 #[test]
-fn an_old_kernel_is_refused_in_one_sentence() {
-    let mut host = Host::new();
+fn old_kernel_is_refused_with_a_short_error() {
+    let mut host = TestHost::new();
     host.kill_daemon();
     let mut command = host.command("setarch");
     command.args(["--uname-2.6", HOIST, "daemon", "--data-root"]).arg(host.data_root());
@@ -133,8 +133,8 @@ fn an_old_kernel_is_refused_in_one_sentence() {
 }
 
 #[test]
-fn a_socket_that_the_service_manager_made_is_for_the_group() {
-    let mut host = Host::new();
+fn activated_socket_is_accessible_to_the_group() {
+    let mut host = TestHost::new();
     host.kill_daemon();
     let socket = host.path().join("handed.sock");
     // Opens the socket, and then becomes the daemon with the socket as descriptor 3.
@@ -160,7 +160,7 @@ fn a_socket_that_the_service_manager_made_is_for_the_group() {
 
 #[test]
 fn a_daemon_is_reached_by_ssh() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     // The other machine is this one: the arguments after its name are the command for its shell.
     let log = host.path().join("ssh.log");
@@ -196,8 +196,8 @@ fn a_daemon_is_reached_by_ssh() {
 }
 
 #[test]
-fn a_machine_is_checked_with_and_without_a_daemon() {
-    let mut host = Host::new();
+fn system_check_works_with_and_without_a_daemon() {
+    let mut host = TestHost::new();
     let all = host.hoist(&["system", "check"]);
     for part in ["kernel", "cgroups", "firewall", "forwarding", "storage", "clock", "ports", "gpu", "engines", "daemon"]
     {

@@ -7,12 +7,12 @@ use std::{
 };
 
 /// The crate that every crate may import.
-const TOOLBOX: &str = "hoist-toolbox";
+const TOOLBOX_CRATE: &str = "hoist-toolbox";
 
 /// Hoist's crates, each with the other crates of Hoist that it may import. Imports only go from upper to lower layers.
-const HOUSE: &[(&str, &[&str])] = &[
+const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("hoist-macros", &[]),
-    (TOOLBOX, &["hoist-macros"]),
+    (TOOLBOX_CRATE, &["hoist-macros"]),
     ("hoist-proto", &[]),
     ("hoist-oci", &["hoist-proto"]),
     ("hoist-compose", &["hoist-proto"]),
@@ -81,7 +81,7 @@ const HOUSE: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
-    // It shows what the API's handlers know, and reads compose files again to bring projects up.
+    // It displays data from the API's handlers, and reloads compose files to bring projects up.
     (
         "hoist-dashboard",
         &[
@@ -183,7 +183,7 @@ fn metadata() -> serde_json::Value {
 
 /// With a second binary `cargo run` would not know which one to run.
 #[test]
-fn there_is_one_binary() {
+fn workspace_has_one_binary() {
     let metadata = metadata();
     let targets =
         metadata["packages"].as_array().unwrap().iter().flat_map(|package| package["targets"].as_array().unwrap());
@@ -192,8 +192,8 @@ fn there_is_one_binary() {
 }
 
 #[test]
-fn imports_run_down_only() {
-    let house: BTreeMap<&str, &[&str]> = HOUSE.iter().copied().collect();
+fn crates_depend_only_on_lower_layers() {
+    let house: BTreeMap<&str, &[&str]> = ALLOWED_CRATE_DEPENDENCIES.iter().copied().collect();
     let mut wrong = Vec::new();
     for package in metadata()["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
@@ -207,7 +207,7 @@ fn imports_run_down_only() {
         for dependency in package["dependencies"].as_array().unwrap() {
             let import = dependency["name"].as_str().unwrap();
             let for_tests = dependency["kind"].as_str() == Some("dev");
-            if import.starts_with("hoist") && import != TOOLBOX && !for_tests && !allowed.contains(&import) {
+            if import.starts_with("hoist") && import != TOOLBOX_CRATE && !for_tests && !allowed.contains(&import) {
                 wrong.push(format!("{name} may not import {import}"));
             }
         }
@@ -216,7 +216,7 @@ fn imports_run_down_only() {
 }
 
 #[test]
-fn unsafe_stays_where_the_kernel_interface_is() {
+fn unsafe_is_limited_to_kernel_interface_crates() {
     let mut wrong = Vec::new();
     for package in metadata()["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
@@ -233,7 +233,7 @@ fn unsafe_stays_where_the_kernel_interface_is() {
 }
 
 /// Crates whose name in the code differs from the package's.
-const RENAMED: &[(&str, &str)] = &[("hcl-rs", "hcl")];
+const RENAMED_CRATES: &[(&str, &str)] = &[("hcl-rs", "hcl")];
 
 /// An unused dependency costs build time.
 #[test]
@@ -248,7 +248,7 @@ fn dependencies_are_used() {
         for dependency in package["dependencies"].as_array().unwrap() {
             let name = dependency["name"].as_str().unwrap();
             let name = dependency["rename"].as_str().unwrap_or(name);
-            let word = RENAMED.iter().find(|(package, _)| *package == name).map_or(name, |(_, word)| word);
+            let word = RENAMED_CRATES.iter().find(|(package, _)| *package == name).map_or(name, |(_, word)| word);
             let word = word.replace('-', "_");
             let code = match dependency["kind"].as_str() {
                 Some("build") => code(&["build.rs"]),
@@ -295,7 +295,7 @@ fn places_of(line: impl Fn(&str) -> bool) -> Vec<String> {
 }
 
 /// Code that must exist only once: its description, a text that every copy would contain, and its file.
-const ONCE: &[(&str, &str, &str)] = &[
+const SINGLE_DEFINITIONS: &[(&str, &str, &str)] = &[
     ("the label of a Compose project", "\"com.docker.compose.project\"", "proto/src/label.rs"),
     ("a blocking call that passes panics on", ".try_into_panic()", "toolbox/src/blocking.rs"),
     ("the units of durations", "\"us\" |", "toolbox/src/unit/duration.rs"),
@@ -304,17 +304,17 @@ const ONCE: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn each_tool_is_defined_once() {
-    for (what, text, home) in ONCE {
+fn each_shared_helper_is_defined_once() {
+    for (what, text, home) in SINGLE_DEFINITIONS {
         assert_eq!(places_of(|line| line.contains(text)), [*home], "{what}");
     }
 }
 
-/// The agent knows the engine by two traits only, so that the simulation can run the real agent without one.
+/// The agent uses the engine only through two traits, so that the simulation can run the real agent without one.
 #[test]
-fn only_one_folder_of_the_agent_knows_the_engine() {
-    const ENGINE: &[&str] = &["hoist_engine", "hoist_image", "hoist_network", "hoist_volume"];
-    let mut users = places_of(|line| ENGINE.iter().any(|name| line.contains(name)));
+fn only_one_agent_folder_imports_the_engine() {
+    const ENGINE_CRATES: &[&str] = &["hoist_engine", "hoist_image", "hoist_network", "hoist_volume"];
+    let mut users = places_of(|line| ENGINE_CRATES.iter().any(|name| line.contains(name)));
     users.retain(|file| file.starts_with("agent/src/"));
     assert!(!users.is_empty(), "the agent uses the engine");
     users.retain(|file| !file.starts_with("agent/src/engine/"));
@@ -324,7 +324,7 @@ fn only_one_folder_of_the_agent_knows_the_engine() {
 /// A route outside the table would not say which node answers it. The exchange of images between nodes is not part of
 /// the API.
 #[test]
-fn routes_are_in_the_table() {
+fn all_routes_are_in_the_route_table() {
     let routers: Vec<String> =
         places_of(|line| line.contains(".route(")).into_iter().filter(|file| file.starts_with("api/")).collect();
     assert_eq!(routers, ["api/src/peers.rs", "api/src/routes.rs"]);
@@ -332,7 +332,7 @@ fn routes_are_in_the_table() {
 
 /// Places where the command line reads JSON that is not a response of the API: its own files, those that users write,
 /// and what other programs print.
-const OWN_FILES: &[&str] = &[
+const NON_API_JSON_READERS: &[&str] = &[
     "cli/apptainer/",
     "cli/compose/src/build/",
     "cli/compose/src/compose/providers.rs",
@@ -346,9 +346,9 @@ const OWN_FILES: &[&str] = &[
 ];
 
 #[test]
-fn the_command_line_reads_the_api_s_own_types() {
+fn cli_parses_responses_with_the_api_types() {
     let mut readers = places_of(|line| line.trim_start().starts_with("#[derive(") && line.contains("Deserialize"));
-    readers.retain(|file| file.starts_with("cli/") && !OWN_FILES.iter().any(|own| file.starts_with(own)));
+    readers.retain(|file| file.starts_with("cli/") && !NON_API_JSON_READERS.iter().any(|own| file.starts_with(own)));
     assert!(readers.is_empty(), "types of answers belong in api/types/src/dto: {readers:?}");
 }
 

@@ -10,9 +10,9 @@ use std::{env, fs, os::unix::fs::FileExt, panic, path::PathBuf};
 mod targets;
 
 /// A pseudo-random generator (xorshift64*) whose sequence depends only on the seed.
-struct Chance(u64);
+struct XorShiftRng(u64);
 
-impl Chance {
+impl XorShiftRng {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -27,12 +27,12 @@ impl Chance {
 }
 
 /// The seeds with their words and lines, which make better modifications than single bytes.
-struct Corpus {
+struct SeedCorpus {
     seeds: Vec<Vec<u8>>,
     words: Vec<Vec<u8>>,
 }
 
-impl Corpus {
+impl SeedCorpus {
     fn read(target: &str) -> Self {
         let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/seeds").join(target);
         let mut paths: Vec<_> = fs::read_dir(directory).expect("seeds").flatten().map(|entry| entry.path()).collect();
@@ -55,7 +55,7 @@ impl Corpus {
     }
 
     /// Returns a seed with a few modifications.
-    fn changed(&self, chance: &mut Chance) -> Vec<u8> {
+    fn changed(&self, chance: &mut XorShiftRng) -> Vec<u8> {
         let mut data = self.seeds[chance.below(self.seeds.len())].clone();
         for _ in 0..=chance.below(4) {
             if data.is_empty() {
@@ -100,8 +100,8 @@ fn number(variable: &str, usual: u64) -> u64 {
 fn fuzz(name: &str, rounds: u64, target: fn(&[u8])) {
     let seed = number("HOIST_FUZZ_SEED", 20_261_121);
     let rounds = rounds * number("HOIST_FUZZ_ROUNDS", 1);
-    let corpus = Corpus::read(name);
-    let mut chance = Chance(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let corpus = SeedCorpus::read(name);
+    let mut chance = XorShiftRng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
     let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{name}-{}", std::process::id()));
     let changed =
         std::iter::repeat_with(|| corpus.changed(&mut chance)).take(usize::try_from(rounds).expect("a count"));

@@ -1,7 +1,7 @@
 //! The code in the `generated` folders is what the `.proto` files generate.
 //!
-//! It is in the repository so that a build need not compile the generator first. These tests renew an outdated file and
-//! fail, so that the change is seen and committed.
+//! It is checked in so that a build need not compile the generator first. These tests regenerate an outdated file and
+//! fail, so that the change is noticed and committed.
 
 use std::{error::Error, fs, path::Path};
 
@@ -27,13 +27,13 @@ fn check(builder: Builder, sources: &str, files: &[&str], generated: &str) -> Re
 }
 
 #[test]
-fn the_cluster_s_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
+fn generated_cluster_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
     check(configure(), "proto/proto", &["hoist.proto"], "proto/src/wire/generated")
 }
 
 /// The daemon implements BuildKit's services, and calls those of a client's session by name.
 #[test]
-fn buildkit_s_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
+fn generated_buildkit_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
     let files = ["control.proto", "gateway.proto", "session.proto"];
     check(configure().build_client(false), "api/src/buildkit/words", &files, "api/src/buildkit/words/generated")
 }

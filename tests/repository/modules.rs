@@ -1,7 +1,8 @@
 //! Checks the structure inside the crates: which module may use which of its siblings. `tests/repository/crates.rs` does the same
 //! for whole crates.
 //!
-//! Each crate has a table in `tests/repository/modules/`. A module is a file or a folder; what it contains is its own business.
+//! Each crate has a table in `tests/repository/modules/`. A module is a file or a folder; its inner structure is not
+//! checked.
 
 mod agent;
 mod api;
@@ -13,20 +14,20 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use read::{Source, Use};
+use read::{PathUse, SourceFile};
 
 /// The modules of one folder, each with its siblings that it may use.
-pub struct Rooms {
-    /// What the messages call the folder.
+pub struct ModuleRules {
+    /// The folder's name in messages.
     pub name: &'static str,
     /// A crate's `src`, or a folder inside it; from the repository's root.
     pub folder: &'static str,
-    /// Whether each module only uses those above it in the table, so that there are no circles.
+    /// Whether each module only uses those above it in the table, so that there are no cycles.
     pub layered: bool,
     pub table: &'static [(&'static str, &'static [&'static str])],
 }
 
-impl Rooms {
+impl ModuleRules {
     /// Fails if a module uses a sibling that its line in the table does not name, or if the table is out of date.
     pub fn check(&self) {
         let found = self.found();
@@ -73,10 +74,10 @@ impl Rooms {
         let hall: Vec<String> =
             folder.strip_prefix(root).unwrap().iter().map(|part| part.to_str().unwrap().to_owned()).collect();
         let sources = read::sources(root);
-        let inside: Vec<&Source> = sources.iter().filter(|source| source.module.starts_with(&hall)).collect();
+        let inside: Vec<&SourceFile> = sources.iter().filter(|source| source.module.starts_with(&hall)).collect();
         let rooms: BTreeSet<&String> = inside.iter().filter_map(|source| source.module.get(hall.len())).collect();
         let own = inside.iter().filter(|source| source.module == hall).flat_map(|source| &source.uses);
-        let hall = Hall { path: &hall, rooms: &rooms, exports: own.filter(|one| one.name.is_some()).collect() };
+        let hall = ParentModule { path: &hall, rooms: &rooms, exports: own.filter(|one| one.name.is_some()).collect() };
 
         let mut found: BTreeMap<String, BTreeMap<String, Vec<String>>> =
             rooms.iter().map(|room| ((*room).clone(), BTreeMap::new())).collect();
@@ -84,7 +85,7 @@ impl Rooms {
             let Some(room) = source.module.get(hall.path.len()) else { continue };
             let file = source.file.strip_prefix(repository).map_or(source.file.clone(), PathBuf::from);
             for one in &source.uses {
-                if let Some(used) = hall.room_of(&one.path).filter(|used| used != room) {
+                if let Some(used) = hall.child_of(&one.path).filter(|used| used != room) {
                     let places = found.entry(room.clone()).or_default().entry(used).or_default();
                     places.push(format!("{}:{}", file.display(), one.line));
                 }
@@ -95,21 +96,21 @@ impl Rooms {
 }
 
 /// The module whose children are compared.
-struct Hall<'a> {
+struct ParentModule<'a> {
     path: &'a [String],
     rooms: &'a BTreeSet<&'a String>,
-    /// What it imports, and so makes known under its own path.
-    exports: Vec<&'a Use>,
+    /// Its imports, which it re-exports under its own path.
+    exports: Vec<&'a PathUse>,
 }
 
-impl Hall<'_> {
+impl ParentModule<'_> {
     /// Returns the child that a path leads to, also if the parent exports what the child defines.
-    fn room_of(&self, path: &[String]) -> Option<String> {
+    fn child_of(&self, path: &[String]) -> Option<String> {
         let first = path.strip_prefix(self.path)?.first()?;
         if self.rooms.contains(first) {
             return Some(first.clone());
         }
         let export = self.exports.iter().find(|export| export.name.as_ref() == Some(first) && export.path != path)?;
-        self.room_of(&export.path)
+        self.child_of(&export.path)
     }
 }

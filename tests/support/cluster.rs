@@ -6,14 +6,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Host, run};
+use super::{TestHost, run};
 
 /// How long a cluster may take to reach a state that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CLUSTER_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Hosts on one virtual network. Host number `n` has the address `10.77.0.n`, counted from 1.
-pub struct Cluster {
-    pub hosts: Vec<Host>,
+pub struct TestCluster {
+    pub hosts: Vec<TestHost>,
     /// Holds the namespace with the bridge open.
     wire: Child,
 }
@@ -29,7 +29,7 @@ fn ip(namespace: u32, args: &[&str]) {
     run(&mut command).ok();
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts daemons that do not know each other.
     pub fn new(count: usize) -> Self {
         let wire = super::namespace();
@@ -44,17 +44,17 @@ impl Cluster {
     }
 
     /// Adds a host to the network.
-    pub fn add(&mut self) -> &mut Host {
+    pub fn add(&mut self) -> &mut TestHost {
         self.add_with(&[])
     }
 
     /// Adds a host whose daemon has additional flags.
-    pub fn add_with(&mut self, flags: &[&str]) -> &mut Host {
-        self.add_host(Host::with_flags(flags))
+    pub fn add_with(&mut self, flags: &[&str]) -> &mut TestHost {
+        self.add_host(TestHost::with_flags(flags))
     }
 
     /// Adds a host.
-    pub fn add_host(&mut self, host: Host) -> &mut Host {
+    pub fn add_host(&mut self, host: TestHost) -> &mut TestHost {
         let at = self.hosts.len();
         let (port, theirs) = (format!("port{at}"), host.namespace.id().to_string());
         let wire = self.wire.id();
@@ -124,9 +124,9 @@ impl Cluster {
     }
 }
 
-/// Repeats a check until it succeeds or the time is over.
+/// Repeats a check until it succeeds or times out.
 pub fn until(mut so: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + CLUSTER_WAIT_TIMEOUT;
     while Instant::now() < end {
         if so() {
             return true;
@@ -136,7 +136,7 @@ pub fn until(mut so: impl FnMut() -> bool) -> bool {
     false
 }
 
-impl Drop for Cluster {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         self.hosts.clear();
         let _ = self.wire.kill();

@@ -6,15 +6,15 @@ use std::{
     thread,
 };
 
-use super::{Done, HOIST, namespace, run};
+use super::{CommandOutput, HOIST, namespace, run};
 
 /// A lab in its own directory; its outside is a separate network namespace.
-pub struct Lab {
+pub struct TestLab {
     root: tempfile::TempDir,
     outside: Child,
 }
 
-impl Lab {
+impl TestLab {
     /// Runs `hoist lab up` with these flags.
     pub fn up(flags: &[&str]) -> Self {
         let root = tempfile::Builder::new().prefix("hl-").tempdir().expect("a temporary directory");
@@ -43,17 +43,17 @@ impl Lab {
     }
 
     /// Runs `hoist …`.
-    pub fn hoist(&self, words: &[&str]) -> Done {
+    pub fn hoist(&self, words: &[&str]) -> CommandOutput {
         run(self.command(HOIST).args(words))
     }
 
     /// Runs `hoist lab …`.
-    pub fn lab(&self, words: &[&str]) -> Done {
+    pub fn lab(&self, words: &[&str]) -> CommandOutput {
         self.hoist(&[&["lab"], words].concat())
     }
 
     /// Runs `hoist …` with a machine's daemon.
-    pub fn on(&self, node: &str, words: &[&str]) -> Done {
+    pub fn on(&self, node: &str, words: &[&str]) -> CommandOutput {
         self.hoist(&[&["-c", &format!("lab-{node}")], words].concat())
     }
 
@@ -81,7 +81,7 @@ impl Lab {
     }
 }
 
-impl Drop for Lab {
+impl Drop for TestLab {
     fn drop(&mut self) {
         if thread::panicking() {
             for log in glob(&self.path().join("r/lab/lab")) {

@@ -15,21 +15,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The program under test.
+/// The binary under test.
 pub const HOIST: &str = env!("CARGO_BIN_EXE_hoist");
 
 /// The maximum time that a test waits for anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Done {
+pub struct CommandOutput {
     pub code: i32,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Done {
+impl CommandOutput {
     /// Returns the standard output of a command that must have succeeded.
     #[track_caller]
     pub fn ok(self) -> String {
@@ -46,18 +46,18 @@ impl Done {
 }
 
 /// A machine with a daemon, for one test.
-pub struct Host {
+pub struct TestHost {
     root: tempfile::TempDir,
     /// Holds the network namespace open.
     pub namespace: Child,
     daemon: Option<Child>,
     servers: Vec<Child>,
     flags: Vec<String>,
-    /// The daemon's program, usually the one under test.
+    /// The daemon's binary, usually the one under test.
     program: String,
 }
 
-impl Host {
+impl TestHost {
     /// Starts a daemon.
     pub fn new() -> Self {
         Self::with_flags(&[])
@@ -68,7 +68,7 @@ impl Host {
         Self::of(HOIST, flags)
     }
 
-    /// Starts the daemon of another program with additional flags.
+    /// Starts the daemon from another binary, with additional flags.
     pub fn of(program: &str, flags: &[&str]) -> Self {
         let root = tempfile::Builder::new().prefix("hoist-test-").tempdir().expect("a temporary directory");
         let mut host = Self {
@@ -171,7 +171,7 @@ impl Host {
         self.start_daemon();
     }
 
-    /// Starts the daemon of another program; if it does not start, returns the reason.
+    /// Starts the daemon from another binary; if it does not start, returns the reason.
     pub fn try_start_daemon_with(&mut self, program: &str, flags: &[&str]) -> Result<(), String> {
         self.kill_daemon();
         self.program = program.to_owned();
@@ -179,7 +179,7 @@ impl Host {
         self.try_start_daemon()
     }
 
-    /// Stops the daemon cleanly, and starts that of another program.
+    /// Stops the daemon cleanly, and starts it from another binary.
     pub fn replace_daemon(&mut self, program: &str, flags: &[&str]) {
         if let Some(mut daemon) = self.daemon.take() {
             run(Command::new("kill").arg(daemon.id().to_string())).ok();
@@ -262,12 +262,12 @@ impl Host {
     }
 
     /// Runs `hoist` with these arguments.
-    pub fn hoist(&self, args: &[&str]) -> Done {
+    pub fn hoist(&self, args: &[&str]) -> CommandOutput {
         run(self.command(HOIST).args(args))
     }
 
     /// Runs another program in the host's network namespace.
-    pub fn other(&self, program: &str, args: &[&str]) -> Done {
+    pub fn other(&self, program: &str, args: &[&str]) -> CommandOutput {
         run(self.command(program).env("DOCKER_HOST", self.docker_host()).args(args))
     }
 
@@ -311,11 +311,11 @@ impl Host {
     }
 
     fn registry_that(&mut self, more: &str) -> String {
-        const ADDRESS: &str = "127.0.0.1:5000";
+        const REGISTRY_ADDRESS: &str = "127.0.0.1:5000";
         let config = self.write(
             "registry.yml",
             &format!(
-                "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nstorage: {{filesystem: {{rootdirectory: {}}}, delete: {{enabled: true}}}}\nhttp: {{addr: {ADDRESS}}}\n{more}",
+                "version: 0.1\nlog: {{level: error, accesslog: {{disabled: true}}}}\nstorage: {{filesystem: {{rootdirectory: {}}}, delete: {{enabled: true}}}}\nhttp: {{addr: {REGISTRY_ADDRESS}}}\n{more}",
                 self.path().join("registry").display()
             ),
         );
@@ -329,8 +329,8 @@ impl Host {
             .spawn()
             .expect("docker-registry starts");
         self.servers.push(server);
-        self.get(&format!("http://{ADDRESS}/v2/"));
-        ADDRESS.to_owned()
+        self.get(&format!("http://{REGISTRY_ADDRESS}/v2/"));
+        REGISTRY_ADDRESS.to_owned()
     }
 
     /// Returns what is left behind when nothing should run any more: interfaces, mounts, namespaces, processes.
@@ -365,7 +365,7 @@ impl Host {
     }
 }
 
-impl Drop for Host {
+impl Drop for TestHost {
     fn drop(&mut self) {
         if thread::panicking() {
             let log = self.daemon_log();
@@ -426,24 +426,24 @@ fn names(directory: &Path) -> impl Iterator<Item = String> {
         .map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
-/// Runs a command until it ends.
-pub fn run(command: &mut Command) -> Done {
+/// Runs a command to completion.
+pub fn run(command: &mut Command) -> CommandOutput {
     let output = command.stdin(Stdio::null()).output().expect("the command runs");
-    Done {
+    CommandOutput {
         code: output.status.code().unwrap_or(-1),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
 }
 
-/// Returns the number of processors that the queue can assign on this machine.
+/// Returns the number of CPUs that the queue can assign on this machine.
 pub fn processors() -> String {
     thread::available_parallelism().expect("the number of processors is known").to_string()
 }
 
-/// Repeats a check until it succeeds; returns `false` if the time is over first.
+/// Repeats a check until it succeeds; returns `false` on timeout.
 pub fn wait_until(mut probe: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     while Instant::now() < end {
         if probe() {
             return true;

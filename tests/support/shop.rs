@@ -2,10 +2,10 @@
 
 use std::{fs, ops::Deref};
 
-use super::{Done, busybox_tar, cluster::until, lab::Lab};
+use super::{CommandOutput, busybox_tar, cluster::until, lab::TestLab};
 
 /// A database on a worker. Its first start writes the container's host name into the volume.
-pub const DATABASE: &str = "
+pub const DATABASE_YAML: &str = "
 services:
   db:
     image: busybox
@@ -17,23 +17,23 @@ services:
 volumes: {data: {}}
 ";
 
-pub struct Shop(Lab);
+pub struct ShopLab(TestLab);
 
-impl Deref for Shop {
-    type Target = Lab;
+impl Deref for ShopLab {
+    type Target = TestLab;
 
-    fn deref(&self) -> &Lab {
+    fn deref(&self) -> &TestLab {
         &self.0
     }
 }
 
-impl Shop {
+impl ShopLab {
     /// Starts a cluster; only `m1` has the image.
     pub fn new(managers: usize, workers: usize) -> Self {
-        Self::in_lab(Lab::up(&["--managers", &managers.to_string(), "--workers", &workers.to_string()]))
+        Self::in_lab(TestLab::up(&["--managers", &managers.to_string(), "--workers", &workers.to_string()]))
     }
 
-    pub fn in_lab(lab: Lab) -> Self {
+    pub fn in_lab(lab: TestLab) -> Self {
         let shop = Self(lab);
         busybox_tar(&shop.path().join("root.tar"));
         shop.m1("import root.tar busybox").ok();
@@ -41,16 +41,16 @@ impl Shop {
     }
 
     /// Runs `hoist` with a machine's daemon; the line is split as a shell would.
-    pub fn at(&self, node: &str, line: &str) -> Done {
+    pub fn at(&self, node: &str, line: &str) -> CommandOutput {
         self.shell(node, &format!("hoist {line}"))
     }
 
-    pub fn m1(&self, line: &str) -> Done {
+    pub fn m1(&self, line: &str) -> CommandOutput {
         self.at("m1", line)
     }
 
     /// Runs a script in which `hoist` talks to a machine's daemon; it ends at the first error.
-    pub fn shell(&self, node: &str, script: &str) -> Done {
+    pub fn shell(&self, node: &str, script: &str) -> CommandOutput {
         let script = format!("hoist() {{ '{}' -c lab-{node} \"$@\"; }}\n{script}", super::HOIST);
         super::run(self.command("sh").env("COMPOSE_PROJECT_NAME", "shop").args(["-ec", &script]))
     }
@@ -60,7 +60,7 @@ impl Shop {
     }
 
     /// Writes the compose file and runs `up -d`.
-    pub fn up(&self, file: &str) -> Done {
+    pub fn up(&self, file: &str) -> CommandOutput {
         self.write("compose.yaml", file);
         self.m1("up -d")
     }
@@ -94,7 +94,7 @@ impl Shop {
         self.wait_for("m1", "node ls --format '{{.Hostname}} {{.Status}}'", &format!("{node} Down"));
     }
 
-    /// Waits until [`DATABASE`] runs, and returns its data.
+    /// Waits until [`DATABASE_YAML`] runs, and returns its data.
     #[track_caller]
     pub fn rows(&self) -> String {
         let mut rows = String::new();

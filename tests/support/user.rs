@@ -8,10 +8,10 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-use super::{Done, HOIST, busybox_tar, run, wait_until};
+use super::{CommandOutput, HOIST, busybox_tar, run, wait_until};
 
 /// A user without special rights, with a home directory, in the test's own network and mount namespaces.
-pub struct User {
+pub struct TestUser {
     pub root: tempfile::TempDir,
     pub id: u32,
     /// Holds the namespaces open.
@@ -19,7 +19,7 @@ pub struct User {
     pub program: PathBuf,
 }
 
-impl User {
+impl TestUser {
     /// Creates a user with a single id.
     pub fn plain(id: u32) -> Self {
         Self::new(id, "")
@@ -78,7 +78,7 @@ impl User {
         command
     }
 
-    pub fn hoist(&self, args: &[&str]) -> Done {
+    pub fn hoist(&self, args: &[&str]) -> CommandOutput {
         run(self.command(&self.program).args(args))
     }
 
@@ -112,7 +112,7 @@ pub fn machine(dir: &Path, script: &str) -> Child {
     machine
 }
 
-impl Drop for User {
+impl Drop for TestUser {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = fs::read_to_string(self.root.path().join("run/hoist/daemon.log")).unwrap_or_default();
@@ -125,7 +125,7 @@ impl Drop for User {
             own.iter().for_each(|pid| drop(Command::new("kill").args(["-9", pid]).status()));
             own.is_empty()
         });
-        // A file system in user space ends with its mount.
+        // A FUSE process exits when its file system is unmounted.
         let _ = self.as_root("umount").arg("-l").arg(self.home()).output();
         let _ = self.machine.kill();
         let _ = self.machine.wait();

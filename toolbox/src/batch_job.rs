@@ -1,5 +1,5 @@
-//! Finds the process with which a batch job ends. Not all batch systems end every process of a job, so what is left
-//! running in the background watches that process itself.
+//! Finds the process whose exit marks the end of a batch job. Not all batch systems kill every process of a job, so
+//! background processes watch that process themselves.
 
 use std::os::unix::fs::MetadataExt;
 

@@ -15,8 +15,12 @@ pub fn random<const N: usize>() -> [u8; N] {
 
 /// Returns the bytes as lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| char::from(DIGITS[usize::from(digit)])).collect()
+    const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
+    bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .map(|digit| char::from(HEX_DIGITS[usize::from(digit)]))
+        .collect()
 }
 
 #[cfg(test)]
@@ -24,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hexadecimal_digits() {
+    fn hex_encodes_bytes_in_lower_case() {
         assert_eq!(hex(&[0, 1, 0x9f, 0xff]), "00019fff");
     }
 

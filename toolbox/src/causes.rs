@@ -24,11 +24,11 @@ mod tests {
 
     #[derive(Debug, thiserror::Error)]
     #[error("{0}")]
-    struct Layer(&'static str, #[source] Option<Box<Layer>>);
+    struct NestedError(&'static str, #[source] Option<Box<NestedError>>);
 
     #[test]
-    fn causes_follow_each_other_and_are_said_once() {
-        let layer = |text, cause: Option<Layer>| Layer(text, cause.map(Box::new));
+    fn chain_joins_causes_without_repeating_them() {
+        let layer = |text, cause: Option<NestedError>| NestedError(text, cause.map(Box::new));
         let disk = || layer("no space left", None);
         for (error, text) in [
             (disk(), "no space left"),

@@ -1,7 +1,7 @@
 //! The user and group ids that this process can use.
 //!
 //! Root outside of user namespaces can use all ids. In a user namespace, only the ids that were mapped into it exist;
-//! an ordinary user often has a single one. All files then belong to that user, and [`NotedOwner`] records the owner
+//! an ordinary user often has a single one. All files then belong to that user, and [`RecordedOwner`] records the owner
 //! from the image in an extended attribute, so that the image can be written again unchanged.
 
 use std::{
@@ -16,7 +16,7 @@ use rustix::{fs::XattrFlags, io::Errno};
 
 /// The ids that this process can use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ids {
+pub enum AvailableIds {
     /// All ids: the process is not in a user namespace.
     All,
     /// Several ids of a user namespace.
@@ -25,11 +25,11 @@ pub enum Ids {
     One,
 }
 
-impl Ids {
+impl AvailableIds {
     /// Returns the ids of this process. They are read once.
     pub fn get() -> Self {
-        static IDS: OnceLock<Ids> = OnceLock::new();
-        *IDS.get_or_init(|| Self::of(&std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default()))
+        static AVAILABLE_IDS: OnceLock<AvailableIds> = OnceLock::new();
+        *AVAILABLE_IDS.get_or_init(|| Self::of(&std::fs::read_to_string("/proc/self/uid_map").unwrap_or_default()))
     }
 
     /// Returns whether the process is in a user namespace.
@@ -38,7 +38,7 @@ impl Ids {
     }
 
     /// Returns whether there is only one id.
-    pub fn is_one() -> bool {
+    pub fn is_single_id() -> bool {
         Self::get() == Self::One
     }
 
@@ -69,35 +69,35 @@ pub fn highest_group() -> u32 {
 /// Returns the name of the attribute with which overlay file systems hide the contents of a directory in lower layers.
 /// In a user namespace, it is one that ordinary users may set.
 pub fn opaque_attribute() -> &'static str {
-    if Ids::are_mapped() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
+    if AvailableIds::are_mapped() { "user.overlay.opaque" } else { "trusted.overlay.opaque" }
 }
 
 /// The prefix of Hoist's own attributes, which are not part of images.
-pub const OWN_ATTRIBUTES: &str = "user.hoist.";
-const OWNER: &str = "user.hoist.owner";
+pub const HOIST_XATTR_PREFIX: &str = "user.hoist.";
+const OWNER_XATTR: &str = "user.hoist.owner";
 
 /// The owner that an image gives to a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotedOwner {
+pub struct RecordedOwner {
     pub uid: u32,
     pub gid: u32,
     /// The mode that the image gives to a directory, if it is not the one on the disk.
     pub mode: Option<u32>,
 }
 
-impl NotedOwner {
+impl RecordedOwner {
     /// Records the owner of a file that cannot actually have this owner. For root, which is the default, it removes the
     /// record.
     ///
     /// # Errors
     /// Fails if the attribute cannot be set, except on file systems without extended attributes.
-    pub fn note(self, file: impl AsFd) -> io::Result<()> {
+    pub fn record(self, file: impl AsFd) -> io::Result<()> {
         let result = if (self.uid, self.gid, self.mode) == (0, 0, None) {
-            rustix::fs::fremovexattr(file, OWNER)
+            rustix::fs::fremovexattr(file, OWNER_XATTR)
         } else {
             let mode = self.mode.map(|mode| format!(":{mode:o}")).unwrap_or_default();
             let text = format!("{}:{}{mode}", self.uid, self.gid);
-            rustix::fs::fsetxattr(file, OWNER, text.as_bytes(), XattrFlags::empty())
+            rustix::fs::fsetxattr(file, OWNER_XATTR, text.as_bytes(), XattrFlags::empty())
         };
         match result {
             Ok(()) | Err(Errno::NOTSUP | Errno::NODATA) => Ok(()),
@@ -108,7 +108,7 @@ impl NotedOwner {
     /// Returns the recorded owner of an open file, if there is one.
     pub fn read(file: impl AsFd) -> Option<Self> {
         let mut text = [0; 64];
-        let length = rustix::fs::fgetxattr(file, OWNER, &mut text[..]).ok()?;
+        let length = rustix::fs::fgetxattr(file, OWNER_XATTR, &mut text[..]).ok()?;
         Self::parse(text.get(..length)?)
     }
 
@@ -118,8 +118,8 @@ impl NotedOwner {
         let at = format!("/proc/self/fd/{}", at.as_fd().as_raw_fd());
         let mut text = [0; 64];
         let length = match name {
-            Some(name) => rustix::fs::lgetxattr(Path::new(&at).join(name), OWNER, &mut text[..]),
-            None => rustix::fs::getxattr(at, OWNER, &mut text[..]),
+            Some(name) => rustix::fs::lgetxattr(Path::new(&at).join(name), OWNER_XATTR, &mut text[..]),
+            None => rustix::fs::getxattr(at, OWNER_XATTR, &mut text[..]),
         };
         Self::parse(text.get(..length.ok()?)?)
     }
@@ -135,7 +135,7 @@ impl NotedOwner {
 /// Returns the mode to use on disk for a directory. An ordinary user must be able to delete everything, and needs these
 /// permissions to delete a directory's contents.
 pub fn deletable(mode: u32) -> u32 {
-    if Ids::is_one() { mode | 0o700 } else { mode }
+    if AvailableIds::is_single_id() { mode | 0o700 } else { mode }
 }
 
 #[cfg(test)]
@@ -143,23 +143,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn maps_are_understood() {
-        assert_eq!(Ids::of("         0          0 4294967295\n"), Ids::All);
-        assert_eq!(Ids::of(""), Ids::All);
-        assert_eq!(Ids::of("0 1000 1\n"), Ids::One);
-        assert_eq!(Ids::of("0 1000 1\n1 100000 65536\n"), Ids::Some);
-        assert_eq!(Ids::of("0 100000 65536\n"), Ids::Some);
+    fn id_maps_are_parsed() {
+        assert_eq!(AvailableIds::of("         0          0 4294967295\n"), AvailableIds::All);
+        assert_eq!(AvailableIds::of(""), AvailableIds::All);
+        assert_eq!(AvailableIds::of("0 1000 1\n"), AvailableIds::One);
+        assert_eq!(AvailableIds::of("0 1000 1\n1 100000 65536\n"), AvailableIds::Some);
+        assert_eq!(AvailableIds::of("0 100000 65536\n"), AvailableIds::Some);
     }
 
     #[test]
-    fn owners_are_noted() {
+    fn owners_are_recorded_in_extended_attributes() {
         let file = tempfile::tempfile_in("/var/tmp").unwrap();
-        assert_eq!(NotedOwner::read(&file), None);
-        for noted in [NotedOwner { uid: 33, gid: 34, mode: None }, NotedOwner { uid: 0, gid: 0, mode: Some(0o555) }] {
-            noted.note(&file).unwrap();
-            assert_eq!(NotedOwner::read(&file), Some(noted));
+        assert_eq!(RecordedOwner::read(&file), None);
+        for noted in
+            [RecordedOwner { uid: 33, gid: 34, mode: None }, RecordedOwner { uid: 0, gid: 0, mode: Some(0o555) }]
+        {
+            noted.record(&file).unwrap();
+            assert_eq!(RecordedOwner::read(&file), Some(noted));
         }
-        NotedOwner { uid: 0, gid: 0, mode: None }.note(&file).unwrap();
-        assert_eq!(NotedOwner::read(&file), None);
+        RecordedOwner { uid: 0, gid: 0, mode: None }.record(&file).unwrap();
+        assert_eq!(RecordedOwner::read(&file), None);
     }
 }

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 /// The default data root of the daemon.
-pub const DATA_ROOT: &str = "/var/lib/hoist";
+pub const DEFAULT_DATA_ROOT: &str = "/var/lib/hoist";
 
-/// Returns six characters that differ between data roots; an empty text for the default one.
+/// Returns six characters that differ between data roots; an empty string for the default one.
 pub fn instance(data: &Path) -> String {
-    if data == Path::new(DATA_ROOT) {
+    if data == Path::new(DEFAULT_DATA_ROOT) {
         return String::new();
     }
     // FNV-1a: the result must be the same in every version of the program.
@@ -24,7 +24,7 @@ mod tests {
 
     #[test]
     fn instances_differ_by_data_root() {
-        assert_eq!(instance(Path::new(DATA_ROOT)), "");
+        assert_eq!(instance(Path::new(DEFAULT_DATA_ROOT)), "");
         assert_eq!(instance(Path::new("/a")).len(), 6);
         assert_ne!(instance(Path::new("/a")), instance(Path::new("/b")));
     }

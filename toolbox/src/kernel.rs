@@ -1,7 +1,7 @@
 //! The oldest kernel that can run containers.
 
 /// The version that added `mount_setattr`, the newest feature that every container needs.
-pub const OLDEST: (u32, u32) = (5, 12);
+pub const MIN_KERNEL_VERSION: (u32, u32) = (5, 12);
 
 /// Returns the running kernel's release, such as `6.1.0-18-amd64`.
 pub fn release() -> String {
@@ -12,8 +12,9 @@ pub fn release() -> String {
 pub fn too_old(release: &str) -> Option<String> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|number| number.parse::<u32>().ok());
     let version = (numbers.next()?, numbers.next()?);
-    let (major, minor) = OLDEST;
-    (version < OLDEST).then(|| format!("Linux {release} is too old: Hoist needs Linux {major}.{minor} or later"))
+    let (major, minor) = MIN_KERNEL_VERSION;
+    (version < MIN_KERNEL_VERSION)
+        .then(|| format!("Linux {release} is too old: Hoist needs Linux {major}.{minor} or later"))
 }
 
 #[cfg(test)]
@@ -21,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_kernels_are_named() {
+    fn old_kernels_are_reported() {
         for good in ["5.12.0", "6.1.0-18-amd64", "5.15.0-91-generic", "10.0", "unheard-of", ""] {
             assert_eq!(too_old(good), None, "{good}");
         }

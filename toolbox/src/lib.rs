@@ -2,10 +2,10 @@
 //!
 //! They have no state, use no network, and do not depend on other crates of Hoist.
 //!
-//! - Files: [`text_file`] reads files that users write, [`Replace`] writes files that must never be incomplete,
-//!   [`Room`] reserves space for a full disk.
-//! - Texts: [`unit`] parses and formats byte sizes and durations, [`truth`] parses booleans, [`path_match`] matches
-//!   Go's patterns, [`percent`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
+//! - Files: [`text_file`] reads files that users write, [`AtomicWrite`] writes files that must never be incomplete,
+//!   [`DiskReservation`] reserves space for a full disk.
+//! - Texts: [`unit`] parses and formats byte sizes and durations, [`parse_bool`] parses booleans, [`path_match`] matches
+//!   Go's patterns, [`percent_encode`] encodes parts of URLs, [`suggest`] finds similar words, [`chain`] formats an error with
 //!   its causes.
 //! - Users: [`ids`] are the user and group ids that this process can use, [`user_roots`] the directories of an ordinary
 //!   user's daemon, [`batch_job`] finds the process with which a user's job ends.
@@ -48,11 +48,11 @@ pub use causes::{chain, with_causes};
 /// The future is `Send`, except with `#[boxed(local)]`.
 pub use hoist_macros::boxed;
 pub use path_match::path_match;
-pub use percent::{UNRESERVED, percent};
-pub use replace::{Replace, remove_temporaries};
-pub use room::Room;
+pub use percent::{URL_UNRESERVED, percent_encode};
+pub use replace::{AtomicWrite, remove_temporaries};
+pub use room::DiskReservation;
 pub use system_dirs::SYSTEM_DIRS;
-pub use truth::truth;
+pub use truth::parse_bool;
 
 /// Returns the machine's name.
 pub fn host_name() -> String {

@@ -1,5 +1,5 @@
 /// Percent-encodes a text for a URL, except for letters, digits and the characters in `plain`.
-pub fn percent(text: &str, plain: &[u8]) -> String {
+pub fn percent_encode(text: &str, plain: &[u8]) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || plain.contains(&byte);
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -12,15 +12,15 @@ pub fn percent(text: &str, plain: &[u8]) -> String {
 }
 
 /// The characters that never need to be encoded, besides letters and digits (RFC 3986, "Unreserved Characters").
-pub const UNRESERVED: &[u8] = b"-._~";
+pub const URL_UNRESERVED: &[u8] = b"-._~";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_plain_is_encoded_byte_by_byte() {
-        assert_eq!(percent("a b&n=1#é/-._~", UNRESERVED), "a%20b%26n%3D1%23%C3%A9%2F-._~");
-        assert_eq!(percent("a/b:c", b"/"), "a/b%3Ac");
+    fn other_characters_are_percent_encoded_byte_by_byte() {
+        assert_eq!(percent_encode("a b&n=1#é/-._~", URL_UNRESERVED), "a%20b%26n%3D1%23%C3%A9%2F-._~");
+        assert_eq!(percent_encode("a/b:c", b"/"), "a/b%3Ac");
     }
 }

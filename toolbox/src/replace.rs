@@ -10,16 +10,16 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use crate::{hex, random};
 
 /// The prefix of files that are not complete yet.
-pub const TEMPORARY: &str = ".tmp-";
+pub const TEMP_FILE_PREFIX: &str = ".tmp-";
 
 /// The permissions of a replaced file, and whether it survives a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Replace {
+pub struct AtomicWrite {
     mode: u32,
     durable: bool,
 }
 
-impl Replace {
+impl AtomicWrite {
     /// Readable only by the owner. After a power cut the file has either the old content or the new one.
     pub const PRIVATE: Self = Self { mode: 0o600, durable: true };
     /// Like [`PRIVATE`](Self::PRIVATE), but readable by everyone, as far as the umask allows.
@@ -38,7 +38,7 @@ impl Replace {
     /// Errors of the file system. The file then still has its old content.
     pub fn write(self, path: &Path, content: &[u8]) -> io::Result<()> {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let temporary = directory.join(format!("{TEMPORARY}{}", hex(&random::<8>())));
+        let temporary = directory.join(format!("{TEMP_FILE_PREFIX}{}", hex(&random::<8>())));
         let mut options = fs_err::OpenOptions::new();
         let mut file = options.write(true).create_new(true).mode(self.mode).open(&temporary)?;
         let written = file
@@ -66,7 +66,7 @@ impl Replace {
 /// Removes the files that interrupted writes left in a directory. No other process may write there at the same time.
 pub fn remove_temporaries(directory: &Path) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        if entry.file_name().to_string_lossy().starts_with(TEMPORARY) {
+        if entry.file_name().to_string_lossy().starts_with(TEMP_FILE_PREFIX) {
             let _ = std::fs::remove_file(entry.path());
         }
     }
@@ -79,13 +79,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_as_a_whole() {
+    fn file_is_replaced_atomically() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("record");
         for (how, content, mode) in [
-            (Replace::PRIVATE, "one", 0o600),
-            (Replace::PRIVATE.durable(false), "two", 0o600),
-            (Replace::PUBLIC, "three", 0o644),
+            (AtomicWrite::PRIVATE, "one", 0o600),
+            (AtomicWrite::PRIVATE.durable(false), "two", 0o600),
+            (AtomicWrite::PUBLIC, "three", 0o644),
         ] {
             how.write(&path, content.as_bytes()).unwrap();
             assert_eq!(std::fs::read_to_string(&path).unwrap(), content);
@@ -99,7 +99,7 @@ mod tests {
     fn the_old_content_stays_when_the_new_one_cannot_be_written() {
         let directory = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(directory.path().join("taken/by a directory")).unwrap();
-        Replace::PUBLIC.write(&directory.path().join("taken"), b"x").unwrap_err();
+        AtomicWrite::PUBLIC.write(&directory.path().join("taken"), b"x").unwrap_err();
         assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
@@ -108,7 +108,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("record");
         let inode = |content: &[u8]| {
-            Replace::PUBLIC.write_if_changed(&path, content).unwrap();
+            AtomicWrite::PUBLIC.write_if_changed(&path, content).unwrap();
             std::fs::metadata(&path).unwrap().ino()
         };
         let first = inode(b"one");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_interrupted_is_removed() {
+    fn leftover_temporary_files_are_removed() {
         let directory = tempfile::tempdir().unwrap();
         for name in [".tmp-0123", "record", ".hidden"] {
             std::fs::write(directory.path().join(name), "{").unwrap();

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn near_words_are_found() {
+    fn similar_words_are_suggested() {
         let words = ["ps", "port", "pull", "push", "stats", "start", "stop", "restart"];
         assert_eq!(nearest("psuh", words), ["push"]);
         assert_eq!(nearest("strat", words), ["start"]);

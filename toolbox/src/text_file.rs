@@ -9,7 +9,7 @@ use std::{
 /// The reason why a file cannot be decoded without guessing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {what}; save the file as UTF-8")]
-pub struct NotText {
+pub struct TextEncodingError {
     /// The line, from 1.
     pub line: usize,
     what: &'static str,
@@ -44,7 +44,7 @@ pub fn read_stdin() -> io::Result<String> {
     decode(&bytes).map_err(|error| invalid("standard input", &error))
 }
 
-fn invalid(name: &str, error: &NotText) -> io::Error {
+fn invalid(name: &str, error: &TextEncodingError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{name}, {error}"))
 }
 
@@ -53,17 +53,17 @@ fn invalid(name: &str, error: &NotText) -> io::Error {
 ///
 /// # Errors
 /// Fails for encodings other than UTF-8 and UTF-16 with a byte-order mark, because they cannot be recognised reliably.
-pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+pub fn decode(bytes: &[u8]) -> Result<String, TextEncodingError> {
     let text = match bytes {
         // UTF-32 begins with the mark of UTF-16 and a NUL.
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText { line: 1, what: "UTF-32" }),
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextEncodingError { line: 1, what: "UTF-32" }),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest)?,
         _ => utf8(bytes)?,
     };
     if let Some(at) = text.find('\0') {
-        return Err(NotText { line: line_at(&text.as_bytes()[..at]), what: "a NUL byte" });
+        return Err(TextEncodingError { line: line_at(&text.as_bytes()[..at]), what: "a NUL byte" });
     }
     Ok(unix_line_ends(text))
 }
@@ -81,23 +81,23 @@ pub fn unix_line_ends(text: String) -> String {
     }
 }
 
-fn utf8(bytes: &[u8]) -> Result<String, NotText> {
+fn utf8(bytes: &[u8]) -> Result<String, TextEncodingError> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Ok(text.to_owned()),
-        Err(error) => Err(NotText { line: line_at(&bytes[..error.valid_up_to()]), what: "not UTF-8" }),
+        Err(error) => Err(TextEncodingError { line: line_at(&bytes[..error.valid_up_to()]), what: "not UTF-8" }),
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextEncodingError> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     for char in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        text.push(char.map_err(|_| NotText { line: line_at(text.as_bytes()), what: "not valid UTF-16" })?);
+        text.push(char.map_err(|_| TextEncodingError { line: line_at(text.as_bytes()), what: "not valid UTF-16" })?);
     }
     if rest.is_empty() {
         Ok(text)
     } else {
-        Err(NotText { line: line_at(text.as_bytes()), what: "half a UTF-16 character" })
+        Err(TextEncodingError { line: line_at(text.as_bytes()), what: "half a UTF-16 character" })
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_reads_the_same_however_it_was_saved() {
+    fn file_decodes_identically_in_every_supported_encoding() {
         let text = "A=1\nB=grün 🏗\n";
         let windows = text.replace('\n', "\r\n");
         let saved = [
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_text_names_its_line() {
+    fn invalid_encoding_error_names_the_line() {
         let reason = |bytes: &[u8]| decode(bytes).unwrap_err().to_string();
         assert_eq!(reason(b"a\nb\nna\xefve\n"), "line 3: not UTF-8; save the file as UTF-8");
         assert_eq!(reason(b"a\r\nb\0"), "line 2: a NUL byte; save the file as UTF-8");
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unreadable_file_is_named() {
+    fn read_error_names_the_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a.env");
         std::fs::write(&path, b"A=\xff").unwrap();

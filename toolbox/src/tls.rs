@@ -9,8 +9,8 @@ use rustls::{
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 
-/// The places where distributions keep their bundle of trusted authorities.
-pub const AUTHORITIES: [&str; 6] = [
+/// The paths where distributions keep their CA bundle.
+pub const CA_BUNDLE_PATHS: [&str; 6] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -22,9 +22,9 @@ pub const AUTHORITIES: [&str; 6] = [
 /// Accepts any certificate of a server. Only for servers whose certificates the user has asked not to check: insecure
 /// registries, and log servers with `syslog-tls-skip-verify`.
 #[derive(Debug)]
-pub struct AnyCertificate(pub Arc<CryptoProvider>);
+pub struct AcceptAnyCertificate(pub Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

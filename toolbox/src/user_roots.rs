@@ -1,4 +1,4 @@
-//! The directories of an ordinary user's daemon.
+//! The directories of a rootless daemon.
 
 use std::{
     io,
@@ -9,7 +9,7 @@ use std::{
 use rustix::process::geteuid;
 
 /// File systems that cannot hold the layers of an overlay file system, by their number in statfs(2).
-const UNSUITABLE: [(u32, &str); 15] = [
+const UNSUITABLE_FILE_SYSTEMS: [(u32, &str); 15] = [
     (0x0000_6969, "NFS"),
     (0x0bd0_0bd0, "Lustre"),
     (0x4750_4653, "GPFS"),
@@ -29,7 +29,7 @@ const UNSUITABLE: [(u32, &str); 15] = [
 
 /// The directory in which a user's daemon keeps images and containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DataRoot {
+pub struct RootlessDataRoot {
     pub path: PathBuf,
     /// Why it is not in the user's home directory, if it is not.
     pub reason: Option<String>,
@@ -37,14 +37,14 @@ pub struct DataRoot {
 
 /// Returns the data root of the user's own daemon: below `$XDG_DATA_HOME`, or on a local disk if that directory is on a
 /// file system that cannot hold layers.
-pub fn data_root() -> DataRoot {
+pub fn data_root() -> RootlessDataRoot {
     let home = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let base = home("XDG_DATA_HOME").or_else(|| Some(home("HOME")?.join(".local/share")));
-    let instead = |reason: String| DataRoot { path: below(Path::new("/var/tmp"), ""), reason: Some(reason) };
+    let instead = |reason: String| RootlessDataRoot { path: below(Path::new("/var/tmp"), ""), reason: Some(reason) };
     let Some(base) = base else { return instead("the user has no home directory".to_owned()) };
     match unsuitable(&base) {
         Some(reason) => instead(reason),
-        None => DataRoot { path: base.join("hoist"), reason: None },
+        None => RootlessDataRoot { path: base.join("hoist"), reason: None },
     }
 }
 
@@ -55,21 +55,21 @@ fn unsuitable(dir: &Path) -> Option<String> {
         return Some(format!("{} is not writable", there.display()));
     }
     let kind = rustix::fs::statfs(there).ok()?.f_type as u64 as u32;
-    let (_, name) = UNSUITABLE.iter().find(|(number, _)| *number == kind)?;
+    let (_, name) = UNSUITABLE_FILE_SYSTEMS.iter().find(|(number, _)| *number == kind)?;
     Some(format!("{} is on {name}, which cannot hold layers", there.display()))
 }
 
 /// Variables in which batch systems put the number of a job.
-const JOB_IDS: [&str; 4] = ["SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID", "FLUX_JOB_ID"];
+const JOB_ID_VARIABLES: [&str; 4] = ["SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID", "FLUX_JOB_ID"];
 
 /// Returns `-` and the batch job's number; nothing outside of jobs.
 ///
-/// A job has a daemon of its own. One that was started elsewhere has other processors, memory and devices, and its
-/// containers would outlive the job.
+/// A job has its own daemon. One that was started elsewhere has different CPUs, memory and devices, and its containers
+/// would outlive the job.
 fn job() -> String {
-    let id = JOB_IDS.iter().find_map(|name| std::env::var(name).ok().filter(|id| !id.is_empty()));
+    let id = JOB_ID_VARIABLES.iter().find_map(|name| std::env::var(name).ok().filter(|id| !id.is_empty()));
     let is_plain = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_');
-    // The paths of sockets may not be long.
+    // Socket paths have a short length limit.
     id.map(|id| format!("-{}", id.chars().filter(is_plain).take(16).collect::<String>())).unwrap_or_default()
 }
 
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn layers_need_a_file_system_of_this_machine() {
+    fn layers_need_a_local_file_system() {
         assert_eq!(unsuitable(Path::new("/var/tmp/not/yet")), None);
         assert!(unsuitable(Path::new("/proc/x")).is_none_or(|reason| reason.contains("is not writable")));
     }

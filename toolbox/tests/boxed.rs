@@ -29,10 +29,10 @@ trait Parser: Sync {
     }
 }
 
-struct Numbers;
+struct NumberParser;
 
 #[boxed]
-impl Parser for Numbers {
+impl Parser for NumberParser {
     async fn parse(&self, text: &str) -> Result<Box<dyn Display + Send>, Box<dyn Error + Send + Sync>> {
         if text.is_empty() {
             return Ok(Box::new("nothing"));
@@ -60,7 +60,7 @@ async fn an_unused_argument_lives_as_long_as_the_future() {
 
 #[tokio::test]
 async fn a_trait_can_be_used_as_an_object() {
-    let parser: &dyn Parser = &Numbers;
+    let parser: &dyn Parser = &NumberParser;
     assert_eq!(parser.parse("7").await.unwrap().to_string(), "7");
     assert_eq!(parser.parse("").await.unwrap().to_string(), "nothing");
     assert!(!parser.accepts("x").await);

@@ -9,34 +9,35 @@ use futures_util::future::{BoxFuture, join_all};
 use hoist_oci::Platform;
 use tokio::sync::OnceCell;
 
-use crate::graph::Bases;
+use crate::graph::BaseImageProvider;
 use crate::{
-    BaseImage, BuildError, BuildEvent, BuildRequest, Events, ImageRequest, NamedDevices, StepId, StepInfo, Worker,
+    BaseImage, BuildBackend, BuildError, BuildEvent, BuildEventSender, BuildRequest, ImageRequest, NamedDevices,
+    StepId, StepInfo,
 };
 
-type Wanted = (String, Option<String>);
+type BaseImageQuery = (String, Option<String>);
 
-pub(crate) struct Resolver<'a, W> {
+pub(crate) struct BaseImageResolver<'a, W> {
     worker: &'a W,
     request: &'a BuildRequest,
-    events: Events,
+    events: BuildEventSender,
     steps: AtomicU32,
-    found: Mutex<HashMap<Wanted, Arc<OnceCell<BaseImage>>>>,
+    found: Mutex<HashMap<BaseImageQuery, Arc<OnceCell<BaseImage>>>>,
 }
 
-impl<'a, W: Worker> Resolver<'a, W> {
-    pub(crate) fn new(worker: &'a W, request: &'a BuildRequest, events: Events) -> Self {
+impl<'a, W: BuildBackend> BaseImageResolver<'a, W> {
+    pub(crate) fn new(worker: &'a W, request: &'a BuildRequest, events: BuildEventSender) -> Self {
         Self { worker, request, events, steps: AtomicU32::new(1), found: Mutex::default() }
     }
 
     /// Reserves numbers for `count` steps; returns the first.
-    pub(crate) fn take(&self, count: usize) -> u32 {
+    pub(crate) fn reserve_steps(&self, count: usize) -> u32 {
         self.steps.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Ordering::Relaxed)
     }
 
     /// Looks up images concurrently before they are needed. Errors are ignored here: the step that needs the image
     /// reports them.
-    pub(crate) async fn ahead(&self, wanted: &[Wanted], platform: &Platform) {
+    pub(crate) async fn prefetch(&self, wanted: &[BaseImageQuery], platform: &Platform) {
         let foreign = (*platform != Platform::host()).then(|| platform.to_string());
         let asked =
             wanted.iter().map(|(reference, own)| self.get(reference.clone(), own.clone().or_else(|| foreign.clone())));
@@ -52,7 +53,7 @@ impl<'a, W: Worker> Resolver<'a, W> {
     }
 
     async fn find(&self, reference: String, platform: Option<String>) -> Result<BaseImage, BuildError> {
-        let step = StepId(self.take(1));
+        let step = StepId(self.reserve_steps(1));
         let tell = |event| drop(self.events.send(event));
         let name = format!("load image {reference}");
         tell(BuildEvent::Planned(StepInfo { id: step, name, stage: None, span: None, inputs: Vec::new() }));
@@ -71,7 +72,7 @@ impl<'a, W: Worker> Resolver<'a, W> {
     }
 }
 
-impl<W: Worker> Bases for Resolver<'_, W> {
+impl<W: BuildBackend> BaseImageProvider for BaseImageResolver<'_, W> {
     fn image(&self, reference: String, platform: Option<String>) -> BoxFuture<'_, Result<BaseImage, BuildError>> {
         self.get(reference, platform).boxed()
     }

@@ -9,15 +9,17 @@ use std::time::Instant;
 use hoist_oci::Platform;
 use tokio_util::sync::CancellationToken;
 
-use self::upkeep::Upkeep;
-use crate::bases::Resolver;
-use crate::cache::{Cache, now};
-use crate::dockerfile::{self, GlobalScope, Plan};
-use crate::export::{self, Part};
-use crate::graph::{self, Graph, lower};
-use crate::portable::{self, Imports};
-use crate::solve::{CacheMounts, Shared, Solve, blocking};
-use crate::{BuildError, BuildEvent, BuildRequest, BuildResult, Events, Output, StepId, StepInfo, Worker};
+use self::upkeep::CacheMaintenance;
+use crate::bases::BaseImageResolver;
+use crate::cache::{BuildCacheStore, now};
+use crate::dockerfile::{self, GlobalScope, StagePlan};
+use crate::export::{self, PlatformBuild};
+use crate::graph::{self, BuildGraph, lower};
+use crate::portable::{self, ImportedCaches};
+use crate::solve::{CacheMounts, GraphSolver, SharedBuilderState, blocking};
+use crate::{
+    BuildBackend, BuildError, BuildEvent, BuildEventSender, BuildOutput, BuildRequest, BuildResult, StepId, StepInfo,
+};
 
 /// A builder's settings.
 #[derive(Debug, Clone)]
@@ -26,25 +28,25 @@ pub struct BuilderOptions {
     pub root: PathBuf,
     /// The size in bytes to which the cache is trimmed after a build.
     pub cache_limit: u64,
-    /// Maximum number of steps that run at once in all builds together; 0 means one per processor, but at least 2.
+    /// Maximum number of steps that run at once across all builds; 0 means one per CPU, but at least 2.
     pub parallel: usize,
 }
 
 /// Builds images with the help of an engine. Clones share one builder, and builds may run concurrently.
-pub struct Builder<W: Worker> {
+pub struct Builder<W: BuildBackend> {
     /// The directory for the builder's own files.
     root: Arc<Path>,
-    shared: Arc<Shared<W>>,
-    upkeep: Arc<Upkeep>,
+    shared: Arc<SharedBuilderState<W>>,
+    upkeep: Arc<CacheMaintenance>,
 }
 
-impl<W: Worker> Clone for Builder<W> {
+impl<W: BuildBackend> Clone for Builder<W> {
     fn clone(&self) -> Self {
         Self { root: Arc::clone(&self.root), shared: Arc::clone(&self.shared), upkeep: Arc::clone(&self.upkeep) }
     }
 }
 
-impl<W: Worker> Builder<W> {
+impl<W: BuildBackend> Builder<W> {
     /// Opens the cache, and removes unfinished results of interrupted builds.
     ///
     /// # Errors
@@ -62,14 +64,14 @@ impl<W: Worker> Builder<W> {
                 for dir in [&scratch, &mounts] {
                     fs_err::create_dir_all(dir).map_err(|error| BuildError::io("create", dir, error))?;
                 }
-                Cache::open(&database)
+                BuildCacheStore::open(&database)
             })
             .await?
         };
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let places = if parallel == 0 { processors.max(2) } else { parallel };
-        let shared = Arc::new(Shared::new(worker, cache, scratch, CacheMounts::new(mounts), places));
-        let builder = Self { root: root.into(), shared, upkeep: Arc::new(Upkeep::new(cache_limit)) };
+        let shared = Arc::new(SharedBuilderState::new(worker, cache, scratch, CacheMounts::new(mounts), places));
+        let builder = Self { root: root.into(), shared, upkeep: Arc::new(CacheMaintenance::new(cache_limit)) };
         builder.reconcile().await?;
         Ok(builder)
     }
@@ -82,7 +84,7 @@ impl<W: Worker> Builder<W> {
     pub async fn build(
         &self,
         mut request: BuildRequest,
-        events: Events,
+        events: BuildEventSender,
         cancel: CancellationToken,
     ) -> Result<BuildResult, BuildError> {
         if request.source_date_epoch.is_none()
@@ -96,12 +98,12 @@ impl<W: Worker> Builder<W> {
         let (sources, targets) = (portable::sources(&request)?, portable::targets(&request)?);
         let platforms = platforms(&request)?;
         let request = Arc::new(request);
-        let resolver = Resolver::new(&self.shared.worker, &request, events.clone());
-        let next = || StepId(resolver.take(1));
+        let resolver = BaseImageResolver::new(&self.shared.worker, &request, events.clone());
+        let next = || StepId(resolver.reserve_steps(1));
         let (ours, begun, since) = (cancel.child_token(), now(), Instant::now());
         let planning = async {
             let main = platforms.first().cloned().unwrap_or_else(Platform::host);
-            let reading = Imports::read(&self.shared.worker, sources, &main, &events, &next);
+            let reading = ImportedCaches::read(&self.shared.worker, sources, &main, &events, &next);
             let (imports, graphs) = tokio::join!(reading, self.plan(&request, &resolver, &platforms, &events));
             graphs.map(|graphs| (Arc::new(imports), graphs))
         };
@@ -111,24 +113,24 @@ impl<W: Worker> Builder<W> {
         };
         let mut parts = Vec::new();
         for (platform, graph) in platforms.into_iter().zip(graphs) {
-            let first = resolver.take(graph.nodes.len());
+            let first = resolver.reserve_steps(graph.nodes.len());
             announce(&graph, first, &events);
             let (shared, with) = (Arc::clone(&self.shared), (Arc::clone(&request), Arc::clone(&imports)));
-            let solve = Arc::new(Solve::new(shared, graph, with, events.clone(), ours.clone(), (first, since))?);
-            parts.push(Part { platform, solve });
+            let solve = Arc::new(GraphSolver::new(shared, graph, with, events.clone(), ours.clone(), (first, since))?);
+            parts.push(PlatformBuild { platform, solve });
         }
         let result = export::run(&parts, (&targets, begun), &next).await;
         ours.cancel();
         let mut asked = Vec::new();
-        for Part { solve, .. } in &parts {
+        for PlatformBuild { solve, .. } in &parts {
             solve.tasks.close();
             solve.tasks.wait().await;
-            asked.extend(solve.asked());
+            asked.extend(solve.computed_keys());
         }
         let shared = Arc::clone(&self.shared);
-        blocking(move || shared.cache.used(&asked)).await?;
+        blocking(move || shared.cache.record_use(&asked)).await?;
         drop(parts);
-        self.tidy_later();
+        self.schedule_trim();
         result
     }
 
@@ -136,16 +138,16 @@ impl<W: Worker> Builder<W> {
     async fn plan(
         &self,
         request: &BuildRequest,
-        resolver: &Resolver<'_, W>,
+        resolver: &BaseImageResolver<'_, W>,
         platforms: &[Platform],
-        events: &Events,
-    ) -> Result<Vec<Graph>, BuildError> {
+        events: &BuildEventSender,
+    ) -> Result<Vec<BuildGraph>, BuildError> {
         let file = dockerfile::parse(&request.dockerfile_name, request.dockerfile.as_bytes())?;
         let local = Platform::host();
         let mut graphs = Vec::new();
         for (number, platform) in platforms.iter().enumerate() {
             let global = GlobalScope::new(&file, &request.args, platform, &local)?;
-            let plan = Plan::new(&file, &global, request.contexts.keys().cloned(), request.target.as_deref())?;
+            let plan = StagePlan::new(&file, &global, request.contexts.keys().cloned(), request.target.as_deref())?;
             if number == 0 {
                 for name in global.unused(&file) {
                     let message = format!("the Dockerfile has no ARG for the build argument {name:?}");
@@ -153,7 +155,7 @@ impl<W: Worker> Builder<W> {
                 }
             }
             let wanted = graph::references(&file, &plan, request);
-            resolver.ahead(&wanted, platform).await;
+            resolver.prefetch(&wanted, platform).await;
             let several = platforms.len() > 1;
             graphs.push(lower(&file, &plan, &global, request, resolver, (platform, several)).await?);
         }
@@ -186,12 +188,12 @@ fn platforms(request: &BuildRequest) -> Result<Vec<Platform>, BuildError> {
             found.push(platform);
         }
     }
-    if found.len() > 1 && request.outputs.iter().any(|output| matches!(output, Output::Docker(..))) {
+    if found.len() > 1 && request.outputs.iter().any(|output| matches!(output, BuildOutput::Docker(..))) {
         return Err(BuildError::Request(
             "an archive for docker load holds one platform: use type=oci, or build one platform at a time".into(),
         ));
     }
-    let image = |output: &Output| matches!(output, Output::Image(_) | Output::Oci(..));
+    let image = |output: &BuildOutput| matches!(output, BuildOutput::Image(_) | BuildOutput::Oci(..));
     if request.attestations.any() && !(request.outputs.is_empty() || request.outputs.iter().any(image)) {
         return Err(BuildError::Request(
             "attestations (--provenance, --sbom) are kept with an image: use type=image, registry or oci".into(),
@@ -204,7 +206,7 @@ fn platforms(request: &BuildRequest) -> Result<Vec<Platform>, BuildError> {
 }
 
 /// Reports a graph's steps before any of them runs.
-fn announce(graph: &Graph, first: u32, events: &Events) {
+fn announce(graph: &BuildGraph, first: u32, events: &BuildEventSender) {
     let step = |id: usize| StepId(first + u32::try_from(id).unwrap_or(u32::MAX));
     for (id, node) in graph.nodes.iter().enumerate() {
         let _ = events.send(BuildEvent::Planned(StepInfo {

@@ -33,7 +33,7 @@ pub struct StepInfo {
 /// An output stream of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Stream {
+pub enum StepOutputStream {
     Stdout,
     Stderr,
 }
@@ -50,7 +50,7 @@ pub enum BuildEvent {
     /// The step's result was taken from the cache.
     Cached { step: StepId },
     /// The step's command has written a line, given here without its end.
-    Output { step: StepId, stream: Stream, line: String },
+    Output { step: StepId, stream: StepOutputStream, line: String },
     /// The progress of one part of a step.
     Progress {
         step: StepId,
@@ -71,4 +71,4 @@ pub enum BuildEvent {
 }
 
 /// The receiver of events. Sending never blocks; the builder truncates output that is too long for anyone to read.
-pub type Events = tokio::sync::mpsc::UnboundedSender<BuildEvent>;
+pub type BuildEventSender = tokio::sync::mpsc::UnboundedSender<BuildEvent>;

@@ -3,7 +3,7 @@
 //! [`dockerfile`] implements the language. It is pure: it turns text into instructions, stages and warnings, and every
 //! word keeps its position in the file. [`Builder`] lowers the stages that a target needs to a graph of steps, reuses
 //! the results that are already known, runs the other steps, and creates an image. This crate does not deal with
-//! containers or registries itself: a [`Worker`], which the engine supplies, runs steps, mounts layers and fetches base
+//! containers or registries itself: a [`BuildBackend`], which the engine supplies, runs steps, mounts layers and fetches base
 //! images.
 //!
 //! The entry point is [`Builder::build`]: it takes a [`BuildRequest`], sends [`BuildEvent`]s while it works, and
@@ -33,17 +33,17 @@ mod worker;
 
 pub use builder::{Builder, BuilderOptions};
 pub use error::BuildError;
-pub use event::{BuildEvent, Events, StepId, StepInfo, Stream};
-pub use git::{Checkout, GitAccess, GitSource};
-pub use hoist_oci::{Attestation, Compression, Digest, LayerForm, Platform};
-pub use hoist_proto::spec::Credentials;
-pub use logins::{Keychain, Logins};
+pub use event::{BuildEvent, BuildEventSender, StepId, StepInfo, StepOutputStream};
+pub use git::{GitAccess, GitCheckout, GitSource};
+pub use hoist_oci::{Attestation, Compression, Digest, LayerCompressionOptions, Platform};
+pub use hoist_proto::spec::RegistryCredentials;
+pub use logins::{Keychain, RegistryLogins};
 pub use request::{
-    Attestations, BuildRequest, CacheLocation, Context, Entitlement, ImageOutput, NamedContext, NetworkChoice, Output,
-    Provenance, Push, Secret,
+    Attestations, BuildOutput, BuildRequest, BuildSecret, CacheLocation, Entitlement, ImageOutput, LocalContext,
+    NamedContext, NetworkChoice, ProvenanceOptions, PushMode,
 };
 pub use result::{BuildResult, CacheEntry, PruneOptions, PruneReport};
 pub use worker::{
-    BaseImage, CacheDocument, CachePlace, Draft, ImageRequest, IndexedImage, LayerBlob, LayerDigest, MountSource,
-    NamedDevices, NewImage, NewIndex, Report, RunMount, RunRequest, Sink, Worker,
+    BaseImage, BuildBackend, CacheDocument, DraftLayer, ExternalCache, ImageRequest, IndexedImage, LayerBlob,
+    LayerDigest, MountSource, NamedDevices, NewImage, NewIndex, OutputSink, ProgressCallback, RunMount, RunRequest,
 };

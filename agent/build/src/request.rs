@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use hoist_oci::LayerForm;
+use hoist_oci::LayerCompressionOptions;
 use hoist_proto::spec::{Resources, Ulimit};
 use serde::{Deserialize, Serialize};
 
 use crate::dockerfile::NetworkMode;
-use crate::{BuildError, Logins};
+use crate::{BuildError, RegistryLogins};
 
 /// A complete request for a build: nothing else is read from the environment.
 #[derive(Debug, Clone, Default)]
@@ -20,7 +20,7 @@ pub struct BuildRequest {
     /// The file's name in errors and events.
     pub dockerfile_name: String,
     /// The files for `COPY` and `ADD`; without a context, these can only use other sources.
-    pub context: Option<Context>,
+    pub context: Option<LocalContext>,
     /// Further contexts by name (`--build-context`). They also replace a stage or an image of that name.
     pub contexts: BTreeMap<String, NamedContext>,
     /// The stage to build; the last one when `None`.
@@ -52,16 +52,16 @@ pub struct BuildRequest {
     /// The parent of the steps' cgroups.
     pub cgroup_parent: Option<String>,
     /// `--secret`: the secrets for `RUN --mount=type=secret`, by id.
-    pub secrets: BTreeMap<String, Secret>,
+    pub secrets: BTreeMap<String, BuildSecret>,
     /// `--ssh`: an agent's socket on this machine, by id.
     pub ssh: BTreeMap<String, PathBuf>,
     /// `--allow`.
     pub entitlements: BTreeSet<Entitlement>,
     /// Where the result is written; when empty, an image without a name is created.
-    pub outputs: Vec<Output>,
+    pub outputs: Vec<BuildOutput>,
     /// The names of the resulting image, as users write them.
     pub tags: Vec<String>,
-    pub logins: Logins,
+    pub logins: RegistryLogins,
     /// The latest time that the result may contain, in seconds since 1970 (`SOURCE_DATE_EPOCH`). Later times are
     /// replaced by it.
     pub source_date_epoch: Option<i64>,
@@ -78,9 +78,9 @@ pub struct BuildRequest {
 impl BuildRequest {
     /// Returns the image's first name.
     pub(crate) fn first_name(&self) -> Option<&String> {
-        fn own(output: &Output) -> Option<&String> {
+        fn own(output: &BuildOutput) -> Option<&String> {
             match output {
-                Output::Image(how) | Output::Docker(_, how) | Output::Oci(_, how) => how.names.first(),
+                BuildOutput::Image(how) | BuildOutput::Docker(_, how) | BuildOutput::Oci(_, how) => how.names.first(),
                 _ => None,
             }
         }
@@ -96,10 +96,10 @@ impl BuildRequest {
     ///
     /// # Errors
     /// A value that is not a boolean.
-    pub(crate) fn switch(&self, name: &str) -> Result<bool, BuildError> {
+    pub(crate) fn bool_setting(&self, name: &str) -> Result<bool, BuildError> {
         match self.setting(name) {
             None => Ok(false),
-            Some(value) => hoist_toolbox::truth(value)
+            Some(value) => hoist_toolbox::parse_bool(value)
                 .ok_or_else(|| BuildError::Request(format!("{name}={value}: expected 1 or 0"))),
         }
     }
@@ -108,7 +108,7 @@ impl BuildRequest {
 /// A directory on this machine with the files that a client sent. It is only read, and must not change during the
 /// build. Files that `.dockerignore` excludes are either absent or matched by `ignore`.
 #[derive(Debug, Clone, Default)]
-pub struct Context {
+pub struct LocalContext {
     /// The directory.
     pub root: PathBuf,
     /// The lines of a `.dockerignore` that has not been applied yet; empty when nothing is excluded.
@@ -122,7 +122,7 @@ pub struct Context {
 #[derive(Debug, Clone)]
 pub enum NamedContext {
     /// A directory.
-    Directory(Context),
+    Directory(LocalContext),
     /// An image (`docker-image://…`).
     Image(String),
 }
@@ -151,18 +151,18 @@ impl From<NetworkMode> for NetworkChoice {
     }
 }
 
-/// The attestations that a build makes.
+/// The attestations that a build generates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attestations {
-    pub provenance: Option<Provenance>,
+    pub provenance: Option<ProvenanceOptions>,
     pub sbom: bool,
 }
 
 /// The settings of a provenance.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Provenance {
+pub struct ProvenanceOptions {
     /// Also includes the arguments, the Dockerfile and the steps.
     pub max: bool,
     /// Uses SLSA 0.2 instead of 1.
@@ -210,9 +210,9 @@ impl FromStr for Entitlement {
 
 /// The bytes of a secret; debug output shows only their number.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(pub Vec<u8>);
+pub struct BuildSecret(pub Vec<u8>);
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for BuildSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Secret({} bytes)", self.0.len())
     }
@@ -221,7 +221,7 @@ impl fmt::Debug for Secret {
 /// The destination of a result. Paths are on this machine; an API with remote clients sends them the files written
 /// there.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
+pub enum BuildOutput {
     /// The engine's images.
     Image(ImageOutput),
     /// The file tree in a directory, which is created if it does not exist.
@@ -249,15 +249,15 @@ pub struct ImageOutput {
     /// Annotations of its index, in addition to [`BuildRequest::index_annotations`].
     pub index_annotations: BTreeMap<String, String>,
     /// The compression of its layers when they are sent or written.
-    pub layers: LayerForm,
+    pub layers: LayerCompressionOptions,
     /// Whether it is also pushed to the registries in its names, and how.
-    pub push: Option<Push>,
+    pub push: Option<PushMode>,
 }
 
 /// How a pushed image can be found at its registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Push {
+pub enum PushMode {
     Tag,
     /// Only by its digest: no tag is set.
     Digest,

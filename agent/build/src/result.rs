@@ -63,7 +63,7 @@ pub struct PruneOptions {
 impl PruneOptions {
     /// Returns how many bytes may stay if the cache has `total` and the disk has `free`; `None` if there is no limit to
     /// keep to.
-    pub(crate) fn room(&self, total: u64, free: u64) -> Option<u64> {
+    pub(crate) fn allowed_bytes(&self, total: u64, free: u64) -> Option<u64> {
         if (self.keep, self.max_used, self.min_free) == (None, None, None) {
             return None;
         }
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_stay() {
+    fn prune_options_determine_the_allowed_cache_size() {
         let room = |keep, max_used, min_free| {
-            PruneOptions { keep, max_used, min_free, ..PruneOptions::default() }.room(100, 30)
+            PruneOptions { keep, max_used, min_free, ..PruneOptions::default() }.allowed_bytes(100, 30)
         };
         assert_eq!(room(None, None, None), None);
         assert_eq!(room(Some(10), None, None), Some(10));

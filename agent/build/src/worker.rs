@@ -7,12 +7,12 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use hoist_oci::{Attestation, Compression, Digest, ImageConfig, LayerForm, Platform};
+use hoist_oci::{Attestation, Compression, Digest, ImageConfig, LayerCompressionOptions, Platform};
 use hoist_proto::spec::{Resources, Ulimit};
 use serde::Deserialize;
 use tokio_util::sync::CancellationToken;
 
-use crate::{BuildError, Logins, NetworkChoice, Push, Secret, Stream};
+use crate::{BuildError, BuildSecret, NetworkChoice, PushMode, RegistryLogins, StepOutputStream};
 
 /// The image on which a stage is based.
 #[derive(Clone)]
@@ -39,14 +39,14 @@ pub struct ImageRequest {
     pub platform: Option<String>,
     /// Whether to ask the registry even if the image exists locally.
     pub pull: bool,
-    pub logins: Logins,
+    pub logins: RegistryLogins,
 }
 
 /// Receives the progress of a transfer: its part, the bytes so far, and the total.
-pub type Report = Arc<dyn Fn(String, u64, Option<u64>) + Send + Sync>;
+pub type ProgressCallback = Arc<dyn Fn(String, u64, Option<u64>) + Send + Sync>;
 
-/// A layer that is being created: a directory in overlayfs' format. It is removed if dropped without [`Worker::keep`].
-pub trait Draft: Send + Sync {
+/// A layer that is being created: a directory in overlayfs' format. It is removed if dropped without [`BuildBackend::keep`].
+pub trait DraftLayer: Send + Sync {
     /// Returns the name that it has once it is kept.
     fn name(&self) -> &str;
     /// Returns its directory.
@@ -74,7 +74,7 @@ pub enum MountSource {
     /// Memory; the kernel's default size when `None`.
     Tmpfs { size: Option<u64> },
     /// A file in memory.
-    Secret { bytes: Secret, uid: u32, gid: u32, mode: u32 },
+    Secret { bytes: BuildSecret, uid: u32, gid: u32, mode: u32 },
     /// A socket that is connected to the agent at this path.
     Ssh { agent: PathBuf, uid: u32, gid: u32, mode: u32 },
 }
@@ -113,7 +113,7 @@ pub struct NamedDevices {
 }
 
 /// Receives the output of a command.
-pub type Sink = Arc<dyn Fn(Stream, &[u8]) + Send + Sync>;
+pub type OutputSink = Arc<dyn Fn(StepOutputStream, &[u8]) + Send + Sync>;
 
 /// The digests and sizes of a layer's archive.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
@@ -139,9 +139,9 @@ pub struct LayerBlob {
 
 /// The location of an external cache.
 #[derive(Debug, Clone)]
-pub enum CachePlace {
+pub enum ExternalCache {
     /// The name of an image at a registry.
-    Registry { reference: String, logins: Logins },
+    Registry { reference: String, logins: RegistryLogins },
     /// An OCI image layout on this machine.
     Directory(PathBuf),
 }
@@ -184,14 +184,14 @@ pub struct NewIndex {
     pub images: Vec<IndexedImage>,
     pub names: Vec<String>,
     pub oci: bool,
-    pub layers: LayerForm,
+    pub layers: LayerCompressionOptions,
     /// Annotations of the index itself.
     pub annotations: BTreeMap<String, String>,
 }
 
 /// The engine's functions that builds need. They may be called by several builds at once.
-pub trait Worker: Send + Sync + 'static {
-    type Draft: Draft + 'static;
+pub trait BuildBackend: Send + Sync + 'static {
+    type Draft: DraftLayer + 'static;
 
     /// Finds an image, and pulls it if it does not exist locally.
     ///
@@ -200,7 +200,7 @@ pub trait Worker: Send + Sync + 'static {
     fn image(
         &self,
         request: ImageRequest,
-        report: Report,
+        report: ProgressCallback,
     ) -> impl Future<Output = Result<BaseImage, BuildError>> + Send;
 
     /// Creates an empty layer on top of these, top first.
@@ -215,7 +215,7 @@ pub trait Worker: Send + Sync + 'static {
     /// A full disk.
     fn join(&self, layers: Vec<String>) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
 
-    /// Keeps a layer until [`Worker::release`].
+    /// Keeps a layer until [`BuildBackend::release`].
     ///
     /// # Errors
     /// A full disk.
@@ -248,7 +248,7 @@ pub trait Worker: Send + Sync + 'static {
     /// Mounts layers, top first, without attaching them to a path. With a draft, the mount is writable.
     ///
     /// # Errors
-    /// The kernel's.
+    /// If the kernel refuses the mount.
     fn mount(
         &self,
         lower: Vec<PathBuf>,
@@ -264,7 +264,7 @@ pub trait Worker: Send + Sync + 'static {
         &self,
         request: RunRequest,
         draft: &Self::Draft,
-        output: Sink,
+        output: OutputSink,
         cancel: CancellationToken,
     ) -> impl Future<Output = Result<i32, BuildError>> + Send;
 
@@ -304,7 +304,7 @@ pub trait Worker: Send + Sync + 'static {
     fn store_index(&self, index: NewIndex) -> impl Future<Output = Result<(String, String), BuildError>> + Send;
 
     /// Writes an index and its images as an OCI layout to a file, and records nothing; returns the same as
-    /// [`Worker::store_index`].
+    /// [`BuildBackend::store_index`].
     ///
     /// # Errors
     /// Layers that no longer exist; a file that cannot be written.
@@ -326,13 +326,13 @@ pub trait Worker: Send + Sync + 'static {
     /// Pushes an image to its registry, with or without its tag; returns the digest.
     ///
     /// # Errors
-    /// The registry's.
+    /// If the registry returns an error.
     fn push(
         &self,
         name: String,
-        logins: Logins,
-        how: (LayerForm, Push),
-        report: Report,
+        logins: RegistryLogins,
+        how: (LayerCompressionOptions, PushMode),
+        report: ProgressCallback,
     ) -> impl Future<Output = Result<String, BuildError>> + Send;
 
     /// Writes an image to a file: an OCI layout if the first part of `how` is true, else an archive for `docker load`.
@@ -344,7 +344,7 @@ pub trait Worker: Send + Sync + 'static {
         &self,
         image: String,
         names: Vec<String>,
-        how: (bool, LayerForm),
+        how: (bool, LayerCompressionOptions),
         to: PathBuf,
     ) -> impl Future<Output = Result<(), BuildError>> + Send;
 
@@ -357,10 +357,10 @@ pub trait Worker: Send + Sync + 'static {
     /// Reads a cache's document; `None` if there is none at that location. From an index, the platform's image is read.
     ///
     /// # Errors
-    /// The registry's; those of files.
+    /// If the registry returns an error, or a file cannot be read.
     fn read_cache(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         platform: Platform,
     ) -> impl Future<Output = Result<Option<CacheDocument>, BuildError>> + Send;
 
@@ -370,11 +370,11 @@ pub trait Worker: Send + Sync + 'static {
     /// A location that cannot be read; a layer whose uncompressed archive does not have the digest `diff_id`.
     fn fetch_layer(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         blob: LayerBlob,
         diff_id: String,
         below: Vec<PathBuf>,
-        report: Report,
+        report: ProgressCallback,
     ) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
 
     /// Writes a kept layer to a cache. `known` is the blob from the last time; it is reused if the cache still has it.
@@ -384,11 +384,11 @@ pub trait Worker: Send + Sync + 'static {
     /// A location that cannot be written.
     fn put_layer(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         name: String,
         known: Option<LayerBlob>,
         how: (Compression, Option<i32>),
-        report: Report,
+        report: ProgressCallback,
     ) -> impl Future<Output = Result<LayerBlob, BuildError>> + Send;
 
     /// Writes a cache's document, whose layers must already be there; returns the digest of its manifest.
@@ -397,7 +397,7 @@ pub trait Worker: Send + Sync + 'static {
     /// A location that cannot be written.
     fn put_cache(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         document: CacheDocument,
     ) -> impl Future<Output = Result<String, BuildError>> + Send;
 
@@ -408,12 +408,12 @@ pub trait Worker: Send + Sync + 'static {
     /// a complete `Authorization` header.
     ///
     /// # Errors
-    /// The server's.
+    /// If the server returns an error.
     fn download(
         &self,
         url: String,
-        auth: Option<Secret>,
+        auth: Option<BuildSecret>,
         to: PathBuf,
-        report: Report,
+        report: ProgressCallback,
     ) -> impl Future<Output = Result<Option<i64>, BuildError>> + Send;
 }

@@ -4,13 +4,13 @@
 #[path = "../../../fuzz/src/directories.rs"]
 mod directories;
 
-use directories::{Built, build};
+use directories::{FuzzBuildResult, build};
 
 #[test]
-fn hundreds_of_steps() {
+fn hundreds_of_steps_are_built_and_cached() {
     let dir = tempfile::tempdir().unwrap();
     let lines: String = (0..300).map(|at| format!("RUN true {at}\n")).collect();
-    let Built { config, layers, ran } = build(dir.path(), &format!("FROM scratch\n{lines}")).unwrap();
+    let FuzzBuildResult { config, layers, ran } = build(dir.path(), &format!("FROM scratch\n{lines}")).unwrap();
     assert_eq!((config["history"].as_array().unwrap().len(), layers, ran), (300, 0, 300));
     // All steps except the last are cached.
     let again = build(dir.path(), &format!("FROM scratch\n{lines}RUN more\n")).unwrap();
@@ -18,7 +18,7 @@ fn hundreds_of_steps() {
 }
 
 #[test]
-fn more_layers_than_can_be_shown_become_fewer() {
+fn layers_beyond_the_mount_limit_are_merged() {
     let dir = tempfile::tempdir().unwrap();
     let lines: String = (0..420).map(|at| format!("COPY <<f /f{at}\n{at}\nf\n")).collect();
     let built = build(dir.path(), &format!("FROM scratch\n{lines}")).unwrap();
@@ -26,7 +26,7 @@ fn more_layers_than_can_be_shown_become_fewer() {
 }
 
 #[test]
-fn a_thousand_stages() {
+fn a_thousand_chained_stages_are_built() {
     let dir = tempfile::tempdir().unwrap();
     let mut text = "FROM scratch AS s0\nENV A=0\nCOPY <<f /f\nx\nf\n".to_owned();
     for at in 1..1000 {
@@ -34,21 +34,21 @@ fn a_thousand_stages() {
         let (base, from) = if at % 2 == 0 { ("scratch".to_owned(), at - 1) } else { (format!("s{}", at - 1), at - 1) };
         text.push_str(&format!("FROM {base} AS s{at}\nENV A={at}\nCOPY --from=s{from} /f /f\n"));
     }
-    let Built { config, layers, .. } = build(dir.path(), &text).unwrap();
+    let FuzzBuildResult { config, layers, .. } = build(dir.path(), &text).unwrap();
     assert_eq!(layers, 2);
     assert!(config["config"]["Env"].as_array().unwrap().contains(&"A=999".into()), "{config}");
 }
 
 #[test]
-fn very_many_variables() {
+fn a_hundred_thousand_env_instructions_are_built() {
     let dir = tempfile::tempdir().unwrap();
     let lines: String = (0..100_000).map(|at| format!("ENV A{at}=b\n")).collect();
-    let Built { config, ran, .. } = build(dir.path(), &format!("FROM scratch\n{lines}RUN true\n")).unwrap();
+    let FuzzBuildResult { config, ran, .. } = build(dir.path(), &format!("FROM scratch\n{lines}RUN true\n")).unwrap();
     assert_eq!((config["config"]["Env"].as_array().unwrap().len(), ran), (100_001, 1));
 }
 
 #[test]
-fn environments_have_a_limit_together() {
+fn total_size_of_environments_is_limited() {
     let dir = tempfile::tempdir().unwrap();
     let text = |commands: usize| {
         let lines: String = (0..commands).map(|at| format!("ENV A={at}\nRUN true\n")).collect();

@@ -6,18 +6,18 @@ use std::os::fd::{AsFd, OwnedFd};
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, mkdirat, openat, openat2, renameat, unlinkat};
 use rustix::io::Errno;
 
-use crate::loader_cache::{Library, LoaderCache};
+use crate::loader_cache::{LoaderCache, LoaderLibrary};
 
-const CACHE: &str = "ld.so.cache";
-const NEXT: &str = "ld.so.cache.hoist";
+const LOADER_CACHE_FILE: &str = "ld.so.cache";
+const LOADER_CACHE_TEMP_FILE: &str = "ld.so.cache.hoist";
 /// Limits the bytes that are read; real caches are far smaller.
-const LARGEST: u64 = 64 << 20;
+const MAX_LOADER_CACHE_BYTES: u64 = 64 << 20;
 
 /// Adds libraries to the cache below a root directory. Symbolic links cannot lead out of it.
 ///
 /// # Errors
 /// If the file cannot be read or replaced, or has an unknown format.
-pub fn add_to_loader_cache(root: &OwnedFd, libraries: &[Library]) -> io::Result<()> {
+pub fn add_to_loader_cache(root: &OwnedFd, libraries: &[LoaderLibrary]) -> io::Result<()> {
     let open = |path: &str, flags| openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::IN_ROOT);
     let etc = match open("etc", OFlags::PATH | OFlags::DIRECTORY) {
         Err(Errno::NOENT) => {
@@ -29,7 +29,7 @@ pub fn add_to_loader_cache(root: &OwnedFd, libraries: &[Library]) -> io::Result<
     let mut before = Vec::new();
     match open("etc/ld.so.cache", OFlags::RDONLY | OFlags::NONBLOCK) {
         Err(Errno::NOENT) => {}
-        file => drop(std::fs::File::from(file?).take(LARGEST).read_to_end(&mut before)?),
+        file => drop(std::fs::File::from(file?).take(MAX_LOADER_CACHE_BYTES).read_to_end(&mut before)?),
     }
     let mut cache = match LoaderCache::parse(&before) {
         Some(cache) => cache,
@@ -43,18 +43,18 @@ pub fn add_to_loader_cache(root: &OwnedFd, libraries: &[Library]) -> io::Result<
     }
     let written = write(etc.as_fd(), &after);
     if written.is_err() {
-        let _ = unlinkat(&etc, NEXT, AtFlags::empty());
+        let _ = unlinkat(&etc, LOADER_CACHE_TEMP_FILE, AtFlags::empty());
     }
     written
 }
 
 fn write(etc: std::os::fd::BorrowedFd<'_>, bytes: &[u8]) -> io::Result<()> {
     // A start that was interrupted may have left one.
-    let _ = unlinkat(etc, NEXT, AtFlags::empty());
+    let _ = unlinkat(etc, LOADER_CACHE_TEMP_FILE, AtFlags::empty());
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let mut file = std::fs::File::from(openat(etc, NEXT, flags, Mode::from_raw_mode(0o644))?);
+    let mut file = std::fs::File::from(openat(etc, LOADER_CACHE_TEMP_FILE, flags, Mode::from_raw_mode(0o644))?);
     file.write_all(bytes)?;
-    Ok(renameat(etc, NEXT, etc, CACHE)?)
+    Ok(renameat(etc, LOADER_CACHE_TEMP_FILE, etc, LOADER_CACHE_FILE)?)
 }
 
 #[cfg(test)]
@@ -64,10 +64,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn libraries_are_entered_beside_others_and_links_lead_nowhere_else() {
+    fn libraries_are_added_to_the_cache_and_symlinks_cannot_escape() {
         let (dir, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let root = OwnedFd::from(std::fs::File::open(dir.path()).unwrap());
-        let library = |path: &str| Library { path: path.into(), narrow: false };
+        let library = |path: &str| LoaderLibrary { path: path.into(), narrow: false };
         let paths = || {
             let file = std::fs::read(dir.path().join("etc/ld.so.cache")).unwrap();
             LoaderCache::parse(&file).unwrap().paths().map(str::to_owned).collect::<Vec<_>>()

@@ -10,35 +10,35 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_choice::{Hold, Key, Ledger, Pool, Share, StandIns, choose_all};
-use hoist_proto::spec::{DeviceFigures, DeviceKind, DeviceRequest, DeviceUse, LocalHold};
+use hoist_choice::{DeviceHold, DeviceKey, DeviceLedger, DevicePool, DeviceShare, GpuFallbacks, choose_all};
+use hoist_proto::spec::{DeviceKind, DeviceMetrics, DeviceRequest, DeviceUsageTotals, LocalDeviceClaim};
 
-use crate::cdi::{self, SPEC_DIRS, Spec};
-use crate::grant::{self, Grant};
-use crate::inventory::{Declared, Inventory, Kind, Source};
-use crate::measure::{self, Measured, Uses};
-use crate::nvidia::{self, Nvidia};
+use crate::cdi::{self, CdiSpec, SPEC_DIRS};
+use crate::grant::{self, DeviceGrant};
+use crate::inventory::{DeclaredDevices, DeviceInventory, InventoryKind, Source};
+use crate::measure::{self, MeasuredDevice, UsageByHolder};
+use crate::nvidia::{self, NvidiaGpus};
 use crate::{Assigned, DeviceError, Result, char_links};
 
 mod specify;
 mod state;
 
-use state::State;
+use state::InventoryState;
 
 /// The settings that determine how a machine's devices are found.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct DeviceOptions {
     /// Directories with CDI specifications; later ones take precedence. None are read when empty.
     pub spec_dirs: Vec<PathBuf>,
     /// Declared devices, by kind.
-    pub declared: BTreeMap<String, Declared>,
+    pub declared: BTreeMap<String, DeclaredDevices>,
     /// Plain counters in dockerd's form: `NAME=number`, `NAME=id`.
     pub generic: Vec<String>,
     /// Whether to ask drivers and sysfs for devices.
     pub hardware: bool,
 }
 
-impl Default for Options {
+impl Default for DeviceOptions {
     fn default() -> Self {
         Self {
             spec_dirs: SPEC_DIRS.iter().map(PathBuf::from).collect(),
@@ -51,57 +51,57 @@ impl Default for Options {
 
 /// The devices of this machine. Clones share one state.
 #[derive(Clone)]
-pub struct Devices {
-    inner: Arc<Inner>,
+pub struct DeviceManager {
+    inner: Arc<DeviceManagerInner>,
 }
 
-struct Inner {
-    nvidia: Nvidia,
+struct DeviceManagerInner {
+    nvidia: NvidiaGpus,
     /// Whether to ask drivers at all.
     hardware: bool,
-    state: Mutex<State>,
-    books: Mutex<Books>,
+    state: Mutex<InventoryState>,
+    books: Mutex<DeviceAccounting>,
     /// The number of changes to the devices, their holders, and what is set aside.
     changes: AtomicU64,
-    /// Whether the last call of [`Devices::look`] measured any device.
+    /// Whether the last call of [`DeviceManager::poll_devices`] measured any device.
     measured: AtomicBool,
     /// Whether containers can share GPUs.
     side_by_side: AtomicBool,
 }
 
-/// The holders of the devices, and what the devices have done for them.
+/// The holders of the devices, and their accumulated usage.
 #[derive(Default)]
-struct Books {
-    ledger: Ledger,
-    uses: Uses,
-    figures: BTreeMap<Key, DeviceFigures>,
+struct DeviceAccounting {
+    ledger: DeviceLedger,
+    uses: UsageByHolder,
+    figures: BTreeMap<DeviceKey, DeviceMetrics>,
 }
 
-impl Default for Devices {
+impl Default for DeviceManager {
     /// Finds the devices that the machine has without any settings.
     fn default() -> Self {
-        Self::with(Options::default(), Vec::new(), Nvidia::new())
+        Self::with(DeviceOptions::default(), Vec::new(), NvidiaGpus::new())
     }
 }
 
-impl Devices {
+impl DeviceManager {
     /// Checks the settings; devices are only searched for when they are needed.
     ///
     /// # Errors
     /// [`DeviceError::Setting`]
-    pub fn new(options: Options) -> Result<Self> {
+    pub fn new(options: DeviceOptions) -> Result<Self> {
         for (kind, declared) in &options.declared {
             declared.check(kind)?;
         }
         let fixed = crate::parse_generic(&options.generic)?;
-        Ok(Self::with(options, fixed, Nvidia::new()))
+        Ok(Self::with(options, fixed, NvidiaGpus::new()))
     }
 
-    fn with(options: Options, fixed: Vec<Kind>, nvidia: Nvidia) -> Self {
-        let inner = Inner {
+    fn with(options: DeviceOptions, fixed: Vec<InventoryKind>, nvidia: NvidiaGpus) -> Self {
+        let inner = DeviceManagerInner {
             nvidia,
             hardware: options.hardware,
-            state: Mutex::new(State::new(options, fixed)),
+            state: Mutex::new(InventoryState::new(options, fixed)),
             books: Mutex::default(),
             changes: AtomicU64::default(),
             measured: AtomicBool::default(),
@@ -111,26 +111,26 @@ impl Devices {
     }
 
     #[cfg(test)]
-    pub(crate) fn with_nvidia(nvidia: Nvidia) -> Self {
-        Self::with(Options { spec_dirs: Vec::new(), ..Options::default() }, Vec::new(), nvidia)
+    pub(crate) fn with_nvidia(nvidia: NvidiaGpus) -> Self {
+        Self::with(DeviceOptions { spec_dirs: Vec::new(), ..DeviceOptions::default() }, Vec::new(), nvidia)
     }
 
     /// Locks the list of devices, and updates it with everything that is known by now.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, InventoryState> {
         let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
         let nvidia = Some(&self.inner.nvidia).filter(|_| self.inner.hardware);
         state.refresh(nvidia, self.inner.side_by_side.load(Ordering::Relaxed));
         state
     }
 
-    fn books(&self) -> MutexGuard<'_, Books> {
+    fn books(&self) -> MutexGuard<'_, DeviceAccounting> {
         self.inner.books.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for the driver's first answer, which may take a while.
-    fn get_to_know(&self) {
+    fn wait_for_driver(&self) {
         if self.inner.hardware {
-            self.inner.nvidia.get_to_know();
+            self.inner.nvidia.wait_for_driver();
         }
     }
 
@@ -143,8 +143,8 @@ impl Devices {
     }
 
     /// Returns the existing devices. May wait for drivers, so do not call it on a thread that must not block.
-    pub fn inventory(&self) -> Inventory {
-        self.get_to_know();
+    pub fn inventory(&self) -> DeviceInventory {
+        self.wait_for_driver();
         self.state().inventory.clone()
     }
 
@@ -159,14 +159,16 @@ impl Devices {
 
     /// Returns the existing devices for a remote scheduler. `local` returns the name of a holder if the scheduler does
     /// not know it. May wait for drivers, so do not call this on a thread that must not block.
-    pub fn described(&self, local: &dyn Fn(&str) -> Option<String>) -> Vec<DeviceKind> {
-        self.get_to_know();
-        let mut kinds: Vec<DeviceKind> = self.state().inventory.kinds.iter().map(Kind::plain).collect();
+    pub fn describe_for_scheduler(&self, local: &dyn Fn(&str) -> Option<String>) -> Vec<DeviceKind> {
+        self.wait_for_driver();
+        let mut kinds: Vec<DeviceKind> =
+            self.state().inventory.kinds.iter().map(InventoryKind::to_device_kind).collect();
         let ledger = self.books().ledger.clone();
         for kind in &mut kinds {
             for device in &mut kind.devices {
                 let holds = ledger.holds(&(kind.name.clone(), device.name.clone())).iter();
-                let held = holds.filter_map(|hold| Some(LocalHold { holder: local(&hold.holder)?, parts: hold.parts }));
+                let held =
+                    holds.filter_map(|hold| Some(LocalDeviceClaim { holder: local(&hold.holder)?, parts: hold.parts }));
                 device.held = held.collect();
             }
         }
@@ -175,8 +177,8 @@ impl Devices {
 
     /// Returns whether there are GPUs with NVIDIA's driver.
     pub fn has_nvidia(&self) -> bool {
-        self.get_to_know();
-        self.state().inventory.kinds.iter().any(Kind::is_nvidia)
+        self.wait_for_driver();
+        self.state().inventory.kinds.iter().any(InventoryKind::is_nvidia)
     }
 
     /// Returns the directories with CDI specifications.
@@ -189,13 +191,13 @@ impl Devices {
     /// # Errors
     /// The message says what exists instead.
     pub fn check(&self, requests: &[DeviceRequest]) -> Result<()> {
-        self.ask_nvidia(requests);
+        self.refresh_nvidia_if_needed(requests);
         let state = self.state();
-        choose(&state.inventory, &mut Ledger::default(), "", requests, &[], &str::to_owned).map(drop)
+        choose(&state.inventory, &mut DeviceLedger::default(), "", requests, &[], &str::to_owned).map(drop)
     }
 
     /// Updates the list of NVIDIA's GPUs if a request may refer to them; returns whether one does.
-    fn ask_nvidia(&self, requests: &[DeviceRequest]) -> bool {
+    fn refresh_nvidia_if_needed(&self, requests: &[DeviceRequest]) -> bool {
         let wanted = self.inner.hardware && requests.iter().any(may_be_nvidia);
         if wanted {
             self.inner.nvidia.refresh();
@@ -208,13 +210,13 @@ impl Devices {
     ///
     /// # Errors
     /// `Impossible` if there is no such kind, or if it already comes from a specification.
-    pub fn specification(&self, kind: &str) -> Result<Spec> {
-        self.get_to_know();
+    pub fn specification(&self, kind: &str) -> Result<CdiSpec> {
+        self.wait_for_driver();
         let found = specify::find(&self.state().inventory, kind)?;
         let common = if found.is_nvidia() && !found.described {
             let mut common = nvidia::common(&self.inner.nvidia.files().map_err(DeviceError::Missing)?, &[]);
             let driver = found.devices.first().map(|device| device.facts.driver_version.as_str()).unwrap_or_default();
-            common.hooks = vec![cdi::hook_for_others(&common, driver)?];
+            common.hooks = vec![cdi::hook_for_other_engines(&common, driver)?];
             common
         } else {
             found.common.clone()
@@ -235,8 +237,8 @@ impl Devices {
         previous: &[Assigned],
         env: &[String],
         name: &dyn Fn(&str) -> String,
-    ) -> Result<Grant> {
-        let driver = if self.ask_nvidia(requests) { self.inner.nvidia.ready() } else { None };
+    ) -> Result<DeviceGrant> {
+        let driver = if self.refresh_nvidia_if_needed(requests) { self.inner.nvidia.prerequisites() } else { None };
         let mut state = self.state();
         let (assigned, shares) = {
             let mut books = self.books();
@@ -250,7 +252,7 @@ impl Devices {
         let given = grant::grant(&state.inventory, driver, requests, assigned.clone(), &shares, env);
         let checked = given.and_then(|grant| match state::missing(&grant.edits) {
             Some((path, reason)) => {
-                state.cannot_give(&assigned, path, &reason);
+                state.set_aside_for_missing_file(&assigned, path, &reason);
                 Err(DeviceError::Missing(reason))
             }
             None => Ok(grant),
@@ -264,14 +266,14 @@ impl Devices {
                 {
                     // The driver's files have changed. Ask it again, so that its GPUs are set aside and no further
                     // requests are sent here.
-                    self.inner.nvidia.renew();
+                    self.inner.nvidia.force_refresh();
                 }
                 self.changed();
                 return Err(error);
             }
         };
-        if grant.assigned.iter().any(|one| state.inventory.kind(&one.kind).is_some_and(Kind::is_nvidia)) {
-            self.tend(&state);
+        if grant.assigned.iter().any(|one| state.inventory.kind(&one.kind).is_some_and(InventoryKind::is_nvidia)) {
+            self.update_watch_state(&state);
             char_links::ensure(Path::new("/dev"), grant.edits.device_nodes.iter().map(|node| node.host()));
         }
         Ok(grant)
@@ -287,7 +289,7 @@ impl Devices {
         let mut books = self.books();
         books.ledger.release(holder);
         for one in counted {
-            let hold = Hold { holder: holder.to_owned(), parts: one.parts };
+            let hold = DeviceHold { holder: holder.to_owned(), parts: one.parts };
             books.ledger.take((one.kind.clone(), one.name.clone()), hold);
         }
         drop(books);
@@ -302,21 +304,21 @@ impl Devices {
     }
 
     /// Returns the holders of a device.
-    pub fn holds(&self, kind: &str, name: &str) -> Vec<Hold> {
+    pub fn holds(&self, kind: &str, name: &str) -> Vec<DeviceHold> {
         self.books().ledger.holds(&(kind.to_owned(), name.to_owned())).to_vec()
     }
 
-    /// Sets a device aside: it is not assigned again until it is [taken back](Self::take_back). A current holder keeps
-    /// it.
+    /// Marks a device as unavailable: it is not assigned again until it is [made available](Self::make_available). A
+    /// current holder keeps it.
     ///
     /// # Errors
     /// `NoSuchDevice`
     pub fn set_aside(&self, kind: &str, name: &str, reason: &str) -> Result<()> {
-        self.get_to_know();
+        self.wait_for_driver();
         let mut state = self.state();
         let key = state.key(kind, name)?;
         state.aside.insert(key, reason.to_owned());
-        self.tend(&state);
+        self.update_watch_state(&state);
         self.changed();
         Ok(())
     }
@@ -325,35 +327,35 @@ impl Devices {
     ///
     /// # Errors
     /// `NoSuchDevice`
-    pub fn take_back(&self, kind: &str, name: &str) -> Result<()> {
-        self.get_to_know();
+    pub fn make_available(&self, kind: &str, name: &str) -> Result<()> {
+        self.wait_for_driver();
         let mut state = self.state();
         let key = state.key(kind, name)?;
-        state.forgive(&key);
-        self.tend(&state);
-        if kind == nvidia::KIND {
-            self.inner.nvidia.forgive(&key.1);
+        state.clear_problems(&key);
+        self.update_watch_state(&state);
+        if kind == nvidia::NVIDIA_GPU_KIND {
+            self.inner.nvidia.clear_fault(&key.1);
         }
         self.changed();
         Ok(())
     }
 
     /// Tells the thread that watches NVIDIA's GPUs whether one is in use, and whether all were set aside by command.
-    fn tend(&self, state: &State) {
+    fn update_watch_state(&self, state: &InventoryState) {
         if !self.inner.hardware {
             return;
         }
-        let held = self.books().ledger.kinds().any(|kind| kind == nvidia::KIND);
-        self.inner.nvidia.tend(held, state.is_drained(nvidia::KIND));
+        let held = self.books().ledger.kinds().any(|kind| kind == nvidia::NVIDIA_GPU_KIND);
+        self.inner.nvidia.update_watch_state(held, state.is_drained(nvidia::NVIDIA_GPU_KIND));
     }
 
-    /// Measures the devices, and sets aside the faulty ones. Must be called every [`MEASURE_EVERY`]. Returns whether
+    /// Measures the devices, and sets aside the faulty ones. Must be called every [`MEASURE_INTERVAL`]. Returns whether
     /// there is anything to watch. Reads files, so do not call it on a thread that must not block.
     ///
-    /// [`MEASURE_EVERY`]: crate::MEASURE_EVERY
-    pub fn look(&self) -> bool {
+    /// [`MEASURE_INTERVAL`]: crate::MEASURE_EVERY
+    pub fn poll_devices(&self) -> bool {
         let mut state = self.state();
-        self.tend(&state);
+        self.update_watch_state(&state);
         let now = Instant::now();
         let span = state.looked.replace(now).map_or(Duration::ZERO, |before| now.duration_since(before));
         let (mut figures, mut changed) = (BTreeMap::new(), false);
@@ -361,18 +363,19 @@ impl Devices {
         for kind in &kinds {
             for device in &kind.devices {
                 let key = (kind.name.clone(), device.name.clone());
-                let seen = measure::look(&self.inner.nvidia, state.declared.get(&kind.name), kind, device);
-                changed |= state.faults.note(&key, seen.fault, now);
+                let seen = measure::check_device(&self.inner.nvidia, state.declared.get(&kind.name), kind, device);
+                changed |= state.faults.record_check(&key, seen.fault, now);
                 figures.extend(seen.figures.map(|found| (key, (device.shares, found))));
             }
         }
-        let watched = kinds.iter().any(Kind::is_nvidia) || state.declared.values().any(|one| one.health.is_some());
+        let watched =
+            kinds.iter().any(InventoryKind::is_nvidia) || state.declared.values().any(|one| one.health.is_some());
         state.inventory.kinds = kinds;
         changed |= state.has_changed();
         drop(state);
         let any = !figures.is_empty();
         let mut books = self.books();
-        let Books { ledger, uses, figures: before } = &mut *books;
+        let DeviceAccounting { ledger, uses, figures: before } = &mut *books;
         for (key, (shares, found)) in &figures {
             uses.add(ledger, key, *shares, before.get(key), found, span);
         }
@@ -393,74 +396,79 @@ impl Devices {
     }
 
     /// Returns the measurements of all devices. The driver is opened for this if it is closed because no GPU is in use.
-    pub fn measured(&self) -> Vec<Measured> {
+    pub fn measurements(&self) -> Vec<MeasuredDevice> {
         if self.inner.hardware {
             self.inner.nvidia.measure();
         }
         let state = self.state();
         let mut measured = self.books().figures.clone();
         for device in state.inventory.kinds.iter().filter(|kind| kind.is_nvidia()).flat_map(|kind| &kind.devices) {
-            let key = (nvidia::KIND.to_owned(), device.name.clone());
+            let key = (nvidia::NVIDIA_GPU_KIND.to_owned(), device.name.clone());
             // Use the driver's latest measurements, as `look` may not have been called since.
-            if let (false, Some(figures)) = (measured.contains_key(&key), self.inner.nvidia.look(device).figures) {
+            if let (false, Some(figures)) =
+                (measured.contains_key(&key), self.inner.nvidia.check_device(device).figures)
+            {
                 measured.insert(key, figures);
             }
         }
-        measured.into_iter().map(|((kind, name), figures)| Measured { kind, name, figures }).collect()
+        measured.into_iter().map(|((kind, name), figures)| MeasuredDevice { kind, name, figures }).collect()
     }
 
     /// Returns the latest measurements of each device that a holder has.
-    pub fn figures_of(&self, holder: &str) -> Vec<DeviceFigures> {
+    pub fn metrics_of(&self, holder: &str) -> Vec<DeviceMetrics> {
         let books = self.books();
-        let held = |key: &Key| books.ledger.holds(key).iter().any(|hold| hold.holder == holder);
+        let held = |key: &DeviceKey| books.ledger.holds(key).iter().any(|hold| hold.holder == holder);
         books.figures.iter().filter(|(key, _)| held(key)).map(|(_, figures)| figures.clone()).collect()
     }
 
     /// Returns how much a holder has used its devices so far.
-    pub fn use_of(&self, holder: &str) -> DeviceUse {
+    pub fn usage_of(&self, holder: &str) -> DeviceUsageTotals {
         self.books().uses.of(holder)
     }
 
     /// Returns the same for all current and former holders that are `interesting`, and forgets the others.
-    pub fn uses(&self, interesting: impl Fn(&str) -> bool) -> Vec<(String, DeviceUse)> {
+    pub fn usage_by_holder(&self, interesting: impl Fn(&str) -> bool) -> Vec<(String, DeviceUsageTotals)> {
         let mut books = self.books();
-        books.uses.forget_all_but(interesting);
+        books.uses.retain_holders(interesting);
         books.uses.all()
     }
 }
 
 /// The chosen devices, and how each is shared.
-type Chosen = (Vec<Assigned>, Vec<Option<Share>>);
+type ChosenDevices = (Vec<Assigned>, Vec<Option<DeviceShare>>);
 
 /// Chooses devices for all requests, or fails.
 fn choose(
-    inventory: &Inventory,
-    ledger: &mut Ledger,
+    inventory: &DeviceInventory,
+    ledger: &mut DeviceLedger,
     holder: &str,
     requests: &[DeviceRequest],
     previous: &[Assigned],
     name: &dyn Fn(&str) -> String,
-) -> Result<Chosen> {
-    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(Kind::plain).collect();
+) -> Result<ChosenDevices> {
+    let kinds: Vec<DeviceKind> = inventory.kinds.iter().map(InventoryKind::to_device_kind).collect();
     // Requests that may get integrated graphics name them: the cluster's scheduler has chosen the devices.
-    let stand_ins = StandIns { parts: true, graphics: false };
-    let pool = Pool { kinds: &kinds, warnings: &inventory.warnings, previous, name, stand_ins, exclusive: false };
+    let stand_ins = GpuFallbacks { parts: true, graphics: false };
+    let pool = DevicePool { kinds: &kinds, warnings: &inventory.warnings, previous, name, stand_ins, exclusive: false };
     Ok(choose_all(&pool, ledger, holder, requests)?)
 }
 
 /// Returns whether a request can refer to one of NVIDIA's GPUs.
 fn may_be_nvidia(request: &DeviceRequest) -> bool {
     let driver = request.driver.as_deref().unwrap_or_default();
-    let others = |name: &String| hoist_choice::QualifiedName::parse(name).is_some_and(|name| name.kind != nvidia::KIND);
+    let others = |name: &String| {
+        hoist_choice::QualifiedName::parse(name).is_some_and(|name| name.kind != nvidia::NVIDIA_GPU_KIND)
+    };
     let names = &request.device_ids;
     let asks_others = !names.is_empty() && names.iter().all(others);
-    let is_ours = |name: &String| name == "gpu" || name == "nvidia" || nvidia::CAPABILITIES.contains(&name.as_str());
-    matches!(driver, "" | "cdi" | "nvidia" | "nvidia.com" | nvidia::KIND)
+    let is_ours =
+        |name: &String| name == "gpu" || name == "nvidia" || nvidia::DRIVER_CAPABILITIES.contains(&name.as_str());
+    matches!(driver, "" | "cdi" | "nvidia" | "nvidia.com" | nvidia::NVIDIA_GPU_KIND)
         && !asks_others
         && (request.capabilities.is_empty() || request.capabilities.iter().flatten().any(is_ours))
 }
 
-impl Kind {
+impl InventoryKind {
     /// Returns whether its devices are queried through the driver's library.
     pub(crate) fn is_nvidia(&self) -> bool {
         self.source == Source::Nvidia

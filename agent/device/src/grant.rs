@@ -2,23 +2,23 @@
 
 use std::path::Path;
 
-use hoist_choice::Share;
+use hoist_choice::DeviceShare;
 use hoist_proto::spec::DeviceRequest;
 
-use crate::cdi::{self, Edits, Mount};
-use crate::inventory::{Device, Inventory, Kind, Source};
-use crate::loader_cache::Library;
-use crate::nvidia::{self, CAPABILITIES, NARROW_DIR, Ready};
+use crate::cdi::{self, ContainerEdits, Mount};
+use crate::inventory::{DeviceInventory, InventoryDevice, InventoryKind, Source};
+use crate::loader_cache::LoaderLibrary;
+use crate::nvidia::{self, DRIVER_CAPABILITIES, DriverPrerequisites, LIB32_DIR};
 use crate::{Assigned, DeviceError, Result};
 
 /// The devices of a container, and what it needs to use them.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Grant {
+pub struct DeviceGrant {
     pub assigned: Vec<Assigned>,
     /// The changes to the container.
-    pub edits: Edits,
+    pub edits: ContainerEdits,
     /// Libraries that its loader must find in addition to the image's, for `/etc/ld.so.cache`.
-    pub libraries: Vec<Library>,
+    pub libraries: Vec<LoaderLibrary>,
     /// The host's directory with the driver's libraries. They are mounted where the image has its libraries.
     library_dir: Option<String>,
     /// Libraries in directories that are mounted as a whole.
@@ -32,16 +32,16 @@ pub struct Grant {
 /// Combines the edits: once those of each kind, then those of each device, numbered from 0. `ready` is what NVIDIA's
 /// driver provides for containers.
 pub(crate) fn grant(
-    inventory: &Inventory,
-    mut ready: Option<Ready>,
+    inventory: &DeviceInventory,
+    mut ready: Option<DriverPrerequisites>,
     requests: &[DeviceRequest],
     assigned: Vec<Assigned>,
-    shares: &[Option<Share>],
+    shares: &[Option<DeviceShare>],
     env: &[String],
-) -> Result<Grant> {
-    let mut grant = Grant::default();
+) -> Result<DeviceGrant> {
+    let mut grant = DeviceGrant::default();
     for kind in &inventory.kinds {
-        let given: Vec<(&Device, &Assigned, &Option<Share>)> = assigned
+        let given: Vec<(&InventoryDevice, &Assigned, &Option<DeviceShare>)> = assigned
             .iter()
             .zip(shares)
             .filter(|(one, _)| one.kind == kind.name)
@@ -63,7 +63,7 @@ pub(crate) fn grant(
                 let files = ready.files.map_err(DeviceError::Missing)?;
                 edits.extend(nvidia::common(&files, &wanted));
                 (grant.library_dir, grant.inside) = (Some(files.library_dir), files.inside);
-                draws = nvidia::draws(&wanted);
+                draws = nvidia::needs_graphics(&wanted);
             }
         }
         edits.extend(kind.common.clone());
@@ -104,7 +104,7 @@ fn once<T>(list: Vec<T>, key: impl Fn(&T) -> String) -> Vec<T> {
     list.into_iter().filter(|one| seen.insert(key(one))).collect()
 }
 
-fn numbered(device: &Device, index: usize) -> Edits {
+fn numbered(device: &InventoryDevice, index: usize) -> ContainerEdits {
     let mut edits = device.edits.clone();
     if device.renumbered {
         for node in &mut edits.device_nodes {
@@ -121,51 +121,51 @@ fn variable(kind: &str) -> String {
 
 /// Returns the features of the driver that are needed: those in the requests, or else those in the image's variable.
 fn capabilities(requests: &[DeviceRequest], env: &[String]) -> Result<Vec<String>> {
-    const VARIABLE: &str = "NVIDIA_DRIVER_CAPABILITIES";
+    const CAPABILITIES_VARIABLE: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let asked = requests.iter().flat_map(|request| request.capabilities.iter().flatten());
-    let asked: Vec<String> = asked.filter(|name| CAPABILITIES.contains(&name.as_str())).cloned().collect();
+    let asked: Vec<String> = asked.filter(|name| DRIVER_CAPABILITIES.contains(&name.as_str())).cloned().collect();
     if !asked.is_empty() {
         return Ok(asked);
     }
-    let said = env.iter().rev().find_map(|variable| variable.strip_prefix(VARIABLE)?.strip_prefix('='));
+    let said = env.iter().rev().find_map(|variable| variable.strip_prefix(CAPABILITIES_VARIABLE)?.strip_prefix('='));
     let said = said.filter(|text| !text.trim().is_empty()).unwrap_or("utility,compute");
     let words = || said.split(',').map(str::trim).filter(|word| !word.is_empty());
-    if let Some(unknown) = words().find(|word| *word != "all" && !CAPABILITIES.contains(word)) {
+    if let Some(unknown) = words().find(|word| *word != "all" && !DRIVER_CAPABILITIES.contains(word)) {
         return Err(DeviceError::Request(format!(
-            "{VARIABLE}={said}: invalid value {unknown:?}: expected all, {}",
-            CAPABILITIES.join(", ")
+            "{CAPABILITIES_VARIABLE}={said}: invalid value {unknown:?}: expected all, {}",
+            DRIVER_CAPABILITIES.join(", ")
         )));
     }
     if words().any(|word| word == "all") {
-        return Ok(CAPABILITIES.map(str::to_owned).to_vec());
+        return Ok(DRIVER_CAPABILITIES.map(str::to_owned).to_vec());
     }
     Ok(words().map(str::to_owned).collect())
 }
 
 /// Returns the edits for NVIDIA's multi-process service on the host, which lets processes share a GPU and enforces
 /// their limits.
-fn mps(kind: &Kind, share: &Share) -> Result<Edits> {
-    const PIPES: &str = "/tmp/nvidia-mps";
+fn mps(kind: &InventoryKind, share: &DeviceShare) -> Result<ContainerEdits> {
+    const MPS_PIPE_DIR: &str = "/tmp/nvidia-mps";
     if !kind.is_nvidia() {
         return Err(DeviceError::Impossible(format!("mps is only supported for NVIDIA's GPUs, not for {}", kind.name)));
     }
-    if !Path::new(PIPES).join("control").exists() {
+    if !Path::new(MPS_PIPE_DIR).join("control").exists() {
         return Err(DeviceError::Missing(format!(
-            "mps: no server is running at {PIPES}: start it on this machine with nvidia-cuda-mps-control -d"
+            "mps: no server is running at {MPS_PIPE_DIR}: start it on this machine with nvidia-cuda-mps-control -d"
         )));
     }
-    let mut edits = Edits {
+    let mut edits = ContainerEdits {
         env: vec![
-            format!("CUDA_MPS_PIPE_DIRECTORY={PIPES}"),
+            format!("CUDA_MPS_PIPE_DIRECTORY={MPS_PIPE_DIR}"),
             format!("CUDA_MPS_ACTIVE_THREAD_PERCENTAGE={}", (share.fraction * 100.0).round()),
         ],
-        ..Edits::default()
+        ..ContainerEdits::default()
     };
     if let Some(bytes) = share.memory {
         edits.env.push(format!("CUDA_MPS_PINNED_DEVICE_MEM_LIMIT=0={}M", bytes >> 20));
     }
     // Server and clients also exchange data through files in the host's /dev/shm.
-    edits.mounts.extend([PIPES, "/dev/shm"].map(|path| Mount {
+    edits.mounts.extend([MPS_PIPE_DIR, "/dev/shm"].map(|path| Mount {
         host_path: path.into(),
         container_path: path.into(),
         kind: None,
@@ -175,26 +175,26 @@ fn mps(kind: &Kind, share: &Share) -> Result<Edits> {
 }
 
 /// Where images have CUDA's libraries for older drivers, unless a CDI specification names another directory.
-const COMPAT: &str = "/usr/local/cuda/compat";
+const CUDA_COMPAT_DIR: &str = "/usr/local/cuda/compat";
 
-impl Grant {
+impl DeviceGrant {
     /// Adapts the grant to an image: places libraries where the image's loader finds them even without a cache, and
     /// does the work that NVIDIA's toolkit leaves to hooks.
-    pub fn fit(&mut self, image: &dyn cdi::Image) {
+    pub fn adapt_to_image(&mut self, image: &dyn cdi::ImageFileLookup) {
         self.place_libraries(image);
-        let done = cdi::take_over(&mut self.edits, image);
+        let done = cdi::replace_toolkit_hooks(&mut self.edits, image);
         let own_dir = self.library_dir.as_ref().and_then(|_| cdi::library_dir(image));
         for mount in &self.edits.mounts {
             let Some((dir, name)) = mount.container_path.rsplit_once('/') else { continue };
-            let narrow = || nvidia::is_narrow(Path::new(&mount.host_path));
-            let placed = own_dir.as_deref().or(self.library_dir.as_deref()) == Some(dir) || dir == narrow_dir(image);
+            let narrow = || nvidia::is_32_bit(Path::new(&mount.host_path));
+            let placed = own_dir.as_deref().or(self.library_dir.as_deref()) == Some(dir) || dir == lib32_dir(image);
             if name.starts_with("lib") && name.contains(".so") && (done.folders.contains(dir) || placed) {
-                self.libraries.push(Library { path: mount.container_path.clone(), narrow: narrow() });
+                self.libraries.push(LoaderLibrary { path: mount.container_path.clone(), narrow: narrow() });
             }
         }
-        self.libraries.extend(self.inside.drain(..).map(|path| Library { path, narrow: false }));
-        let compat = done.compat.or_else(|| Some((COMPAT.to_owned(), self.driver.clone()?)));
-        self.compat = cdi::for_loader(&mut self.libraries, image, compat);
+        self.libraries.extend(self.inside.drain(..).map(|path| LoaderLibrary { path, narrow: false }));
+        let compat = done.compat.or_else(|| Some((CUDA_COMPAT_DIR.to_owned(), self.driver.clone()?)));
+        self.compat = cdi::complete_loader_libraries(&mut self.libraries, image, compat);
     }
 
     /// Makes processes find the image's newer libraries through `LD_LIBRARY_PATH`, for when the loader's cache is not
@@ -207,9 +207,9 @@ impl Grant {
     }
 
     /// Moves the driver's libraries to the directories where the image has its own.
-    fn place_libraries(&mut self, image: &dyn cdi::Image) {
+    fn place_libraries(&mut self, image: &dyn cdi::ImageFileLookup) {
         let Some(host) = self.library_dir.clone().filter(|_| self.inside.is_empty()) else { return };
-        let moves = [(host, cdi::library_dir(image)), (NARROW_DIR.to_owned(), Some(narrow_dir(image).to_owned()))];
+        let moves = [(host, cdi::library_dir(image)), (LIB32_DIR.to_owned(), Some(lib32_dir(image).to_owned()))];
         for mount in &mut self.edits.mounts {
             let moved = moves.iter().find_map(|(from, to)| {
                 let name = mount.container_path.strip_prefix(from)?.strip_prefix('/')?;
@@ -221,8 +221,8 @@ impl Grant {
 }
 
 /// Returns the image's directory for 32-bit libraries.
-fn narrow_dir(image: &dyn cdi::Image) -> &'static str {
-    [NARROW_DIR, "/usr/lib32"].into_iter().find(|dir| image.is_dir(dir)).unwrap_or(NARROW_DIR)
+fn lib32_dir(image: &dyn cdi::ImageFileLookup) -> &'static str {
+    [LIB32_DIR, "/usr/lib32"].into_iter().find(|dir| image.is_dir(dir)).unwrap_or(LIB32_DIR)
 }
 
 #[cfg(test)]
@@ -230,11 +230,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn images_say_what_of_the_driver_they_need() {
+    fn driver_capabilities_come_from_the_request_or_the_image_env() {
         let of = |env: &[&str]| capabilities(&[], &env.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>());
         assert_eq!(of(&[]).unwrap(), ["utility", "compute"]);
         assert_eq!(of(&["NVIDIA_DRIVER_CAPABILITIES="]).unwrap(), ["utility", "compute"]);
-        assert_eq!(of(&["NVIDIA_DRIVER_CAPABILITIES=all"]).unwrap(), CAPABILITIES);
+        assert_eq!(of(&["NVIDIA_DRIVER_CAPABILITIES=all"]).unwrap(), DRIVER_CAPABILITIES);
         // The last one counts, as in a process's environment.
         let twice = ["NVIDIA_DRIVER_CAPABILITIES=all", "NVIDIA_DRIVER_CAPABILITIES=video, compute,"];
         assert_eq!(of(&twice).unwrap(), ["video", "compute"]);
@@ -244,9 +244,9 @@ mod tests {
         let told = of(&["NVIDIA_DRIVER_CAPABILITIES=compute,fast"]).unwrap_err().to_string();
         assert!(told.contains("invalid value \"fast\": expected all, compute"), "{told}");
     }
-    struct Of(Vec<&'static str>);
+    struct FakeImageFiles(Vec<&'static str>);
 
-    impl cdi::Image for Of {
+    impl cdi::ImageFileLookup for FakeImageFiles {
         fn is_dir(&self, path: &str) -> bool {
             self.0.iter().any(|there| there.starts_with(&format!("{path}/")))
         }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_driver_s_libraries_are_where_the_loader_looks_and_in_its_cache() {
+    fn driver_libraries_are_mounted_in_the_loader_path_and_cached() {
         let mount = |place: &str| Mount {
             host_path: "/none".into(),
             container_path: place.into(),
@@ -267,20 +267,20 @@ mod tests {
         let fitted = |driver: &str, image: Vec<&'static str>| {
             let mounts =
                 ["/opt/driver/lib/libcuda.so.1", "/opt/driver/lib/gbm/nvidia-drm_gbm.so", "/usr/bin/nvidia-smi"];
-            let mut grant = Grant {
-                edits: Edits { mounts: mounts.map(mount).into(), ..Edits::default() },
+            let mut grant = DeviceGrant {
+                edits: ContainerEdits { mounts: mounts.map(mount).into(), ..ContainerEdits::default() },
                 library_dir: Some("/opt/driver/lib".into()),
                 driver: Some(driver.into()),
-                ..Grant::default()
+                ..DeviceGrant::default()
             };
-            grant.fit(&Of(image));
+            grant.adapt_to_image(&FakeImageFiles(image));
             grant
         };
         let red_hat = ["/usr/lib64/libc.so.6", "/lib64/ld-linux-x86-64.so.2"];
         let grant = fitted("550.1", red_hat.to_vec());
         let places: Vec<&str> = grant.edits.mounts.iter().map(|mount| mount.container_path.as_str()).collect();
         assert_eq!(places, ["/usr/lib64/libcuda.so.1", "/usr/lib64/gbm/nvidia-drm_gbm.so", "/usr/bin/nvidia-smi"]);
-        let paths = |grant: &Grant| grant.libraries.iter().map(|one| one.path.clone()).collect::<Vec<_>>();
+        let paths = |grant: &DeviceGrant| grant.libraries.iter().map(|one| one.path.clone()).collect::<Vec<_>>();
         assert_eq!(paths(&grant), ["/usr/lib64/libcuda.so.1"]);
 
         // The image has a newer CUDA, whose libraries come last and thus take precedence.

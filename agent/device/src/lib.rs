@@ -7,10 +7,10 @@
 //! This crate starts no containers and stores no state on disk. When an engine starts, it reports the current holders
 //! again.
 //!
-//! The measurements and faults of devices are updated by regular calls of [`Devices::look`] (`measure/`). NVIDIA's
+//! The measurements and faults of devices are updated by regular calls of [`DeviceManager::look`] (`measure/`). NVIDIA's
 //! driver is queried in a separate thread (`nvidia/`), as it may not answer.
 //!
-//! The entry point is [`Devices`]. Start reading at `inventory/` (which devices exist), then hoist-choice (which of
+//! The entry point is [`DeviceManager`]. Start reading at `inventory/` (which devices exist), then hoist-choice (which of
 //! them a request gets: a pure function) and `cdi/` (how specifications are read and applied).
 #![deny(unsafe_code)]
 
@@ -27,17 +27,19 @@ mod nvidia;
 mod pattern;
 
 pub use cache_file::add_to_loader_cache;
-pub use hoist_choice::{Hold, Request, Share};
+pub use hoist_choice::{DeviceHold, DeviceShare, ParsedDeviceRequest};
 pub use hoist_proto::spec::AssignedDevice as Assigned;
 
-pub use devices::{Devices, Options};
+pub use devices::{DeviceManager, DeviceOptions};
 pub use error::DeviceError;
-pub use grant::Grant;
-pub use inventory::{Declared, DeclaredNode, Device, Facts, Inventory, Kind, Source, parse_generic};
-pub use loader_cache::{Library, LoaderCache};
-pub use measure::{MEASURE_EVERY, Measured};
+pub use grant::DeviceGrant;
+pub use inventory::{
+    DeclaredDevices, DeclaredNode, DeviceInventory, Facts, InventoryDevice, InventoryKind, Source, parse_generic,
+};
+pub use loader_cache::{LoaderCache, LoaderLibrary};
+pub use measure::{MEASURE_INTERVAL, MeasuredDevice};
 pub use nvidia::{DriverFiles, driver_files};
-pub use pattern::Named;
+pub use pattern::MatchedDevices;
 
 /// The result of this crate's functions.
 pub type Result<T, E = DeviceError> = std::result::Result<T, E>;

@@ -6,28 +6,28 @@
 
 use std::cmp::Ordering;
 
-const MAGIC: &[u8] = b"glibc-ld.so.cache1.1";
+const LOADER_CACHE_MAGIC: &[u8] = b"glibc-ld.so.cache1.1";
 /// Files from glibc before 2.32 begin with an older format.
 const OLD_MAGIC: &[u8] = b"ld.so-1.7.0";
-const HEADER: usize = 48;
-const ENTRY: usize = 24;
+const HEADER_BYTES: usize = 48;
+const ENTRY_BYTES: usize = 24;
 const EXTENSION_MAGIC: u32 = 0xeaa4_2174;
 /// The section with the names of directories such as `x86-64-v3`, to which entries refer by index.
 const HWCAPS_TAG: u32 = 1;
 /// The value for the file's byte order.
 const LITTLE_ENDIAN: u8 = 2;
 /// Larger files are not read.
-const LARGEST: usize = 64 << 20;
+const MAX_LOADER_CACHE_BYTES: usize = 64 << 20;
 
 /// The contents of the cache.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LoaderCache {
-    entries: Vec<Entry>,
+    entries: Vec<LoaderCacheEntry>,
     hwcaps: Vec<Vec<u8>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
+struct LoaderCacheEntry {
     name: Vec<u8>,
     path: Vec<u8>,
     flags: u32,
@@ -37,7 +37,7 @@ struct Entry {
 
 /// An additional library for a container.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Library {
+pub struct LoaderLibrary {
     /// The path in the container.
     pub path: String,
     /// Whether it is for 32-bit programs.
@@ -61,7 +61,7 @@ fn flags(narrow: bool) -> u32 {
 impl LoaderCache {
     /// Parses a file; `None` if it is not a cache, or has an unknown format.
     pub fn parse(file: &[u8]) -> Option<Self> {
-        if file.len() > LARGEST {
+        if file.len() > MAX_LOADER_CACHE_BYTES {
             return None;
         }
         let start = if file.starts_with(OLD_MAGIC) {
@@ -71,15 +71,15 @@ impl LoaderCache {
             0
         };
         let cache = file.get(start..)?;
-        if !cache.starts_with(MAGIC) || !matches!(cache.get(28)?, 0 | 2) {
+        if !cache.starts_with(LOADER_CACHE_MAGIC) || !matches!(cache.get(28)?, 0 | 2) {
             return None;
         }
         let count = usize::try_from(number(cache, 20)?).ok()?;
         let mut entries = Vec::new();
         for place in 0..count {
-            let at = HEADER + place.checked_mul(ENTRY)?;
+            let at = HEADER_BYTES + place.checked_mul(ENTRY_BYTES)?;
             let low = u64::from(number(cache, at + 16)?);
-            entries.push(Entry {
+            entries.push(LoaderCacheEntry {
                 flags: number(cache, at)?,
                 name: text(cache, number(cache, at + 4)?)?,
                 path: text(cache, number(cache, at + 8)?)?,
@@ -93,12 +93,18 @@ impl LoaderCache {
     }
 
     /// Adds libraries by their file names, and replaces others with the same name and type.
-    pub fn put(&mut self, libraries: &[Library]) {
+    pub fn put(&mut self, libraries: &[LoaderLibrary]) {
         for library in libraries {
             let name = library.path.rsplit('/').next().unwrap_or_default().as_bytes().to_vec();
             let flags = flags(library.narrow);
             self.entries.retain(|entry| (&entry.name, entry.flags) != (&name, flags));
-            self.entries.push(Entry { name, path: library.path.clone().into(), flags, os_version: 0, hwcap: 0 });
+            self.entries.push(LoaderCacheEntry {
+                name,
+                path: library.path.clone().into(),
+                flags,
+                os_version: 0,
+                hwcap: 0,
+            });
         }
         // The loader relies on this order when it searches. Entries with the same name and type keep their order.
         self.entries.sort_by(|one, other| compare(&other.name, &one.name).then_with(|| other.flags.cmp(&one.flags)));
@@ -111,7 +117,7 @@ impl LoaderCache {
 
     /// Returns the file's contents, in the format that every glibc since 2.2 can read.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let begin = HEADER + self.entries.len() * ENTRY;
+        let begin = HEADER_BYTES + self.entries.len() * ENTRY_BYTES;
         let mut strings: Vec<u8> = Vec::new();
         let mut add = |text: &[u8]| {
             let at = begin + strings.len();
@@ -119,7 +125,7 @@ impl LoaderCache {
             strings.push(0);
             u32::try_from(at).unwrap_or(u32::MAX)
         };
-        let mut entries = Vec::with_capacity(begin - HEADER);
+        let mut entries = Vec::with_capacity(begin - HEADER_BYTES);
         for entry in &self.entries {
             let path = add(&entry.path);
             // The name is the end of the path, so it is not stored separately.
@@ -135,7 +141,7 @@ impl LoaderCache {
         let hwcaps: Vec<u32> = self.hwcaps.iter().map(|name| add(name)).collect();
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let extension = if hwcaps.is_empty() { 0 } else { (begin + strings.len()).next_multiple_of(4) };
-        let mut file = MAGIC.to_vec();
+        let mut file = LOADER_CACHE_MAGIC.to_vec();
         file.extend(small(self.entries.len()).to_le_bytes());
         file.extend(small(strings.len()).to_le_bytes());
         file.extend([LITTLE_ENDIAN, 0, 0, 0]);
@@ -217,8 +223,8 @@ fn leading(text: &mut &[u8]) -> i32 {
 mod tests {
     use super::*;
 
-    fn library(path: &str) -> Library {
-        Library { path: path.into(), narrow: false }
+    fn library(path: &str) -> LoaderLibrary {
+        LoaderLibrary { path: path.into(), narrow: false }
     }
 
     /// Returns what the system's own `ldconfig` reads from a file.
@@ -237,7 +243,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_env = "gnu"), ignore = "needs glibc")]
-    fn glibc_reads_what_is_written() {
+    fn ldconfig_reads_the_written_cache() {
         let mut cache = LoaderCache::default();
         cache.put(&[library("/usr/lib64/libcuda.so.1"), library("/usr/lib64/libcuda.so"), library("/a/libz.so.10")]);
         cache.put(&[library("/usr/local/cuda/compat/libcuda.so.1"), library("/a/libz.so.9")]);
@@ -255,7 +261,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(not(target_env = "gnu"), ignore = "needs glibc")]
-    fn the_machine_s_own_cache_keeps_everything() {
+    fn host_cache_round_trips_unchanged() {
         let file = std::fs::read("/etc/ld.so.cache").unwrap();
         let mut cache = LoaderCache::parse(&file).unwrap();
         let written = cache.to_bytes();
@@ -270,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_none_are_refused() {
+    fn truncated_and_corrupt_caches_are_rejected_without_panic() {
         let mut cache = LoaderCache::default();
         cache.put(&[library("/lib/liba.so.1")]);
         let file = cache.to_bytes();

@@ -1,31 +1,31 @@
 //! Finds devices by a pattern: a kind, one or all devices of a kind, or a class that specifications define.
 
-use crate::Devices;
-use crate::inventory::{Device, Inventory, Kind, Source};
+use crate::DeviceManager;
+use crate::inventory::{DeviceInventory, InventoryDevice, InventoryKind, Source};
 
 /// The annotation that assigns devices to a class, across kinds.
-const CLASS: &str = "org.mobyproject.buildkit.device.class";
+const CLASS_ANNOTATION: &str = "org.mobyproject.buildkit.device.class";
 
 /// The annotation that allows every build to use a device.
-const ALLOWED: &str = "org.mobyproject.buildkit.device.autoallow";
+const AUTOALLOW_ANNOTATION: &str = "org.mobyproject.buildkit.device.autoallow";
 
 /// The devices that match a pattern.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Named {
+pub struct MatchedDevices {
     /// Their full names.
     pub names: Vec<String>,
     /// Whether all of them are available to every build, according to their specifications.
     pub allowed: bool,
 }
 
-impl Devices {
+impl DeviceManager {
     /// Returns the devices that match a pattern, whether they are in use or not. `vendor.com/class` matches the first
     /// device of a kind, `vendor.com/class=name` a single one, `vendor.com/class=*` all of them, and `class` all
     /// devices that are annotated with that class.
     ///
     /// # Errors
     /// If nothing matches: a message with the names that exist.
-    pub fn matching(&self, pattern: &str) -> Result<Named, String> {
+    pub fn matching(&self, pattern: &str) -> Result<MatchedDevices, String> {
         let inventory = self.inventory();
         named(&inventory, pattern).ok_or_else(|| {
             let there: Vec<String> = inventory
@@ -40,13 +40,13 @@ impl Devices {
     }
 }
 
-fn has_all(kind: &Kind) -> bool {
+fn has_all(kind: &InventoryKind) -> bool {
     kind.groups.contains_key("all") || kind.source != Source::Cdi
 }
 
-fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
+fn named(inventory: &DeviceInventory, pattern: &str) -> Option<MatchedDevices> {
     let of_kind = |kind: &str| inventory.kind(kind).filter(|kind| !kind.devices.is_empty());
-    let found: Vec<(&Kind, &Device, String)> = match pattern.split_once('=') {
+    let found: Vec<(&InventoryKind, &InventoryDevice, String)> = match pattern.split_once('=') {
         Some((kind, "*")) => {
             let kind = of_kind(kind)?;
             kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect()
@@ -58,23 +58,24 @@ fn named(inventory: &Inventory, pattern: &str) -> Option<Named> {
         }
         Some((kind, name)) => {
             let kind = of_kind(kind)?;
-            let device = kind.devices.iter().find(|device| device.is(name))?;
+            let device = kind.devices.iter().find(|device| device.has_name(name))?;
             vec![(kind, device, name.to_owned())]
         }
         None => match of_kind(pattern) {
             Some(kind) => kind.devices.first().map(|device| (kind, device, device.name.clone())).into_iter().collect(),
             None => {
                 let all = inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |device| (kind, device)));
-                all.filter(|(_, device)| device.annotations.get(CLASS).is_some_and(|class| class == pattern))
+                all.filter(|(_, device)| device.annotations.get(CLASS_ANNOTATION).is_some_and(|class| class == pattern))
                     .map(|(kind, device)| (kind, device, device.name.clone()))
                     .collect()
             }
         },
     };
-    let allowed = |device: &Device| device.annotations.get(ALLOWED).is_some_and(|said| said == "true");
+    let allowed =
+        |device: &InventoryDevice| device.annotations.get(AUTOALLOW_ANNOTATION).is_some_and(|said| said == "true");
     let mut names: Vec<String> = found.iter().map(|(kind, _, name)| format!("{}={name}", kind.name)).collect();
     names.dedup();
-    (!found.is_empty()).then(|| Named { names, allowed: found.iter().all(|(_, device, _)| allowed(device)) })
+    (!found.is_empty()).then(|| MatchedDevices { names, allowed: found.iter().all(|(_, device, _)| allowed(device)) })
 }
 
 #[cfg(test)]
@@ -82,35 +83,35 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::inventory::Group;
+    use crate::inventory::DeviceGroup;
 
-    fn device(name: &str, notes: &[(&str, &str)]) -> Device {
+    fn device(name: &str, notes: &[(&str, &str)]) -> InventoryDevice {
         let annotations = notes.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
-        Device { annotations, ..Device::named(name, 0) }
+        InventoryDevice { annotations, ..InventoryDevice::named(name, 0) }
     }
 
     #[test]
-    fn patterns_stand_for_one_for_all_and_for_a_class() {
-        let kind = |name: &str, devices: Vec<Device>, groups| Kind {
+    fn patterns_match_one_device_all_devices_or_a_class() {
+        let kind = |name: &str, devices: Vec<InventoryDevice>, groups| InventoryKind {
             name: name.into(),
             source: Source::Cdi,
             devices,
             groups,
-            ..Kind::default()
+            ..InventoryKind::default()
         };
-        let all = BTreeMap::from([("all".to_owned(), Group::default())]);
-        let foo = device("foo", &[(ALLOWED, "true")]);
-        let bar = device("bar", &[(CLASS, "class1"), (ALLOWED, "true")]);
-        let inventory = Inventory {
+        let all = BTreeMap::from([("all".to_owned(), DeviceGroup::default())]);
+        let foo = device("foo", &[(AUTOALLOW_ANNOTATION, "true")]);
+        let bar = device("bar", &[(CLASS_ANNOTATION, "class1"), (AUTOALLOW_ANNOTATION, "true")]);
+        let inventory = DeviceInventory {
             kinds: vec![
                 kind("a.com/x", vec![foo, bar], BTreeMap::new()),
-                kind("b.com/y", vec![device("baz", &[(CLASS, "class1")])], all),
-                Kind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], BTreeMap::new()) },
+                kind("b.com/y", vec![device("baz", &[(CLASS_ANNOTATION, "class1")])], all),
+                InventoryKind { source: Source::Nvidia, ..kind("c.com/gpu", vec![device("0", &[])], BTreeMap::new()) },
             ],
             warnings: Vec::new(),
         };
         let found = |pattern: &str| {
-            named(&inventory, pattern).map(|Named { names, allowed }| format!("{} {allowed}", names.join(" ")))
+            named(&inventory, pattern).map(|MatchedDevices { names, allowed }| format!("{} {allowed}", names.join(" ")))
         };
         assert_eq!(found("a.com/x").unwrap(), "a.com/x=foo true");
         assert_eq!(found("a.com/x=bar").unwrap(), "a.com/x=bar true");

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use hoist_build::{BuildEvent, BuildRequest, NetworkChoice};
 use hoist_engine::{Engine, EngineOptions};
-use hoist_image::{Images, Options};
+use hoist_image::{ImageStore, ImageStoreOptions};
 use hoist_network::Networks;
 use hoist_proto::spec::ContainerSpec;
-use hoist_volume::Volumes;
+use hoist_volume::VolumeStore;
 
 fn main() {
     hoist_runtime::guard();
@@ -17,9 +17,9 @@ fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let (data, run) = (root.join("data"), root.join("run"));
-        let images = Images::open(&data, Options::default()).await.expect("images");
-        let networks = Networks::open(hoist_network::Options::new(&data, &run)).await.expect("networks");
-        let volumes = Volumes::open(&data).expect("volumes");
+        let images = ImageStore::open(&data, ImageStoreOptions::default()).await.expect("images");
+        let networks = Networks::open(hoist_network::NetworksConfig::new(&data, &run)).await.expect("networks");
+        let volumes = VolumeStore::open(&data).expect("volumes");
         let mut options = EngineOptions::new(&data, &run, images, networks, volumes);
         options.cgroup_parent = std::env::args().nth(2).expect("the parent of cgroups");
         let engine = Engine::open(options).await.expect("engine");

@@ -12,15 +12,15 @@ use std::sync::{Mutex, PoisonError};
 use hoist_toolbox::blocking;
 
 /// The profile's name.
-pub const DEFAULT: &str = "hoist-default";
+pub const DEFAULT_PROFILE_NAME: &str = "hoist-default";
 /// Names that stand for the default profile: files written for Docker may name its own.
-const ALIASES: [&str; 2] = [DEFAULT, "docker-default"];
-const COMPILERS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
+const DEFAULT_PROFILE_ALIASES: [&str; 2] = [DEFAULT_PROFILE_NAME, "docker-default"];
+const APPARMOR_PARSER_PATHS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser"];
 /// The version of the rules. Without it, a newer compiler would also enforce kinds of rules that did not exist when the
 /// profile was written.
-const ABI: &str = "/etc/apparmor.d/abi/3.0";
+const APPARMOR_ABI_PATH: &str = "/etc/apparmor.d/abi/3.0";
 
-const RULES: &str = r#"
+const DEFAULT_PROFILE_RULES: &str = r#"
 profile hoist-default flags=(attach_disconnected, mediate_deleted) {
   capability,
   file,
@@ -41,21 +41,21 @@ profile hoist-default flags=(attach_disconnected, mediate_deleted) {
 "#;
 
 /// Whether this process has tried to load the profile, and whether it succeeded the last time.
-static LOADED: Mutex<Option<bool>> = Mutex::new(None);
+static PROFILE_LOADED: Mutex<Option<bool>> = Mutex::new(None);
 
 /// Returns the default profile, loaded into the kernel; `None` if the kernel has no AppArmor or its compiler is missing.
 pub(crate) async fn default_profile() -> Option<&'static str> {
     if !is_enabled() {
         return None;
     }
-    blocking(|| ensure().then_some(DEFAULT)).await
+    blocking(|| ensure().then_some(DEFAULT_PROFILE_NAME)).await
 }
 
 /// Returns the profile for a container's processes. `default` is the default profile if there is one.
 pub(crate) fn choose<'a>(asked: Option<&'a str>, default: Option<&'a str>) -> Option<&'a str> {
     match asked {
         Some("unconfined") => None,
-        Some(name) if !ALIASES.contains(&name) => Some(name),
+        Some(name) if !DEFAULT_PROFILE_ALIASES.contains(&name) => Some(name),
         _ => default,
     }
 }
@@ -66,10 +66,10 @@ fn is_enabled() -> bool {
 
 /// Loads the profile unless it is loaded already. It may have been removed, because some tools unload unknown profiles.
 fn ensure() -> bool {
-    let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut loaded = PROFILE_LOADED.lock().unwrap_or_else(PoisonError::into_inner);
     let is_there = || {
         let profiles = std::fs::read_to_string("/sys/kernel/security/apparmor/profiles").ok()?;
-        Some(profiles.lines().any(|line| line.split(' ').next() == Some(DEFAULT)))
+        Some(profiles.lines().any(|line| line.split(' ').next() == Some(DEFAULT_PROFILE_NAME)))
     };
     match *loaded {
         Some(true) if is_there() != Some(false) => return true,
@@ -85,7 +85,7 @@ fn ensure() -> bool {
 
 fn load() -> io::Result<()> {
     let missing = || io::Error::other("apparmor_parser is missing: install the package apparmor");
-    let compiler = COMPILERS.iter().find(|path| Path::new(path).exists()).ok_or_else(missing)?;
+    let compiler = APPARMOR_PARSER_PATHS.iter().find(|path| Path::new(path).exists()).ok_or_else(missing)?;
     // Replaces the profile of another version.
     let mut child = Command::new(compiler)
         .args(["--replace", "--skip-cache"])
@@ -94,8 +94,8 @@ fn load() -> io::Result<()> {
         .stderr(Stdio::piped())
         .spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        let abi = if Path::new(ABI).exists() { "abi <abi/3.0>,\n" } else { "" };
-        stdin.write_all(format!("{abi}{RULES}").as_bytes())?;
+        let abi = if Path::new(APPARMOR_ABI_PATH).exists() { "abi <abi/3.0>,\n" } else { "" };
+        stdin.write_all(format!("{abi}{DEFAULT_PROFILE_RULES}").as_bytes())?;
     }
     let output = child.wait_with_output()?;
     if output.status.success() {
@@ -110,15 +110,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_has_dockers_name_too() {
+    fn docker_default_is_an_alias_of_the_default_profile() {
         for (asked, got) in [
-            (None, Some(DEFAULT)),
-            (Some("docker-default"), Some(DEFAULT)),
+            (None, Some(DEFAULT_PROFILE_NAME)),
+            (Some("docker-default"), Some(DEFAULT_PROFILE_NAME)),
             (Some("unconfined"), None),
             (Some("mine"), Some("mine")),
         ] {
-            assert_eq!(choose(asked, Some(DEFAULT)), got);
+            assert_eq!(choose(asked, Some(DEFAULT_PROFILE_NAME)), got);
         }
-        assert_eq!((choose(Some(DEFAULT), None), choose(Some("mine"), None)), (None, Some("mine")));
+        assert_eq!((choose(Some(DEFAULT_PROFILE_NAME), None), choose(Some("mine"), None)), (None, Some("mine")));
     }
 }

@@ -2,40 +2,43 @@
 
 use std::os::fd::AsFd;
 
-use hoist_runtime::supervisor::{Request, Streams};
+use hoist_runtime::supervisor::{AttachedStreamSet, SupervisorRequest};
 use tokio::net::UnixStream;
 
-use crate::inner::Inner;
-use crate::io::supervisor;
-use crate::model::{AttachOptions, Status, TerminalSize};
-use crate::streams::Attached;
+use crate::inner::EngineInner;
+use crate::io::request_supervisor;
+use crate::model::{AttachOptions, ContainerStatus, TerminalSize};
+use crate::streams::AttachedStreams;
 use crate::{EngineError, Result};
 
-impl Inner {
+impl EngineInner {
     /// Attaches a client. With `running`, fails instead of waiting for the start of a container that does not run.
-    pub(crate) async fn attach(&self, name: &str, options: AttachOptions, running: bool) -> Result<Attached> {
+    pub(crate) async fn attach(&self, name: &str, options: AttachOptions, running: bool) -> Result<AttachedStreams> {
         let handle = self.registry.find(name)?;
         let record = handle.record();
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let attached =
-            Attached::over(UnixStream::from_std(ours)?, options.stdin && record.spec.open_stdin, record.spec.tty);
-        let wants = Streams { stdin: options.stdin, stdout: options.stdout, stderr: options.stderr };
+        let attached = AttachedStreams::from_supervisor(
+            UnixStream::from_std(ours)?,
+            options.stdin && record.spec.open_stdin,
+            record.spec.tty,
+        );
+        let wants = AttachedStreamSet { stdin: options.stdin, stdout: options.stdout, stderr: options.stderr };
         {
             let mut cell = handle.cell();
             match cell.state.status {
-                Status::Running => {}
-                Status::Paused => {
+                ContainerStatus::Running => {}
+                ContainerStatus::Paused => {
                     return Err(EngineError::Conflict(format!(
                         "container {name} is paused, unpause the container before attach"
                     )));
                 }
-                Status::Removing | Status::Dead => {
+                ContainerStatus::Removing | ContainerStatus::Dead => {
                     return Err(EngineError::Conflict(format!("container {name} is being removed")));
                 }
                 _ if running => return Err(EngineError::Conflict(format!("container {name} is not running"))),
                 // The client is connected by the start, before the command runs.
-                Status::Created | Status::Exited | Status::Restarting => {
+                ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Restarting => {
                     cell.attached.push((theirs.into(), wants));
                     drop(cell);
                     self.publish(&handle, "attach", &[]);
@@ -43,7 +46,7 @@ impl Inner {
                 }
             }
         }
-        supervisor(&handle.run_dir, &Request::Attach(wants), &[theirs.as_fd()]).await?;
+        request_supervisor(&handle.run_dir, &SupervisorRequest::Attach(wants), &[theirs.as_fd()]).await?;
         self.publish(&handle, "attach", &[]);
         Ok(attached)
     }
@@ -55,8 +58,8 @@ impl Inner {
         }
     }
 
-    /// Stores the size that the terminal has from the start.
-    pub(crate) fn set_first_size(&self, name: &str, size: TerminalSize) -> Result<()> {
+    /// Stores the terminal's initial size.
+    pub(crate) fn set_initial_terminal_size(&self, name: &str, size: TerminalSize) -> Result<()> {
         self.registry.find(name)?.cell().size = Some(size);
         Ok(())
     }
@@ -67,7 +70,7 @@ impl Inner {
             return Err(EngineError::Conflict(format!("container {name} is not running")));
         }
         handle.cell().size = Some(size);
-        supervisor(&handle.run_dir, &Request::Resize(size), &[]).await?;
+        request_supervisor(&handle.run_dir, &SupervisorRequest::Resize(size), &[]).await?;
         let sizes = [("height", size.rows.to_string()), ("width", size.columns.to_string())];
         self.publish(&handle, "resize", &sizes);
         Ok(())

@@ -5,20 +5,20 @@ use std::sync::Arc;
 use hoist_image::{CommitOptions, ContainerConfig, Image};
 use hoist_proto::spec::ContainerSpec;
 
-use crate::inner::Inner;
-use crate::model::{Effective, Status};
+use crate::inner::EngineInner;
+use crate::model::{ContainerStatus, EffectiveConfig};
 use crate::{EngineError, Result};
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn commit(self: &Arc<Self>, name: &str, options: CommitOptions, pause: bool) -> Result<Image> {
         let handle = self.registry.find(name)?;
         let _op = handle.op.lock().await;
-        // Without a cgroup, as an ordinary user may have it, the container keeps running meanwhile.
+        // Without a cgroup, as may be the case in rootless mode, the container keeps running during the commit.
         let can_freeze = hoist_runtime::cgroup::delegated_controllers().is_none_or(|list| !list.is_empty());
-        let mut frozen = pause && can_freeze && handle.status() == Status::Running;
+        let mut frozen = pause && can_freeze && handle.status() == ContainerStatus::Running;
         if frozen {
             match self.set_frozen(&handle, true).await {
-                // It has just ended, so nothing changes its files any more.
+                // It has just exited, so nothing changes its files any more.
                 Err(EngineError::Conflict(_)) => frozen = false,
                 done => done?,
             }
@@ -29,7 +29,7 @@ impl Inner {
         let image_env = image.map(|image| image.config.config.env.clone()).unwrap_or_default();
         let base = image_config(&record.effective, &record.spec, &image_env);
         let config = Some(match options.config {
-            Some(given) => over(given, base),
+            Some(given) => merge_config(given, base),
             None => base,
         });
         let comment = options.comment.clone().unwrap_or_default();
@@ -39,13 +39,13 @@ impl Inner {
         let image = self.options.images.commit(handle.id.as_str(), options).await;
         if frozen {
             match self.set_frozen(&handle, false).await {
-                // It was already ending when it was paused.
+                // It was already exiting when it was paused.
                 Err(EngineError::Conflict(_)) => {}
                 done => done?,
             }
         }
         let image = image?;
-        self.image_made(&image.id.to_string());
+        self.publish_image_created(&image.id.to_string());
         let more = [("comment", comment), ("imageID", image.id.to_string()), ("imageRef", name)];
         self.publish(&handle, "commit", &more);
         Ok(image)
@@ -53,7 +53,7 @@ impl Inner {
 }
 
 /// Converts the container's settings to an image configuration, without the variables that every container is given.
-fn image_config(effective: &Effective, spec: &ContainerSpec, image_env: &[String]) -> ContainerConfig {
+fn image_config(effective: &EffectiveConfig, spec: &ContainerSpec, image_env: &[String]) -> ContainerConfig {
     let env = effective.env.iter().filter(|line| spec.env.contains(line) || image_env.contains(line));
     let list = |words: &[String]| Some(words.to_vec()).filter(|words| !words.is_empty());
     ContainerConfig {
@@ -75,7 +75,7 @@ fn image_config(effective: &Effective, spec: &ContainerSpec, image_env: &[String
 }
 
 /// Merges the configuration of a request into that of the container. The request wins; lists and tables are combined.
-fn over(given: ContainerConfig, base: ContainerConfig) -> ContainerConfig {
+fn merge_config(given: ContainerConfig, base: ContainerConfig) -> ContainerConfig {
     let text = |given: String, base: String| if given.is_empty() { base } else { given };
     let both = |mut given: Vec<String>, base: Vec<String>| {
         let missing: Vec<String> = base.into_iter().filter(|one| !given.contains(one)).collect();

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use hoist_proto::spec::MountKind;
 use tokio::io::AsyncRead;
 
-use crate::container::Handle;
-use crate::files::{self, Place};
-use crate::inner::Inner;
+use crate::container::ContainerHandle;
+use crate::files::{self, ContainerFileSource};
+use crate::inner::EngineInner;
 use crate::model::{CopyOptions, PathStat};
 use crate::{EngineError, Result};
 
-impl Inner {
-    fn place(&self, handle: &Handle, name: &str) -> Place {
+impl EngineInner {
+    fn place(&self, handle: &ContainerHandle, name: &str) -> ContainerFileSource {
         let record = handle.record();
         let source = |kind: MountKind, source: &str| match kind {
             MountKind::Volume => self.options.volumes.inspect(source).ok().map(|volume| volume.mountpoint),
@@ -25,7 +25,7 @@ impl Inner {
             Some((mount.target.clone(), path, mount.read_only))
         });
         let pid = handle.cell().state.pid;
-        Place { name: name.to_owned(), id: handle.id.to_string(), pid, mounts: mounts.collect() }
+        ContainerFileSource { name: name.to_owned(), id: handle.id.to_string(), pid, mounts: mounts.collect() }
     }
 
     pub(crate) async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {

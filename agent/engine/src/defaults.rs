@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn namespaces_and_filters_are_filled_in_where_a_container_says_nothing() {
+    fn namespace_and_seccomp_defaults_apply_only_when_unset() {
         let defaults = ContainerDefaults {
             ipc: Some(NamespaceMode::Shareable),
             cgroup_namespace: Some(NamespaceMode::Host),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_container_says_counts() {
+    fn container_settings_override_daemon_defaults() {
         let options = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
         let defaults = ContainerDefaults {
             logging: Logging {

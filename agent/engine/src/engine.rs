@@ -9,35 +9,35 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use hoist_device::Devices;
-use hoist_image::Images;
+use hoist_device::DeviceManager;
+use hoist_image::ImageStore;
 use hoist_network::Networks;
 use hoist_proto::id::ContainerId;
-use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUse};
+use hoist_proto::spec::{ContainerSpec, DeviceKind, DeviceUsageTotals};
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::blocking;
-use hoist_volume::Volumes;
+use hoist_volume::VolumeStore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::container::{Execs, Registry};
+use crate::container::{ContainerRegistry, ExecRegistry};
 use crate::events::EventBus;
-use crate::inner::{EngineOptions, Inner};
-use crate::io::Starter;
+use crate::inner::{EngineInner, EngineOptions};
+use crate::io::SupervisorStarter;
 use crate::lifecycle::recover;
-use crate::metrics::{Action, Metrics};
+use crate::metrics::{ContainerAction, EngineMetrics};
 use crate::model::*;
-use crate::runtimes::Runtimes;
-use crate::secrets::Secrets;
+use crate::runtimes::OciRuntimes;
+use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
-use crate::streams::{Attached, LogStream};
-use crate::wide::WideNetworks;
+use crate::streams::{AttachedStreams, LogStream};
+use crate::wide::ClusterNetworkProvider;
 use crate::{EngineError, Result};
 
 /// The containers of one machine. Clones share one engine.
 #[derive(Clone)]
 pub struct Engine {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<EngineInner>,
     pub(crate) builder: hoist_build::Builder<crate::build::BuildWorker>,
 }
 
@@ -50,16 +50,16 @@ impl Engine {
     /// If the root directories cannot be used, or SELinux labels are wanted and the policy has none for containers.
     #[hoist_toolbox::boxed]
     pub async fn open(options: EngineOptions) -> Result<Self> {
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(EngineInner {
             events: EventBus::new(options.clock.clone()),
-            registry: Registry::default(),
-            starter: Starter::new(options.heir.clone())?,
-            execs: Execs::default(),
-            metrics: Metrics::default(),
+            registry: ContainerRegistry::default(),
+            starter: SupervisorStarter::new(options.heir.clone())?,
+            execs: ExecRegistry::default(),
+            metrics: EngineMetrics::default(),
             runtimes: RwLock::new(Arc::new(options.runtimes.clone())),
             wide: RwLock::new(None),
             cluster_data: RwLock::new(None),
-            secrets: Secrets::new(&options.run_root),
+            secrets: SecretDirs::new(&options.run_root),
             selinux: Selinux::open(options.defaults.selinux)?,
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
@@ -68,7 +68,7 @@ impl Engine {
         });
         crate::build::sweep(&inner);
         recover(&inner).await?;
-        inner.tasks.spawn(inner.clone().write_late_states());
+        inner.tasks.spawn(inner.clone().retry_state_writes());
         let builder = crate::build::open(&inner).await?;
         Ok(Self { inner, builder })
     }
@@ -99,7 +99,7 @@ impl Engine {
         let _ = removed.await;
     }
 
-    pub fn images(&self) -> &Images {
+    pub fn images(&self) -> &ImageStore {
         &self.inner.options.images
     }
 
@@ -107,22 +107,22 @@ impl Engine {
         &self.inner.options.networks
     }
 
-    pub fn volumes(&self) -> &Volumes {
+    pub fn volumes(&self) -> &VolumeStore {
         &self.inner.options.volumes
     }
 
     /// Returns the OCI runtimes that containers can use.
-    pub fn runtimes(&self) -> Arc<Runtimes> {
+    pub fn runtimes(&self) -> Arc<OciRuntimes> {
         self.inner.runtimes()
     }
 
     /// Replaces the available runtimes, for containers that are created or started from now on.
-    pub fn set_runtimes(&self, runtimes: Runtimes) {
+    pub fn set_runtimes(&self, runtimes: OciRuntimes) {
         *self.inner.runtimes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(runtimes);
     }
 
     /// Sets the provider of networks that span machines; `None` removes it.
-    pub fn set_wide_networks(&self, wide: Option<Arc<dyn WideNetworks>>) {
+    pub fn set_cluster_networks(&self, wide: Option<Arc<dyn ClusterNetworkProvider>>) {
         *self.inner.wide.write().unwrap_or_else(PoisonError::into_inner) = wide;
     }
 
@@ -144,7 +144,7 @@ impl Engine {
     }
 
     /// Returns the devices of this machine, with their holders.
-    pub fn devices(&self) -> &Devices {
+    pub fn devices(&self) -> &DeviceManager {
         &self.inner.options.devices
     }
 
@@ -169,7 +169,7 @@ impl Engine {
     ///
     /// May wait for a driver.
     pub fn describe_devices(&self, known: &str) -> Vec<DeviceKind> {
-        self.devices().described(&|holder| {
+        self.devices().describe_for_scheduler(&|holder| {
             let Ok(container) = self.inner.registry.find(holder) else { return Some(holder.to_owned()) };
             let record = container.record();
             (!record.effective.labels.contains_key(known)).then(|| record.name.clone())
@@ -180,9 +180,9 @@ impl Engine {
     /// container is included until it is removed.
     ///
     /// May wait while the devices are measured.
-    pub fn device_uses(&self, known: &str) -> Vec<(String, DeviceUse)> {
-        let uses = self.devices().uses(|holder| self.inner.registry.find(holder).is_ok());
-        let labelled = |(holder, used): (String, DeviceUse)| {
+    pub fn device_usage_by_label(&self, known: &str) -> Vec<(String, DeviceUsageTotals)> {
+        let uses = self.devices().usage_by_holder(|holder| self.inner.registry.find(holder).is_ok());
+        let labelled = |(holder, used): (String, DeviceUsageTotals)| {
             let record = self.inner.registry.find(&holder).ok()?.record();
             Some((record.effective.labels.get(known)?.clone(), used))
         };
@@ -203,14 +203,14 @@ impl Engine {
         let work = move || match sandbox {
             Some(pinned) => hoist_network::connect(&pinned, port),
             // The container uses the host's network.
-            None => hoist_network::connect_here(port),
+            None => hoist_network::connect_local(port),
         };
         let connected = blocking(work).await;
         connected.map_err(|error| EngineError::Conflict(format!("cannot connect to port {port} of {name}: {error}")))
     }
 
     /// Returns the metrics for monitoring.
-    pub fn metrics(&self) -> &Metrics {
+    pub fn metrics(&self) -> &EngineMetrics {
         &self.inner.metrics
     }
 
@@ -223,9 +223,9 @@ impl Engine {
     /// # Errors
     /// Names the invalid part of the spec; `Conflict` if the name is taken; the image's `NotFound`.
     #[hoist_toolbox::boxed]
-    pub async fn create(&self, mut spec: ContainerSpec) -> Result<Created> {
+    pub async fn create(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
-        self.inner.metrics.time(Action::Create, self.inner.create(spec)).await
+        self.inner.metrics.time(ContainerAction::Create, self.inner.create(spec)).await
     }
 
     /// Like [`create`](Self::create), for a container that is started immediately. Its record is written to the disk
@@ -235,9 +235,9 @@ impl Engine {
     /// # Errors
     /// Those of [`create`](Self::create).
     #[hoist_toolbox::boxed]
-    pub async fn create_to_start(&self, mut spec: ContainerSpec) -> Result<Created> {
+    pub async fn create_to_start(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
-        self.inner.metrics.time(Action::Create, self.inner.create_to_start(spec)).await
+        self.inner.metrics.time(ContainerAction::Create, self.inner.create_to_start(spec)).await
     }
 
     /// Starts a container; returns when its command is running.
@@ -246,7 +246,7 @@ impl Engine {
     /// `NotModified` if it is already running; `Start` with the exit code 125, 126 or 127.
     #[hoist_toolbox::boxed]
     pub async fn start(&self, name: &str) -> Result<()> {
-        self.inner.metrics.time(Action::Start, self.inner.start(name)).await
+        self.inner.metrics.time(ContainerAction::Start, self.inner.start(name)).await
     }
 
     /// Saves the processes of a running container to a directory, and ends them unless the options keep them running.
@@ -294,7 +294,7 @@ impl Engine {
     /// `NoSuchCheckpoint`; those of [`start`](Self::start).
     #[hoist_toolbox::boxed]
     pub async fn restore(&self, name: &str, checkpoint: &str, dir: Option<&Path>) -> Result<()> {
-        self.inner.metrics.time(Action::Start, self.inner.restore(name, checkpoint, dir)).await
+        self.inner.metrics.time(ContainerAction::Start, self.inner.restore(name, checkpoint, dir)).await
     }
 
     /// Stops a container: runs its `pre_stop` hooks, sends its stop signal, and sends SIGKILL if it takes too long.
@@ -365,8 +365,8 @@ impl Engine {
     /// # Errors
     /// `Conflict` if it is running and `force` is not set.
     #[hoist_toolbox::boxed]
-    pub async fn remove(&self, name: &str, options: RemoveOptions) -> Result<()> {
-        self.inner.metrics.time(Action::Delete, self.inner.remove(name, options)).await
+    pub async fn remove(&self, name: &str, options: ContainerRemoveOptions) -> Result<()> {
+        self.inner.metrics.time(ContainerAction::Delete, self.inner.remove(name, options)).await
     }
 
     /// Changes the limits and the restart policy of a container; returns warnings.
@@ -383,7 +383,7 @@ impl Engine {
     /// # Errors
     /// `Conflict` if it is paused.
     #[hoist_toolbox::boxed]
-    pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<Attached> {
+    pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
         self.inner.attach(name, options, false).await
     }
 
@@ -392,7 +392,7 @@ impl Engine {
     /// # Errors
     /// `Conflict` if it is not running.
     #[hoist_toolbox::boxed]
-    pub async fn attach_running(&self, name: &str, options: AttachOptions) -> Result<Attached> {
+    pub async fn attach_running(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
         self.inner.attach(name, options, true).await
     }
 
@@ -406,8 +406,8 @@ impl Engine {
     ///
     /// # Errors
     /// `NoSuchContainer`.
-    pub fn set_first_size(&self, name: &str, size: TerminalSize) -> Result<()> {
-        self.inner.set_first_size(name, size)
+    pub fn set_initial_terminal_size(&self, name: &str, size: TerminalSize) -> Result<()> {
+        self.inner.set_initial_terminal_size(name, size)
     }
 
     /// Sets the size of a running container's terminal.
@@ -442,7 +442,7 @@ impl Engine {
     /// # Errors
     /// If the kernel does not report the usage.
     #[hoist_toolbox::boxed]
-    pub async fn stats(&self, name: &str) -> Result<Option<Stats>> {
+    pub async fn stats(&self, name: &str) -> Result<Option<ContainerStats>> {
         self.inner.stats(name).await
     }
 
@@ -451,7 +451,7 @@ impl Engine {
     /// # Errors
     /// `Conflict` if it is not running.
     #[hoist_toolbox::boxed]
-    pub async fn top(&self, name: &str, columns: &str) -> Result<Top> {
+    pub async fn top(&self, name: &str, columns: &str) -> Result<ProcessTable> {
         self.inner.top(name, columns).await
     }
 
@@ -470,15 +470,15 @@ impl Engine {
     /// # Errors
     /// None at present.
     #[hoist_toolbox::boxed]
-    pub async fn list(&self, options: ListOptions) -> Result<Vec<Container>> {
+    pub async fn list(&self, options: ContainerListOptions) -> Result<Vec<Container>> {
         Ok(self.inner.list(&options).await)
     }
 
-    /// Returns what a function makes of each container, newest first. The descriptions of many containers are large:
-    /// here, only one is in memory at a time.
+    /// Maps each container through a function, newest first. Container details are large, so only one is in memory at a
+    /// time.
     pub async fn summaries<T: Send>(
         &self,
-        options: ListOptions,
+        options: ContainerListOptions,
         summary: impl Fn(Container) -> T + Send + Sync,
     ) -> Vec<T> {
         self.inner.summaries(&options, summary).await
@@ -493,7 +493,7 @@ impl Engine {
     }
 
     /// Returns all links of the default network.
-    pub fn links(&self) -> Vec<crate::Link> {
+    pub fn links(&self) -> Vec<crate::ContainerLink> {
         self.inner.links()
     }
 
@@ -509,7 +509,7 @@ impl Engine {
     /// Connects a container, running or not, to a network.
     ///
     /// # Errors
-    /// Those of the networks.
+    /// If the network operation fails.
     #[hoist_toolbox::boxed]
     pub async fn connect_network(&self, name: &str, attachment: hoist_proto::spec::NetworkAttachment) -> Result<()> {
         self.inner.connect_network(name, attachment).await
@@ -518,7 +518,7 @@ impl Engine {
     /// Disconnects a container from a network.
     ///
     /// # Errors
-    /// Those of the networks.
+    /// If the network operation fails.
     #[hoist_toolbox::boxed]
     pub async fn disconnect_network(&self, name: &str, network: &str, force: bool) -> Result<()> {
         self.inner.disconnect_network(name, network, force).await

@@ -9,9 +9,9 @@ use hoist_toolbox::json;
 use tokio::sync::broadcast;
 
 /// The number of past events kept for subscribers that use `since`.
-const MEMORY: usize = 1024;
-/// The usual size of their text in bytes.
-const ROOM: usize = 256 << 10;
+const EVENT_HISTORY_LEN: usize = 1024;
+/// The usual size of the event history's text in bytes.
+const EVENT_HISTORY_BYTES: usize = 256 << 10;
 
 /// Something happened to an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,14 +21,14 @@ pub struct Event {
     /// `create`, `start`, `die`, `health_status: healthy`, …
     pub action: String,
     /// The object that it happened to.
-    pub actor: Actor,
+    pub actor: EventActor,
     /// The time of the event.
     pub time: Timestamp,
 }
 
 /// The object that an event is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Actor {
+pub struct EventActor {
     /// Its id (a volume's or an image's name).
     pub id: String,
     /// `name`, `image`, labels, `exitCode`, …
@@ -36,51 +36,51 @@ pub struct Actor {
 }
 
 /// An event to publish: the kind of object, the action, and the object.
-pub(crate) type Told = (&'static str, &'static str, Actor);
+pub(crate) type PendingEvent = (&'static str, &'static str, EventActor);
 
 /// The bus on which events are published. Cheap to clone.
 #[derive(Clone)]
 pub struct EventBus {
-    inner: Arc<Inner>,
+    inner: Arc<EventBusInner>,
 }
 
-struct Inner {
+struct EventBusInner {
     clock: SharedClock,
-    past: Mutex<Past>,
+    past: Mutex<EventHistory>,
     count: AtomicU64,
     sender: broadcast::Sender<Arc<Event>>,
 }
 
-/// The history, in two pieces of memory. As [`Event`]s, it would consist of tens of thousands of short texts, spread over
-/// the memory that a large deployment has used: none of it could be given back.
+/// The event history, stored in two allocations. As [`Event`]s, it would consist of tens of thousands of short strings,
+/// scattered over the memory that a large deployment has used, so that none of it could be returned to the system.
 #[derive(Default)]
-struct Past {
-    events: VecDeque<Entry>,
+struct EventHistory {
+    events: VecDeque<EventHistoryEntry>,
     /// For each event its action, and the actor's id and attributes, as JSON.
     text: VecDeque<u8>,
 }
 
 #[derive(Clone, Copy)]
-struct Entry {
+struct EventHistoryEntry {
     kind: &'static str,
     time: Timestamp,
     /// The length of its part of the text.
     length: usize,
 }
 
-impl Past {
+impl EventHistory {
     fn push(&mut self, event: &Event) {
-        if self.events.len() == MEMORY
+        if self.events.len() == EVENT_HISTORY_LEN
             && let Some(first) = self.events.pop_front()
         {
             self.text.drain(..first.length);
-            if self.text.capacity() / 4 > self.text.len().max(ROOM) {
+            if self.text.capacity() / 4 > self.text.len().max(EVENT_HISTORY_BYTES) {
                 self.text.shrink_to_fit();
             }
         }
         let text = serde_json::to_vec(&(&event.action, &event.actor.id, &event.actor.attributes));
-        let text = text.expect("texts can be written as JSON");
-        self.events.push_back(Entry { kind: event.kind, time: event.time, length: text.len() });
+        let text = text.expect("strings always serialize as JSON");
+        self.events.push_back(EventHistoryEntry { kind: event.kind, time: event.time, length: text.len() });
         self.text.extend(text);
     }
 
@@ -88,13 +88,13 @@ impl Past {
     fn since(&mut self, since: Timestamp) -> VecDeque<Arc<Event>> {
         let mut text: &[u8] = self.text.make_contiguous();
         let mut found = VecDeque::new();
-        for &Entry { kind, time, length } in &self.events {
+        for &EventHistoryEntry { kind, time, length } in &self.events {
             let (own, rest) = text.split_at(length);
             text = rest;
             if time >= since
                 && let Ok((action, id, attributes)) = json::from_slice(own)
             {
-                found.push_back(Arc::new(Event { kind, action, actor: Actor { id, attributes }, time }));
+                found.push_back(Arc::new(Event { kind, action, actor: EventActor { id, attributes }, time }));
             }
         }
         found
@@ -110,12 +110,12 @@ pub struct EventSubscription {
 impl EventBus {
     /// Creates a bus without any events.
     pub fn new(clock: SharedClock) -> Self {
-        let (sender, _) = broadcast::channel(MEMORY);
-        Self { inner: Arc::new(Inner { clock, past: Mutex::default(), count: AtomicU64::new(0), sender }) }
+        let (sender, _) = broadcast::channel(EVENT_HISTORY_LEN);
+        Self { inner: Arc::new(EventBusInner { clock, past: Mutex::default(), count: AtomicU64::new(0), sender }) }
     }
 
     /// Publishes an event to all subscribers. The API itself publishes its changes to images, networks and volumes.
-    pub fn publish(&self, kind: &'static str, action: impl Into<String>, actor: Actor) {
+    pub fn publish(&self, kind: &'static str, action: impl Into<String>, actor: EventActor) {
         let event = Arc::new(Event { kind, action: action.into(), actor, time: self.inner.clock.now() });
         // Sent under the lock, so that a subscriber sees each event once: in the past or in the channel.
         let mut past = self.inner.past.lock().unwrap_or_else(PoisonError::into_inner);
@@ -172,20 +172,20 @@ mod tests {
         let event = |number: usize, text: usize| Event {
             kind: "container",
             action: "start".into(),
-            actor: Actor { id: number.to_string(), attributes: [("label".to_owned(), "x".repeat(text))].into() },
+            actor: EventActor { id: number.to_string(), attributes: [("label".to_owned(), "x".repeat(text))].into() },
             time: at(number),
         };
-        let mut past = Past::default();
-        (0..MEMORY).for_each(|number| past.push(&event(number, 4096)));
+        let mut past = EventHistory::default();
+        (0..EVENT_HISTORY_LEN).for_each(|number| past.push(&event(number, 4096)));
         let most = past.text.capacity();
-        (MEMORY..2 * MEMORY + 7).for_each(|number| past.push(&event(number, number % 3)));
+        (EVENT_HISTORY_LEN..2 * EVENT_HISTORY_LEN + 7).for_each(|number| past.push(&event(number, number % 3)));
         let found = past.since(at(0));
-        assert_eq!(found.len(), MEMORY);
+        assert_eq!(found.len(), EVENT_HISTORY_LEN);
         assert_eq!(
             (&*found[0], &**found.back().unwrap()),
-            (&event(MEMORY + 7, (MEMORY + 7) % 3), &event(2 * MEMORY + 6, 2))
+            (&event(EVENT_HISTORY_LEN + 7, (EVENT_HISTORY_LEN + 7) % 3), &event(2 * EVENT_HISTORY_LEN + 6, 2))
         );
-        assert_eq!(past.since(at(2 * MEMORY + 5)).len(), 2);
+        assert_eq!(past.since(at(2 * EVENT_HISTORY_LEN + 5)).len(), 2);
         assert!(past.text.capacity() < most / 2, "{most} -> {}", past.text.capacity());
     }
 }

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use hoist_proto::id::ExecId;
 use hoist_proto::spec::Security;
-use hoist_runtime::supervisor::{Reply, Request};
+use hoist_runtime::supervisor::{SupervisorReply, SupervisorRequest};
 use tokio::io::unix::AsyncFd;
 
-use crate::container::{Exec, Handle};
-use crate::inner::Inner;
-use crate::io::Channel;
-use crate::model::{ExecInfo, ExecSpec, Status, TerminalSize};
+use crate::container::{ContainerHandle, Exec};
+use crate::inner::EngineInner;
+use crate::io::SupervisorChannel;
+use crate::model::{ContainerStatus, ExecInfo, ExecSpec, TerminalSize};
 use crate::record::signal_number;
-use crate::rootfs::{Union, person, resolve_user};
+use crate::rootfs::{LayerUnion, resolve_run_as, resolve_user};
 use crate::spec::{ProcessInput, capabilities, process, with_home};
-use crate::streams::{Attached, StreamKind};
+use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
 
-impl Inner {
+impl EngineInner {
     pub(crate) fn exec_create(&self, name: &str, spec: ExecSpec) -> Result<ExecId> {
         let handle = self.registry.find(name)?;
         check_running(&handle, name)?;
@@ -33,14 +33,14 @@ impl Inner {
         Ok(id)
     }
 
-    pub(crate) async fn exec_start(self: &Arc<Self>, id: &str, size: Option<TerminalSize>) -> Result<Attached> {
+    pub(crate) async fn exec_start(self: &Arc<Self>, id: &str, size: Option<TerminalSize>) -> Result<AttachedStreams> {
         let exec = self.execs.find(id)?;
         let handle = self.registry.find(exec.container.as_str())?;
         check_running(&handle, exec.container.short())?;
         if std::mem::replace(&mut exec.live().started, true) {
             return Err(EngineError::Conflict(format!("exec {id} has already been started")));
         }
-        let started = Run::start_with(self, &handle, &exec.spec, size, false).await;
+        let started = RunningExec::start_with(self, &handle, &exec.spec, size, false).await;
         let run = match started {
             Ok(run) => run,
             Err(error) => {
@@ -119,14 +119,14 @@ impl Inner {
         let exec = self.execs.find(id)?;
         let channel = exec.live().channel.clone();
         let channel = channel.ok_or_else(|| EngineError::Conflict(format!("exec {id} is not running")))?;
-        Ok(channel.say(&Request::Signal { signal: signal_number(signal)? }, &[]).await?)
+        Ok(channel.send_request(&SupervisorRequest::Signal { signal: signal_number(signal)? }, &[]).await?)
     }
 }
 
-fn check_running(handle: &Handle, name: &str) -> Result<()> {
+fn check_running(handle: &ContainerHandle, name: &str) -> Result<()> {
     match handle.status() {
-        Status::Running => Ok(()),
-        Status::Paused => {
+        ContainerStatus::Running => Ok(()),
+        ContainerStatus::Paused => {
             Err(EngineError::Conflict(format!("container {name} is paused, unpause the container before exec")))
         }
         _ => Err(EngineError::Conflict(format!("container {name} is not running"))),
@@ -134,17 +134,22 @@ fn check_running(handle: &Handle, name: &str) -> Result<()> {
 }
 
 /// A process that was started in a container.
-pub(crate) struct Run {
-    channel: Arc<Channel>,
+pub(crate) struct RunningExec {
+    channel: Arc<SupervisorChannel>,
     pid: i32,
-    attached: Attached,
+    attached: AttachedStreams,
     terminal: Option<Arc<AsyncFd<OwnedFd>>>,
 }
 
-impl Run {
-    /// Starts a process whose output is read and whose input is empty. With `contained`, everything that it has started
-    /// ends with it.
-    pub(crate) async fn start(engine: &Inner, handle: &Handle, spec: &ExecSpec, contained: bool) -> Result<Self> {
+impl RunningExec {
+    /// Starts a process whose output is read and whose input is empty. With `contained`, all processes that it started
+    /// are terminated when it exits.
+    pub(crate) async fn start(
+        engine: &EngineInner,
+        handle: &ContainerHandle,
+        spec: &ExecSpec,
+        contained: bool,
+    ) -> Result<Self> {
         let mut spec = spec.clone();
         spec.attach.stdout = true;
         spec.attach.stderr = true;
@@ -152,8 +157,8 @@ impl Run {
     }
 
     async fn start_with(
-        engine: &Inner,
-        handle: &Handle,
+        engine: &EngineInner,
+        handle: &ContainerHandle,
         spec: &ExecSpec,
         size: Option<TerminalSize>,
         contained: bool,
@@ -163,7 +168,7 @@ impl Run {
         let record = engine.with_link_variables(&record).await.unwrap_or(record);
         let root = {
             let snapshot = engine.options.images.snapshot(handle.id.as_str()).await?;
-            Union::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect())
+            LayerUnion::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect())
         };
         let user_text = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(&record.effective.user);
         let user = match &record.spec.run_as {
@@ -174,7 +179,7 @@ impl Run {
                     record.name, run_as.uid
                 )));
             }
-            Some(run_as) => person(&root, run_as)?,
+            Some(run_as) => resolve_run_as(&root, run_as)?,
             None => resolve_user(&root, user_text, &record.spec.group_add)?,
         };
         let privileged = spec.privileged || record.spec.security.privileged;
@@ -200,19 +205,19 @@ impl Run {
             caps: &capabilities(&security)?,
             privileged,
             apparmor: crate::apparmor::default_profile().await,
-            selinux: &engine.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux).process,
+            selinux: &engine.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux).process,
             spec: &record.spec,
         })?;
-        let channel = Channel::open(&handle.run_dir)?;
+        let channel = SupervisorChannel::open(&handle.run_dir)?;
         let size = size.or(spec.size);
-        let request = Request::Exec { process: Box::new(process), tty: spec.tty, size, contained };
+        let request = SupervisorRequest::Exec { process: Box::new(process), tty: spec.tty, size, contained };
         if spec.tty {
-            channel.say(&request, &[]).await?;
+            channel.send_request(&request, &[]).await?;
             let (pid, mut fds) = heard(&channel).await?;
             let master = fds.pop().ok_or_else(|| EngineError::Internal("the terminal is missing".into()))?;
             rustix::io::ioctl_fionbio(&master, true).map_err(std::io::Error::from)?;
-            let terminal = Arc::new(crate::io::watched(master)?);
-            let attached = Attached::terminal(terminal.clone());
+            let terminal = Arc::new(crate::io::register_async_fd(master)?);
+            let attached = AttachedStreams::terminal(terminal.clone());
             return Ok(Self { channel: Arc::new(channel), pid, attached, terminal: Some(terminal) });
         }
         let mut ours = [None, None, None];
@@ -230,11 +235,11 @@ impl Run {
             theirs.push(give);
         }
         let fds: Vec<_> = theirs.iter().map(AsFd::as_fd).collect();
-        channel.say(&request, &fds).await?;
+        channel.send_request(&request, &fds).await?;
         drop(theirs);
         let (pid, _) = heard(&channel).await?;
         let [stdin, stdout, stderr] = ours;
-        let attached = Attached::pipes(stdin, stdout, stderr)?;
+        let attached = AttachedStreams::pipes(stdin, stdout, stderr)?;
         Ok(Self { channel: Arc::new(channel), pid, attached, terminal: None })
     }
 
@@ -269,26 +274,26 @@ impl Run {
     }
 
     pub(crate) async fn kill(&self) {
-        let _ = self.channel.say(&Request::Signal { signal: libc::SIGKILL }, &[]).await;
+        let _ = self.channel.send_request(&SupervisorRequest::Signal { signal: libc::SIGKILL }, &[]).await;
     }
 }
 
-async fn heard(channel: &Channel) -> Result<(i32, Vec<OwnedFd>)> {
-    match channel.hear().await? {
+async fn heard(channel: &SupervisorChannel) -> Result<(i32, Vec<OwnedFd>)> {
+    match channel.receive_reply().await? {
         Some(received) => match received.message {
-            Reply::Started { pid, .. } => Ok((pid, received.fds)),
-            Reply::Failed { message, exit_code } => Err(EngineError::Start { message, exit_code }),
+            SupervisorReply::Started { pid, .. } => Ok((pid, received.fds)),
+            SupervisorReply::Failed { message, exit_code } => Err(EngineError::Start { message, exit_code }),
             _ => Err(EngineError::Internal("unexpected answer from the container's supervisor".into())),
         },
         None => Err(EngineError::Conflict("the container has just ended".into())),
     }
 }
 
-async fn exit_code(channel: &Channel) -> i32 {
+async fn exit_code(channel: &SupervisorChannel) -> i32 {
     loop {
-        match channel.hear().await {
+        match channel.receive_reply().await {
             Ok(Some(received)) => {
-                if let Reply::Exited(exit) = received.message {
+                if let SupervisorReply::Exited(exit) = received.message {
                     return exit.code;
                 }
             }

@@ -5,28 +5,28 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use hoist_device::Devices;
-use hoist_image::Images;
+use hoist_device::DeviceManager;
+use hoist_image::ImageStore;
 use hoist_network::Networks;
 use hoist_proto::clock::SharedClock;
 use hoist_proto::id::ContainerId;
-use hoist_volume::Volumes;
+use hoist_volume::VolumeStore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::ClusterData;
-use crate::container::{Execs, Handle, Registry};
+use crate::container::{ContainerHandle, ContainerRegistry, ExecRegistry};
 use crate::defaults::ContainerDefaults;
-use crate::events::{Actor, EventBus};
-use crate::io::Starter;
-use crate::metrics::Metrics;
-use crate::runtimes::Runtimes;
-use crate::secrets::Secrets;
+use crate::events::{EventActor, EventBus};
+use crate::io::SupervisorStarter;
+use crate::metrics::EngineMetrics;
+use crate::runtimes::OciRuntimes;
+use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
-use crate::wide::WideNetworks;
+use crate::wide::ClusterNetworkProvider;
 
-/// How often to retry writing states that a full disk has refused.
-const CATCH_UP: Duration = Duration::from_secs(5);
+/// How often to retry writing container states after the disk was full.
+const STATE_WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The settings of an engine.
 #[derive(Clone)]
@@ -35,20 +35,20 @@ pub struct EngineOptions {
     pub data_root: PathBuf,
     /// Contains sockets, exit codes and secrets; lost when the machine restarts.
     pub run_root: PathBuf,
-    pub images: Images,
+    pub images: ImageStore,
     pub networks: Networks,
-    pub volumes: Volumes,
-    pub devices: Devices,
+    pub volumes: VolumeStore,
+    pub devices: DeviceManager,
     pub clock: SharedClock,
     /// The parent of all containers' cgroups.
     pub cgroup_parent: String,
     /// Apply where a container does not set its own.
     pub defaults: ContainerDefaults,
     /// The OCI runtimes besides Hoist's own; see [`Engine::set_runtimes`].
-    pub runtimes: Runtimes,
+    pub runtimes: OciRuntimes,
     /// Maximum size of the build cache in bytes; the least useful entries are removed first.
     pub build_cache_limit: u64,
-    /// The name and arguments with which this program is started again when the daemon was killed; may be empty.
+    /// The name and arguments with which Hoist's binary is started again when the daemon was killed; may be empty.
     pub heir: Vec<String>,
 }
 
@@ -57,9 +57,9 @@ impl EngineOptions {
     pub fn new(
         data_root: impl Into<PathBuf>,
         run_root: impl Into<PathBuf>,
-        images: Images,
+        images: ImageStore,
         networks: Networks,
-        volumes: Volumes,
+        volumes: VolumeStore,
     ) -> Self {
         Self {
             data_root: data_root.into(),
@@ -67,11 +67,11 @@ impl EngineOptions {
             images,
             networks,
             volumes,
-            devices: Devices::default(),
+            devices: DeviceManager::default(),
             clock: hoist_proto::clock::system(),
             cgroup_parent: "hoist".into(),
             defaults: ContainerDefaults::default(),
-            runtimes: Runtimes::default(),
+            runtimes: OciRuntimes::default(),
             build_cache_limit: 20 << 30,
             heir: Vec::new(),
         }
@@ -79,19 +79,19 @@ impl EngineOptions {
 }
 
 /// The engine's state. Its operations are methods in the modules `lifecycle`, `exec`, `logs`, `copy` and `query`.
-pub(crate) struct Inner {
+pub(crate) struct EngineInner {
     pub options: EngineOptions,
     pub events: EventBus,
-    pub registry: Registry,
-    pub starter: Starter,
-    pub execs: Execs,
-    pub metrics: Metrics,
+    pub registry: ContainerRegistry,
+    pub starter: SupervisorStarter,
+    pub execs: ExecRegistry,
+    pub metrics: EngineMetrics,
     /// The runtimes that containers can use now.
-    pub runtimes: RwLock<Arc<Runtimes>>,
+    pub runtimes: RwLock<Arc<OciRuntimes>>,
     /// Manages the networks that span machines.
-    pub wide: RwLock<Option<Arc<dyn WideNetworks>>>,
+    pub wide: RwLock<Option<Arc<dyn ClusterNetworkProvider>>>,
     pub cluster_data: RwLock<Option<Arc<dyn ClusterData>>>,
-    pub secrets: Secrets,
+    pub secrets: SecretDirs,
     pub selinux: Selinux,
     /// All background tasks.
     pub tasks: TaskTracker,
@@ -100,7 +100,7 @@ pub(crate) struct Inner {
     pub going_down: AtomicBool,
 }
 
-impl Inner {
+impl EngineInner {
     pub(crate) fn container_dir(&self, id: &ContainerId) -> PathBuf {
         self.options.data_root.join("containers").join(id.as_str())
     }
@@ -109,7 +109,7 @@ impl Inner {
         self.options.run_root.join("containers").join(id.as_str())
     }
 
-    pub(crate) fn runtimes(&self) -> Arc<Runtimes> {
+    pub(crate) fn runtimes(&self) -> Arc<OciRuntimes> {
         self.runtimes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -117,39 +117,39 @@ impl Inner {
         self.cluster_data.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn wide(&self) -> Option<Arc<dyn WideNetworks>> {
+    pub(crate) fn cluster_networks(&self) -> Option<Arc<dyn ClusterNetworkProvider>> {
         self.wide.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Writes the container states that a full disk has refused, until the engine closes.
-    pub(crate) async fn write_late_states(self: Arc<Self>) {
+    pub(crate) async fn retry_state_writes(self: Arc<Self>) {
         loop {
             tokio::select! {
-                () = tokio::time::sleep(CATCH_UP) => {}
+                () = tokio::time::sleep(STATE_WRITE_RETRY_INTERVAL) => {}
                 () = self.closing.cancelled() => return,
             }
-            self.registry.all().iter().for_each(|handle| handle.catch_up());
+            self.registry.all().iter().for_each(|handle| handle.retry_state_write());
         }
     }
 
     /// Publishes a container's event with its name, image and labels, as Docker does.
-    pub(crate) fn publish(&self, handle: &Handle, action: &str, more: &[(&str, String)]) {
+    pub(crate) fn publish(&self, handle: &ContainerHandle, action: &str, more: &[(&str, String)]) {
         self.events.publish("container", action, actor(handle, more));
     }
 
     /// Publishes the event of a new image, named or not.
-    pub(crate) fn image_made(&self, id: &str) {
+    pub(crate) fn publish_image_created(&self, id: &str) {
         let attributes = [("name".to_owned(), id.to_owned())].into();
-        self.events.publish("image", "create", Actor { id: id.to_owned(), attributes });
+        self.events.publish("image", "create", EventActor { id: id.to_owned(), attributes });
     }
 }
 
 /// Returns a container as it appears in its events.
-pub(crate) fn actor(handle: &Handle, more: &[(&str, String)]) -> Actor {
+pub(crate) fn actor(handle: &ContainerHandle, more: &[(&str, String)]) -> EventActor {
     let record = handle.record();
     let mut attributes = record.effective.labels.clone();
     attributes.insert("name".into(), record.name.clone());
     attributes.insert("image".into(), record.spec.image.clone());
     attributes.extend(more.iter().map(|(key, value)| ((*key).to_owned(), value.clone())));
-    Actor { id: handle.id.to_string(), attributes }
+    EventActor { id: handle.id.to_string(), attributes }
 }

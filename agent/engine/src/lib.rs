@@ -48,15 +48,15 @@ pub use container::friendly_name;
 pub use defaults::ContainerDefaults;
 pub use engine::Engine;
 pub use error::{EngineError, ErrorKind};
-pub use events::{Actor, Event, EventBus, EventSubscription};
+pub use events::{Event, EventActor, EventBus, EventSubscription};
 pub use inner::EngineOptions;
-pub use links::Link;
+pub use links::ContainerLink;
 pub use logs::{LogMatches, LogSearch};
-pub use metrics::{Action, BOUNDS, Histogram, Metrics};
+pub use metrics::{BUCKET_BOUNDS, ContainerAction, EngineMetrics, Histogram};
 pub use model::*;
-pub use runtimes::{OciRuntime, Runtimes};
-pub use streams::{Attached, Chunk, Input, LogEntry, LogStream, Output, StreamKind};
-pub use wide::{Joining, WideNetworks};
+pub use runtimes::{OciRuntime, OciRuntimes};
+pub use streams::{AttachedStreams, ContainerStdin, LogEntry, LogStream, OutputChunk, ProcessOutput, StreamKind};
+pub use wide::{ClusterNetworkProvider, NetworkJoinRequest};
 
 /// The result of every call.
 pub type Result<T, E = EngineError> = std::result::Result<T, E>;

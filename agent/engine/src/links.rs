@@ -9,24 +9,24 @@ use hoist_network::Endpoint;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::ContainerSpec;
 
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::record::{Record, links};
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::record::{ContainerRecord, links};
 use crate::{EngineError, Result};
 
 /// A link between two containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Link {
+pub struct ContainerLink {
     /// The container that has the link, by id and name.
     pub holder: ContainerId,
     pub holder_name: String,
     pub alias: String,
-    /// The container that it leads to.
+    /// The link's target container.
     pub to: ContainerId,
     pub to_name: String,
 }
 
-impl Inner {
+impl EngineInner {
     /// Replaces the names in links by the ids of the containers that have these names now, so that they survive a
     /// rename.
     pub(crate) fn pin_links(&self, spec: &mut ContainerSpec) -> Result<()> {
@@ -39,13 +39,13 @@ impl Inner {
     }
 
     /// Returns all links between existing containers.
-    pub(crate) fn links(&self) -> Vec<Link> {
+    pub(crate) fn links(&self) -> Vec<ContainerLink> {
         let mut found = Vec::new();
         for holder in self.registry.all() {
             let record = holder.record();
             for (alias, name) in links(&record.spec) {
                 let Ok(to) = self.registry.find(name) else { continue };
-                found.push(Link {
+                found.push(ContainerLink {
                     holder: record.id.clone(),
                     holder_name: record.name.clone(),
                     alias: alias.to_owned(),
@@ -67,14 +67,17 @@ impl Inner {
         };
         self.registry.find(plain)?;
         let handle = self.registry.find(holder)?;
-        let _op = handle.take().await?;
-        let mut record = Record::clone(&handle.record());
+        let _op = handle.lock_operation().await?;
+        let mut record = ContainerRecord::clone(&handle.record());
         record.spec.links.retain(|link| link.split_once(':').map_or(link.as_str(), |(_, alias)| alias) != alias);
         handle.rewrite(record)
     }
 
     /// Returns the containers that a starting one has linked, with their addresses.
-    pub(crate) async fn linked(&self, record: &Record) -> Result<Vec<(String, Arc<Handle>, Vec<IpAddr>)>> {
+    pub(crate) async fn linked(
+        &self,
+        record: &ContainerRecord,
+    ) -> Result<Vec<(String, Arc<ContainerHandle>, Vec<IpAddr>)>> {
         let mut linked = Vec::new();
         for (alias, name) in links(&record.spec) {
             let other = self.registry.find(name)?;
@@ -92,7 +95,7 @@ impl Inner {
     }
 
     /// Adds the variables about linked containers to a container's environment; its own variables win.
-    pub(crate) async fn with_link_variables(&self, record: &Arc<Record>) -> Result<Arc<Record>> {
+    pub(crate) async fn with_link_variables(&self, record: &Arc<ContainerRecord>) -> Result<Arc<ContainerRecord>> {
         let mut variables = Vec::new();
         for (alias, other, addresses) in self.linked(record).await? {
             let other = other.record();
@@ -102,7 +105,7 @@ impl Inner {
         if variables.is_empty() {
             return Ok(record.clone());
         }
-        let mut record = Record::clone(record);
+        let mut record = ContainerRecord::clone(record);
         let own = |variable: &String| {
             let key = variable.split('=').next().unwrap_or_default();
             record.effective.env.iter().any(|own| own.split('=').next() == Some(key))
@@ -126,7 +129,7 @@ pub(crate) fn addresses(endpoints: &[Endpoint]) -> Vec<IpAddr> {
 }
 
 /// Returns the variables about one linked container, such as `DB_PORT_5432_TCP_ADDR`.
-fn describe(alias: &str, name: &str, address: IpAddr, other: &Record) -> Vec<String> {
+fn describe(alias: &str, name: &str, address: IpAddr, other: &ContainerRecord) -> Vec<String> {
     let prefix = alias.to_uppercase().replace('-', "_");
     let mut ports: Vec<(u16, &str)> = other
         .effective

@@ -8,48 +8,49 @@ use std::{
 use hoist_proto::spec::Logging;
 use hoist_proto::unit;
 use hoist_runtime::supervisor::{
-    JournaldSettings, LogSettings, SendSettings, SendTarget, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls,
+    JournaldSettings, LogFileSettings, LogForwardSettings, LogForwardTarget, SyslogAddress, SyslogFormat,
+    SyslogSettings, SyslogTls,
 };
 
-use crate::record::Record;
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
 mod tag;
 
 /// The default rotation: bytes per file, and number of files.
-const MAX_SIZE: u64 = 20 << 20;
-const MAX_FILES: u32 = 5;
+const DEFAULT_MAX_LOG_BYTES: u64 = 20 << 20;
+const DEFAULT_MAX_LOG_FILES: u32 = 5;
 /// The default number of bytes that may wait for a server in non-blocking mode.
-const MAX_BUFFER: u64 = 1 << 20;
-const JOURNAL: &str = "/run/systemd/journal/socket";
+const DEFAULT_MAX_BUFFER_BYTES: u64 = 1 << 20;
+const JOURNALD_SOCKET: &str = "/run/systemd/journal/socket";
 /// Docker's other drivers, which are not supported.
-const OTHERS: [&str; 7] = ["awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "logentries", "splunk"];
+const UNSUPPORTED_LOG_DRIVERS: [&str; 7] = ["awslogs", "etwlogs", "fluentd", "gcplogs", "gelf", "logentries", "splunk"];
 /// Syslog's facilities, indexed by their numbers.
-const FACILITIES: [&str; 24] = [
+const SYSLOG_FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp", "", "", "",
     "", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 ];
 
 /// The destinations of a container's output.
 #[derive(Debug, Default)]
-pub(crate) struct Destination {
+pub(crate) struct LogDestination {
     /// The file on this machine, for `logs`.
-    pub log: Option<LogSettings>,
+    pub log: Option<LogFileSettings>,
     /// The server that also receives it.
-    pub send: Option<SendSettings>,
+    pub send: Option<LogForwardSettings>,
 }
 
 /// The parsed options.
 #[derive(Debug, Clone, PartialEq)]
-struct Options {
-    driver: Driver,
-    file: LogSettings,
+struct LogDriverOptions {
+    driver: LogDriverKind,
+    file: LogFileSettings,
     /// Whether forwarded lines are also kept on this machine.
     cache: bool,
     non_blocking: bool,
     max_buffer: Option<u64>,
     tag: String,
-    details: Details,
+    details: LogDetailOptions,
     address: SyslogAddress,
     tls: SyslogTls,
     format: SyslogFormat,
@@ -57,7 +58,7 @@ struct Options {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Driver {
+enum LogDriverKind {
     None,
     /// `json-file` and `local`, which write the same file here.
     File,
@@ -67,7 +68,7 @@ enum Driver {
 
 /// The container's labels and variables that are attached to its lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Details {
+struct LogDetailOptions {
     labels: Vec<String>,
     labels_regex: Option<String>,
     env: Vec<String>,
@@ -79,7 +80,7 @@ struct Details {
 /// # Errors
 /// `InvalidParameter` for a driver, an option or a value that is not supported.
 pub(crate) fn check(logging: &Logging) -> Result<()> {
-    let options = Options::of(logging)?;
+    let options = LogDriverOptions::of(logging)?;
     tag::check(&options.tag)?;
     for (key, regex) in [("labels-regex", &options.details.labels_regex), ("env-regex", &options.details.env_regex)] {
         if let Some(text) = regex {
@@ -91,38 +92,39 @@ pub(crate) fn check(logging: &Logging) -> Result<()> {
 
 /// Returns whether forwarded output is also kept on this machine.
 pub(crate) fn caches(logging: &Logging) -> bool {
-    Options::of(logging).is_ok_and(|options| options.cache)
+    LogDriverOptions::of(logging).is_ok_and(|options| options.cache)
 }
 
 /// Returns the settings for the supervisor.
-pub(crate) fn settings(record: &Record, log: &Path) -> Result<Destination> {
-    let options = Options::of(&record.spec.logging)?;
-    let file = LogSettings { path: log.to_owned(), ..options.file.clone() };
+pub(crate) fn settings(record: &ContainerRecord, log: &Path) -> Result<LogDestination> {
+    let options = LogDriverOptions::of(&record.spec.logging)?;
+    let file = LogFileSettings { path: log.to_owned(), ..options.file.clone() };
     let target = match options.driver {
-        Driver::None => return Ok(Destination::default()),
-        Driver::File => return Ok(Destination { log: Some(file), send: None }),
-        Driver::Syslog => SendTarget::Syslog(SyslogSettings {
+        LogDriverKind::None => return Ok(LogDestination::default()),
+        LogDriverKind::File => return Ok(LogDestination { log: Some(file), send: None }),
+        LogDriverKind::Syslog => LogForwardTarget::Syslog(SyslogSettings {
             address: options.address.clone(),
             format: options.format,
             facility: options.facility,
             tag: tag::expand(&options.tag, record)?,
             host_name: hoist_toolbox::host_name(),
         }),
-        Driver::Journald => {
-            SendTarget::Journald(JournaldSettings { socket: JOURNAL.into(), fields: fields(&options, record)? })
-        }
+        LogDriverKind::Journald => LogForwardTarget::Journald(JournaldSettings {
+            socket: JOURNALD_SOCKET.into(),
+            fields: fields(&options, record)?,
+        }),
     };
-    let buffer = options.max_buffer.unwrap_or(MAX_BUFFER);
+    let buffer = options.max_buffer.unwrap_or(DEFAULT_MAX_BUFFER_BYTES);
     let buffer = options.non_blocking.then(|| usize::try_from(buffer).unwrap_or(usize::MAX));
-    Ok(Destination { log: options.cache.then_some(file), send: Some(SendSettings { target, buffer }) })
+    Ok(LogDestination { log: options.cache.then_some(file), send: Some(LogForwardSettings { target, buffer }) })
 }
 
 /// Returns what `logs --details` shows: the labels, variables and tag that the options name.
 ///
 /// # Errors
 /// `InvalidParameter` for options that are not supported.
-pub(crate) fn details(record: &Record) -> Result<Vec<(String, String)>> {
-    let options = Options::of(&record.spec.logging)?;
+pub(crate) fn details(record: &ContainerRecord) -> Result<Vec<(String, String)>> {
+    let options = LogDriverOptions::of(&record.spec.logging)?;
     let mut found = options.details.of(record)?;
     if !options.tag.is_empty() {
         found.push(("tag".into(), tag::expand(&options.tag, record)?));
@@ -131,7 +133,7 @@ pub(crate) fn details(record: &Record) -> Result<Vec<(String, String)>> {
     Ok(found)
 }
 
-fn fields(options: &Options, record: &Record) -> Result<Vec<(String, String)>> {
+fn fields(options: &LogDriverOptions, record: &ContainerRecord) -> Result<Vec<(String, String)>> {
     let tag = tag::expand(&options.tag, record)?;
     let mut fields = vec![
         ("CONTAINER_ID".to_owned(), record.id.short().to_owned()),
@@ -161,8 +163,8 @@ fn compile(key: &str, text: &str) -> Result<regex::Regex> {
     regex::Regex::new(text).map_err(bad)
 }
 
-impl Details {
-    fn of(&self, record: &Record) -> Result<Vec<(String, String)>> {
+impl LogDetailOptions {
+    fn of(&self, record: &ContainerRecord) -> Result<Vec<(String, String)>> {
         let labels = record.effective.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env = record.effective.env.iter().filter_map(|line| line.split_once('='));
         let mut found = BTreeMap::new();
@@ -188,17 +190,17 @@ fn pick<'a>(
     Ok(())
 }
 
-impl Options {
+impl LogDriverOptions {
     fn of(logging: &Logging) -> Result<Self> {
         let name = logging.driver.as_deref().filter(|name| !name.is_empty()).unwrap_or("json-file");
         let refuse = |why: String| Err(EngineError::InvalidParameter(why));
         let driver = match name {
-            "none" => Driver::None,
-            "json-file" | "local" => Driver::File,
-            "syslog" => Driver::Syslog,
-            "journald" => Driver::Journald,
+            "none" => LogDriverKind::None,
+            "json-file" | "local" => LogDriverKind::File,
+            "syslog" => LogDriverKind::Syslog,
+            "journald" => LogDriverKind::Journald,
             other => {
-                let known = if OTHERS.contains(&other) { "is not supported" } else { "is unknown" };
+                let known = if UNSUPPORTED_LOG_DRIVERS.contains(&other) { "is not supported" } else { "is unknown" };
                 return refuse(format!(
                     "logging driver {other:?} {known}: use json-file, local, syslog, journald or none"
                 ));
@@ -219,17 +221,17 @@ impl Options {
             }
         }
         if options.tls.cert.is_some() != options.tls.key.is_some() {
-            return refuse("log options \"syslog-tls-cert\" and \"syslog-tls-key\" go together".into());
+            return refuse("log options \"syslog-tls-cert\" and \"syslog-tls-key\" must be set together".into());
         }
         match &mut options.address {
             SyslogAddress::Tls(_, tls) => tls.clone_from(&options.tls),
             _ if options.tls != SyslogTls::default() => {
-                return refuse("log options \"syslog-tls-…\" go with a syslog-address of tcp+tls:// only".into());
+                return refuse("log options \"syslog-tls-…\" require a tcp+tls:// syslog-address".into());
             }
             _ => {}
         }
         if options.max_buffer.is_some() && !options.non_blocking {
-            return refuse("log option \"max-buffer-size\" goes with mode=non-blocking only".into());
+            return refuse("log option \"max-buffer-size\" requires mode=non-blocking".into());
         }
         if options.file.compress && (options.file.max_files < 2 || options.file.max_size.is_none()) {
             return refuse("log option \"compress\" needs a max-size, and a max-file of more than 1".into());
@@ -237,20 +239,20 @@ impl Options {
         Ok(options)
     }
 
-    fn new(driver: Driver) -> Self {
+    fn new(driver: LogDriverKind) -> Self {
         Self {
             driver,
-            file: LogSettings {
+            file: LogFileSettings {
                 path: Default::default(),
-                max_size: Some(MAX_SIZE),
-                max_files: MAX_FILES,
+                max_size: Some(DEFAULT_MAX_LOG_BYTES),
+                max_files: DEFAULT_MAX_LOG_FILES,
                 compress: false,
             },
             cache: true,
             non_blocking: false,
             max_buffer: None,
             tag: String::new(),
-            details: Details::default(),
+            details: LogDetailOptions::default(),
             address: SyslogAddress::Local,
             tls: SyslogTls::default(),
             format: SyslogFormat::Unix,
@@ -260,8 +262,8 @@ impl Options {
 
     /// Applies one option. Returns `false` if the driver does not have it, or an error if the value is invalid.
     fn set(&mut self, key: &str, value: &str) -> Result<bool, String> {
-        let sends = matches!(self.driver, Driver::Syslog | Driver::Journald);
-        let syslog = self.driver == Driver::Syslog;
+        let sends = matches!(self.driver, LogDriverKind::Syslog | LogDriverKind::Journald);
+        let syslog = self.driver == LogDriverKind::Syslog;
         // If a driver forwards lines, the kept file is a cache, and Docker prefixes its options accordingly.
         let file = if sends { key.strip_prefix("cache-") } else { Some(key) };
         match file {
@@ -311,7 +313,7 @@ fn words(text: &str) -> Vec<String> {
 }
 
 fn boolean(text: &str) -> Result<bool, String> {
-    hoist_toolbox::truth(text).ok_or_else(|| "expected true or false".into())
+    hoist_toolbox::parse_bool(text).ok_or_else(|| "expected true or false".into())
 }
 
 fn absolute(text: &str) -> Result<PathBuf, String> {
@@ -329,7 +331,7 @@ fn format(text: &str) -> Result<SyslogFormat, String> {
 }
 
 fn facility(text: &str) -> Result<u8, String> {
-    if let Some(place) = FACILITIES.iter().position(|name| *name == text && !text.is_empty()) {
+    if let Some(place) = SYSLOG_FACILITIES.iter().position(|name| *name == text && !text.is_empty()) {
         return Ok(u8::try_from(place).unwrap_or_default());
     }
     text.parse().ok().filter(|number| *number < 24).ok_or_else(|| "expected a facility such as daemon or local0".into())
@@ -370,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_understood() {
+    fn valid_log_options_are_parsed() {
         for (driver, options) in [
             ("json-file", &[("max-size", "1m"), ("max-file", "3"), ("compress", "true"), ("tag", "{{.Name}}")][..]),
             ("local", &[("mode", "non-blocking"), ("max-buffer-size", "4m")]),
@@ -381,7 +383,7 @@ mod tests {
         ] {
             check(&given(driver, options)).unwrap_or_else(|error| panic!("{driver} {options:?}: {error}"));
         }
-        let address = |text: &str| Options::of(&given("syslog", &[("syslog-address", text)])).unwrap().address;
+        let address = |text: &str| LogDriverOptions::of(&given("syslog", &[("syslog-address", text)])).unwrap().address;
         assert_eq!(address("udp://h"), SyslogAddress::Udp("h:514".into()));
         assert_eq!(address("tcp://[::1]:601"), SyslogAddress::Tcp("[::1]:601".into()));
         assert_eq!(address("tcp://[::1]"), SyslogAddress::Tcp("[::1]:514".into()));
@@ -391,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn others_are_refused_by_name() {
+    fn unsupported_drivers_and_options_are_named_in_errors() {
         for (driver, options, words) in [
             ("fluentd", &[][..], "fluentd"),
             ("nowhere", &[], "unknown"),
@@ -415,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_fields_are_the_journals() {
+    fn field_names_follow_journald_rules() {
         assert_eq!(field_name("com.example.role"), "COM_EXAMPLE_ROLE");
         assert_eq!(field_name("__x"), "X");
     }

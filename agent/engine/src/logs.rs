@@ -12,15 +12,15 @@ use std::sync::Arc;
 
 use flate2::read::GzDecoder;
 use hoist_proto::clock::Timestamp;
-use hoist_runtime::supervisor::{Request, cut_mark};
+use hoist_runtime::supervisor::{SupervisorRequest, truncation_marker_path};
 use hoist_toolbox::blocking;
 use rustix::fs::{Mode, OFlags};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::io::Channel;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::io::SupervisorChannel;
 use crate::model::LogOptions;
 use crate::streams::{LogEntry, LogStream, StreamKind};
 use crate::{EngineError, Result};
@@ -28,13 +28,13 @@ use crate::{EngineError, Result};
 pub use search::{LogMatches, LogSearch};
 
 /// Maximum number of lines that are read at once.
-const BATCH: usize = 512;
+const MAX_BATCH_LINES: usize = 512;
 /// Maximum number of attempts to list the files while they are being rotated.
-const LOOKS: u32 = 200;
+const MAX_LIST_ATTEMPTS: u32 = 200;
 /// How far the search for the last lines moves back at a time, in bytes.
-const BLOCK: u64 = 64 << 10;
+const SEEK_BLOCK_BYTES: u64 = 64 << 10;
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn logs(self: &Arc<Self>, name: &str, options: LogOptions) -> Result<LogStream> {
         let (handle, path) = match self.registry.find(name) {
             Ok(handle) => (Some(handle.clone()), handle.paths().log),
@@ -51,9 +51,9 @@ impl Inner {
             Some(handle) => watch(&handle).await,
             None => None,
         };
-        let (sender, receiver) = mpsc::channel(BATCH);
+        let (sender, receiver) = mpsc::channel(MAX_BATCH_LINES);
         let closing = self.closing.clone();
-        let is_cut = options.tail.is_none() && options.since.is_none() && cut_mark(&path).exists();
+        let is_cut = options.tail.is_none() && options.since.is_none() && truncation_marker_path(&path).exists();
         self.tasks.spawn(async move {
             let work = follow(path, options, watch, &sender);
             tokio::select! {
@@ -69,16 +69,16 @@ impl Inner {
 }
 
 /// Opens a channel that reports when the log grows; `None` if the log is complete.
-async fn watch(handle: &Handle) -> Option<Channel> {
-    let channel = Channel::open(&handle.run_dir).ok()?;
-    channel.ask(&Request::WatchLog, &[]).await.ok()?;
+async fn watch(handle: &ContainerHandle) -> Option<SupervisorChannel> {
+    let channel = SupervisorChannel::open(&handle.run_dir).ok()?;
+    channel.round_trip(&SupervisorRequest::WatchLog, &[]).await.ok()?;
     Some(channel)
 }
 
 async fn follow(
     path: PathBuf,
     options: LogOptions,
-    mut watch: Option<Channel>,
+    mut watch: Option<SupervisorChannel>,
     sender: &mpsc::Sender<Result<LogEntry>>,
 ) -> Result<()> {
     let (tail, since) = (options.tail, options.since);
@@ -113,10 +113,10 @@ async fn follow(
         }
         let Some(channel) = &watch else { return Ok(()) };
         let heard = match options.until {
-            None => channel.hear().await,
+            None => channel.receive_reply().await,
             Some(until) => {
                 let left = until.duration_since(Timestamp::now()).try_into().unwrap_or_default();
-                match tokio::time::timeout(left, channel.hear()).await {
+                match tokio::time::timeout(left, channel.receive_reply()).await {
                     Ok(heard) => heard,
                     Err(_) => return Ok(()),
                 }
@@ -133,20 +133,20 @@ async fn follow(
 struct LogReader {
     path: PathBuf,
     /// Files that have not been read yet, oldest first.
-    files: VecDeque<Stored>,
-    current: Option<Current>,
+    files: VecDeque<LogSegment>,
+    current: Option<OpenLogSegment>,
     line: Vec<u8>,
 }
 
 /// One file of a log.
-struct Stored {
+struct LogSegment {
     file: File,
     /// The inode of the file to which the lines were first written.
     inode: u64,
     packed: bool,
 }
 
-struct Current {
+struct OpenLogSegment {
     reader: BufReader<File>,
     inode: u64,
     position: u64,
@@ -155,9 +155,9 @@ struct Current {
 impl LogReader {
     /// Opens a log at its beginning, or before its last `tail` lines.
     fn open(path: &Path, tail: Option<usize>) -> io::Result<Self> {
-        let mut files: VecDeque<Stored> = VecDeque::new();
+        let mut files: VecDeque<LogSegment> = VecDeque::new();
         let mut missing = tail;
-        for mut file in Stored::list(path, |_| tail == Some(0))? {
+        for mut file in LogSegment::list(path, |_| tail == Some(0))? {
             if let Some(missing) = &mut missing {
                 file.unpack(path)?;
                 let (found, start) = last_lines(&mut file.file, *missing)?;
@@ -177,12 +177,12 @@ impl LogReader {
     /// Opens a log shortly before its first line of that time or later. Lines are in chronological order unless the
     /// clock was set back; those written before that may be missed.
     fn open_at(path: &Path, since: Timestamp) -> io::Result<Self> {
-        let mut files: VecDeque<Stored> = VecDeque::new();
-        for mut file in Stored::list(path, |_| false)? {
+        let mut files: VecDeque<LogSegment> = VecDeque::new();
+        for mut file in LogSegment::list(path, |_| false)? {
             let begins_before = file.first_time()?.is_some_and(|first| first < since);
             if begins_before {
                 file.unpack(path)?;
-                let start = place_of(&file.file, since)?;
+                let start = offset_before(&file.file, since)?;
                 file.file.seek(SeekFrom::Start(start))?;
             }
             files.push_front(file);
@@ -198,14 +198,14 @@ impl LogReader {
     fn next_file(&mut self) -> io::Result<bool> {
         if let Some(mut stored) = self.files.pop_front() {
             stored.unpack(&self.path)?;
-            let Stored { mut file, inode, .. } = stored;
+            let LogSegment { mut file, inode, .. } = stored;
             let position = file.stream_position()?;
-            self.current = Some(Current { reader: BufReader::with_capacity(64 << 10, file), inode, position });
+            self.current = Some(OpenLogSegment { reader: BufReader::with_capacity(64 << 10, file), inode, position });
             return Ok(true);
         }
         // A rotation has renamed the file that was read; continue with the one after it.
         let Some(current) = &self.current else {
-            if let Some(file) = Stored::open(&self.path, 0)? {
+            if let Some(file) = LogSegment::open(&self.path, 0)? {
                 self.files.push_back(file);
                 return self.next_file();
             }
@@ -217,7 +217,7 @@ impl LogReader {
         }
         let inode = current.inode;
         // From the newest back to the one that was read; if that is gone, all that are left.
-        let newer = Stored::list(&self.path, |file| file.inode == inode)?;
+        let newer = LogSegment::list(&self.path, |file| file.inode == inode)?;
         self.files.extend(newer.into_iter().rev().filter(|file| file.inode != inode));
         if self.files.is_empty() { Ok(false) } else { self.next_file() }
     }
@@ -225,7 +225,7 @@ impl LogReader {
     /// Returns the next lines; empty if there are none for now.
     fn batch(&mut self) -> io::Result<Vec<LogEntry>> {
         let mut batch = Vec::new();
-        while batch.len() < BATCH {
+        while batch.len() < MAX_BATCH_LINES {
             let Some(current) = &mut self.current else {
                 if self.next_file()? {
                     continue;
@@ -255,7 +255,7 @@ impl LogReader {
     }
 }
 
-impl Stored {
+impl LogSegment {
     /// Opens the file with that number, 0 being the newest; `None` if it does not exist.
     fn open(path: &Path, number: u32) -> io::Result<Option<Self>> {
         match File::open(numbered(path, number)) {
@@ -284,7 +284,7 @@ impl Stored {
     fn list(path: &Path, last: impl Fn(&Self) -> bool) -> io::Result<Vec<Self>> {
         let newest = || std::fs::metadata(path).map(|meta| meta.ino()).ok();
         let mut files: Vec<Self> = Vec::new();
-        for _ in 0..LOOKS {
+        for _ in 0..MAX_LIST_ATTEMPTS {
             let before = newest();
             files.clear();
             let mut whole = true;
@@ -355,7 +355,7 @@ fn last_lines(file: &mut File, count: usize) -> io::Result<(usize, u64)> {
     let mut position = end;
     let mut block = Vec::new();
     while position > 0 {
-        let size = BLOCK.min(position);
+        let size = SEEK_BLOCK_BYTES.min(position);
         position -= size;
         file.seek(SeekFrom::Start(position))?;
         block.clear();
@@ -374,7 +374,7 @@ fn last_lines(file: &mut File, count: usize) -> io::Result<(usize, u64)> {
 /// Finds the next line with a time that begins within `room` bytes; returns its distance and its time.
 fn next_time(reader: &mut impl BufRead, room: u64) -> io::Result<Option<(u64, Timestamp)>> {
     #[derive(Deserialize)]
-    struct Stamp {
+    struct LineTimestamp {
         time: Timestamp,
     }
     let (mut passed, mut line) = (0, Vec::new());
@@ -384,7 +384,7 @@ fn next_time(reader: &mut impl BufRead, room: u64) -> io::Result<Option<(u64, Ti
         if length == 0 {
             break;
         }
-        if let Ok(stamp) = serde_json::from_slice::<Stamp>(&line) {
+        if let Ok(stamp) = serde_json::from_slice::<LineTimestamp>(&line) {
             return Ok(Some((passed, stamp.time)));
         }
         passed += length;
@@ -394,9 +394,9 @@ fn next_time(reader: &mut impl BufRead, room: u64) -> io::Result<Option<(u64, Ti
 
 /// Returns the start of a line before the first one of that time or later, less than two blocks away from it. The
 /// file's first line must be an earlier one.
-fn place_of(mut file: &File, since: Timestamp) -> io::Result<u64> {
+fn offset_before(mut file: &File, since: Timestamp) -> io::Result<u64> {
     let (mut before, mut behind) = (0, file.metadata()?.len());
-    while behind - before > BLOCK {
+    while behind - before > SEEK_BLOCK_BYTES {
         let middle = before.midpoint(behind);
         file.seek(SeekFrom::Start(middle))?;
         let mut reader = BufReader::new(file);
@@ -412,7 +412,7 @@ fn place_of(mut file: &File, since: Timestamp) -> io::Result<u64> {
 }
 
 #[derive(Deserialize)]
-struct Record<'a> {
+struct JsonLogLine<'a> {
     #[serde(borrow)]
     log: std::borrow::Cow<'a, str>,
     stream: &'a str,
@@ -421,7 +421,7 @@ struct Record<'a> {
 
 /// Parses a line; returns `None` for a damaged one, as after a power failure.
 fn parse(line: &[u8]) -> Option<LogEntry> {
-    let record: Record<'_> = serde_json::from_slice(line).ok()?;
+    let record: JsonLogLine<'_> = serde_json::from_slice(line).ok()?;
     let stream = if record.stream == "stderr" { StreamKind::Stderr } else { StreamKind::Stdout };
     Some(LogEntry { time: record.time, stream, line: record.log.into_owned().into() })
 }
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_goes_back_over_files() {
+    fn tail_spans_rotated_files() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         write(&numbered(&path, 2), 0..3000);
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_found_without_reading_all() {
+    fn since_seeks_without_reading_the_whole_log() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let at = |second: u32| Timestamp::from_second(i64::from(second)).unwrap();
@@ -485,12 +485,16 @@ mod tests {
             let wanted: Vec<u32> = all.iter().copied().filter(|number| *number >= since).collect();
             assert_eq!(wanted, (since..20_000).collect::<Vec<_>>(), "{since}");
             // At most two blocks of lines are read unnecessarily.
-            assert!(all.len() - wanted.len() < 2 * BLOCK as usize / record(0).len(), "{since}: {}", all.len());
+            assert!(
+                all.len() - wanted.len() < 2 * SEEK_BLOCK_BYTES as usize / record(0).len(),
+                "{since}: {}",
+                all.len()
+            );
         }
     }
 
     #[test]
-    fn rotations_are_followed() {
+    fn reader_follows_log_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         write(&path, 0..5);

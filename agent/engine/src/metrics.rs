@@ -7,7 +7,7 @@ use crate::Result;
 
 /// The actions that are measured, under Docker's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum ContainerAction {
     Changes,
     Commit,
     Create,
@@ -15,8 +15,7 @@ pub enum Action {
     Start,
 }
 
-impl Action {
-    /// All actions.
+impl ContainerAction {
     pub const ALL: [Self; 5] = [Self::Changes, Self::Commit, Self::Create, Self::Delete, Self::Start];
 
     /// Returns the name, such as `create`.
@@ -33,15 +32,15 @@ impl Action {
 
 /// The counters of one engine.
 #[derive(Debug, Default)]
-pub struct Metrics {
-    actions: [Histogram; Action::ALL.len()],
+pub struct EngineMetrics {
+    actions: [Histogram; ContainerAction::ALL.len()],
     health_checks: AtomicU64,
     health_checks_failed: AtomicU64,
 }
 
-impl Metrics {
-    /// Returns how long an action took each time.
-    pub fn action(&self, action: Action) -> &Histogram {
+impl EngineMetrics {
+    /// Returns the histogram of an action's durations.
+    pub fn action(&self, action: ContainerAction) -> &Histogram {
         &self.actions[action as usize]
     }
 
@@ -50,7 +49,7 @@ impl Metrics {
         (self.health_checks.load(Ordering::Relaxed), self.health_checks_failed.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn checked(&self, healthy: bool) {
+    pub(crate) fn record_health_check(&self, healthy: bool) {
         self.health_checks.fetch_add(1, Ordering::Relaxed);
         if !healthy {
             self.health_checks_failed.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +57,7 @@ impl Metrics {
     }
 
     /// Measures an action; failed ones do not count.
-    pub(crate) async fn time<T>(&self, action: Action, doing: impl Future<Output = Result<T>>) -> Result<T> {
+    pub(crate) async fn time<T>(&self, action: ContainerAction, doing: impl Future<Output = Result<T>>) -> Result<T> {
         let start = Instant::now();
         let result = doing.await;
         if result.is_ok() {
@@ -68,22 +67,22 @@ impl Metrics {
     }
 }
 
-/// The number of durations by their length.
+/// A histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// The number of durations for each bound that do not fit a smaller one.
-    buckets: [AtomicU64; BOUNDS.len()],
+    /// The count for each bucket; not cumulative.
+    buckets: [AtomicU64; BUCKET_BOUNDS.len()],
     count: AtomicU64,
     microseconds: AtomicU64,
 }
 
 /// The default bounds of Prometheus' libraries, in seconds.
-pub const BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
+pub const BUCKET_BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
 impl Histogram {
     pub(crate) fn observe(&self, took: Duration) {
         let seconds = took.as_secs_f64();
-        if let Some(at) = BOUNDS.iter().position(|bound| seconds <= *bound) {
+        if let Some(at) = BUCKET_BOUNDS.iter().position(|bound| seconds <= *bound) {
             self.buckets[at].fetch_add(1, Ordering::Relaxed);
         }
         self.count.fetch_add(1, Ordering::Relaxed);
@@ -93,7 +92,7 @@ impl Histogram {
     /// Returns each bound with the number of durations that do not exceed it, as Prometheus counts them.
     pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let mut sum = 0;
-        BOUNDS.iter().zip(&self.buckets).map(move |(bound, bucket)| {
+        BUCKET_BOUNDS.iter().zip(&self.buckets).map(move |(bound, bucket)| {
             sum += bucket.load(Ordering::Relaxed);
             (*bound, sum)
         })
@@ -115,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_counted_by_size() {
+    fn histogram_counts_durations_per_bucket() {
         let histogram = Histogram::default();
         for milliseconds in [1, 5, 30, 60_000] {
             histogram.observe(Duration::from_millis(milliseconds));

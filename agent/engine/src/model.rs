@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// The result of [`Engine::create`](crate::Engine::create).
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Created {
+pub struct CreatedContainer {
     pub id: ContainerId,
     /// Warnings for the user, for example about limits that this host cannot enforce.
     pub warnings: Vec<String>,
@@ -21,13 +21,13 @@ pub struct Created {
 /// A container's status.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Status {
+pub enum ContainerStatus {
     /// Never started.
     #[default]
     Created,
     Running,
     Paused,
-    /// Ended, and waiting for its restart policy to start it again.
+    /// Exited, and waiting to be restarted by its restart policy.
     Restarting,
     /// Being removed.
     Removing,
@@ -36,7 +36,7 @@ pub enum Status {
     Dead,
 }
 
-impl Status {
+impl ContainerStatus {
     /// Returns Docker's name for the status.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -59,8 +59,8 @@ impl Status {
 /// A container's state.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct State {
-    pub status: Status,
+pub struct ContainerRunState {
+    pub status: ContainerStatus,
     /// The first process's id on the host, while the container runs.
     pub pid: Option<i32>,
     /// The exit code of the last run.
@@ -78,7 +78,7 @@ pub struct State {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
     /// `None` without a health check.
-    pub health: Option<Health>,
+    pub health: Option<ContainerHealth>,
     /// The devices that it holds while it runs, or held when it last ran.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<hoist_device::Assigned>,
@@ -90,7 +90,7 @@ pub struct State {
 /// The results of a health check.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Health {
+pub struct ContainerHealth {
     pub status: HealthStatus,
     /// Consecutive failures.
     pub failing_streak: u32,
@@ -132,7 +132,7 @@ pub struct HealthResult {
 /// The settings that actually apply: the spec combined with the image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Effective {
+pub struct EffectiveConfig {
     pub entrypoint: Vec<String>,
     pub command: Vec<String>,
     /// The environment, with each variable once.
@@ -155,7 +155,7 @@ pub struct Effective {
     pub on_build: Vec<String>,
 }
 
-impl Effective {
+impl EffectiveConfig {
     /// Returns whether the labels match `key` or `key=value`.
     pub(crate) fn has_label(&self, wanted: &str) -> bool {
         match wanted.split_once('=') {
@@ -193,8 +193,8 @@ pub struct Container {
     pub spec: ContainerSpec,
     /// `sha256:…`
     pub image_id: String,
-    pub effective: Effective,
-    pub state: State,
+    pub effective: EffectiveConfig,
+    pub state: ContainerRunState,
     pub mounts: Vec<MountPoint>,
     /// The network connections, in order; empty if the container does not run.
     pub endpoints: Vec<hoist_network::Endpoint>,
@@ -237,7 +237,7 @@ pub struct ContainerPaths {
 
 /// The containers to list. An empty set does not restrict.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct ListOptions {
+pub struct ContainerListOptions {
     /// Also lists containers that do not run.
     pub all: bool,
     /// `key` or `key=value`; all must match.
@@ -248,18 +248,18 @@ pub struct ListOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StopOptions {
     pub signal: Option<String>,
-    pub timeout: Option<Timeout>,
+    pub timeout: Option<StopTimeout>,
 }
 
 /// How long a stop waits before it kills the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timeout {
+pub enum StopTimeout {
     After(Duration),
     Never,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RemoveOptions {
+pub struct ContainerRemoveOptions {
     /// Removes the container even if it runs.
     pub force: bool,
     /// Also removes its anonymous volumes.
@@ -341,10 +341,10 @@ pub struct LogOptions {
 
 /// A container's resource usage at one moment.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Stats {
+pub struct ContainerStats {
     pub read: Timestamp,
     pub cgroup: hoist_runtime::cgroup::CgroupStats,
-    /// Processor time of the whole machine, in nanoseconds.
+    /// CPU time of the whole machine, in nanoseconds.
     pub system_cpu: u64,
     pub online_cpus: u32,
     /// Memory of the whole machine in bytes, which is the limit for containers without one.
@@ -368,7 +368,7 @@ pub struct NetworkStats {
 
 /// The processes of a container, as `ps` shows them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Top {
+pub struct ProcessTable {
     pub titles: Vec<String>,
     pub processes: Vec<Vec<String>>,
 }

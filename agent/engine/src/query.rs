@@ -3,35 +3,38 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use hoist_network::Connections;
+use hoist_network::NetworkConnections;
 use hoist_proto::{id::ExecId, spec::NetworkMode};
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
 use hoist_toolbox::blocking;
 
-use crate::container::Handle;
-use crate::inner::Inner;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
 use crate::lifecycle::mounts;
-use crate::model::{Container, ListOptions, State, Stats, Status, Top, WaitCondition, WaitResult};
-use crate::record::Record;
+use crate::model::{
+    Container, ContainerListOptions, ContainerRunState, ContainerStats, ContainerStatus, ProcessTable, WaitCondition,
+    WaitResult,
+};
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result, observe};
 
 /// A container's record and state at one moment.
-struct Seen {
-    record: Arc<Record>,
-    state: State,
+struct ContainerView {
+    record: Arc<ContainerRecord>,
+    state: ContainerRunState,
     execs: Vec<ExecId>,
 }
 
-impl Seen {
-    fn of(handle: &Handle) -> Self {
+impl ContainerView {
+    fn of(handle: &ContainerHandle) -> Self {
         let cell = handle.cell();
         Self { record: cell.record.clone(), state: cell.state.clone(), execs: cell.execs.clone() }
     }
 }
 
-impl Inner {
-    pub(crate) async fn inspect(&self, handle: &Handle) -> Container {
-        let seen = Seen::of(handle);
+impl EngineInner {
+    pub(crate) async fn inspect(&self, handle: &ContainerHandle) -> Container {
+        let seen = ContainerView::of(handle);
         let ids = if seen.state.status.is_up() { vec![handle.id.to_string()] } else { Vec::new() };
         let connections = self.connections(ids).await.remove(handle.id.as_str());
         self.describe(handle, seen, connections.unwrap_or_default())
@@ -39,7 +42,7 @@ impl Inner {
 
     /// Returns the network connections of containers, by id. One call serves all: each may wait for containers that are
     /// being connected.
-    async fn connections(&self, containers: Vec<String>) -> HashMap<String, Connections> {
+    async fn connections(&self, containers: Vec<String>) -> HashMap<String, NetworkConnections> {
         if containers.is_empty() {
             return HashMap::new();
         }
@@ -47,9 +50,9 @@ impl Inner {
         containers.into_iter().zip(found).collect()
     }
 
-    fn describe(&self, handle: &Handle, seen: Seen, connections: Connections) -> Container {
-        let Seen { record, state, execs } = seen;
-        let Connections { endpoints, ports, sandbox } = connections;
+    fn describe(&self, handle: &ContainerHandle, seen: ContainerView, connections: NetworkConnections) -> Container {
+        let ContainerView { record, state, execs } = seen;
+        let NetworkConnections { endpoints, ports, sandbox } = connections;
         Container {
             id: handle.id.clone(),
             name: record.name.clone(),
@@ -58,26 +61,30 @@ impl Inner {
             image_id: record.image_id.clone(),
             effective: record.effective.clone(),
             state,
-            mounts: mounts::points(self, &record),
+            mounts: mounts::mount_points(self, &record),
             sandbox: sandbox.filter(|_| !endpoints.is_empty()),
             endpoints,
             ports,
             paths: handle.paths(),
             execs,
             platform: record.platform.clone(),
-            selinux: self.selinux.shown(record.selinux.as_ref(), &record.spec.security.selinux),
+            selinux: self.selinux.displayed_labels(record.selinux.as_ref(), &record.spec.security.selinux),
         }
     }
 
-    pub(crate) async fn list(&self, options: &ListOptions) -> Vec<Container> {
+    pub(crate) async fn list(&self, options: &ContainerListOptions) -> Vec<Container> {
         self.summaries(options, |container| container).await
     }
 
-    pub(crate) async fn summaries<T>(&self, options: &ListOptions, summary: impl Fn(Container) -> T) -> Vec<T> {
+    pub(crate) async fn summaries<T>(
+        &self,
+        options: &ContainerListOptions,
+        summary: impl Fn(Container) -> T,
+    ) -> Vec<T> {
         let mut listed = Vec::new();
         for handle in self.registry.all() {
-            let seen = Seen::of(&handle);
-            let shown = options.all || seen.state.status.is_up() || seen.state.status == Status::Restarting;
+            let seen = ContainerView::of(&handle);
+            let shown = options.all || seen.state.status.is_up() || seen.state.status == ContainerStatus::Restarting;
             if shown && options.labels.iter().all(|label| seen.record.effective.has_label(label)) {
                 listed.push((handle, seen));
             }
@@ -85,7 +92,7 @@ impl Inner {
         listed.sort_by(|(a, one), (b, two)| two.record.created.cmp(&one.record.created).then_with(|| a.id.cmp(&b.id)));
         let running = listed.iter().filter(|(_, seen)| seen.state.status.is_up());
         let mut connections = self.connections(running.map(|(handle, _)| handle.id.to_string()).collect()).await;
-        let describe = |(handle, seen): (Arc<Handle>, Seen)| {
+        let describe = |(handle, seen): (Arc<ContainerHandle>, ContainerView)| {
             let connections = connections.remove(handle.id.as_str()).unwrap_or_default();
             summary(self.describe(&handle, seen, connections))
         };
@@ -95,17 +102,17 @@ impl Inner {
     pub(crate) async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {
         let handle = self.registry.find(name)?;
         let exits = handle.cell().exits;
-        let found = handle.until(|cell| {
+        let found = handle.wait_until(|cell| {
             let done = match condition {
                 // Includes the end of a run that is followed by a restart, as in Docker.
                 WaitCondition::NotRunning => {
-                    !cell.state.status.is_up() && cell.state.status != Status::Restarting || cell.exits > exits
+                    !cell.state.status.is_up() && cell.state.status != ContainerStatus::Restarting || cell.exits > exits
                 }
                 WaitCondition::NextExit => cell.exits > exits || cell.removed,
-                WaitCondition::Removed => cell.gone || cell.state.status == Status::Dead,
+                WaitCondition::Removed => cell.gone || cell.state.status == ContainerStatus::Dead,
             };
             // A caller that waits for the removal only learns of what prevents that, not of an earlier failed start.
-            let removed = condition == WaitCondition::Removed && cell.state.status != Status::Dead;
+            let removed = condition == WaitCondition::Removed && cell.state.status != ContainerStatus::Dead;
             let error = if removed { String::new() } else { cell.state.error.clone() };
             // The container was removed while the caller waited for something else.
             (done || cell.gone).then(|| WaitResult { exit_code: cell.state.exit_code.unwrap_or(0), error })
@@ -113,7 +120,7 @@ impl Inner {
         Ok(found.await)
     }
 
-    pub(crate) async fn stats(&self, name: &str) -> Result<Option<Stats>> {
+    pub(crate) async fn stats(&self, name: &str) -> Result<Option<ContainerStats>> {
         let handle = self.registry.find(name)?;
         let (pid, record) = {
             let cell = handle.cell();
@@ -129,7 +136,7 @@ impl Inner {
         if handle.cell().state.pid != Some(pid) { Ok(None) } else { stats.map(Some) }
     }
 
-    pub(crate) async fn top(&self, name: &str, columns: &str) -> Result<Top> {
+    pub(crate) async fn top(&self, name: &str, columns: &str) -> Result<ProcessTable> {
         let handle = self.registry.find(name)?;
         let (status, pid) = (handle.status(), handle.cell().state.pid);
         let Some(pid) = pid.filter(|_| status.is_up()) else {
@@ -138,7 +145,7 @@ impl Inner {
         let path = self.cgroup_path(&handle.record());
         let list = move || -> std::result::Result<Vec<i32>, CgroupError> {
             let cgroup = Cgroup::open(&CgroupPath::new(path)?)?;
-            if cgroup.is_absent() { Ok(hoist_runtime::neighbours(pid)) } else { cgroup.procs() }
+            if cgroup.is_absent() { Ok(hoist_runtime::pids_in_same_namespace(pid)) } else { cgroup.procs() }
         };
         let pids = blocking(list).await?;
         let top = observe::top(&pids, columns, self.options.clock.now())?;

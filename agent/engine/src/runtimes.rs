@@ -5,21 +5,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_runtime::supervisor::OtherRuntime;
+use hoist_runtime::supervisor::ExternalOciRuntime;
 
 use crate::{EngineError, Result};
 
 /// The name of Hoist's own runtime.
-const OWN: &str = "hoist";
+const BUILTIN_RUNTIME: &str = "hoist";
 /// The name of Docker's default runtime; it means Hoist's own where no such program is installed.
-const DOCKERS: &str = "runc";
+const DOCKER_DEFAULT_RUNTIME: &str = "runc";
 /// The name of NVIDIA's runtime, with which its guides start containers that use GPUs. It usually means Hoist's own,
 /// which provides the GPUs that the image's variables request (`lifecycle/devices.rs`).
-pub(crate) const NVIDIA: &str = "nvidia";
+pub(crate) const NVIDIA_RUNTIME: &str = "nvidia";
 /// Runtimes that need no settings if they are installed.
-const USUAL: [&str; 2] = ["crun", "runc"];
+const AUTODETECTED_RUNTIMES: [&str; 2] = ["crun", "runc"];
 /// Directories with programs for administrators, in case the daemon's `PATH` lacks them.
-const MORE_PLACES: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+const SBIN_DIRS: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
 
 /// An OCI runtime from the settings, besides Hoist's own.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,22 +32,22 @@ pub struct OciRuntime {
 
 /// The runtimes that containers can request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Runtimes {
+pub struct OciRuntimes {
     /// The runtimes from the settings, by name.
     pub others: BTreeMap<String, OciRuntime>,
     /// The runtime of containers that name none; `None` is Hoist's own.
     pub default: Option<String>,
 }
 
-impl Runtimes {
+impl OciRuntimes {
     /// Checks the settings.
     ///
     /// # Errors
     /// `InvalidParameter` for a reserved name, a runtime without a program, or an unknown default.
     pub fn check(&self) -> Result<()> {
         let refuse = |why: String| Err(EngineError::InvalidParameter(why));
-        if self.others.contains_key(OWN) {
-            return refuse(format!("runtime name {OWN:?} is reserved"));
+        if self.others.contains_key(BUILTIN_RUNTIME) {
+            return refuse(format!("runtime name {BUILTIN_RUNTIME:?} is reserved"));
         }
         if let Some(name) =
             self.others.iter().find(|(_, other)| other.path.as_os_str().is_empty()).map(|(name, _)| name)
@@ -62,23 +62,23 @@ impl Runtimes {
     /// Returns the runtime of containers that name none.
     #[must_use]
     pub fn default_name(&self) -> &str {
-        self.default.as_deref().filter(|name| !name.is_empty()).unwrap_or(OWN)
+        self.default.as_deref().filter(|name| !name.is_empty()).unwrap_or(BUILTIN_RUNTIME)
     }
 
     /// Returns all runtimes that can be requested now, with their programs and arguments.
     #[must_use]
     pub fn list(&self) -> BTreeMap<String, OciRuntime> {
-        let installed = USUAL.into_iter().filter_map(|name| {
-            let path = look_for(Path::new(name))?;
+        let installed = AUTODETECTED_RUNTIMES.into_iter().filter_map(|name| {
+            let path = find_executable(Path::new(name))?;
             Some((name.to_owned(), OciRuntime { path, args: Vec::new() }))
         });
         let mut all: BTreeMap<String, OciRuntime> = installed.collect();
-        let own = OciRuntime { path: OWN.into(), args: vec!["oci".into()] };
+        let own = OciRuntime { path: BUILTIN_RUNTIME.into(), args: vec!["oci".into()] };
         if ["/proc/driver/nvidia/version", "/dev/dxg"].iter().any(|path| Path::new(path).exists()) {
-            all.insert(NVIDIA.into(), own.clone());
+            all.insert(NVIDIA_RUNTIME.into(), own.clone());
         }
         all.extend(self.others.clone());
-        all.insert(OWN.into(), own);
+        all.insert(BUILTIN_RUNTIME.into(), own);
         all
     }
 
@@ -86,26 +86,27 @@ impl Runtimes {
     ///
     /// # Errors
     /// `InvalidParameter` if the name is unknown or the program is missing.
-    pub(crate) fn find(&self, name: &str) -> Result<Option<OtherRuntime>> {
-        if name == OWN {
+    pub(crate) fn find(&self, name: &str) -> Result<Option<ExternalOciRuntime>> {
+        if name == BUILTIN_RUNTIME {
             return Ok(None);
         }
         let known = self.others.get(name).cloned();
-        if name == NVIDIA && known.as_ref().is_none_or(|other| look_for(&other.path).is_none()) {
+        if name == NVIDIA_RUNTIME && known.as_ref().is_none_or(|other| find_executable(&other.path).is_none()) {
             // Settings that were written for Docker may name NVIDIA's program, which is not needed here.
             return Ok(None);
         }
-        let usual = || USUAL.contains(&name).then(|| OciRuntime { path: name.into(), args: Vec::new() });
+        let usual =
+            || AUTODETECTED_RUNTIMES.contains(&name).then(|| OciRuntime { path: name.into(), args: Vec::new() });
         let Some(other) = known.or_else(usual) else {
             let names = self.list().into_keys().collect::<Vec<_>>().join(", ");
             return Err(EngineError::InvalidParameter(format!(
                 "unknown or invalid runtime name: {name} (this daemon knows {names})"
             )));
         };
-        match look_for(&other.path) {
-            Some(program) => Ok(Some(OtherRuntime { program, args: other.args })),
+        match find_executable(&other.path) {
+            Some(program) => Ok(Some(ExternalOciRuntime { program, args: other.args })),
             // Docker's clients know the default runtime by this name.
-            None if name == DOCKERS && !self.others.contains_key(name) => Ok(None),
+            None if name == DOCKER_DEFAULT_RUNTIME && !self.others.contains_key(name) => Ok(None),
             None => Err(EngineError::InvalidParameter(format!(
                 "runtime {name:?} cannot be used: program {} not found",
                 other.path.display()
@@ -115,7 +116,7 @@ impl Runtimes {
 }
 
 /// Returns the absolute path of an executable, which is given by path or by name.
-fn look_for(program: &Path) -> Option<PathBuf> {
+fn find_executable(program: &Path) -> Option<PathBuf> {
     let executable = |path: &Path| {
         use std::os::unix::fs::PermissionsExt;
         std::fs::metadata(path).is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
@@ -124,7 +125,7 @@ fn look_for(program: &Path) -> Option<PathBuf> {
         return std::path::absolute(program).ok().filter(|path| executable(path));
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let places = std::env::split_paths(&path).chain(MORE_PLACES.map(PathBuf::from));
+    let places = std::env::split_paths(&path).chain(SBIN_DIRS.map(PathBuf::from));
     places.filter(|place| place.is_absolute()).map(|place| place.join(program)).find(|path| executable(path))
 }
 
@@ -132,13 +133,13 @@ fn look_for(program: &Path) -> Option<PathBuf> {
 mod tests {
     use super::*;
 
-    fn with(name: &str, path: &str, default: Option<&str>) -> Runtimes {
+    fn with(name: &str, path: &str, default: Option<&str>) -> OciRuntimes {
         let other = OciRuntime { path: path.into(), args: vec!["--x".into()] };
-        Runtimes { others: [(name.to_owned(), other)].into(), default: default.map(str::to_owned) }
+        OciRuntimes { others: [(name.to_owned(), other)].into(), default: default.map(str::to_owned) }
     }
 
     #[test]
-    fn names_become_programs() {
+    fn runtime_names_resolve_to_executables() {
         let known = with("mine", "/bin/sh", Some("mine"));
         known.check().unwrap();
         assert_eq!(known.default_name(), "mine");
@@ -155,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_make_no_sense_are_refused() {
+    fn invalid_runtime_settings_are_rejected() {
         for (runtimes, word) in [
             (with("hoist", "/bin/sh", None), "reserved"),
             (with("mine", "", None), "no path"),
@@ -164,7 +165,7 @@ mod tests {
             let said = runtimes.check().unwrap_err().to_string();
             assert!(said.contains(word), "{said}");
         }
-        Runtimes::default().check().unwrap();
+        OciRuntimes::default().check().unwrap();
         let missing = with("mine", "/no/such", Some("mine"));
         missing.check().unwrap();
         assert!(missing.find("mine").unwrap_err().to_string().contains("/no/such"));

@@ -8,18 +8,18 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use hoist_proto::id::ContainerId;
 use nix::mount::{MntFlags, MsFlags};
 
-const TMPFS: u64 = 0x0102_1994;
-const RAMFS: u64 = 0x8584_58f6;
+const TMPFS_MAGIC: u64 = 0x0102_1994;
+const RAMFS_MAGIC: u64 = 0x8584_58f6;
 
 /// A directory for each container, below the run root; if that is on a disk, on a tmpfs mounted there.
-pub(crate) struct Secrets {
+pub(crate) struct SecretDirs {
     root: PathBuf,
     /// Held while the root is examined and its tmpfs mounted or unmounted. Otherwise two calls that both find no tmpfs
     /// would mount two, and the second would hide the contents of the first.
     mounting: Mutex<()>,
 }
 
-impl Secrets {
+impl SecretDirs {
     pub(crate) fn new(run_root: &Path) -> Self {
         Self { root: run_root.join("secrets"), mounting: Mutex::new(()) }
     }
@@ -34,12 +34,12 @@ impl Secrets {
     }
 
     /// Creates a container's directory.
-    pub(crate) fn make(&self, id: &ContainerId) -> io::Result<PathBuf> {
+    pub(crate) fn create_dir(&self, id: &ContainerId) -> io::Result<PathBuf> {
         let _mounting = self.mounting();
         fs_err::create_dir_all(&self.root)?;
         fs_err::set_permissions(&self.root, std::fs::Permissions::from_mode(0o700))?;
         let kind = rustix::fs::statfs(&self.root)?.f_type;
-        if !matches!(kind as u64 & 0xffff_ffff, TMPFS | RAMFS) {
+        if !matches!(kind as u64 & 0xffff_ffff, TMPFS_MAGIC | RAMFS_MAGIC) {
             let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
             nix::mount::mount(Some("tmpfs"), &self.root, Some("tmpfs"), flags, Some("mode=0700"))?;
         }
@@ -69,18 +69,18 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; tests/run runs it"]
-    fn the_first_may_come_at_once() {
+    fn concurrent_first_uses_mount_one_tmpfs() {
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS).unwrap();
         nix::mount::mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
             .unwrap();
         for _ in 0..50 {
             let dir = tempfile::tempdir_in("/var/tmp").unwrap();
-            let (secrets, together) = (Secrets::new(dir.path()), Barrier::new(4));
+            let (secrets, together) = (SecretDirs::new(dir.path()), Barrier::new(4));
             std::thread::scope(|scope| {
                 for _ in 0..4 {
                     scope.spawn(|| {
                         together.wait();
-                        let place = secrets.make(&ContainerId::random()).unwrap();
+                        let place = secrets.create_dir(&ContainerId::random()).unwrap();
                         std::fs::write(place.join("key"), "hidden").unwrap();
                     });
                 }

@@ -28,32 +28,32 @@ pub enum StreamKind {
 
 /// A piece of output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chunk {
+pub struct OutputChunk {
     pub stream: StreamKind,
     pub data: Bytes,
 }
 
 /// A caller's connection to a process. Dropping it detaches.
 #[derive(Debug)]
-pub struct Attached {
+pub struct AttachedStreams {
     /// The process's output. For a container, it includes everything written since `attach`, even if that was called
     /// before the start.
-    pub output: Output,
+    pub output: ProcessOutput,
     /// The process's input.
-    pub input: Input,
+    pub input: ContainerStdin,
     /// Whether the process has a terminal (in that case, all output is `Stdout`).
     pub tty: bool,
 }
 
 /// A process's output.
 #[derive(Debug)]
-pub struct Output {
-    source: Source,
+pub struct ProcessOutput {
+    source: OutputSource,
     buffer: BytesMut,
 }
 
 #[derive(Debug)]
-enum Source {
+enum OutputSource {
     /// An attach stream of a supervisor.
     Frames(OwnedReadHalf),
     /// The process's own pipes.
@@ -64,18 +64,18 @@ enum Source {
     Terminal(std::sync::Arc<AsyncFd<OwnedFd>>),
 }
 
-const READ: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-impl Output {
+impl ProcessOutput {
     /// Returns the next piece of output, or `None` once the process has closed its output or ended.
     ///
     /// # Errors
     /// If the connection to the supervisor breaks.
     #[hoist_toolbox::boxed]
-    pub async fn next(&mut self) -> Result<Option<Chunk>> {
-        self.buffer.reserve(READ);
+    pub async fn next(&mut self) -> Result<Option<OutputChunk>> {
+        self.buffer.reserve(READ_BUFFER_BYTES);
         match &mut self.source {
-            Source::Frames(stream) => loop {
+            OutputSource::Frames(stream) => loop {
                 if let Some(chunk) = take_frame(&mut self.buffer)? {
                     return Ok(Some(chunk));
                 }
@@ -83,14 +83,14 @@ impl Output {
                     return Ok(None);
                 }
             },
-            Source::Pipes { stdout, stderr } => loop {
+            OutputSource::Pipes { stdout, stderr } => loop {
                 let mut err = BytesMut::new();
                 let (stream, count) = match (stdout.as_mut(), stderr.as_mut()) {
                     (None, None) => return Ok(None),
                     (Some(out), None) => (StreamKind::Stdout, out.read_buf(&mut self.buffer).await?),
                     (None, Some(err)) => (StreamKind::Stderr, err.read_buf(&mut self.buffer).await?),
                     (Some(out), Some(other)) => {
-                        err.reserve(READ);
+                        err.reserve(READ_BUFFER_BYTES);
                         tokio::select! {
                             count = out.read_buf(&mut self.buffer) => (StreamKind::Stdout, count?),
                             count = other.read_buf(&mut err) => {
@@ -102,21 +102,21 @@ impl Output {
                     }
                 };
                 if count > 0 {
-                    return Ok(Some(Chunk { stream, data: self.buffer.split().freeze() }));
+                    return Ok(Some(OutputChunk { stream, data: self.buffer.split().freeze() }));
                 }
                 match stream {
                     StreamKind::Stdout => *stdout = None,
                     StreamKind::Stderr => *stderr = None,
                 }
             },
-            Source::Terminal(terminal) => {
+            OutputSource::Terminal(terminal) => {
                 let mut buffer = vec![0; 16 << 10];
                 loop {
                     let mut ready = terminal.readable().await?;
                     match ready.try_io(|fd| Ok(rustix::io::read(fd, buffer.as_mut_slice())?)) {
                         Ok(Ok(count)) if count > 0 => {
                             buffer.truncate(count);
-                            return Ok(Some(Chunk { stream: StreamKind::Stdout, data: buffer.into() }));
+                            return Ok(Some(OutputChunk { stream: StreamKind::Stdout, data: buffer.into() }));
                         }
                         // A terminal returns EIO once its last process has exited.
                         Ok(_) => return Ok(None),
@@ -128,36 +128,36 @@ impl Output {
     }
 }
 
-fn take_frame(buffer: &mut BytesMut) -> io::Result<Option<Chunk>> {
+fn take_frame(buffer: &mut BytesMut) -> io::Result<Option<OutputChunk>> {
     let Some((kind, length)) = frame::parse(buffer) else { return Ok(None) };
     let stream = match kind {
         frame::STDOUT => StreamKind::Stdout,
         frame::STDERR => StreamKind::Stderr,
         _ => return Err(io::Error::other("unexpected data from the container's supervisor")),
     };
-    if buffer.len() < frame::HEADER + length {
-        buffer.reserve(frame::HEADER + length - buffer.len());
+    if buffer.len() < frame::FRAME_HEADER_LEN + length {
+        buffer.reserve(frame::FRAME_HEADER_LEN + length - buffer.len());
         return Ok(None);
     }
-    buffer.advance(frame::HEADER);
-    Ok(Some(Chunk { stream, data: buffer.split_to(length).freeze() }))
+    buffer.advance(frame::FRAME_HEADER_LEN);
+    Ok(Some(OutputChunk { stream, data: buffer.split_to(length).freeze() }))
 }
 
 /// A process's input. Does nothing if stdin is not open or was not requested.
 #[derive(Debug)]
-pub struct Input {
-    sink: Sink,
+pub struct ContainerStdin {
+    sink: StdinSink,
 }
 
 #[derive(Debug)]
-enum Sink {
+enum StdinSink {
     Closed,
     Frames { stream: OwnedWriteHalf, wanted: bool },
     Pipe(pipe::Sender),
     Terminal(std::sync::Arc<AsyncFd<OwnedFd>>),
 }
 
-impl Input {
+impl ContainerStdin {
     /// Writes bytes to the process; waits while it does not read.
     ///
     /// # Errors
@@ -165,15 +165,15 @@ impl Input {
     #[hoist_toolbox::boxed]
     pub async fn write(&mut self, data: &[u8]) -> Result<()> {
         match &mut self.sink {
-            Sink::Closed | Sink::Frames { wanted: false, .. } => {}
-            Sink::Frames { stream, .. } => {
-                for piece in data.chunks(frame::MAX) {
+            StdinSink::Closed | StdinSink::Frames { wanted: false, .. } => {}
+            StdinSink::Frames { stream, .. } => {
+                for piece in data.chunks(frame::MAX_FRAME_BYTES) {
                     stream.write_all(&frame::header(frame::STDIN, piece.len())).await?;
                     stream.write_all(piece).await?;
                 }
             }
-            Sink::Pipe(pipe) => pipe.write_all(data).await?,
-            Sink::Terminal(terminal) => {
+            StdinSink::Pipe(pipe) => pipe.write_all(data).await?,
+            StdinSink::Terminal(terminal) => {
                 let mut rest = data;
                 while !rest.is_empty() {
                     let mut ready = terminal.writable().await?;
@@ -193,26 +193,26 @@ impl Input {
     #[hoist_toolbox::boxed]
     pub async fn close(&mut self) -> Result<()> {
         match &mut self.sink {
-            Sink::Frames { stream, wanted } => {
+            StdinSink::Frames { stream, wanted } => {
                 if std::mem::take(wanted) {
                     stream.write_all(&frame::header(frame::STDIN, 0)).await?;
                 }
             }
-            Sink::Pipe(_) => self.sink = Sink::Closed,
+            StdinSink::Pipe(_) => self.sink = StdinSink::Closed,
             // On a terminal, only the user can end the input, by typing the character for it.
-            Sink::Closed | Sink::Terminal(_) => {}
+            StdinSink::Closed | StdinSink::Terminal(_) => {}
         }
         Ok(())
     }
 }
 
-impl Attached {
+impl AttachedStreams {
     /// Connects through a supervisor's attach stream.
-    pub(crate) fn over(stream: UnixStream, stdin: bool, tty: bool) -> Self {
+    pub(crate) fn from_supervisor(stream: UnixStream, stdin: bool, tty: bool) -> Self {
         let (read, write) = stream.into_split();
         Self {
-            output: Output { source: Source::Frames(read), buffer: BytesMut::new() },
-            input: Input { sink: Sink::Frames { stream: write, wanted: stdin } },
+            output: ProcessOutput { source: OutputSource::Frames(read), buffer: BytesMut::new() },
+            input: ContainerStdin { sink: StdinSink::Frames { stream: write, wanted: stdin } },
             tty,
         }
     }
@@ -220,16 +220,20 @@ impl Attached {
     /// Connects to the process's own pipes.
     pub(crate) fn pipes(stdin: Option<OwnedFd>, stdout: Option<OwnedFd>, stderr: Option<OwnedFd>) -> io::Result<Self> {
         let receive = |fd: Option<OwnedFd>| fd.map(pipe::Receiver::from_owned_fd).transpose();
-        let source = Source::Pipes { stdout: receive(stdout)?, stderr: receive(stderr)? };
-        let sink = stdin.map(pipe::Sender::from_owned_fd).transpose()?.map_or(Sink::Closed, Sink::Pipe);
-        Ok(Self { output: Output { source, buffer: BytesMut::new() }, input: Input { sink }, tty: false })
+        let source = OutputSource::Pipes { stdout: receive(stdout)?, stderr: receive(stderr)? };
+        let sink = stdin.map(pipe::Sender::from_owned_fd).transpose()?.map_or(StdinSink::Closed, StdinSink::Pipe);
+        Ok(Self {
+            output: ProcessOutput { source, buffer: BytesMut::new() },
+            input: ContainerStdin { sink },
+            tty: false,
+        })
     }
 
     /// Connects to the master of the process's terminal.
     pub(crate) fn terminal(terminal: std::sync::Arc<AsyncFd<OwnedFd>>) -> Self {
         Self {
-            output: Output { source: Source::Terminal(terminal.clone()), buffer: BytesMut::new() },
-            input: Input { sink: Sink::Terminal(terminal) },
+            output: ProcessOutput { source: OutputSource::Terminal(terminal.clone()), buffer: BytesMut::new() },
+            input: ContainerStdin { sink: StdinSink::Terminal(terminal) },
             tty: true,
         }
     }

@@ -9,14 +9,14 @@ use std::{
 use futures_util::future::BoxFuture;
 
 /// A provider of networks that span machines, implemented by the node's agent.
-pub trait WideNetworks: fmt::Debug + Send + Sync {
+pub trait ClusterNetworkProvider: fmt::Debug + Send + Sync {
     /// Creates the cluster network on this machine, if users may connect containers to it. Returns false if the cluster
     /// has no such network. The error is a message for users.
     fn provide(&self, network: &str) -> BoxFuture<'_, Result<bool, String>>;
 
     /// Returns addresses for a container that joins such a network; none if the cluster has already assigned them. The
     /// error is a message for users.
-    fn join(&self, asked: Joining) -> BoxFuture<'_, Result<Vec<IpAddr>, String>>;
+    fn join(&self, asked: NetworkJoinRequest) -> BoxFuture<'_, Result<Vec<IpAddr>, String>>;
 
     /// Reports that a container has left one such network, or all of them.
     fn leave(&self, container: &str, network: Option<&str>);
@@ -24,7 +24,7 @@ pub trait WideNetworks: fmt::Debug + Send + Sync {
 
 /// A container that joins a network.
 #[derive(Debug, Clone)]
-pub struct Joining {
+pub struct NetworkJoinRequest {
     /// The network's name.
     pub network: String,
     pub container: String,

@@ -15,15 +15,15 @@ fn main() -> std::process::ExitCode {
     run_tests(
         &[
             (
-                "unusable_criu_is_reported_and_the_container_runs_on",
-                unusable_criu_is_reported_and_the_container_runs_on,
+                "unusable_criu_is_reported_and_the_container_keeps_running",
+                unusable_criu_is_reported_and_the_container_keeps_running,
             ),
             ("invalid_requests_are_refused", invalid_requests_are_refused),
         ],
         &[
-            ("a_counter_goes_on_where_it_was", a_counter_goes_on_where_it_was),
-            ("mounts_networks_and_limits_come_back", mounts_networks_and_limits_come_back),
-            ("another_container_goes_on_with_the_files", another_container_goes_on_with_the_files),
+            ("restored_process_resumes_its_state", restored_process_resumes_its_state),
+            ("restore_keeps_mounts_networks_and_limits", restore_keeps_mounts_networks_and_limits),
+            ("checkpoint_restores_into_another_container", checkpoint_restores_into_another_container),
             ("failed_dump_or_restore_leaves_the_container_usable", failed_dump_or_restore_leaves_the_container_usable),
         ],
     )
@@ -45,14 +45,14 @@ fn break_criu() {
 }
 
 /// Counts until it is told to stop.
-const COUNTER: &str = "i=0; while true; do i=$((i+1)); echo $i; [ -e /ctl/stop ] && exit 7; sleep 0.05; done";
+const COUNTER_SCRIPT: &str = "i=0; while true; do i=$((i+1)); echo $i; [ -e /ctl/stop ] && exit 7; sleep 0.05; done";
 
-fn counter(m: &Machine, name: &str) -> ContainerSpec {
-    ContainerSpec { name: name.into(), mounts: vec![control(m, name)], ..spec(COUNTER) }
+fn counter(m: &EngineTestHost, name: &str) -> ContainerSpec {
+    ContainerSpec { name: name.into(), mounts: vec![control(m, name)], ..spec(COUNTER_SCRIPT) }
 }
 
 /// Returns a mount through which a test communicates with its container.
-fn control(m: &Machine, name: &str) -> Mount {
+fn control(m: &EngineTestHost, name: &str) -> Mount {
     Mount {
         kind: MountKind::Bind,
         target: "/ctl".into(),
@@ -80,12 +80,12 @@ async fn more_lines(engine: &Engine, id: &str) -> Vec<String> {
         if now.len() >= before + 3 {
             return now;
         }
-        assert!(engine.inspect(id).await.unwrap().state.status == Status::Running, "it has ended: {now:?}");
+        assert!(engine.inspect(id).await.unwrap().state.status == ContainerStatus::Running, "it has ended: {now:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-async fn status(engine: &Engine, id: &str) -> Status {
+async fn status(engine: &Engine, id: &str) -> ContainerStatus {
     engine.inspect(id).await.unwrap().state.status
 }
 
@@ -100,7 +100,7 @@ fn counts(lines: &[String]) {
     }
 }
 
-fn unusable_criu_is_reported_and_the_container_runs_on() {
+fn unusable_criu_is_reported_and_the_container_keeps_running() {
     machine(|m| async move {
         break_criu();
         let engine = m.engine().await;
@@ -114,7 +114,7 @@ fn unusable_criu_is_reported_and_the_container_runs_on() {
     });
 }
 
-fn a_counter_goes_on_where_it_was() {
+fn restored_process_resumes_its_state() {
     machine(|m| async move {
         prepare_for_criu();
         let engine = m.engine().await;
@@ -122,7 +122,7 @@ fn a_counter_goes_on_where_it_was() {
             started(&engine, ContainerSpec { restart: RestartPolicy::UnlessStopped, ..counter(&m, "counter") }).await;
         more_lines(&engine, &id).await;
         engine.checkpoint(&id, options("one")).await.unwrap();
-        assert_eq!(status(&engine, &id).await, Status::Exited, "the restart policy leaves it");
+        assert_eq!(status(&engine, &id).await, ContainerStatus::Exited, "the restart policy leaves it");
         assert_eq!(engine.checkpoints(&id, None).await.unwrap(), ["one"]);
         let at = lines(&engine, &id).await.len();
         // A restarted daemon knows the checkpoint too.
@@ -137,7 +137,7 @@ fn a_counter_goes_on_where_it_was() {
         engine.close().await;
         drop(engine);
         let engine = m.engine().await;
-        assert_eq!(status(&engine, &id).await, Status::Running);
+        assert_eq!(status(&engine, &id).await, ContainerStatus::Running);
         assert_eq!(exec(&engine, &id, "echo inside").await, (0, "inside\n".into()));
         // A checkpoint after which the container continues, and which is restored later.
         let dir = m.root().join("kept");
@@ -147,7 +147,7 @@ fn a_counter_goes_on_where_it_was() {
         assert!(error.contains("checkpoint with name two already exists"), "{error}");
         let at_two = more_lines(&engine, &id).await.len();
         engine
-            .stop(&id, StopOptions { timeout: Some(Timeout::After(Duration::ZERO)), ..StopOptions::default() })
+            .stop(&id, StopOptions { timeout: Some(StopTimeout::After(Duration::ZERO)), ..StopOptions::default() })
             .await
             .unwrap();
         let before = lines(&engine, &id).await.len();
@@ -165,18 +165,18 @@ fn a_counter_goes_on_where_it_was() {
         engine.remove_checkpoint(&id, "two", Some(&dir)).await.unwrap();
         let error = engine.restore(&id, "two", Some(&dir)).await.unwrap_err();
         assert!(matches!(error, EngineError::NoSuchCheckpoint { .. }), "{error}");
-        engine.remove(&id, RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(&id, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         clean(&m);
         engine.close().await;
     });
 }
 
-fn clean(m: &Machine) {
+fn clean(m: &EngineTestHost) {
     let traces = m.traces();
     assert!(traces.starts_with("containers [] run [] snapshots []") && traces.ends_with("cgroups 0"), "{traces}");
 }
 
-fn mounts_networks_and_limits_come_back() {
+fn restore_keeps_mounts_networks_and_limits() {
     machine(|m| async move {
         prepare_for_criu();
         let engine = m.engine().await;
@@ -214,13 +214,13 @@ fn mounts_networks_and_limits_come_back() {
         engine.checkpoint(&id, options("two")).await.unwrap();
         engine.restore(&id, "two", None).await.unwrap();
         counts(&more_lines(&engine, &id).await);
-        engine.remove(&id, RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(&id, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         clean(&m);
         engine.close().await;
     });
 }
 
-fn another_container_goes_on_with_the_files() {
+fn checkpoint_restores_into_another_container() {
     machine(|m| async move {
         prepare_for_criu();
         let engine = m.engine().await;
@@ -232,14 +232,14 @@ fn another_container_goes_on_with_the_files() {
         let dir = m.root().join("shared");
         let kept = CheckpointOptions { dir: Some(dir.clone()), ..options("job") };
         engine.checkpoint_with_files(&first, kept).await.unwrap();
-        engine.remove(&first, RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(&first, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         let second = engine.create(second).await.unwrap().id.to_string();
         engine.restore(&second, "job", Some(&dir)).await.unwrap();
         let lines = more_lines(&engine, &second).await;
         assert!(lines[0].parse::<usize>().unwrap() > last.min(2), "{lines:?}");
         let (code, files) = exec(&engine, &second, "test -e /data/seed || echo removed; head -n 1 /own").await;
         assert_eq!((code, files.as_str()), (0, "removed\n1\n"));
-        engine.remove(&second, RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(&second, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         clean(&m);
         engine.close().await;
     });
@@ -250,9 +250,9 @@ async fn refused(engine: &Engine, id: &str, options: CheckpointOptions, message:
     assert!(error.contains(message), "{error:?} has no {message:?}");
 }
 
-async fn remove_all(m: &Machine, engine: Engine) {
-    for container in engine.list(ListOptions { all: true, labels: Vec::new() }).await.unwrap() {
-        engine.remove(container.id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+async fn remove_all(m: &EngineTestHost, engine: Engine) {
+    for container in engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await.unwrap() {
+        engine.remove(container.id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
     }
     clean(m);
     engine.close().await;
@@ -287,7 +287,7 @@ fn failed_dump_or_restore_leaves_the_container_usable() {
         let terminal = ContainerSpec { tty: true, ..counter(&m, "terminal") };
         let terminal = started(&engine, terminal).await;
         refused(&engine, &terminal, options("one"), "has a terminal").await;
-        assert_eq!(status(&engine, &terminal).await, Status::Running);
+        assert_eq!(status(&engine, &terminal).await, ContainerStatus::Running);
         // CRIU itself refuses a deleted file that is larger than the limit.
         let large = spec(
             "exec 5<>/tmp/large; rm /tmp/large; dd if=/dev/zero bs=1M count=1 seek=300 >&5 2>/dev/null; \
@@ -308,7 +308,7 @@ fn failed_dump_or_restore_leaves_the_container_usable() {
         std::fs::write(&core, "").unwrap();
         let error = engine.restore(&id, "bad", None).await.unwrap_err().message();
         assert!(error.contains("it is damaged: core-"), "{error}");
-        assert_eq!(status(&engine, &id).await, Status::Exited);
+        assert_eq!(status(&engine, &id).await, ContainerStatus::Exited);
         assert_eq!(engine.inspect(&id).await.unwrap().state.error, error);
         engine.start(&id).await.unwrap();
         remove_all(&m, engine).await;

@@ -17,15 +17,15 @@ fn main() -> std::process::ExitCode {
     run_tests(
         &[
             ("nothing_is_lost_when_the_daemon_is_killed", nothing_is_lost_when_the_daemon_is_killed),
-            ("after_a_power_cut_all_is_clean", after_a_power_cut_all_is_clean),
-            ("what_runs_and_is_in_no_record_is_ended", what_runs_and_is_in_no_record_is_ended),
+            ("recovery_after_a_power_cut_leaves_no_resources", recovery_after_a_power_cut_leaves_no_resources),
+            ("processes_without_a_record_are_killed", processes_without_a_record_are_killed),
         ],
         &[],
     )
 }
 
 /// Starts `examples/host`, which is built together with this program.
-fn host(machine: &Machine) -> Child {
+fn host(machine: &EngineTestHost) -> Child {
     let own = std::env::current_exe().unwrap();
     let program: PathBuf = own.ancestors().nth(2).unwrap().join("examples/host");
     Command::new(program)
@@ -106,7 +106,7 @@ fn nothing_is_lost_when_the_daemon_is_killed() {
         }
         for number in 1..4 {
             let name = format!("writer{number}");
-            assert_eq!(engine.inspect(&name).await.unwrap().state.status, Status::Running);
+            assert_eq!(engine.inspect(&name).await.unwrap().state.status, ContainerStatus::Running);
             // The container may exit, and kill this command, before the command has finished.
             let code = exec(&engine, &name, "touch /ctl/stop").await.0;
             assert!(code == 0 || code == 137, "{code}");
@@ -120,8 +120,8 @@ fn nothing_is_lost_when_the_daemon_is_killed() {
             }
             assert_eq!(lines[last], format!("last {last}"));
         }
-        for container in engine.list(ListOptions { all: true, labels: Vec::new() }).await.unwrap() {
-            engine.remove(container.id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        for container in engine.list(ContainerListOptions { all: true, labels: Vec::new() }).await.unwrap() {
+            engine.remove(container.id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         }
         let traces = m.traces();
         assert!(
@@ -132,7 +132,7 @@ fn nothing_is_lost_when_the_daemon_is_killed() {
     });
 }
 
-fn after_a_power_cut_all_is_clean() {
+fn recovery_after_a_power_cut_leaves_no_resources() {
     machine(|m| async move {
         m.engine().await.close().await;
         let mut host = host(&m);
@@ -172,7 +172,7 @@ fn after_a_power_cut_all_is_clean() {
             .unwrap();
         let engine = m.engine().await;
         let names: Vec<String> = engine
-            .list(ListOptions { all: true, labels: Vec::new() })
+            .list(ContainerListOptions { all: true, labels: Vec::new() })
             .await
             .unwrap()
             .into_iter()
@@ -181,7 +181,7 @@ fn after_a_power_cut_all_is_clean() {
         assert!(names.contains(&"kept".to_owned()) && names.len() <= 2, "{names:?}");
         engine.start("kept").await.unwrap();
         for name in names {
-            engine.remove(&name, RemoveOptions { force: true, volumes: true }).await.unwrap();
+            engine.remove(&name, ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         }
         let traces = m.traces();
         assert!(
@@ -193,7 +193,7 @@ fn after_a_power_cut_all_is_clean() {
 }
 
 /// Covers the loss of the supervisor and of the container's state while its processes are frozen.
-fn what_runs_and_is_in_no_record_is_ended() {
+fn processes_without_a_record_are_killed() {
     machine(|m| async move {
         let engine = m.engine().await;
         engine.create(ContainerSpec { name: "lost".into(), ..spec("sleep 1000") }).await.unwrap();
@@ -211,9 +211,9 @@ fn what_runs_and_is_in_no_record_is_ended() {
         std::fs::remove_file(m.data().join("containers").join(lost.id.as_str()).join("state.json")).unwrap();
 
         let engine = m.engine().await;
-        assert_eq!(engine.inspect("lost").await.unwrap().state.status, Status::Created);
+        assert_eq!(engine.inspect("lost").await.unwrap().state.status, ContainerStatus::Created);
         assert_eq!(cgroup.procs().unwrap(), Vec::<i32>::new());
-        engine.remove("lost", RemoveOptions { force: false, volumes: true }).await.unwrap();
+        engine.remove("lost", ContainerRemoveOptions { force: false, volumes: true }).await.unwrap();
         assert!(m.traces().ends_with("cgroups 0"), "{}", m.traces());
         engine.close().await;
     });

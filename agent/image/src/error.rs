@@ -23,7 +23,7 @@ pub enum Error {
     /// Several images have IDs with this prefix.
     #[error("image id prefix {0:?} is ambiguous: it matches {1} images")]
     Ambiguous(String, usize),
-    /// The registry does not have this image, or only shows it to others.
+    /// The registry does not have this image, or hides it from this user.
     #[error("image not found: {reference}: {}", not_at(registry, *logged_in))]
     NotAtRegistry {
         /// The requested image.
@@ -88,7 +88,7 @@ pub enum Error {
         retry_after: Option<Duration>,
     },
     /// The registry's response is invalid.
-    #[error("unexpected answer from registry {registry}: {message}")]
+    #[error("unexpected response from registry {registry}: {message}")]
     Protocol {
         registry: String,
         /// The problem with the response.
@@ -273,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_path_is_named_once() {
+    fn io_error_mentions_the_path_once() {
         let error = Error::io("open", "/no/such/file", fs_err::File::open("/no/such/file").unwrap_err());
         let source = std::error::Error::source(&error).unwrap().to_string();
         assert_eq!(

@@ -5,9 +5,9 @@
 //! them, and the archives for `load`, `save`, `import` and `export`.
 //!
 //! It starts no containers and leaves no mounts behind, and it knows containers only by their ID. The public API is
-//! [`Images`]; [`unpack`] and [`archive`] are also useful alone, for copying into and out of containers.
+//! [`ImageStore`]; [`unpack`] and [`archive`] are also useful alone, for copying into and out of containers.
 //!
-//! Start reading at [`Images`], then `store` (the files on the disk) and `images/pull.rs` (how they get there).
+//! Start reading at [`ImageStore`], then `store` (the files on the disk) and `images/pull.rs` (how they get there).
 
 pub mod archive;
 mod blocking;
@@ -69,20 +69,20 @@ pub mod fuzz {
 
 pub use error::Error;
 pub use hoist_oci::{
-    Algorithm, AnyManifest, Attestation, Compression, ContainerConfig, Descriptor, Digest, DigestError, Hasher,
-    HealthConfig, History, ImageConfig, ImageId, Index, LayerForm, Manifest, Platform, PlatformError, RootFs,
-    media_type,
+    Algorithm, AnyManifest, Attestation, Compression, ContainerConfig, Descriptor, Digest, DigestError, DigestHasher,
+    HealthConfig, History, ImageConfig, ImageId, Index, LayerCompressionOptions, Manifest, Platform, PlatformError,
+    RootFs, media_type,
 };
-pub use hoist_proto::spec::{Credentials, PullPolicy};
+pub use hoist_proto::spec::{PullPolicy, RegistryCredentials};
 pub use images::{
-    BuildLayer, BuildOptions, BuiltLayer, CacheManifest, CachePlace, Change, ChangeKind, CommitOptions, ContainerUse,
-    HistoryEntry, Hold, Image, ImageSummary, Images, ImportOptions, IndexForm, IndexImage, LayerArchive, ListFilter,
-    LoadedImage, PeerBlob, PeerManifest, PruneOptions, PruneReport, PullOptions, PushOptions, Pushed, RemoveOptions,
-    Removed, SaveFormat, Snapshot, Variant,
+    BuildLayer, BuiltImageOptions, BuiltLayer, CacheLocation, CacheManifest, ChangeKind, CommitOptions, ContainerUse,
+    FileChange, HistoryEntry, Image, ImageLease, ImageListFilter, ImageRemoveOptions, ImageStore, ImageSummary,
+    ImportOptions, IndexFormat, IndexImage, LayerArchive, LoadedImage, PeerBlob, PeerManifest, PlatformVariant,
+    PruneOptions, PruneReport, PullOptions, PushOptions, PushedManifest, RemovedItem, SaveFormat, Snapshot,
 };
-pub use options::{Builtin, BuiltinImage, ImagePeer, Options, Proxies, RetryPolicy};
+pub use options::{BuiltinImage, BuiltinImageSource, ImagePeer, ImageStoreOptions, RegistryProxies, RetryPolicy};
 pub use pipeline::decompress;
-pub use progress::{Phase, Progress, PullEvent};
+pub use progress::{LayerPhase, PullEvent, TransferProgress};
 pub use reference::{Reference, ReferenceError};
-pub use registry::{Found, Remote, RemoteManifest, stored_credentials};
-pub use store::keep_apart;
+pub use registry::{RegistrySearchResult, RemoteManifest, RemoteRegistryClient, stored_credentials};
+pub use store::spread_subdirectories;

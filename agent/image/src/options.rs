@@ -10,7 +10,7 @@ use crate::reference::Reference;
 
 /// The settings of the image store.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct ImageStoreOptions {
     /// Registries (`host[:port]`, or networks in CIDR form) that may use plain HTTP, or TLS without checks. Loopback
     /// addresses are always included.
     pub insecure_registries: Vec<String>,
@@ -24,7 +24,7 @@ pub struct Options {
     pub max_downloads: usize,
     /// Maximum number of layers sent at once, in all pushes together.
     pub max_uploads: usize,
-    /// Maximum number of layers unpacked at once; 0 means one for each processor.
+    /// Maximum number of layers unpacked at once; 0 means one per CPU.
     pub max_unpacks: usize,
     /// Maximum number of attempts for a request or transfer. Received parts of a layer are kept, and the count restarts
     /// whenever more of it arrives.
@@ -34,14 +34,14 @@ pub struct Options {
     /// The value of the `User-Agent` header.
     pub user_agent: String,
     /// The proxies through which registries are reached.
-    pub proxies: Proxies,
-    /// The image that is compiled into the program.
-    pub builtin: Option<Builtin>,
+    pub proxies: RegistryProxies,
+    /// The image that is compiled into the binary.
+    pub builtin: Option<BuiltinImageSource>,
 }
 
 /// The proxies through which registries are reached; `None` means that the environment variable applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Proxies {
+pub struct RegistryProxies {
     /// Used for `http://`.
     pub http: Option<String>,
     /// Used for `https://`.
@@ -50,9 +50,9 @@ pub struct Proxies {
     pub none_for: Option<String>,
 }
 
-impl Default for Options {
-    fn default() -> Options {
-        Options {
+impl Default for ImageStoreOptions {
+    fn default() -> ImageStoreOptions {
+        ImageStoreOptions {
             insecure_registries: Vec::new(),
             certs_dirs: vec!["/etc/hoist/certs.d".into(), "/etc/docker/certs.d".into()],
             mirrors: Vec::new(),
@@ -63,7 +63,7 @@ impl Default for Options {
             max_attempts: 5,
             retry: RetryPolicy::default(),
             user_agent: concat!("hoist/", env!("CARGO_PKG_VERSION")).into(),
-            proxies: Proxies::default(),
+            proxies: RegistryProxies::default(),
             builtin: None,
         }
     }
@@ -106,27 +106,27 @@ impl Default for RetryPolicy {
 /// Another machine's store, reached through a local socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImagePeer {
-    /// The machine's name for users.
+    /// The machine's display name.
     pub name: String,
     pub socket: PathBuf,
 }
 
 /// The name of the built-in image, and the function that creates it.
 #[derive(Debug, Clone, Copy)]
-pub struct Builtin {
+pub struct BuiltinImageSource {
     /// Its name with its only tag, such as `hoist/hello:latest`.
     pub reference: &'static str,
     /// Creates the image; its layer is in memory only during that time.
     pub make: fn() -> Result<BuiltinImage, Error>,
 }
 
-impl Builtin {
+impl BuiltinImageSource {
     pub(crate) fn name(&self) -> Option<Reference> {
         Reference::parse(self.reference).ok()
     }
 }
 
-/// An image that is compiled into the program: one layer and a configuration.
+/// An image that is compiled into the binary: one layer and a configuration.
 #[derive(Debug, Clone)]
 pub struct BuiltinImage {
     /// Its name, such as `hoist/hello:latest`.

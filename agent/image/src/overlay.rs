@@ -1,4 +1,4 @@
-//! Detached overlay mounts: returns a descriptor of the merged tree, which ends when it is closed.
+//! Detached overlay mounts: returns a descriptor of the merged tree, which is unmounted when the descriptor is closed.
 
 use std::ffi::CString;
 use std::io;
@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, OpenTreeFlags};
 use rustix::thread::UnshareFlags;
@@ -14,7 +14,7 @@ use rustix::thread::UnshareFlags;
 use crate::error::Error;
 
 /// The directories to merge.
-pub(crate) struct Merge<'a> {
+pub(crate) struct OverlayDirs<'a> {
     /// Read-only directories, the topmost first; at least one.
     pub lower: &'a [PathBuf],
     /// The container's own directory and overlayfs' work directory, for a writable tree.
@@ -25,7 +25,7 @@ pub(crate) struct Merge<'a> {
 }
 
 /// Merges directories. `scratch` is an existing directory, on which nothing is visible afterwards.
-pub(crate) fn mount_detached(merge: &Merge<'_>, scratch: &Path) -> Result<OwnedFd, Error> {
+pub(crate) fn mount_detached(merge: &OverlayDirs<'_>, scratch: &Path) -> Result<OwnedFd, Error> {
     let fail = |e: io::Error| Error::io("mount the file tree below", scratch, e);
     match (merge.lower, merge.upper) {
         // Overlayfs needs two directories; a single one needs no merging.
@@ -47,7 +47,7 @@ pub(crate) fn mount_detached(merge: &Merge<'_>, scratch: &Path) -> Result<OwnedF
 
 /// Returns the mount options and the directory that their paths are relative to. Relative paths keep the options within
 /// a page.
-fn options(merge: &Merge<'_>) -> io::Result<(CString, PathBuf)> {
+fn options(merge: &OverlayDirs<'_>) -> io::Result<(CString, PathBuf)> {
     let all = merge.lower.iter().map(PathBuf::as_path).chain(merge.upper.into_iter().flat_map(|(u, w)| [u, w]));
     let mut base: Option<PathBuf> = None;
     for path in all {
@@ -80,13 +80,14 @@ fn options(merge: &Merge<'_>) -> io::Result<(CString, PathBuf)> {
         put("workdir", &[work]);
         // A renamed directory must be copied, because overlayfs' own marks for renames cannot be expressed in a layer. In a
         // user namespace there are none, and these options are refused.
-        let marks: &[u8] = if Ids::are_mapped() { b",index=off" } else { b",redirect_dir=off,metacopy=off,index=off" };
+        let marks: &[u8] =
+            if AvailableIds::are_mapped() { b",index=off" } else { b",redirect_dir=off,metacopy=off,index=off" };
         text.extend_from_slice(marks);
         if merge.volatile && can_be_volatile() {
             text.extend_from_slice(b",volatile");
         }
     }
-    if Ids::are_mapped() {
+    if AvailableIds::are_mapped() {
         text.extend_from_slice(b",userxattr");
     }
     Ok((CString::new(text)?, base))

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use fs_err as fs;
-use hoist_oci::{Algorithm, Digest, Hasher};
+use hoist_oci::{Algorithm, Digest, DigestHasher};
 
 use crate::tarball::TarError;
-use crate::unpack::{UnpackError, UnpackOptions, Unpacked, unpack};
+use crate::unpack::{UnpackError, UnpackOptions, UnpackSummary, unpack};
 
-const BUFFER: usize = 256 * 1024;
-const BUFFERS: usize = 8;
+const BUFFER_BYTES: usize = 256 * 1024;
+const BUFFER_COUNT: usize = 8;
 /// More than xz's highest preset needs; an archive that requires more is refused.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
 
@@ -65,7 +65,7 @@ fn decompress_boxed<'r>(mut reader: Box<dyn BufRead + Send + 'r>) -> io::Result<
     let mut start = Vec::new();
     reader.by_ref().take(6).read_to_end(&mut start)?;
     let compression = Compression::of(&start);
-    decoder(compression, Box::new(io::BufReader::with_capacity(BUFFER, io::Cursor::new(start).chain(reader))))
+    decoder(compression, Box::new(io::BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start).chain(reader))))
 }
 
 fn decoder<'r>(
@@ -83,7 +83,10 @@ fn decoder<'r>(
 }
 
 /// Unpacks a layer's blob into an empty directory; returns the digest of the uncompressed archive.
-pub(crate) fn unpack_layer(source: impl BufRead + Send, directory: &Path) -> Result<(Digest, Unpacked), UnpackError> {
+pub(crate) fn unpack_layer(
+    source: impl BufRead + Send,
+    directory: &Path,
+) -> Result<(Digest, UnpackSummary), UnpackError> {
     let root = fs::File::open(directory).map_err(|source| UnpackError::Io {
         action: "open",
         path: directory.display().to_string(),
@@ -91,12 +94,17 @@ pub(crate) fn unpack_layer(source: impl BufRead + Send, directory: &Path) -> Res
     })?;
     let options = UnpackOptions { whiteouts: true, ..UnpackOptions::default() };
     std::thread::scope(|scope| {
-        let (full, filled) = sync_channel::<io::Result<Vec<u8>>>(BUFFERS);
-        let (empty, emptied) = sync_channel::<Vec<u8>>(BUFFERS + 1);
+        let (full, filled) = sync_channel::<io::Result<Vec<u8>>>(BUFFER_COUNT);
+        let (empty, emptied) = sync_channel::<Vec<u8>>(BUFFER_COUNT + 1);
         let inflater = std::thread::Builder::new().name("inflate".into());
         inflater.spawn_scoped(scope, move || inflate(source, &full, &emptied)).map_err(TarError::Io)?;
-        let mut stream =
-            Inflated { filled, empty, buffer: Vec::new(), start: 0, hasher: Hasher::new(Algorithm::Sha256) };
+        let mut stream = DecompressedReader {
+            filled,
+            empty,
+            buffer: Vec::new(),
+            start: 0,
+            hasher: DigestHasher::new(Algorithm::Sha256),
+        };
         let unpacked = unpack(root.file().as_fd(), &mut stream, &options)?;
         Ok((stream.hasher.finish(), unpacked))
     })
@@ -112,14 +120,14 @@ fn inflate(source: impl BufRead + Send, full: &SyncSender<io::Result<Vec<u8>>>, 
     };
     loop {
         let mut buffer = emptied.try_recv().unwrap_or_default();
-        buffer.resize(BUFFER, 0);
+        buffer.resize(BUFFER_BYTES, 0);
         let mut length = 0;
         let result = loop {
             match reader.read(&mut buffer[length..]) {
                 Ok(0) => break Ok(true),
                 Ok(n) => {
                     length += n;
-                    if length == BUFFER {
+                    if length == BUFFER_BYTES {
                         break Ok(false);
                     }
                 }
@@ -144,15 +152,15 @@ fn inflate(source: impl BufRead + Send, full: &SyncSender<io::Result<Vec<u8>>>, 
 }
 
 /// The decompressed bytes, which are hashed as they are read.
-struct Inflated {
+struct DecompressedReader {
     filled: Receiver<io::Result<Vec<u8>>>,
     empty: SyncSender<Vec<u8>>,
     buffer: Vec<u8>,
     start: usize,
-    hasher: Hasher,
+    hasher: DigestHasher,
 }
 
-impl BufRead for Inflated {
+impl BufRead for DecompressedReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         if self.start == self.buffer.len() {
             let used = std::mem::take(&mut self.buffer);
@@ -174,7 +182,7 @@ impl BufRead for Inflated {
     }
 }
 
-impl Read for Inflated {
+impl Read for DecompressedReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let available = self.fill_buf()?;
         let n = available.len().min(out.len());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// The state of one layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Phase {
+pub enum LayerPhase {
     /// Pull: the layer is needed.
     PullingFsLayer,
     /// The layer waits for a free download slot.
@@ -38,25 +38,25 @@ pub enum Phase {
     LoadingLayer,
 }
 
-impl fmt::Display for Phase {
+impl fmt::Display for LayerPhase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Phase::Retrying(1) => return f.write_str("Retrying in 1 second"),
-            Phase::Retrying(seconds) => return write!(f, "Retrying in {seconds} seconds"),
-            Phase::PullingFsLayer => "Pulling fs layer",
-            Phase::Waiting => "Waiting",
-            Phase::Downloading => "Downloading",
-            Phase::VerifyingChecksum => "Verifying Checksum",
-            Phase::DownloadComplete => "Download complete",
-            Phase::Extracting => "Extracting",
-            Phase::PullComplete => "Pull complete",
-            Phase::AlreadyExists => "Already exists",
-            Phase::Preparing => "Preparing",
-            Phase::Pushing => "Pushing",
-            Phase::Pushed => "Pushed",
-            Phase::LayerAlreadyExists => "Layer already exists",
-            Phase::Mounted => "Mounted",
-            Phase::LoadingLayer => "Loading layer",
+            LayerPhase::Retrying(1) => return f.write_str("Retrying in 1 second"),
+            LayerPhase::Retrying(seconds) => return write!(f, "Retrying in {seconds} seconds"),
+            LayerPhase::PullingFsLayer => "Pulling fs layer",
+            LayerPhase::Waiting => "Waiting",
+            LayerPhase::Downloading => "Downloading",
+            LayerPhase::VerifyingChecksum => "Verifying Checksum",
+            LayerPhase::DownloadComplete => "Download complete",
+            LayerPhase::Extracting => "Extracting",
+            LayerPhase::PullComplete => "Pull complete",
+            LayerPhase::AlreadyExists => "Already exists",
+            LayerPhase::Preparing => "Preparing",
+            LayerPhase::Pushing => "Pushing",
+            LayerPhase::Pushed => "Pushed",
+            LayerPhase::LayerAlreadyExists => "Layer already exists",
+            LayerPhase::Mounted => "Mounted",
+            LayerPhase::LoadingLayer => "Loading layer",
         })
     }
 }
@@ -74,7 +74,7 @@ pub enum PullEvent {
     Layer {
         /// The layer's short ID (twelve digits of its blob's digest); the tag for a request about the whole image.
         id: String,
-        phase: Phase,
+        phase: LayerPhase,
         /// Bytes that are done.
         current: u64,
         /// Total number of bytes; 0 if unknown.
@@ -89,22 +89,22 @@ impl PullEvent {
 }
 
 /// A receiver of progress messages. It is called from several threads and must not block for long.
-pub trait Progress: Send + Sync {
+pub trait TransferProgress: Send + Sync {
     /// Receives a message.
     fn report(&self, event: PullEvent);
 }
 
-impl Progress for () {
+impl TransferProgress for () {
     fn report(&self, _event: PullEvent) {}
 }
 
-impl<F: Fn(PullEvent) + Send + Sync> Progress for F {
+impl<F: Fn(PullEvent) + Send + Sync> TransferProgress for F {
     fn report(&self, event: PullEvent) {
         self(event);
     }
 }
 
-impl Progress for tokio::sync::mpsc::UnboundedSender<PullEvent> {
+impl TransferProgress for tokio::sync::mpsc::UnboundedSender<PullEvent> {
     fn report(&self, event: PullEvent) {
         // The receiver may have been closed, and then needs no messages.
         let _ = self.send(event);
@@ -112,6 +112,6 @@ impl Progress for tokio::sync::mpsc::UnboundedSender<PullEvent> {
 }
 
 /// Returns a receiver that ignores all messages.
-pub fn silent() -> Arc<dyn Progress> {
+pub fn silent() -> Arc<dyn TransferProgress> {
     Arc::new(())
 }

@@ -11,10 +11,10 @@ pub const DEFAULT_DOMAIN: &str = "docker.io";
 /// The tag of references without a tag or digest.
 pub const DEFAULT_TAG: &str = "latest";
 /// The algorithms with which digests begin.
-const ALGORITHMS: [&str; 3] = ["sha256", "sha384", "sha512"];
+const DIGEST_ALGORITHMS: [&str; 3] = ["sha256", "sha384", "sha512"];
 const OFFICIAL_PREFIX: &str = "library/";
-const MAX_NAME: usize = 255;
-const MAX_TAG: usize = 128;
+const MAX_NAME_LENGTH: usize = 255;
+const MAX_TAG_LENGTH: usize = 128;
 
 /// A normalised reference. The domain and path are always present; tag and digest only if given.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -44,7 +44,9 @@ pub enum ReferenceError {
     #[error("repository name must not be more than 255 characters")]
     TooLong,
     /// The part after `:` is not a valid tag.
-    #[error("invalid tag {0:?}: letters, digits, \"_\", \".\" and \"-\", at most 128, the first no \".\" or \"-\"")]
+    #[error(
+        "invalid tag {0:?}: expected up to 128 letters, digits, \"_\", \".\" or \"-\", not starting with \".\" or \"-\""
+    )]
     Tag(String),
     /// The repository is named `sha256`: together with a tag, it would be read as an id.
     #[error("refusing to create an ambiguous tag using digest algorithm as name")]
@@ -79,7 +81,7 @@ impl Reference {
         if !is_domain(&domain) || !is_path(&path) {
             return Err(ReferenceError::Format(shown()));
         }
-        if path.len() > MAX_NAME {
+        if path.len() > MAX_NAME_LENGTH {
             return Err(ReferenceError::TooLong);
         }
         if let Some(tag) = tag {
@@ -87,7 +89,7 @@ impl Reference {
                 return Err(ReferenceError::Tag(tag.chars().take(200).collect()));
             }
             // This is the beginning of a digest, not a tag.
-            if ALGORITHMS.contains(&tag) {
+            if DIGEST_ALGORITHMS.contains(&tag) {
                 return Err(ReferenceError::Format(shown()));
             }
         }
@@ -99,7 +101,7 @@ impl Reference {
     /// # Errors
     /// [`ReferenceError::Algorithm`].
     pub fn check_name(&self) -> Result<(), ReferenceError> {
-        let algorithm = ALGORITHMS.contains(&self.familiar_name().as_str());
+        let algorithm = DIGEST_ALGORITHMS.contains(&self.familiar_name().as_str());
         if algorithm { Err(ReferenceError::Algorithm) } else { Ok(()) }
     }
 
@@ -259,7 +261,7 @@ fn is_path_component(text: &str) -> bool {
 fn is_tag(text: &str) -> bool {
     let word = |b: u8| b.is_ascii_alphanumeric() || b == b'_';
     !text.is_empty()
-        && text.len() <= MAX_TAG
+        && text.len() <= MAX_TAG_LENGTH
         && word(text.as_bytes()[0])
         && text.bytes().all(|b| word(b) || matches!(b, b'.' | b'-'))
 }
@@ -297,10 +299,10 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const SHA: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+    const SAMPLE_DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
     #[test]
-    fn fills_in_and_takes_away() {
+    fn references_convert_to_normalized_and_familiar_forms() {
         for (text, full, familiar) in [
             ("busybox", "docker.io/library/busybox", "busybox"),
             ("busybox:1.36", "docker.io/library/busybox:1.36", "busybox:1.36"),
@@ -322,14 +324,14 @@ mod tests {
             assert_eq!(r.to_string(), full, "{text}");
             assert_eq!(r.familiar(), familiar, "{text}");
         }
-        let r = Reference::parse(&format!("a:b@{SHA}")).unwrap();
-        assert_eq!((r.tag(), r.digest().map(ToString::to_string).as_deref()), (Some("b"), Some(SHA)));
+        let r = Reference::parse(&format!("a:b@{SAMPLE_DIGEST}")).unwrap();
+        assert_eq!((r.tag(), r.digest().map(ToString::to_string).as_deref()), (Some("b"), Some(SAMPLE_DIGEST)));
         assert_eq!(Reference::parse("a").unwrap().with_default_tag().tag(), Some("latest"));
-        assert_eq!(Reference::parse(&format!("a@{SHA}")).unwrap().with_default_tag().tag(), None);
+        assert_eq!(Reference::parse(&format!("a@{SAMPLE_DIGEST}")).unwrap().with_default_tag().tag(), None);
     }
 
     #[test]
-    fn names_what_is_wrong() {
+    fn invalid_references_get_specific_errors() {
         use ReferenceError as E;
         let err = |t: &str| Reference::parse(t).unwrap_err();
         assert_eq!(err(""), E::Empty);
@@ -350,12 +352,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics(text in "\\PC{0,80}") {
+        fn parsing_arbitrary_text_never_panics(text in "\\PC{0,80}") {
             let _ = Reference::parse(&text);
         }
 
         #[test]
-        fn what_is_read_is_read_again(text in "([a-zA-Z0-9.:\\-\\[\\]]{1,12}/)?[a-z0-9._\\-/]{1,20}(:[a-zA-Z0-9_.\\-]{1,10})?") {
+        fn parsed_references_round_trip(text in "([a-zA-Z0-9.:\\-\\[\\]]{1,12}/)?[a-z0-9._\\-/]{1,20}(:[a-zA-Z0-9_.\\-]{1,10})?") {
             if let Ok(r) = Reference::parse(&text) {
                 prop_assert_eq!(&Reference::parse(&r.to_string()).unwrap(), &r);
                 prop_assert_eq!(&Reference::parse(&r.familiar()).unwrap(), &r);

@@ -6,13 +6,13 @@ use std::{fmt, io};
 
 use hoist_proto::spec::Protocol;
 
-use crate::mac::BadMac;
+use crate::mac::InvalidMacError;
 use crate::port_range::PortRange;
-use crate::subnet::{BadSubnet, Subnet};
+use crate::subnet::{InvalidSubnetError, Subnet};
 
 /// The holder of a resource that is already in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Holder {
+pub enum ResourceHolder {
     /// Another container, by its name, or by its id if it has no name.
     Container(String),
     /// A process of the host.
@@ -26,7 +26,7 @@ pub enum Holder {
     Unknown,
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for ResourceHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Container(name) => write!(f, "container {}", short(name)),
@@ -67,7 +67,7 @@ pub enum Error {
         containers: Vec<String>,
     },
     /// The name is invalid.
-    #[error("invalid network name {0:?}: expected visible characters, without a blank at either end")]
+    #[error("invalid network name {0:?}: expected visible characters, without leading or trailing spaces")]
     Name(String),
     /// The driver does not exist.
     #[error("network driver {0:?} is not supported: use bridge, macvlan, ipvlan, host or none")]
@@ -217,7 +217,7 @@ pub enum Error {
         /// Protocol.
         protocol: Protocol,
         /// The holder of the port.
-        holder: Holder,
+        holder: ResourceHolder,
     },
     /// All ports of the range are in use.
     #[error("no port is free in {range}/{protocol}")]
@@ -228,7 +228,7 @@ pub enum Error {
         protocol: Protocol,
     },
     /// The ranges of host and container ports have different lengths.
-    #[error("host ports {host} do not fit container ports {container}: ranges must have the same length")]
+    #[error("host ports {host} do not match container ports {container}: ranges must have the same length")]
     PortRanges {
         /// Host ports.
         host: PortRange,
@@ -270,14 +270,14 @@ pub enum Error {
     #[error("invalid container id {0:?}")]
     ContainerId(String),
     /// The container has no network through which ports can be published.
-    #[error("ports of container {0} cannot be published: it is on no bridge network that leads out")]
+    #[error("ports of container {0} cannot be published: it is on no bridge network with external access")]
     NotPublishable(String),
-    /// Not a valid Ethernet address of a single station.
+    /// Not a valid unicast MAC address.
     #[error(transparent)]
-    Mac(#[from] BadMac),
+    Mac(#[from] InvalidMacError),
     /// Not of the form `address/length`.
     #[error(transparent)]
-    Subnet(#[from] BadSubnet),
+    Subnet(#[from] InvalidSubnetError),
     /// The kernel refused a netlink request.
     #[error("{action}")]
     Netlink {

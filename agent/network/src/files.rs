@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use crate::model::DnsConfig;
 
 /// The address of a container's name server, inside the container's namespace.
-pub const RESOLVER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+pub const RESOLVER_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 
 /// The relevant parts of a resolv.conf.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub fn resolv_conf(host: &str, dns: &DnsConfig, embedded: bool) -> String {
     let host = ResolvConf::parse(host);
     let mut text = String::new();
     let servers = match (embedded, dns.servers.is_empty()) {
-        (true, _) => vec![RESOLVER],
+        (true, _) => vec![RESOLVER_ADDRESS],
         (false, true) => host.servers,
         (false, false) => dns.servers.clone(),
     };
@@ -109,21 +109,21 @@ fn own_names(hostname: &str, domainname: &str) -> String {
 mod tests {
     use super::*;
 
-    const HOST: &str = "# by hand\nnameserver 127.0.0.53\nnameserver fe80::1%eth0\nnameserver bad\n\
+    const HOST_RESOLV_CONF: &str = "# by hand\nnameserver 127.0.0.53\nnameserver fe80::1%eth0\nnameserver bad\n\
                         domain old.example\nsearch a.example b.example\noptions edns0 trust-ad\n";
 
     #[test]
-    fn the_hosts_file_is_understood() {
-        let conf = ResolvConf::parse(HOST);
+    fn host_resolv_conf_is_parsed() {
+        let conf = ResolvConf::parse(HOST_RESOLV_CONF);
         assert_eq!(conf.servers, ["127.0.0.53".parse::<IpAddr>().unwrap(), "fe80::1".parse().unwrap()]);
         assert_eq!(conf.search, ["a.example", "b.example"]);
         assert_eq!(conf.options, ["edns0", "trust-ad"]);
     }
 
     #[test]
-    fn our_server_stands_in_for_all_others() {
+    fn embedded_resolver_replaces_other_name_servers() {
         assert_eq!(
-            resolv_conf(HOST, &DnsConfig::default(), true),
+            resolv_conf(HOST_RESOLV_CONF, &DnsConfig::default(), true),
             "nameserver 127.0.0.11\nsearch a.example b.example\noptions edns0 trust-ad ndots:0\n"
         );
         let dns = DnsConfig {
@@ -131,13 +131,13 @@ mod tests {
             search: vec![".".into()],
             options: vec!["ndots:2".into()],
         };
-        assert_eq!(resolv_conf(HOST, &dns, true), "nameserver 127.0.0.11\noptions ndots:2\n");
-        assert_eq!(resolv_conf(HOST, &dns, false), "nameserver 1.1.1.1\noptions ndots:2\n");
+        assert_eq!(resolv_conf(HOST_RESOLV_CONF, &dns, true), "nameserver 127.0.0.11\noptions ndots:2\n");
+        assert_eq!(resolv_conf(HOST_RESOLV_CONF, &dns, false), "nameserver 1.1.1.1\noptions ndots:2\n");
         assert_eq!(resolv_conf("nameserver 10.0.0.1\n", &DnsConfig::default(), false), "nameserver 10.0.0.1\n");
     }
 
     #[test]
-    fn the_hosts_names() {
+    fn hosts_file_lists_container_names() {
         let addresses = ["172.17.0.2".parse().unwrap()];
         let extra = [("db".to_owned(), "10.0.0.9".parse().unwrap())];
         assert_eq!(

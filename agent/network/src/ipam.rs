@@ -10,21 +10,21 @@ use hoist_proto::spec::{IpamPool, NetworkSpec};
 use crate::error::Error;
 use crate::ident::fnv;
 use crate::model::NetworkSubnet;
-use crate::options::Pool;
+use crate::options::SubnetPool;
 use crate::subnet::Subnet;
 
 /// The subnets in use, against which a new one is checked.
 #[derive(Debug, Default)]
-pub(crate) struct Taken {
+pub(crate) struct UsedSubnets {
     /// Subnets of our networks, with the networks' names.
     pub(crate) networks: Vec<(Subnet, String)>,
     /// The host's routes, with their interfaces.
     pub(crate) routes: Vec<(Subnet, String)>,
 }
 
-impl Taken {
+impl UsedSubnets {
     /// Returns the first subnet of a pool that overlaps no other, with one sort and one pass, however full the pool is.
-    fn first_free(&self, pool: &Pool) -> Option<Subnet> {
+    fn first_free(&self, pool: &SubnetPool) -> Option<Subnet> {
         let all = self.networks.iter().chain(&self.routes).map(|(subnet, _)| *subnet);
         let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect();
         others.sort();
@@ -60,7 +60,7 @@ impl Taken {
 ///
 /// # Errors
 /// [`Error::Plan`], [`Error::Overlap`], [`Error::OverlapRoute`], [`Error::PoolsExhausted`].
-pub(crate) fn plan(spec: &NetworkSpec, pools: &[Pool], taken: &Taken) -> Result<Vec<NetworkSubnet>, Error> {
+pub(crate) fn plan(spec: &NetworkSpec, pools: &[SubnetPool], taken: &UsedSubnets) -> Result<Vec<NetworkSubnet>, Error> {
     if !matches!(spec.ipam.driver.as_str(), "" | "default") {
         return Err(Error::IpamDriver(spec.ipam.driver.clone()));
     }
@@ -147,16 +147,16 @@ pub(crate) fn family_name(v6: bool) -> &'static str {
 
 /// Returns the private IPv6 range (RFC 4193) from which this machine takes its subnets: always the same for the same
 /// `seed`, and hardly ever another machine's.
-pub(crate) fn unique_local_pool(seed: &[u8]) -> Pool {
+pub(crate) fn unique_local_pool(seed: &[u8]) -> SubnetPool {
     let hash = fnv(seed);
     let base = (0xfd_u128 << 120) | (u128::from(hash & 0xff_ffff_ffff) << 80);
     let base = Subnet::new(Ipv6Addr::from_bits(base).into(), 48).expect("48 is a valid prefix length");
-    Pool { base, size: 64 }
+    SubnetPool { base, size: 64 }
 }
 
 /// The addresses of one family on one network, with their holders.
 #[derive(Debug)]
-pub(crate) struct Addresses {
+pub(crate) struct AddressAllocator {
     network: String,
     subnet: Subnet,
     range: Subnet,
@@ -165,7 +165,7 @@ pub(crate) struct Addresses {
     lowest: u128,
 }
 
-impl Addresses {
+impl AddressAllocator {
     /// Starts with all addresses free except the gateway and the auxiliary addresses.
     pub(crate) fn new(network: &str, own: &NetworkSubnet) -> Self {
         let NetworkSubnet { subnet, ip_range, gateway, aux_addresses } = own;
@@ -243,8 +243,8 @@ mod tests {
         spec
     }
 
-    fn planned(spec: &NetworkSpec, taken: &Taken) -> Result<String, String> {
-        let mut pools = Pool::defaults();
+    fn planned(spec: &NetworkSpec, taken: &UsedSubnets) -> Result<String, String> {
+        let mut pools = SubnetPool::defaults();
         pools.push(unique_local_pool(b"machine"));
         plan(spec, &pools, taken)
             .map(|p| {
@@ -255,8 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn subnets_come_from_the_pools_where_nothing_is_in_the_way() {
-        let mut taken = Taken::default();
+    fn subnet_allocation_skips_used_subnets() {
+        let mut taken = UsedSubnets::default();
         assert_eq!(planned(&spec(&[]), &taken).unwrap(), "172.17.0.0/16 172.17.0.1");
         taken.networks.push((subnet("172.17.0.0/16"), "bridge".into()));
         taken.routes.push((subnet("172.18.4.0/24"), "wg0".into()));
@@ -272,8 +272,8 @@ mod tests {
     }
 
     #[test]
-    fn there_is_room_for_hundreds_of_networks() {
-        let mut taken = Taken::default();
+    fn pools_fit_hundreds_of_networks() {
+        let mut taken = UsedSubnets::default();
         for count in 0..800 {
             let plan = planned(&spec(&[]), &taken).unwrap_or_else(|error| panic!("network {count}: {error}"));
             taken.networks.push((subnet(plan.split(' ').next().unwrap()), format!("n{count}")));
@@ -282,23 +282,23 @@ mod tests {
     }
 
     #[test]
-    fn both_families() {
+    fn plan_allocates_ipv4_and_ipv6_subnets() {
         let mut both = spec(&[]);
         both.enable_ipv6 = true;
-        let plan = planned(&both, &Taken::default()).unwrap();
+        let plan = planned(&both, &UsedSubnets::default()).unwrap();
         assert!(plan.starts_with("172.17.0.0/16 172.17.0.1, fd") && plan.ends_with("::1"), "{plan}");
         both.enable_ipv4 = false;
-        assert!(planned(&both, &Taken::default()).unwrap().starts_with("fd"));
+        assert!(planned(&both, &UsedSubnets::default()).unwrap().starts_with("fd"));
         both.enable_ipv6 = false;
         assert_eq!(
-            planned(&both, &Taken::default()).unwrap_err(),
+            planned(&both, &UsedSubnets::default()).unwrap_err(),
             "invalid address plan: IPv4 and IPv6 are both disabled"
         );
     }
 
     #[test]
-    fn what_is_given_is_checked() {
-        let taken = Taken {
+    fn user_specified_subnets_are_validated() {
+        let taken = UsedSubnets {
             networks: vec![(subnet("10.1.0.0/16"), "other".into())],
             routes: vec![(subnet("10.0.0.0/8"), "vpn".into()), (subnet("192.168.1.0/24"), "eth0".into())],
         };
@@ -328,10 +328,10 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_given_lowest_first_and_come_back() {
-        let config = plan(&spec(&[("10.0.0.0/29", None, None)]), &[], &Taken::default()).unwrap().remove(0);
-        let mut addresses = Addresses::new("n", &config);
-        let take = |a: &mut Addresses| a.take("c").map(|a| a.to_string()).map_err(|e| e.to_string());
+    fn addresses_are_allocated_lowest_first_and_reused() {
+        let config = plan(&spec(&[("10.0.0.0/29", None, None)]), &[], &UsedSubnets::default()).unwrap().remove(0);
+        let mut addresses = AddressAllocator::new("n", &config);
+        let take = |a: &mut AddressAllocator| a.take("c").map(|a| a.to_string()).map_err(|e| e.to_string());
         assert_eq!(addresses.take_static("10.0.0.3".parse().unwrap(), "db").unwrap().to_string(), "10.0.0.3");
         let all: Vec<_> = (0..5).map(|_| take(&mut addresses)).collect();
         assert_eq!(all[..4], ["10.0.0.2", "10.0.0.4", "10.0.0.5", "10.0.0.6"].map(|a| Ok(a.to_owned())));

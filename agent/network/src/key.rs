@@ -18,7 +18,7 @@ pub struct NodeKey([u8; 32]);
 /// The error for a text that is not a public key.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not a public key: expected 32 bytes in base64")]
-pub struct BadKey(String);
+pub struct InvalidKeyError(String);
 
 impl NodeKey {
     pub(crate) fn from_bytes(bytes: [u8; 32]) -> Self {
@@ -31,7 +31,7 @@ impl NodeKey {
 
     /// Returns the machine's address within the tunnel. It is derived from the key, so it need not be assigned, and no
     /// other machine can use it.
-    pub(crate) fn inner(&self) -> Ipv6Addr {
+    pub(crate) fn tunnel_address(&self) -> Ipv6Addr {
         let hash = Sha256::digest(self.0);
         let mut address = [0xfd; 16];
         address[1..].copy_from_slice(&hash[..15]);
@@ -40,18 +40,18 @@ impl NodeKey {
 }
 
 impl FromStr for NodeKey {
-    type Err = BadKey;
+    type Err = InvalidKeyError;
 
-    fn from_str(text: &str) -> Result<Self, BadKey> {
+    fn from_str(text: &str) -> Result<Self, InvalidKeyError> {
         let bytes = STANDARD.decode(text).ok().and_then(|bytes| bytes.try_into().ok());
-        bytes.map(Self).ok_or_else(|| BadKey(text.to_owned()))
+        bytes.map(Self).ok_or_else(|| InvalidKeyError(text.to_owned()))
     }
 }
 
 impl TryFrom<String> for NodeKey {
-    type Error = BadKey;
+    type Error = InvalidKeyError;
 
-    fn try_from(text: String) -> Result<Self, BadKey> {
+    fn try_from(text: String) -> Result<Self, InvalidKeyError> {
         text.parse()
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_written_as_wireguard_writes_them() {
+    fn public_key_format_matches_wireguard() {
         // The output of `wg pubkey` for a private key of 32 bytes with the value 1.
         let key = PrivateKey::from_bytes([1; 32]).public();
         assert_eq!(key.to_string(), "pOCSkrZRwni5dyxWn1+puxPZBrRqtoyd+dwrRAn4ogk=");
@@ -115,17 +115,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_key_is_refused() {
+    fn invalid_public_key_is_rejected() {
         for bad in ["", "x", "aGVsbG8=", "////"] {
             assert!(bad.parse::<NodeKey>().is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn the_inner_address_is_the_keys_own() {
+    fn tunnel_address_is_derived_from_key() {
         let (one, two) = (PrivateKey::random().public(), PrivateKey::random().public());
-        assert_eq!(one.inner(), one.inner());
-        assert_ne!(one.inner(), two.inner());
-        assert_eq!(one.inner().octets()[0], 0xfd);
+        assert_eq!(one.tunnel_address(), one.tunnel_address());
+        assert_ne!(one.tunnel_address(), two.tunnel_address());
+        assert_eq!(one.tunnel_address().octets()[0], 0xfd);
     }
 }

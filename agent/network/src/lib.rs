@@ -33,19 +33,19 @@ mod store;
 pub mod subnet;
 mod uplink;
 
-pub use dns::{Names, Serving};
-pub use error::{Error, Holder};
+pub use dns::{DnsServerSet, DnsSnapshot};
+pub use error::{Error, ResourceHolder};
 pub use hoist_proto::spec::{
     IpamPool, IpamSpec, MeshPort, NetworkSpec, PortSpec, Protocol, PublishedPort, VirtualService,
 };
-pub use key::{BadKey, NodeKey};
-pub use mac::{BadMac, MacAddress};
+pub use key::{InvalidKeyError, NodeKey};
+pub use mac::{InvalidMacError, MacAddress};
 pub use model::{
-    AttachRequest, Attached, ConnectRequest, Connections, DnsConfig, Endpoint, Network, NetworkSubnet, Overlay, Peer,
-    Sandbox,
+    AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, NetworkSubnet,
+    Overlay, OverlayPeer, Sandbox,
 };
-pub use netns::{connect, connect_here};
+pub use netns::{connect, connect_local};
 pub use networks::Networks;
-pub use options::{DnsOptions, Options, Pool};
+pub use options::{DnsOptions, NetworksConfig, SubnetPool};
 pub use port_range::PortRange;
-pub use subnet::{BadSubnet, Subnet};
+pub use subnet::{InvalidSubnetError, Subnet};

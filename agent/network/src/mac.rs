@@ -12,15 +12,15 @@ use crate::ident::fnv;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MacAddress(pub [u8; 6]);
 
-/// The error for a text that is not the address of a station.
+/// The error for a string that is not a unicast MAC address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid MAC address {0:?}")]
-pub struct BadMac(String);
+pub struct InvalidMacError(String);
 
 impl MacAddress {
-    /// Returns the default link address of a container with this IP address. It is always the same for the same IP
-    /// address, so that the neighbours' records stay valid.
-    pub(crate) fn standing_for(address: IpAddr) -> Self {
+    /// Returns the default MAC address of a container with this IP address. It is always the same for the same IP
+    /// address, so that neighbour cache entries stay valid.
+    pub(crate) fn for_address(address: IpAddr) -> Self {
         let [a, b, c, d] = match address {
             IpAddr::V4(address) => address.octets(),
             IpAddr::V6(address) => {
@@ -46,11 +46,11 @@ impl fmt::Debug for MacAddress {
 }
 
 impl FromStr for MacAddress {
-    type Err = BadMac;
+    type Err = InvalidMacError;
 
     /// Parses six pairs of hexadecimal digits with `:` or `-` between them.
     fn from_str(s: &str) -> Result<Self, Self::Err> {
-        let wrong = || BadMac(s.to_owned());
+        let wrong = || InvalidMacError(s.to_owned());
         let mut bytes = [0; 6];
         let mut parts = s.split([':', '-']);
         for byte in &mut bytes {
@@ -60,7 +60,7 @@ impl FromStr for MacAddress {
         if parts.next().is_some() {
             return Err(wrong());
         }
-        // An address with the lowest bit set is for a group, and cannot belong to an interface.
+        // An address with the lowest bit set is a multicast address, and cannot belong to an interface.
         if bytes[0] & 1 == 1 || bytes == [0; 6] { Err(wrong()) } else { Ok(Self(bytes)) }
     }
 }

@@ -16,7 +16,6 @@ use crate::subnet::Subnet;
 pub struct Network {
     /// 64 hexadecimal digits.
     pub id: String,
-    /// The time of its creation.
     pub created: jiff::Timestamp,
     /// Its definition. Only a template's address pools are there; those of other networks are in `subnets`.
     #[serde(flatten)]
@@ -77,7 +76,7 @@ pub struct Overlay {
 
 /// A container on another machine that is connected to a network that spans machines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peer {
+pub struct OverlayPeer {
     /// Unique within its network.
     pub id: String,
     /// The address of its machine. `None` for this machine, whose containers are already known.
@@ -85,7 +84,7 @@ pub struct Peer {
     /// The key of its machine. Without one, nothing is sent there on an encrypted network.
     #[serde(default)]
     pub key: Option<NodeKey>,
-    /// Its link address, if that is not derived from its address as usual.
+    /// Its MAC address, if that is not derived from its IP address as usual.
     #[serde(default)]
     pub mac: Option<MacAddress>,
     /// Its addresses on the network, at most one per family.
@@ -130,7 +129,7 @@ impl Network {
     }
 
     /// Returns the containers' gateway: the host, or the router that an auxiliary address names.
-    pub fn way_out(&self, v6: bool) -> Option<IpAddr> {
+    pub fn default_gateway(&self, v6: bool) -> Option<IpAddr> {
         let name = if v6 { "DefaultGatewayIPv6" } else { "DefaultGatewayIPv4" };
         let named = self.subnet(v6).and_then(|own| own.aux_addresses.get(name).copied());
         named.or_else(|| self.gateway(v6))
@@ -138,7 +137,7 @@ impl Network {
 
     /// Returns whether traffic to other machines is encrypted.
     pub fn is_encrypted(&self) -> bool {
-        let option = self.spec.options.get(spec::ENCRYPTED);
+        let option = self.spec.options.get(spec::ENCRYPTED_OPTION);
         // Invalid values were rejected when the network was created.
         self.overlay.is_some() && option.is_some_and(|value| spec::encrypted(value) != Some(false))
     }
@@ -160,7 +159,7 @@ pub struct Sandbox {
 
 /// The network connections of a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Connections {
+pub struct NetworkConnections {
     /// In the order of connection.
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<PublishedPort>,
@@ -205,7 +204,6 @@ pub struct ConnectRequest {
 pub struct Endpoint {
     /// 64 hexadecimal digits.
     pub id: String,
-    /// The container.
     pub container: String,
     /// The network's id.
     pub network: String,
@@ -215,7 +213,7 @@ pub struct Endpoint {
     pub host_interface: Option<String>,
     /// The interface in the container; `None` on `host` and `none`.
     pub interface: Option<String>,
-    /// The link address.
+    /// The MAC address.
     pub mac: Option<MacAddress>,
     /// Address and prefix length.
     pub ipv4: Option<(Ipv4Addr, u8)>,
@@ -244,7 +242,7 @@ pub struct AttachRequest {
 
 /// The result of an [`AttachRequest`].
 #[derive(Debug, Clone)]
-pub struct Attached {
+pub struct AttachResult {
     /// The namespace.
     pub sandbox: Sandbox,
     /// One per requested network, in the order of connection.

@@ -11,7 +11,10 @@ use nix::sched::{CloneFlags, setns, unshare};
 /// Runs `f` in a separate thread that has entered `namespace`.
 ///
 /// The thread ends with `f`, so that no shared thread is ever in the wrong namespace.
-pub(crate) fn within<T: Send>(namespace: BorrowedFd<'_>, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(crate) fn run_in_namespace<T: Send>(
+    namespace: BorrowedFd<'_>,
+    f: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     in_thread(|| {
         setns(namespace, CloneFlags::CLONE_NEWNET)?;
         f()
@@ -25,14 +28,14 @@ pub(crate) fn within<T: Send>(namespace: BorrowedFd<'_>, f: impl FnOnce() -> io:
 /// Fails if nothing listens there.
 pub fn connect(pinned: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     let namespace = File::open(pinned)?;
-    within(namespace.as_fd(), || connect_here(port))
+    run_in_namespace(namespace.as_fd(), || connect_local(port))
 }
 
-/// Does the same in this process's own namespace.
+/// Connects to a port in this process's own namespace. Blocks.
 ///
 /// # Errors
 /// Fails if nothing listens there.
-pub fn connect_here(port: u16) -> io::Result<std::net::TcpStream> {
+pub fn connect_local(port: u16) -> io::Result<std::net::TcpStream> {
     use std::net::{Ipv4Addr, Ipv6Addr, TcpStream};
     TcpStream::connect((Ipv4Addr::LOCALHOST, port))
         .or_else(|error| TcpStream::connect((Ipv6Addr::LOCALHOST, port)).map_err(|_| error))

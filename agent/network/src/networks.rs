@@ -8,18 +8,19 @@ use hoist_proto::spec::{NetworkSpec, PortSpec, PublishedPort, VirtualService};
 use hoist_toolbox::blocking;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::core::Core;
-use crate::dns::Directory;
+use crate::core::NetworkCore;
+use crate::dns::DnsDirectory;
 use crate::error::Error;
 use crate::files;
 use crate::firewall::firewalld;
 use crate::key::NodeKey;
 use crate::model::{
-    AttachRequest, Attached, ConnectRequest, Connections, DnsConfig, Endpoint, Network, Overlay, Peer, Sandbox,
+    AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, Overlay,
+    OverlayPeer, Sandbox,
 };
-use crate::netlink::{Notes, Watch};
-use crate::options::Options;
-use crate::place::Place;
+use crate::netlink::{NetlinkWatcher, NotificationSockets};
+use crate::options::NetworksConfig;
+use crate::place::NetworkNamespaces;
 use crate::subnet::Subnet;
 use crate::uplink::Uplink;
 
@@ -29,26 +30,25 @@ use crate::uplink::Uplink;
 /// runtime, which also runs the containers' name servers.
 #[derive(Clone)]
 pub struct Networks {
-    core: Arc<Mutex<Core>>,
+    core: Arc<Mutex<NetworkCore>>,
     /// The changes that wait for their turn. They wait here rather than for `core`, where each would occupy a thread: a
     /// thousand containers that start together would leave none for other work.
     turn: Arc<tokio::sync::Mutex<()>>,
-    place: Place,
-    _keeper: Arc<Keeper>,
+    place: NetworkNamespaces,
+    _keeper: Arc<BackgroundTaskGuard>,
 }
 
 /// Where the namespace of an ordinary user's networks is pinned, in the run root.
-const NAMESPACE: &str = "networks";
+const ROOTLESS_NAMESPACE_FILE: &str = "networks";
 /// How often the host's settings are checked if no notification arrives.
-const LOOK: Duration = Duration::from_secs(10);
+const HOST_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum time between two checks, because a starting firewall makes many changes at once.
-const PAUSE: Duration = Duration::from_millis(100);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Stops the task that checks the host's settings, and the way out of the user's own namespace, when the last clone is
-/// dropped.
-struct Keeper(AbortHandle, Option<JoinSet<()>>);
+/// Stops the task that checks the host's settings, and rootless outbound networking, when the last clone is dropped.
+struct BackgroundTaskGuard(AbortHandle, Option<JoinSet<()>>);
 
-impl Drop for Keeper {
+impl Drop for BackgroundTaskGuard {
     fn drop(&mut self) {
         self.0.abort();
         drop(self.1.take());
@@ -57,33 +57,35 @@ impl Drop for Keeper {
 
 /// Restores isolation, published ports and outgoing traffic after administrators or tools have replaced the host's
 /// whole ruleset or disabled forwarding.
-async fn keep(core: Weak<Mutex<Core>>, place: Place, notes: Option<(Notes, String)>) {
+async fn keep(core: Weak<Mutex<NetworkCore>>, place: NetworkNamespaces, notes: Option<(NotificationSockets, String)>) {
     let mut watch = notes.and_then(|(notes, table)| {
-        let watch = Watch::new(notes, table);
-        watch.inspect_err(|error| tracing::warn!(%error, "changes of the host's firewall are noticed late")).ok()
+        let watch = NetlinkWatcher::new(notes, table);
+        watch
+            .inspect_err(|error| tracing::warn!(%error, "cannot watch the host's firewall; falling back to polling"))
+            .ok()
     });
     loop {
         let Some(kept) = core.upgrade() else { return };
         let place = place.clone();
         let look = move || {
             let core = || kept.lock().unwrap_or_else(PoisonError::into_inner);
-            core().mend();
+            core().repair_host();
             let bridges = core().untrusted_bridges();
             if let Some(bridges) = bridges {
                 let answer = firewalld::trust(&bridges);
-                core().trusted(answer);
+                core().record_firewalld_result(answer);
             }
         };
         blocking(move || place.run(look)).await;
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(MIN_CHECK_INTERVAL).await;
         let changed = async {
             match &watch {
                 Some(watch) => watch.changed().await,
                 None => std::future::pending().await,
             }
         };
-        if let Ok(Err(error)) = tokio::time::timeout(LOOK, changed).await {
-            tracing::warn!(%error, "changes of the host's firewall are noticed late");
+        if let Ok(Err(error)) = tokio::time::timeout(HOST_CHECK_INTERVAL, changed).await {
+            tracing::warn!(%error, "cannot watch the host's firewall; falling back to polling");
             watch = None;
         }
     }
@@ -96,31 +98,40 @@ impl Networks {
     /// # Errors
     /// [`Error::State`], [`Error::Corrupt`] for its files, [`Error::Netlink`] from the kernel.
     #[hoist_toolbox::boxed]
-    pub async fn open(options: Options) -> Result<Self, Error> {
-        let path = options.run_root.join(NAMESPACE);
+    pub async fn open(options: NetworksConfig) -> Result<Self, Error> {
+        let path = options.run_root.join(ROOTLESS_NAMESPACE_FILE);
         let own = options.own_namespace;
         let place = blocking(move || match own {
-            true => Place::own(&path).map_err(|source| Error::Namespace { path, action: "create", source }),
-            false => Ok(Place::default()),
+            true => {
+                NetworkNamespaces::rootless(&path).map_err(|source| Error::Namespace { path, action: "create", source })
+            }
+            false => Ok(NetworkNamespaces::default()),
         })
         .await?;
         let here = place.clone();
         let open = move || {
-            let directory = Arc::new(Directory::new(options.dns.clone()));
-            let mut core = Core::open(options, directory, here)?;
+            let directory = Arc::new(DnsDirectory::new(options.dns.clone()));
+            let mut core = NetworkCore::open(options, directory, here)?;
             core.restore()?;
             // Opened here, in the namespace of the networks.
-            let notes = Notes::open().map(|notes| (notes, core.firewall_table()));
+            let notes = NotificationSockets::open().map(|notes| (notes, core.firewall_table()));
             Ok::<_, Error>((core, notes.ok()))
         };
         let there = place.clone();
         let (mut core, notes) = blocking(move || there.run(open)).await?;
-        let failed =
-            |source| Error::Netlink { action: "open the way out of the user's network namespace".into(), source };
+        let failed = |source| Error::Netlink {
+            action: "set up outbound networking for the rootless network namespace".into(),
+            source,
+        };
         let uplink = core.take_uplink().map(Uplink::start).transpose().map_err(failed)?;
         let core = Arc::new(Mutex::new(core));
         let keeper = tokio::spawn(keep(Arc::downgrade(&core), place.clone(), notes));
-        Ok(Self { core, turn: Arc::default(), place, _keeper: Arc::new(Keeper(keeper.abort_handle(), uplink)) })
+        Ok(Self {
+            core,
+            turn: Arc::default(),
+            place,
+            _keeper: Arc::new(BackgroundTaskGuard(keeper.abort_handle(), uplink)),
+        })
     }
 
     /// Creates a network.
@@ -132,7 +143,7 @@ impl Networks {
         self.with(move |core| core.create(spec)).await
     }
 
-    /// Returns the public key with which other machines encrypt their traffic to this one, see [`Peer::key`]. It stays
+    /// Returns the public key with which other machines encrypt their traffic to this one, see [`OverlayPeer::key`]. It stays
     /// the same until [`renew_node_key`](Self::renew_node_key) or the end of the daemon.
     #[hoist_toolbox::boxed]
     pub async fn node_key(&self) -> NodeKey {
@@ -145,7 +156,7 @@ impl Networks {
     /// Fails if the old key's tunnel cannot be removed; the key is replaced all the same.
     #[hoist_toolbox::boxed]
     pub async fn renew_node_key(&self) -> Result<(), Error> {
-        self.with(Core::renew_node_key).await
+        self.with(NetworkCore::renew_node_key).await
     }
 
     /// Creates this machine's part of a network that spans machines. The cluster chooses subnets and gateways; on every
@@ -164,9 +175,9 @@ impl Networks {
     /// # Errors
     /// [`Error::NotFound`], or the reason why it still cannot be created.
     #[hoist_toolbox::boxed]
-    pub async fn revive(&self, network: &str) -> Result<bool, Error> {
+    pub async fn retry_create(&self, network: &str) -> Result<bool, Error> {
         let network = network.to_owned();
-        self.with(move |core| core.revive(&network)).await
+        self.with(move |core| core.retry_restore(&network)).await
     }
 
     /// Updates the containers on other machines: `come` are new or changed ones, `gone` the ids of removed ones. The
@@ -175,7 +186,7 @@ impl Networks {
     /// # Errors
     /// [`Error::Overlay`] when the network does not span machines.
     #[hoist_toolbox::boxed]
-    pub async fn change_peers(&self, network: &str, come: Vec<Peer>, gone: Vec<String>) -> Result<(), Error> {
+    pub async fn change_peers(&self, network: &str, come: Vec<OverlayPeer>, gone: Vec<String>) -> Result<(), Error> {
         let network = network.to_owned();
         self.with(move |core| core.change_peers(&network, come, &gone)).await
     }
@@ -185,7 +196,7 @@ impl Networks {
     /// # Errors
     /// As [`change_peers`](Self::change_peers).
     #[hoist_toolbox::boxed]
-    pub async fn replace_peers(&self, network: &str, all: Vec<Peer>) -> Result<(), Error> {
+    pub async fn replace_peers(&self, network: &str, all: Vec<OverlayPeer>) -> Result<(), Error> {
         let network = network.to_owned();
         self.with(move |core| core.replace_peers(&network, all)).await
     }
@@ -262,13 +273,13 @@ impl Networks {
         self.ask(move |core| core.record(&container).map(|r| r.endpoints.clone()).unwrap_or_default()).await
     }
 
-    /// Returns what each of these containers has: one call for a whole list, as each may wait for others that change
-    /// networks.
+    /// Returns the connections of each of these containers. It is one call for a whole list, because each call may have
+    /// to wait for network changes.
     #[hoist_toolbox::boxed]
-    pub async fn connections(&self, containers: Vec<String>) -> Vec<Connections> {
-        let of = |core: &Core, container: &str| {
+    pub async fn connections(&self, containers: Vec<String>) -> Vec<NetworkConnections> {
+        let of = |core: &NetworkCore, container: &str| {
             let record = core.record(container);
-            Connections {
+            NetworkConnections {
                 endpoints: record.map(|record| record.endpoints.clone()).unwrap_or_default(),
                 ports: record.map(|record| record.ports.clone()).unwrap_or_default(),
                 sandbox: core.sandbox(container).ok().map(|sandbox| sandbox.path),
@@ -283,7 +294,7 @@ impl Networks {
     /// # Errors
     /// Those of the individual steps.
     #[hoist_toolbox::boxed]
-    pub async fn attach(&self, container: &str, request: AttachRequest) -> Result<Attached, Error> {
+    pub async fn attach(&self, container: &str, request: AttachRequest) -> Result<AttachResult, Error> {
         let container = container.to_owned();
         self.with(move |core| core.attach(&container, request)).await
     }
@@ -339,8 +350,8 @@ impl Networks {
         self.with(move |core| core.release(&container)).await
     }
 
-    /// Sets whether the container is healthy. An unhealthy one's names are not answered as long as a healthy one has
-    /// the same name.
+    /// Sets whether the container is healthy. DNS omits an unhealthy container as long as a healthy one has the same
+    /// name.
     ///
     /// # Errors
     /// [`Error::State`] if it could not be saved.
@@ -372,7 +383,7 @@ impl Networks {
 
     /// Returns the name server's address, as seen by a container on any bridge network.
     pub fn resolver_address(&self) -> IpAddr {
-        files::RESOLVER
+        files::RESOLVER_ADDRESS
     }
 
     /// Releases everything that belongs to containers not in `live`, and removes leftovers without an owner. Call it
@@ -389,7 +400,7 @@ impl Networks {
     /// Returns warnings for the user, for example if the host's firewall drops forwarded packets.
     #[hoist_toolbox::boxed]
     pub async fn warnings(&self) -> Vec<String> {
-        self.with(Core::warnings).await
+        self.with(NetworkCore::warnings).await
     }
 
     /// Returns the destinations of the machine's routes, without the default route and those of Hoist's networks.
@@ -398,12 +409,12 @@ impl Networks {
     /// Fails if the kernel does not list them.
     #[hoist_toolbox::boxed]
     pub async fn host_routes(&self) -> Result<Vec<Subnet>, Error> {
-        let taken = self.with(|core| core.taken("")).await?;
+        let taken = self.with(|core| core.used_subnets("")).await?;
         Ok(taken.routes.into_iter().map(|(destination, _)| destination).collect())
     }
 
     /// Runs a change on the core, after those that were requested earlier.
-    async fn with<T: Send + 'static>(&self, f: impl FnOnce(&mut Core) -> T + Send + 'static) -> T {
+    async fn with<T: Send + 'static>(&self, f: impl FnOnce(&mut NetworkCore) -> T + Send + 'static) -> T {
         let turn = self.turn.clone().lock_owned().await;
         // A change continues if the caller is dropped, so it must keep its turn until its end.
         self.run(move |core| {
@@ -414,12 +425,12 @@ impl Networks {
     }
 
     /// Runs a query on the core, without waiting for changes that have not begun.
-    async fn ask<T: Send + 'static>(&self, f: impl FnOnce(&Core) -> T + Send + 'static) -> T {
+    async fn ask<T: Send + 'static>(&self, f: impl FnOnce(&NetworkCore) -> T + Send + 'static) -> T {
         self.run(move |core| f(core)).await
     }
 
     /// Runs `f` on the core in a thread that may block.
-    async fn run<T: Send + 'static>(&self, f: impl FnOnce(&mut Core) -> T + Send + 'static) -> T {
+    async fn run<T: Send + 'static>(&self, f: impl FnOnce(&mut NetworkCore) -> T + Send + 'static) -> T {
         let (core, place) = (self.core.clone(), self.place.clone());
         // Ignore poisoning: an earlier call has reported its panic, and every call leaves the core usable.
         let call = move || f(&mut core.lock().unwrap_or_else(PoisonError::into_inner));

@@ -9,7 +9,7 @@ use crate::subnet::Subnet;
 
 /// The settings of a daemon's networks.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct NetworksConfig {
     /// Networks live in `<data_root>/networks`.
     pub data_root: PathBuf,
     /// Namespaces and endpoints live in `<run_root>/netns` and `<run_root>/endpoints`.
@@ -35,7 +35,7 @@ pub struct Options {
     /// The default options of new networks, by driver.
     pub network_options: BTreeMap<String, BTreeMap<String, String>>,
     /// The ranges from which subnets are taken if none is requested.
-    pub pools: Vec<Pool>,
+    pub pools: Vec<SubnetPool>,
     /// The default MTU of new networks; `None` is the kernel's default.
     pub mtu: Option<u32>,
     /// The range from which host ports are taken if none is requested; `None` is the kernel's ephemeral range
@@ -56,7 +56,7 @@ pub struct Options {
     pub dns: DnsOptions,
 }
 
-impl Options {
+impl NetworksConfig {
     /// Returns the default settings, with the state below these two directories.
     pub fn new(data_root: impl Into<PathBuf>, run_root: impl Into<PathBuf>) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Options {
             default_ipv6: false,
             default_options: BTreeMap::new(),
             network_options: BTreeMap::new(),
-            pools: Pool::defaults(),
+            pools: SubnetPool::defaults(),
             mtu: None,
             ports: None,
             relays: true,
@@ -85,7 +85,7 @@ impl Options {
 
 /// An address range that is divided into subnets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pool {
+pub struct SubnetPool {
     /// The whole range.
     pub base: Subnet,
     /// The prefix length of each subnet.
@@ -93,9 +93,9 @@ pub struct Pool {
 }
 
 /// The prefix length of most default subnets.
-const SMALL: u8 = 22;
+const SMALL_SUBNET_PREFIX: u8 = 22;
 
-impl Pool {
+impl SubnetPool {
     /// Returns the ranges from which Docker takes its subnets, in the same order, as users' firewalls and VPNs are
     /// often configured for them.
     ///
@@ -110,10 +110,10 @@ impl Pool {
             pool(172, 17, 16, 16),
             pool(172, 18, 16, 16),
             pool(172, 19, 16, 16),
-            pool(172, 20, 14, SMALL),
-            pool(172, 24, 14, SMALL),
-            pool(172, 28, 14, SMALL),
-            pool(192, 168, 16, SMALL),
+            pool(172, 20, 14, SMALL_SUBNET_PREFIX),
+            pool(172, 24, 14, SMALL_SUBNET_PREFIX),
+            pool(172, 28, 14, SMALL_SUBNET_PREFIX),
+            pool(192, 168, 16, SMALL_SUBNET_PREFIX),
         ]
     }
 }

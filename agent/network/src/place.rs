@@ -1,5 +1,5 @@
-//! Where the networks are: in the host's network namespace, or for an ordinary user, who may not change that one, in the
-//! user's own.
+//! Selects the network namespace of the networks: the host's, or in rootless mode, where the host's cannot be changed,
+//! a separate one.
 //!
 //! The daemon itself stays in the host's namespace, so that pulls and the like are as fast as for root. As a thread that
 //! has entered another namespace cannot return, each side has threads that do its work.
@@ -23,22 +23,22 @@ use crate::uplink;
 
 /// The namespaces in which the work is done.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Place(Option<Arc<Own>>);
+pub(crate) struct NetworkNamespaces(Option<Arc<RootlessWorkers>>);
 
 #[derive(Debug)]
-struct Own {
+struct RootlessWorkers {
     /// Changes networks.
-    inside: Worker,
+    inside: NamespaceWorker,
     /// Opens sockets towards containers, also while networks are being changed.
-    callers: Worker,
-    /// Takes ports of the host.
-    outside: Worker,
+    callers: NamespaceWorker,
+    /// Binds host ports.
+    outside: NamespaceWorker,
 }
 
-impl Place {
+impl NetworkNamespaces {
     /// Opens the namespace that is pinned to `pin`, or creates it there. Must be called in the host's namespace and
     /// within a tokio runtime.
-    pub(crate) fn own(pin: &Path) -> io::Result<Self> {
+    pub(crate) fn rootless(pin: &Path) -> io::Result<Self> {
         let namespace = if netns::is_pinned(pin) {
             File::open(pin)?
         } else {
@@ -46,15 +46,15 @@ impl Place {
             netns::pin(&namespace, pin)?;
             namespace
         };
-        Ok(Self(Some(Arc::new(Own {
-            inside: Worker::start("networks", Some(namespace.try_clone()?))?,
-            callers: Worker::start("callers", Some(namespace))?,
-            outside: Worker::start("ports", None)?,
+        Ok(Self(Some(Arc::new(RootlessWorkers {
+            inside: NamespaceWorker::start("networks", Some(namespace.try_clone()?))?,
+            callers: NamespaceWorker::start("callers", Some(namespace))?,
+            outside: NamespaceWorker::start("ports", None)?,
         }))))
     }
 
-    /// Returns whether the networks are in the user's own namespace.
-    pub(crate) fn is_own(&self) -> bool {
+    /// Returns whether the networks are in a separate, rootless namespace.
+    pub(crate) fn is_rootless(&self) -> bool {
         self.0.is_some()
     }
 
@@ -67,7 +67,7 @@ impl Place {
     }
 
     /// Runs `f` in the host's namespace.
-    pub(crate) fn outside<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) fn run_on_host<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> T {
         match &self.0 {
             Some(own) => own.outside.run(f),
             None => f(),
@@ -97,31 +97,31 @@ impl Place {
     }
 }
 
-/// Creates a socket in the thread's namespace. If possible, it has the caller's address, which is not one of this
-/// namespace: replies are led back by the firewall's marks.
+/// Creates a socket in the thread's namespace. If possible, it is bound to the client's address, which is not local to
+/// this namespace: firewall marks route the replies back.
 fn calling(kind: SockType, target: SocketAddr, caller: SocketAddr) -> io::Result<std::os::fd::OwnedFd> {
     let family = if target.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let socket = socket(family, kind, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
     let from = caller.ip().to_canonical();
-    if target.is_ipv4() && from.is_ipv4() && !from.is_loopback() && uplink::leads_to(from) {
+    if target.is_ipv4() && from.is_ipv4() && !from.is_loopback() && uplink::routes_via_uplink(from) {
         use std::os::fd::AsRawFd as _;
         setsockopt(&socket, sockopt::IpTransparent, &true)?;
-        setsockopt(&socket, sockopt::Mark, &uplink::CALLED)?;
+        setsockopt(&socket, sockopt::Mark, &uplink::CLIENT_SOURCE_MARK)?;
         bind(socket.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(from, 0)))?;
     }
     Ok(socket)
 }
 
-type Work = Box<dyn FnOnce() + Send>;
+type WorkerJob = Box<dyn FnOnce() + Send>;
 
 /// A thread that runs one function at a time.
 #[derive(Debug)]
-struct Worker(Sender<Work>);
+struct NamespaceWorker(Sender<WorkerJob>);
 
-impl Worker {
+impl NamespaceWorker {
     /// Starts the thread, in this namespace or in the calling thread's.
     fn start(name: &str, namespace: Option<File>) -> io::Result<Self> {
-        let (sender, work) = channel::<Work>();
+        let (sender, work) = channel::<WorkerJob>();
         let (entered, result) = channel();
         let runtime = Handle::current();
         std::thread::Builder::new().name(name.into()).spawn(move || {
@@ -142,7 +142,7 @@ impl Worker {
         let (sender, result) = channel();
         let work = move || drop(sender.send(catch_unwind(AssertUnwindSafe(f))));
         self.0.send(Box::new(work)).expect("the thread runs as long as this exists");
-        match result.recv().expect("the thread answers, whatever happens") {
+        match result.recv().expect("the worker thread always replies") {
             Ok(value) => value,
             Err(panic) => resume_unwind(panic),
         }

@@ -17,19 +17,19 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::dns::{ResolverSockets, socket};
-use crate::netlink::{Batch, Rtnl, VethEnd};
+use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::netns;
 
-/// Preparing a sandbox takes several milliseconds of processor time. While others are ready, this waits until none was
-/// taken for this long, so that a starting container gets the processor first.
-const LULL: Duration = Duration::from_millis(30);
+/// Preparing a sandbox takes several milliseconds of CPU time. While others are ready, this waits until none was taken
+/// for this long, so that a starting container gets the CPU first.
+const REFILL_DELAY: Duration = Duration::from_millis(30);
 
 /// The temporary name of the interface in the sandbox.
-const SPARE: &str = "eth0";
+const SPARE_INTERFACE_NAME: &str = "eth0";
 
-/// An interface pair with one end on the host and one in a sandbox.
+/// A veth pair with one end on the host and one in a sandbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct VethPair {
     pub(crate) host: String,
     pub(crate) inside: String,
     /// The index of the end in the sandbox.
@@ -38,19 +38,19 @@ pub(crate) struct Pair {
 
 /// A namespace with everything that a container's first network needs.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub(crate) struct PreparedSandbox {
     pub(crate) namespace: File,
     pub(crate) rtnl: Rtnl,
-    pub(crate) pair: Option<Pair>,
+    pub(crate) pair: Option<VethPair>,
     pub(crate) resolver: ResolverSockets,
 }
 
-impl Prepared {
+impl PreparedSandbox {
     /// Prepares a sandbox. If `host` is a socket of the host's namespace, this includes an interface pair.
-    pub(crate) fn make(host: Option<&mut Rtnl>) -> io::Result<Self> {
+    pub(crate) fn prepare(host: Option<&mut Rtnl>) -> io::Result<Self> {
         let (namespace, (rtnl, resolver)) = netns::create(|| {
             let mut rtnl = Rtnl::open()?;
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.set_up("lo");
             rtnl.send(batch).map_err(|(_, refusal)| refusal)?;
             quiet_ipv6()?;
@@ -58,7 +58,13 @@ impl Prepared {
         })?;
         let mut prepared = Self { namespace, rtnl, pair: None, resolver };
         if let Some(host) = host {
-            prepared.pair = Some(make_pair(host, &mut prepared.rtnl, prepared.namespace.as_fd(), SPARE, None)?);
+            prepared.pair = Some(create_veth_pair(
+                host,
+                &mut prepared.rtnl,
+                prepared.namespace.as_fd(),
+                SPARE_INTERFACE_NAME,
+                None,
+            )?);
         }
         Ok(prepared)
     }
@@ -66,36 +72,37 @@ impl Prepared {
     /// Opens a pinned namespace of an earlier daemon, and binds the name server's sockets again.
     pub(crate) fn adopt(path: &Path) -> io::Result<Self> {
         let namespace = File::open(path)?;
-        let (rtnl, resolver) = netns::within(namespace.as_fd(), || Ok((Rtnl::open()?, socket::bind(false)?)))?;
+        let (rtnl, resolver) =
+            netns::run_in_namespace(namespace.as_fd(), || Ok((Rtnl::open()?, socket::bind(false)?)))?;
         Ok(Self { namespace, rtnl, pair: None, resolver })
     }
 }
 
 /// Creates a pair whose end in the sandbox has the given name; both ends are down.
-pub(crate) fn make_pair(
+pub(crate) fn create_veth_pair(
     host: &mut Rtnl,
     inside: &mut Rtnl,
     namespace: BorrowedFd<'_>,
     name: &str,
     mtu: Option<u32>,
-) -> io::Result<Pair> {
+) -> io::Result<VethPair> {
     let outside = host_name();
-    let mut batch = Batch::default();
+    let mut batch = NetlinkBatch::default();
     batch.add_veth(VethEnd { name: &outside, mac: None, mtu }, VethEnd { name, mac: None, mtu }, namespace);
     batch.no_automatic_ipv6(&outside);
     host.send(batch).map_err(|(_, refusal)| refusal)?;
     let end =
         inside.link(name)?.ok_or_else(|| io::Error::other(format!("link {name} was removed after it was created")))?;
-    Ok(Pair { host: outside, inside: name.to_owned(), index: end.index })
+    Ok(VethPair { host: outside, inside: name.to_owned(), index: end.index })
 }
 
 /// Returns an unused name for the host's end. Other tools recognise the prefix `veth`.
 fn host_name() -> String {
-    static COUNTER: AtomicU32 = AtomicU32::new(0);
+    static VETH_NAME_COUNTER: AtomicU32 = AtomicU32::new(0);
     // The beginning of the name distinguishes several daemons, and earlier runs of this one.
-    static START: std::sync::LazyLock<u32> = std::sync::LazyLock::new(crate::ident::random_u32);
-    let number = COUNTER.fetch_add(1, Ordering::Relaxed);
-    format!("veth{:07x}{:04x}", *START & 0x0fff_ffff, number & 0xffff)
+    static VETH_NAME_SEED: std::sync::LazyLock<u32> = std::sync::LazyLock::new(crate::ident::random_u32);
+    let number = VETH_NAME_COUNTER.fetch_add(1, Ordering::Relaxed);
+    format!("veth{:07x}{:04x}", *VETH_NAME_SEED & 0x0fff_ffff, number & 0xffff)
 }
 
 /// Disables IPv6 on future interfaces until a network needs it, and also duplicate detection, as we choose the
@@ -113,36 +120,36 @@ fn quiet_ipv6() -> io::Result<()> {
 
 /// Prepares sandboxes in a separate thread.
 #[derive(Debug)]
-pub(crate) struct Pool {
-    shared: Arc<Shared>,
+pub(crate) struct SandboxPool {
+    shared: Arc<SandboxPoolShared>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    state: Mutex<State>,
+struct SandboxPoolShared {
+    state: Mutex<SandboxPoolState>,
     wake: Condvar,
 }
 
 #[derive(Debug)]
-struct State {
-    ready: Vec<Prepared>,
+struct SandboxPoolState {
+    ready: Vec<PreparedSandbox>,
     wanted: usize,
     stop: bool,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl SandboxPoolShared {
+    fn lock(&self) -> MutexGuard<'_, SandboxPoolState> {
         // Ignore poisoning: no code that holds this lock can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Pool {
+impl SandboxPool {
     /// Starts the thread in the calling thread's namespace.
     pub(crate) fn start(wanted: usize) -> io::Result<Self> {
-        let state = State { ready: Vec::new(), wanted, stop: false };
-        let shared = Arc::new(Shared { state: Mutex::new(state), wake: Condvar::new() });
+        let state = SandboxPoolState { ready: Vec::new(), wanted, stop: false };
+        let shared = Arc::new(SandboxPoolShared { state: Mutex::new(state), wake: Condvar::new() });
         let thread = if wanted == 0 {
             None
         } else {
@@ -155,7 +162,7 @@ impl Pool {
 
     /// Returns a prepared sandbox, if there is one. It is only replaced by [`refill`](Self::refill), because the caller
     /// is about to need the same locks of the kernel.
-    pub(crate) fn take(&self) -> Option<Prepared> {
+    pub(crate) fn take(&self) -> Option<PreparedSandbox> {
         self.shared.lock().ready.pop()
     }
 
@@ -165,7 +172,7 @@ impl Pool {
     }
 }
 
-impl Drop for Pool {
+impl Drop for SandboxPool {
     fn drop(&mut self) {
         self.shared.lock().stop = true;
         self.shared.wake.notify_one();
@@ -175,7 +182,7 @@ impl Drop for Pool {
     }
 }
 
-fn fill(shared: &Shared, host: &mut Rtnl) {
+fn fill(shared: &SandboxPoolShared, host: &mut Rtnl) {
     loop {
         {
             let mut state = shared.lock();
@@ -183,7 +190,8 @@ fn fill(shared: &Shared, host: &mut Rtnl) {
                 state = shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
             while !state.stop && !state.ready.is_empty() {
-                let (next, waited) = shared.wake.wait_timeout(state, LULL).unwrap_or_else(PoisonError::into_inner);
+                let (next, waited) =
+                    shared.wake.wait_timeout(state, REFILL_DELAY).unwrap_or_else(PoisonError::into_inner);
                 state = next;
                 if waited.timed_out() {
                     break;
@@ -193,7 +201,7 @@ fn fill(shared: &Shared, host: &mut Rtnl) {
                 return;
             }
         }
-        match Prepared::make(Some(host)) {
+        match PreparedSandbox::prepare(Some(host)) {
             Ok(prepared) => shared.lock().ready.push(prepared),
             Err(error) => {
                 // The next start creates its own sandbox, and reports the error if there is one. Then try again.

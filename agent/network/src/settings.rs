@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use hoist_proto::spec::{ENCRYPTED, NetworkSpec};
+use hoist_proto::spec::{ENCRYPTED_OPTION, NetworkSpec};
 
 use crate::error::Error;
 
@@ -43,7 +43,7 @@ impl BridgeSettings {
                 value: value.clone(),
                 reason: reason.to_owned(),
             };
-            let yes_or_no = || hoist_toolbox::truth(value).ok_or_else(|| wrong("expected true or false"));
+            let yes_or_no = || hoist_toolbox::parse_bool(value).ok_or_else(|| wrong("expected true or false"));
             match option.as_str() {
                 "com.docker.network.bridge.name" => {
                     check_interface_name(value)?;
@@ -72,7 +72,7 @@ impl BridgeSettings {
                 }
                 // The cluster assigns the identifiers.
                 "com.docker.network.driver.overlay.vxlanid_list" if spec.driver == "overlay" => {}
-                ENCRYPTED if spec.driver == "overlay" => {
+                ENCRYPTED_OPTION if spec.driver == "overlay" => {
                     settings.encrypted =
                         hoist_proto::spec::encrypted(value).ok_or_else(|| wrong("expected true or false"))?;
                 }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_read() {
+    fn bridge_options_are_parsed() {
         assert_eq!(parse("bridge.name", "br-x").unwrap().name.as_deref(), Some("br-x"));
         assert!(!parse("bridge.enable_icc", "false").unwrap().icc);
         assert!(!parse("bridge.enable_ip_masquerade", "0").unwrap().masquerade);
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_by_name() {
+    fn invalid_option_error_names_the_option() {
         let refusals = [
             parse("bridge.enable_icc", "maybe"),
             parse("driver.mtu", "12"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn sysctls_stay_with_the_interface() {
+    fn endpoint_sysctls_are_limited_to_the_interface() {
         let parse = |value: &str| {
             EndpointSettings::parse(&BTreeMap::from([("com.docker.network.endpoint.sysctls".into(), value.into())]))
         };

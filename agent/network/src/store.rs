@@ -1,4 +1,4 @@
-//! The state on disk: networks are kept for good, endpoints as long as the machine runs.
+//! The state on disk: networks are kept permanently, endpoints until the machine reboots.
 //!
 //! Every file has a version and is replaced as a whole. A network's file is synced, so that it survives a power
 //! failure. An endpoint's file is not: its namespace ends with the machine too, and a damaged file is recognised
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 use hoist_proto::spec::PublishedPort;
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,12 +18,12 @@ use serde_json::Value;
 use crate::error::Error;
 use crate::model::{DnsConfig, Endpoint, Network};
 
-const VERSION: u32 = 1;
+const STORE_FORMAT_VERSION: u32 = 1;
 /// Extension of files that could not be parsed.
-const ASIDE: &str = ".corrupt";
+const CORRUPT_SUFFIX: &str = ".corrupt";
 
 #[derive(Serialize, Deserialize)]
-struct Versioned<T> {
+struct VersionedFile<T> {
     version: u32,
     #[serde(flatten)]
     content: T,
@@ -31,7 +31,7 @@ struct Versioned<T> {
 
 /// A container's network state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct ContainerNetworkRecord {
     pub(crate) container: String,
     /// Whether it has a network namespace; a container on the host's network has none.
     pub(crate) sandbox: bool,
@@ -43,13 +43,13 @@ pub(crate) struct Record {
 
 /// The directories of one daemon.
 #[derive(Debug, Clone)]
-pub(crate) struct Store {
+pub(crate) struct NetworkStore {
     networks: PathBuf,
     endpoints: PathBuf,
     namespaces: PathBuf,
 }
 
-impl Store {
+impl NetworkStore {
     pub(crate) fn open(data_root: &Path, run_root: &Path) -> Result<Self, Error> {
         let store = Self {
             networks: data_root.join("networks"),
@@ -62,8 +62,8 @@ impl Store {
         Ok(store)
     }
 
-    /// Returns the part in the run root of a daemon that was killed.
-    pub(crate) fn left_in(run_root: &Path) -> Self {
+    /// Opens the run root part of the store that a killed daemon left behind.
+    pub(crate) fn from_run_root(run_root: &Path) -> Self {
         Self { networks: PathBuf::new(), endpoints: run_root.join("endpoints"), namespaces: run_root.join("netns") }
     }
 
@@ -91,7 +91,7 @@ impl Store {
     pub(crate) fn load_networks(&self) -> Result<Vec<Network>, Error> {
         let mut all = Vec::new();
         for name in names(&self.networks).map_err(Error::State)? {
-            if name.ends_with(ASIDE) {
+            if name.ends_with(CORRUPT_SUFFIX) {
                 continue;
             }
             match self.load_network(&name) {
@@ -99,7 +99,7 @@ impl Store {
                 Err(error @ Error::Corrupt { .. }) => {
                     tracing::error!(%error, "ignoring a network: its file is damaged");
                     let path = self.networks.join(&name);
-                    fs::rename(&path, path.with_extension(&ASIDE[1..])).map_err(Error::State)?;
+                    fs::rename(&path, path.with_extension(&CORRUPT_SUFFIX[1..])).map_err(Error::State)?;
                 }
                 Err(error) => return Err(error),
             }
@@ -113,7 +113,7 @@ impl Store {
         file.map(from_file).transpose().map_err(|error: serde_json::Error| corrupt(error))
     }
 
-    pub(crate) fn save_record(&self, record: &Record) -> Result<(), Error> {
+    pub(crate) fn save_record(&self, record: &ContainerNetworkRecord) -> Result<(), Error> {
         write(&self.endpoints, &record.container, record, false).map_err(Error::State)
     }
 
@@ -122,10 +122,10 @@ impl Store {
     }
 
     /// Loads all records; deletes those that cannot be parsed, which a power failure has damaged.
-    pub(crate) fn load_records(&self) -> Result<Vec<Record>, Error> {
+    pub(crate) fn load_records(&self) -> Result<Vec<ContainerNetworkRecord>, Error> {
         let mut all = Vec::new();
         for name in names(&self.endpoints).map_err(Error::State)? {
-            match read::<Record>(&self.endpoints, &name) {
+            match read::<ContainerNetworkRecord>(&self.endpoints, &name) {
                 Ok(Some(record)) => all.push(record),
                 Ok(None) => {}
                 Err(error) => {
@@ -159,8 +159,9 @@ fn from_file(mut file: Value) -> serde_json::Result<Network> {
 }
 
 fn write<T: Serialize>(directory: &Path, name: &str, content: &T, durable: bool) -> io::Result<()> {
-    let text = json::to_string_pretty(&Versioned { version: VERSION, content }).map_err(io::Error::other)?;
-    Replace::PUBLIC.durable(durable).write(&directory.join(format!("{name}.json")), text.as_bytes())
+    let text =
+        json::to_string_pretty(&VersionedFile { version: STORE_FORMAT_VERSION, content }).map_err(io::Error::other)?;
+    AtomicWrite::PUBLIC.durable(durable).write(&directory.join(format!("{name}.json")), text.as_bytes())
 }
 
 fn remove(directory: &Path, name: &str) -> io::Result<()> {
@@ -179,8 +180,8 @@ fn read<T: DeserializeOwned>(directory: &Path, name: &str) -> Result<Option<T>, 
     }
     let text = fs::read(&path).map_err(Error::State)?;
     let corrupt = |reason: String| Error::Corrupt { path: path.clone(), reason };
-    let versioned: Versioned<T> = json::from_slice(&text).map_err(|e| corrupt(e.to_string()))?;
-    if versioned.version != VERSION {
+    let versioned: VersionedFile<T> = json::from_slice(&text).map_err(|e| corrupt(e.to_string()))?;
+    if versioned.version != STORE_FORMAT_VERSION {
         return Err(corrupt(format!("unknown format version {}", versioned.version)));
     }
     Ok(Some(versioned.content))
@@ -201,7 +202,7 @@ mod tests {
 
     /// Daemons of earlier versions have written these, and may read them again.
     #[test]
-    fn files_keep_their_form() {
+    fn state_file_format_is_stable() {
         let network = r#"{"id":"1","created":"2026-01-02T03:04:05Z","name":"n","driver":"bridge","internal":false,
             "attachable":false,"ingress":false,"config_only":false,"config_from":null,"enable_ipv4":true,"enable_ipv6":false,
             "ipam":{"driver":"default","options":{},"config":[{"subnet":"10.1.0.0/16","ip_range":null,"gateway":"10.1.0.1",

@@ -140,14 +140,14 @@ impl fmt::Debug for Subnet {
 /// The error for a text that is not of the form `address/length`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid subnet {0:?}")]
-pub struct BadSubnet(String);
+pub struct InvalidSubnetError(String);
 
 impl FromStr for Subnet {
-    type Err = BadSubnet;
+    type Err = InvalidSubnetError;
 
     /// Parses `address/length`, and clears the bits after the prefix.
-    fn from_str(s: &str) -> Result<Self, BadSubnet> {
-        let wrong = || BadSubnet(s.to_owned());
+    fn from_str(s: &str) -> Result<Self, InvalidSubnetError> {
+        let wrong = || InvalidSubnetError(s.to_owned());
         let (address, prefix) = s.split_once('/').ok_or_else(wrong)?;
         let address: IpAddr = address.parse().map_err(|_| wrong())?;
         let prefix = Some(prefix).filter(|p| p.bytes().all(|b| b.is_ascii_digit())).ok_or_else(wrong)?;
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn parsing_clears_the_host_part_and_refuses_nonsense() {
+    fn parsing_clears_host_bits_and_rejects_invalid_input() {
         assert_eq!(subnet("10.1.2.3/8").to_string(), "10.0.0.0/8");
         assert_eq!(subnet("fd00::5/64").to_string(), "fd00::/64");
         assert_eq!(subnet("0.0.0.0/0").last().to_string(), "255.255.255.255");
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_relate() {
+    fn subnet_containment_overlap_and_splitting() {
         let wide = subnet("172.16.0.0/12");
         assert!(wide.covers(subnet("172.17.0.0/16")) && !subnet("172.17.0.0/16").covers(wide));
         assert!(subnet("172.17.0.0/16").overlaps(wide));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_interfaces_can_have() {
+    fn network_and_broadcast_addresses_are_not_usable() {
         let s = subnet("10.0.0.0/30");
         let usable: Vec<_> =
             (0..4).filter_map(|n| s.nth(n)).filter(|a| s.is_usable(*a)).map(|a| a.to_string()).collect();

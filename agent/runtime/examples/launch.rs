@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use hoist_runtime::launch::{CgroupPath, Launch, Rootfs, Stdio, launch};
+use hoist_runtime::launch::{CgroupPath, ContainerStdio, LaunchOptions, Rootfs, launch};
 
 #[allow(clippy::print_stdout, clippy::print_stderr, clippy::unwrap_used)]
 fn main() -> ExitCode {
@@ -18,12 +18,12 @@ fn main() -> ExitCode {
         let begin = std::time::Instant::now();
         let id = format!("launch-{}", std::process::id());
         let cgroup = CgroupPath::for_container(&id).unwrap();
-        let launched = launch(Launch {
+        let launched = launch(LaunchOptions {
             id: &id,
             spec: &spec,
             bundle,
             rootfs: Rootfs::Path(bundle.join(spec.root().as_ref().unwrap().path())),
-            stdio: Stdio::Inherit,
+            stdio: ContainerStdio::Inherit,
             cgroup: cgroup.clone(),
             init: std::env::var_os("INIT").is_some(),
             mounts: Vec::new(),

@@ -13,12 +13,12 @@ use rustix::fs::{CWD, MemfdFlags, Mode, OFlags, SealFlags, StatVfsMountFlags};
 
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
 
-const OWN: &std::ffi::CStr = c"/proc/self/exe";
+const SELF_EXE_PATH: &std::ffi::CStr = c"/proc/self/exe";
 
 /// Must be the first statement of `main`: if this process was started as one of our own helpers, runs that helper and
 /// never returns. Otherwise does nothing.
 pub fn guard() {
-    crate::supervisor::run_if_asked();
+    crate::supervisor::run_if_zygote();
 }
 
 /// Returns a descriptor of our own executable that cannot be written through, to be started with `execveat` and an
@@ -32,7 +32,7 @@ pub fn sealed_self() -> io::Result<OwnedFd> {
 }
 
 fn read_only_mount() -> io::Result<OwnedFd> {
-    let mount = sys::clone_tree(CWD, OWN, false, true)?;
+    let mount = sys::clone_tree(CWD, SELF_EXE_PATH, false, true)?;
     let attr = MountAttr { set: MOUNT_ATTR_RDONLY, ..MountAttr::default() };
     sys::mount_setattr(mount.as_fd(), false, attr)?;
     Ok(mount)
@@ -44,7 +44,8 @@ fn sealed_copy() -> io::Result<OwnedFd> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let copy =
         rustix::fs::memfd_create(c"hoist", flags | MFD_EXEC).or_else(|_| rustix::fs::memfd_create(c"hoist", flags))?;
-    let mut own = std::fs::File::from(rustix::fs::openat(CWD, OWN, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?);
+    let mut own =
+        std::fs::File::from(rustix::fs::openat(CWD, SELF_EXE_PATH, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?);
     let mut copy = std::fs::File::from(copy);
     io::copy(&mut own, &mut copy)?;
     rustix::fs::fcntl_add_seals(&copy, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW | SealFlags::SEAL)?;
@@ -53,7 +54,9 @@ fn sealed_copy() -> io::Result<OwnedFd> {
 
 /// Returns whether this process already runs from such a descriptor, or from a read-only file system.
 fn is_sealed() -> bool {
-    let Ok(own) = rustix::fs::openat(CWD, OWN, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) else { return false };
+    let Ok(own) = rustix::fs::openat(CWD, SELF_EXE_PATH, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) else {
+        return false;
+    };
     rustix::fs::fstatvfs(&own).is_ok_and(|stat| stat.f_flag.contains(StatVfsMountFlags::RDONLY))
         || rustix::fs::fcntl_get_seals(&own).is_ok_and(|seals| seals.contains(SealFlags::WRITE))
 }

@@ -41,7 +41,7 @@ pub(crate) fn check(hooks: &Hooks) -> Result<(), LaunchError> {
                 return Err(LaunchError::Invalid(format!("hooks.{kind}: {path:?} is not an absolute path")));
             }
             if hook.timeout().is_some_and(|timeout| timeout <= 0) {
-                return Err(LaunchError::Invalid(format!("hooks.{kind}: the timeout of {path:?} is not above zero")));
+                return Err(LaunchError::Invalid(format!("hooks.{kind}: the timeout of {path:?} must be positive")));
             }
             let words = hook.args().iter().flatten().chain(hook.env().iter().flatten());
             if words.into_iter().any(|word| word.contains('\0')) {
@@ -55,11 +55,11 @@ pub(crate) fn check(hooks: &Hooks) -> Result<(), LaunchError> {
 }
 
 /// A trait that confines the use of the deprecated getter to one place.
-trait Prestart {
+trait PrestartHooksExt {
     fn prestart_hooks(&self) -> &Option<Vec<Hook>>;
 }
 
-impl Prestart for Hooks {
+impl PrestartHooksExt for Hooks {
     #[allow(deprecated)]
     fn prestart_hooks(&self) -> &Option<Vec<Hook>> {
         self.prestart()
@@ -81,7 +81,7 @@ pub(crate) fn run(kind: &str, hooks: &[Hook], state: &State, env: Option<&[CStri
     hooks.iter().enumerate().try_for_each(|(index, hook)| run_one((kind, index), hook, &state, env))
 }
 
-/// Runs the hooks of a container's end. A failing hook does not prevent the others from running.
+/// Runs the poststop hooks. A failing hook does not prevent the others from running.
 pub(crate) fn run_poststop(hooks: &Hooks, state: &State) -> Vec<HookError> {
     let state = as_json(state);
     let hooks = hooks.poststop().iter().flatten().enumerate();
@@ -126,11 +126,11 @@ fn run_one((kind, index): (&str, usize), hook: &Hook, state: &[u8], env: Option<
     if status.success() {
         return Ok(());
     }
-    Err(HookError::Failed { name, status, output: said(&mut child) })
+    Err(HookError::Failed { name, status, output: read_stderr(&mut child) })
 }
 
 /// Returns what the hook wrote to its standard error, shortened. Does not wait for more: a grandchild may hold it open.
-fn said(child: &mut Child) -> String {
+fn read_stderr(child: &mut Child) -> String {
     let Some(stderr) = child.stderr.take() else {
         return String::new();
     };
@@ -145,8 +145,8 @@ fn said(child: &mut Child) -> String {
     }
 }
 
-/// Waits for the hook to end, or kills it after `limit`. Waits for the process and not for the end of its output, which
-/// a process that the hook left behind may hold open.
+/// Waits for the hook to exit, or kills it after `limit`. Waits for the process and not for the end of its output,
+/// which a process that the hook left behind may hold open.
 fn wait(child: &mut Child, limit: Option<Duration>) -> io::Result<Option<ExitStatus>> {
     let Some(limit) = limit else {
         return child.wait().map(Some);

@@ -8,7 +8,7 @@ use std::{
 };
 
 /// Descriptors that were already handed out: each can have only one owner.
-static TAKEN: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
+static TAKEN_FDS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
 
 /// Takes over a descriptor that was left open for this process under a known number, as in socket activation, and keeps
 /// it from programs started later.
@@ -19,7 +19,7 @@ pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
     if number < 3 {
         return Err(io::Error::from_raw_os_error(libc::EINVAL));
     }
-    let mut taken = TAKEN.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut taken = TAKEN_FDS.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     if taken.contains(&number) {
         return Err(io::Error::from_raw_os_error(libc::EBUSY));
     }
@@ -38,7 +38,7 @@ pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
 ///
 /// # Errors
 /// If `/proc` is missing on a kernel without `close_range`.
-pub fn pass_nothing_on() -> io::Result<()> {
+pub fn set_inherited_fds_cloexec() -> io::Result<()> {
     crate::sys::cloexec_from(3)
 }
 
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_descriptor_is_given_once() {
+    fn inherited_fd_can_be_taken_only_once() {
         let number = std::fs::File::open("/dev/null").unwrap().into_raw_fd();
         let owned = take_fd(number).unwrap();
         assert_eq!(owned.as_raw_fd(), number);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_peer_has_read_is_known() {
+    fn unread_by_peer_counts_pending_bytes() {
         let (mut one, mut other) = UnixStream::pair().unwrap();
         assert_eq!(unread_by_peer(&one).unwrap(), 0);
         one.write_all(b"abc").unwrap();

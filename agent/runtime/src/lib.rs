@@ -32,7 +32,7 @@ pub mod seccomp;
 pub mod supervisor;
 mod sys;
 
-pub use container::{Runtime, check_config};
+pub use container::{OciContainerRuntime, check_config};
 pub use guard::{guard, sealed_self};
 pub use process::caps::all as capabilities;
-pub use procfs::neighbours;
+pub use procfs::pids_in_same_namespace;

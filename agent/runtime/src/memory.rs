@@ -4,7 +4,7 @@
 
 /// Limits the number of the allocator's arenas: the daemon has many sleeping threads, and each arena holds on to the
 /// memory that was freed in it.
-pub fn few_arenas() {
+pub fn limit_arenas() {
     #[cfg(target_env = "gnu")]
     // SAFETY: mallopt only stores two numbers; it is called before threads are started.
     unsafe {
@@ -15,7 +15,7 @@ pub fn few_arenas() {
 
 /// Returns freed pages to the kernel. This takes some ten milliseconds for half a gigabyte, during which other threads
 /// may have to wait for memory.
-pub fn give_back() {
+pub fn trim_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: malloc_trim takes the allocator's own locks, and touches only freed memory.
     unsafe {
@@ -27,7 +27,7 @@ pub fn give_back() {
 ///
 /// The number wraps at 4 GiB, which at worst returns memory once too often or late: `mallinfo2` needs glibc 2.33.
 #[must_use]
-pub fn freed() -> usize {
+pub fn free_heap_bytes() -> usize {
     #[cfg(target_env = "gnu")]
     // SAFETY: mallinfo takes the allocator's own locks, and only returns numbers.
     return unsafe { libc::mallinfo() }.fordblks.cast_unsigned() as usize;
@@ -35,32 +35,32 @@ pub fn freed() -> usize {
     return 0;
 }
 
-/// The decision when to return memory. Doing so every time is useless, because returned memory still counts as freed
-/// until it is used again.
+/// Decides when to return memory. Doing so every time is useless, because returned memory still counts as freed until
+/// it is used again.
 #[derive(Debug)]
-pub struct Freed {
+pub struct HeapTrimmer {
     /// The number of freed bytes after the last time, or a lower number since then.
     least: usize,
 }
 
-impl Freed {
+impl HeapTrimmer {
     /// The minimum number of newly freed bytes that is worth the work.
-    const WORTH: usize = 4 << 20;
+    const MIN_TRIM_BYTES: usize = 4 << 20;
 
     #[must_use]
     pub fn now() -> Self {
-        Self { least: freed() }
+        Self { least: free_heap_bytes() }
     }
 
     /// Returns memory to the kernel if much was freed since the last time. Must be called regularly.
-    pub fn look(&mut self) {
-        if self.is_much(freed()) {
-            give_back();
+    pub fn trim_if_needed(&mut self) {
+        if self.is_much(free_heap_bytes()) {
+            trim_heap();
         }
     }
 
     fn is_much(&mut self, freed: usize) -> bool {
-        let much = freed > self.least.saturating_add(Self::WORTH);
+        let much = freed > self.least.saturating_add(Self::MIN_TRIM_BYTES);
         self.least = if much { freed } else { self.least.min(freed) };
         much
     }
@@ -71,21 +71,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_given_back_when_much_of_it_was_freed() {
-        const MANY: usize = 64 << 20;
-        let mut freed = Freed { least: 1 << 20 };
+    fn heap_is_trimmed_only_after_large_frees() {
+        const LARGE_FREE_BYTES: usize = 64 << 20;
+        let mut freed = HeapTrimmer { least: 1 << 20 };
         assert!(!freed.is_much(2 << 20));
-        assert!(freed.is_much(MANY));
+        assert!(freed.is_much(LARGE_FREE_BYTES));
         // The returned memory still counts, but nothing new was freed.
-        assert!(!freed.is_much(MANY));
+        assert!(!freed.is_much(LARGE_FREE_BYTES));
         // The memory was used and freed again.
         assert!(!freed.is_much(1 << 20));
-        assert!(freed.is_much(MANY));
+        assert!(freed.is_much(LARGE_FREE_BYTES));
     }
 
     #[test]
     #[cfg(target_env = "gnu")]
-    fn pages_between_what_is_kept_go_back_to_the_kernel() {
+    fn trim_releases_free_pages_between_live_allocations() {
         let resident = || {
             let status = std::fs::read_to_string("/proc/self/status").unwrap();
             let line = status.lines().find(|line| line.starts_with("RssAnon:")).unwrap();
@@ -93,10 +93,10 @@ mod tests {
         };
         // Keep one block in 64, so that the end of the heap is never free.
         let mut blocks: Vec<Option<Box<[u8]>>> = (0..32 << 10).map(|_| Some(vec![1; 1 << 10].into())).collect();
-        let mut look = Freed::now();
+        let mut look = HeapTrimmer::now();
         blocks.iter_mut().enumerate().filter(|(place, _)| place % 64 != 0).for_each(|(_, block)| *block = None);
         let before = resident();
-        look.look();
+        look.trim_if_needed();
         let after = resident();
         assert!(before > after + (16 << 20), "{before} -> {after}");
         assert_eq!(blocks.iter().flatten().count(), 512);

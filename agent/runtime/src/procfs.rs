@@ -80,7 +80,7 @@ pub(crate) fn processes() -> Vec<i32> {
 
 /// Returns the processes in the pid namespace of `pid`.
 #[must_use]
-pub fn neighbours(pid: i32) -> Vec<i32> {
+pub fn pids_in_same_namespace(pid: i32) -> Vec<i32> {
     let namespace = |pid: i32| std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
     let Some(own) = namespace(pid) else { return Vec::new() };
     processes().into_iter().filter(|other| namespace(*other).as_ref() == Some(&own)).collect()
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_through_it() {
+    fn procfs_paths_resolve_only_inside_proc() {
         let mut proc = Procfs::new();
         assert!(proc.exists("self/status"));
         assert!(!proc.exists("../etc/passwd"));

@@ -112,7 +112,7 @@ fn anything() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn changes_of_a_spec(places in prop::collection::vec((any::<prop::sample::Index>(), anything()), 1..6)) {
+    fn mutated_spec_never_panics(places in prop::collection::vec((any::<prop::sample::Index>(), anything()), 1..6)) {
         let mut spec = base();
         for (place, value) in places {
             let mut all = Vec::new();
@@ -125,13 +125,13 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes(text in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_config_bytes_never_panic(text in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = hoist_runtime::check_config(&text);
     }
 }
 
 #[test]
-fn the_spec_that_is_changed_is_nearly_right() {
+fn base_spec_for_mutations_is_nearly_valid() {
     let mut spec = base();
     spec["linux"]["seccomp"]["syscalls"][0]["action"] = json!("SCMP_ACT_NOTIFY");
     hoist_runtime::check_config(spec.to_string().as_bytes()).map_err(|error| error.to_string()).unwrap();

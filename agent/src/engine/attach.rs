@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use hoist_engine::{Joining, WideNetworks};
+use hoist_engine::{ClusterNetworkProvider, NetworkJoinRequest};
 use hoist_proto::{
     label::TASK,
     spec::ClusterNetwork,
@@ -18,24 +18,24 @@ use hoist_proto::{
 use hoist_toolbox::json;
 use tonic::Status;
 
-use super::OnEngine;
-use crate::Connection;
+use super::EngineMachine;
+use crate::ManagerConnection;
 
 /// The session for requests to the manager, and the containers that were connected by hand.
 #[derive(Debug, Default)]
-pub(super) struct Attachments {
-    session: Mutex<Option<(DispatcherClient<Connection>, String)>>,
+pub(super) struct NetworkAttachments {
+    session: Mutex<Option<(DispatcherClient<ManagerConnection>, String)>>,
     /// Containers that have addresses from the cluster.
     containers: Mutex<BTreeSet<String>>,
 }
 
-impl Attachments {
-    pub(super) fn session(&self) -> Result<(DispatcherClient<Connection>, String), String> {
+impl NetworkAttachments {
+    pub(super) fn session(&self) -> Result<(DispatcherClient<ManagerConnection>, String), String> {
         let session = self.session.lock().unwrap_or_else(PoisonError::into_inner).clone();
         session.ok_or_else(|| "no manager of the cluster responds".to_owned())
     }
 
-    pub(super) fn open(&self, client: DispatcherClient<Connection>, session: &str) {
+    pub(super) fn open(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         let mut held = self.session.lock().unwrap_or_else(PoisonError::into_inner);
         *held = Some((client, session.to_owned()));
     }
@@ -53,7 +53,7 @@ impl Attachments {
     }
 }
 
-impl std::fmt::Debug for OnEngine {
+impl std::fmt::Debug for EngineMachine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("OnEngine").finish_non_exhaustive()
     }
@@ -63,7 +63,7 @@ fn told(error: Status) -> String {
     error.message().to_owned()
 }
 
-impl OnEngine {
+impl EngineMachine {
     /// Reports the containers that still exist to the manager, so that it frees the addresses of the others.
     pub(super) async fn keep_attachments(&self) {
         let networks = self.inner.engine.networks();
@@ -97,7 +97,7 @@ impl OnEngine {
     }
 
     /// Returns whether the container belongs to a task, which already has its addresses.
-    fn is_task(&self, asked: &Joining) -> bool {
+    fn is_task(&self, asked: &NetworkJoinRequest) -> bool {
         let given = asked.labels.get(TASK).and_then(|id| self.inner.records.addresses_of_task(id));
         given.is_some_and(|given| {
             let own = |address: IpAddr| given.contains(&address);
@@ -106,7 +106,7 @@ impl OnEngine {
     }
 }
 
-impl WideNetworks for OnEngine {
+impl ClusterNetworkProvider for EngineMachine {
     fn provide(&self, network: &str) -> BoxFuture<'_, Result<bool, String>> {
         let name = network.to_owned();
         Box::pin(async move {
@@ -116,11 +116,11 @@ impl WideNetworks for OnEngine {
             }
             let Some(record) = self.find_network(&name).await? else { return Ok(false) };
             self.inner.records.keep_network(&record);
-            self.network(&record).await.map(|()| true)
+            self.ensure_network(&record).await.map(|()| true)
         })
     }
 
-    fn join(&self, asked: Joining) -> BoxFuture<'_, Result<Vec<IpAddr>, String>> {
+    fn join(&self, asked: NetworkJoinRequest) -> BoxFuture<'_, Result<Vec<IpAddr>, String>> {
         Box::pin(async move {
             if self.is_task(&asked) {
                 return Ok(Vec::new());

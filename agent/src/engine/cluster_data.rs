@@ -10,23 +10,23 @@ use hoist_proto::{
 };
 use hoist_toolbox::{blocking, json};
 
-use super::OnEngine;
+use super::EngineMachine;
 
 /// How long a user's command waits for a manager.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const MANAGER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A router may have a million routes; the first ones are enough to avoid a site's own ranges.
 const MAX_ROUTES: usize = 256;
 
 async fn ask<T>(call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Result<T, String> {
-    match tokio::time::timeout(TIMEOUT, call).await {
+    match tokio::time::timeout(MANAGER_REQUEST_TIMEOUT, call).await {
         Ok(answer) => answer
             .map(tonic::Response::into_inner)
-            .map_err(|status| format!("the managers cannot be asked: {}", status.code())),
+            .map_err(|status| format!("cannot query the managers: {}", status.code())),
         Err(_) => Err("no manager of the cluster responds".to_owned()),
     }
 }
 
-impl OnEngine {
+impl EngineMachine {
     pub(super) async fn take_inventory(&self) -> Inventory {
         let store = self.inner.engine.volumes().clone();
         let volumes = blocking(move || store.list()).await.into_iter();
@@ -43,7 +43,7 @@ impl OnEngine {
     pub(super) async fn ask_in_use(&self) -> Result<ResourcesInUse, String> {
         let (mut client, session_id) = self.inner.attachments.session()?;
         let answer = ask(client.list_in_use(ListInUseRequest { session_id })).await?;
-        json::from_slice(&answer.in_use).map_err(|error| format!("invalid answer of a manager: {error}"))
+        json::from_slice(&answer.in_use).map_err(|error| format!("invalid response from a manager: {error}"))
     }
 
     async fn ask_holders(&self, name: &str) -> Result<Vec<String>, String> {
@@ -53,7 +53,7 @@ impl OnEngine {
 
     /// Returns what this node's last assignments need, and all volumes of projects.
     fn assigned_in_use(&self) -> ResourcesInUse {
-        let known = self.inner.records.known();
+        let known = self.inner.records.lock_state();
         let mut in_use = ResourcesInUse::default();
         for volume in known.assigned.volumes.values() {
             in_use.volumes.extend(
@@ -70,14 +70,14 @@ impl OnEngine {
 
     /// Returns the other nodes that had a volume according to this node's last assignments.
     fn assigned_holders(&self, name: &str) -> Vec<String> {
-        let known = self.inner.records.known();
+        let known = self.inner.records.lock_state();
         let records = known.assigned.volumes.values().filter(|volume| volume.spec.name == name);
         let nodes = records.flat_map(|volume| &volume.nodes).filter(|node| **node != self.inner.node);
         nodes.map(|node| node.short().to_owned()).collect()
     }
 }
 
-impl ClusterData for OnEngine {
+impl ClusterData for EngineMachine {
     fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>> {
         let name = volume.to_owned();
         Box::pin(async move {

@@ -10,37 +10,37 @@ use std::{
     time::Duration,
 };
 
-use hoist_engine::ListOptions;
-use hoist_image::{ContainerUse, ImageSummary, ListFilter, Reference, RemoveOptions};
+use hoist_engine::ContainerListOptions;
+use hoist_image::{ContainerUse, ImageListFilter, ImageRemoveOptions, ImageSummary, Reference};
 use hoist_proto::{label, spec::Task};
 use hoist_toolbox::{blocking, chain, json};
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
-use super::OnEngine;
+use super::EngineMachine;
 use crate::identity;
 
-const FILE: &str = "releases.json";
+const RELEASES_FILE: &str = "releases.json";
 /// How long to wait after a change, so that a rolling update is handled at once.
-const DELAY: Duration = Duration::from_secs(10);
+const COLLECT_DELAY: Duration = Duration::from_secs(10);
 
 /// The images that tasks have used on this node, by id.
-pub(super) type Releases = BTreeMap<String, Release>;
+pub(super) type ReleaseImages = BTreeMap<String, ReleaseImage>;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Release {
+pub(super) struct ReleaseImage {
     service: String,
     /// The name under which the agent fetched the image; `None` if the node already had one of that name.
     fetched_as: Option<String>,
 }
 
-/// Reads the saved releases. Without them, images only stay longer.
-pub(super) fn load(dir: &Path) -> Releases {
-    fs_err::read(dir.join(FILE)).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default()
+/// Reads the saved releases. If they are lost, images are merely kept longer.
+pub(super) fn load(dir: &Path) -> ReleaseImages {
+    fs_err::read(dir.join(RELEASES_FILE)).ok().and_then(|bytes| json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
-impl OnEngine {
-    fn releases(&self) -> MutexGuard<'_, Releases> {
+impl EngineMachine {
+    fn releases(&self) -> MutexGuard<'_, ReleaseImages> {
         self.inner.releases.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -50,7 +50,7 @@ impl OnEngine {
             let fetched_as = is_fetched.then(|| task.spec.container.image.clone());
             self.releases()
                 .entry(image.to_owned())
-                .or_insert(Release { service: task.service_name.to_string(), fetched_as });
+                .or_insert(ReleaseImage { service: task.service_name.to_string(), fetched_as });
         }
     }
 
@@ -58,7 +58,7 @@ impl OnEngine {
     pub(super) async fn collect(&self, cancel: CancellationToken) {
         let work = async {
             loop {
-                tokio::time::sleep(DELAY).await;
+                tokio::time::sleep(COLLECT_DELAY).await;
                 self.collect_logs().await;
                 if self.inner.records.data_path().is_some()
                     && let Err(error) = self.collect_images().await
@@ -73,7 +73,7 @@ impl OnEngine {
 
     async fn collect_logs(&self) {
         let listed: BTreeSet<String> = {
-            let known = self.inner.records.known();
+            let known = self.inner.records.lock_state();
             known.assigned.tasks.values().filter_map(|task| task.status.container_id.clone()).collect()
         };
         let engine = self.inner.engine.clone();
@@ -83,7 +83,7 @@ impl OnEngine {
     async fn collect_images(&self) -> Result<(), String> {
         let images = self.inner.engine.images();
         // Listed before the managers are asked, so that an image that arrives meanwhile is no candidate.
-        let candidates = images.list(&ListFilter::default()).await.map_err(|error| chain(&error))?;
+        let candidates = images.list(&ImageListFilter::default()).await.map_err(|error| chain(&error))?;
         let releases = self.releases().clone();
         let in_use = self.ask_in_use().await?;
         let mut needed = BTreeSet::new();
@@ -95,7 +95,7 @@ impl OnEngine {
             let id = image.id.to_string();
             if self.owner(image, releases.get(&id)).await.is_some_and(|service| in_use.services.contains(&service)) {
                 // This fails as long as a container of the service's history uses it.
-                let options = RemoveOptions { used_by: used_by.clone(), ..RemoveOptions::default() };
+                let options = ImageRemoveOptions { used_by: used_by.clone(), ..ImageRemoveOptions::default() };
                 if images.remove(&id, options).await.is_ok() {
                     tracing::info!(image = id, "removed the image of an earlier release");
                 }
@@ -109,12 +109,12 @@ impl OnEngine {
             });
             serde_json::to_vec(&*current).expect("releases have string keys")
         };
-        let path = self.inner.dir.join(FILE);
+        let path = self.inner.dir.join(RELEASES_FILE);
         blocking(move || identity::write(&path, &bytes)).await.map_err(|error| error.to_string())
     }
 
     /// Returns the service that an image belongs to, unless a user has given it a name.
-    async fn owner(&self, image: &ImageSummary, release: Option<&Release>) -> Option<String> {
+    async fn owner(&self, image: &ImageSummary, release: Option<&ReleaseImage>) -> Option<String> {
         let normal = |name: &str| Reference::parse(name).ok().map(|name| name.with_default_tag().familiar());
         let fetched_as = release.and_then(|release| normal(release.fetched_as.as_ref()?));
         if !image.repo_tags.iter().all(|name| normal(name) == fetched_as) {
@@ -128,7 +128,7 @@ impl OnEngine {
     }
 
     async fn image_users(&self) -> Result<Vec<ContainerUse>, String> {
-        let all = self.inner.engine.list(ListOptions { all: true, ..ListOptions::default() }).await;
+        let all = self.inner.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await;
         Ok(all.map_err(|error| chain(&error))?.iter().filter_map(hoist_engine::Container::image_use).collect())
     }
 }

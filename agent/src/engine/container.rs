@@ -2,20 +2,20 @@
 
 use std::sync::{Arc, PoisonError, Weak};
 
-use hoist_engine::{EngineError, ErrorKind, RemoveOptions, StopOptions, Timeout};
+use hoist_engine::{ContainerRemoveOptions, EngineError, ErrorKind, StopOptions, StopTimeout};
 use hoist_proto::{
     label::TASK_SERVICE,
-    spec::{Health, Task, TaskCheckpoint, TaskState, TaskStatus},
+    spec::{HealthState, Task, TaskCheckpoint, TaskState, TaskStatus},
 };
 use hoist_toolbox::chain;
 use tokio::sync::Notify;
 
-use super::{OnEngine, status};
-use crate::task::{Container, Containers, NotPrepared, NotStarted, Order, Seen};
+use super::{EngineMachine, status};
+use crate::task::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
 
 #[hoist_toolbox::boxed]
-impl Containers for OnEngine {
-    async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container> {
+impl Containers for EngineMachine {
+    async fn find(&self, task: &Task, id: Option<&str>) -> Option<TaskContainer> {
         let engine = &self.inner.engine;
         if let Some(id) = id
             && let Ok(found) = engine.inspect(id).await
@@ -27,31 +27,31 @@ impl Containers for OnEngine {
         ours.then(|| self.watch(found.id.to_string()))
     }
 
-    async fn prepare(&self, order: Order) -> Result<Container, NotPrepared> {
+    async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
         self.create(&order).await
     }
 
-    async fn start(&self, id: &str) -> Result<(), NotStarted> {
+    async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
         match self.inner.engine.start(id).await {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotModified => Ok(()),
             Err(EngineError::Start { message, exit_code }) => {
-                Err(NotStarted { why: message, exit_code: Some(exit_code), lacks_devices: false })
+                Err(ContainerStartError { why: message, exit_code: Some(exit_code), lacks_devices: false })
             }
             Err(error) => {
                 let lacks_devices = matches!(error, EngineError::Device(_));
-                Err(NotStarted { why: chain(&error), exit_code: None, lacks_devices })
+                Err(ContainerStartError { why: chain(&error), exit_code: None, lacks_devices })
             }
         }
     }
 
-    async fn look(&self, id: &str, before: &TaskStatus) -> Option<Seen> {
+    async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         let found = self.inner.engine.inspect(id).await.ok()?;
-        let status = status::of(&found, before);
-        let unhealthy = if status.health == Health::Unhealthy { status::unhealthy(&found) } else { String::new() };
+        let status = status::from_container(&found, before);
+        let unhealthy = if status.health == HealthState::Unhealthy { status::unhealthy(&found) } else { String::new() };
         let state = &found.state;
         let (is_up, exit_code, started) = (state.status.is_up(), state.exit_code, state.started_at);
-        Some(Seen { status, is_up, exit_code, started, unhealthy })
+        Some(ObservedContainer { status, is_up, exit_code, started, unhealthy })
     }
 
     async fn signal(&self, id: &str, signal: &str) -> Result<(), String> {
@@ -59,7 +59,7 @@ impl Containers for OnEngine {
     }
 
     async fn stop(&self, id: &str, task: &Task) -> Result<(), String> {
-        let options = StopOptions { signal: None, timeout: task.spec.stop_timeout.map(Timeout::After) };
+        let options = StopOptions { signal: None, timeout: task.spec.stop_timeout.map(StopTimeout::After) };
         match self.inner.engine.stop(id, options).await {
             Ok(()) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::NotModified | ErrorKind::NotFound) => Ok(()),
@@ -71,7 +71,7 @@ impl Containers for OnEngine {
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
         let volumes = task.spec.remove_volumes;
         if !volumes && let Ok(found) = self.inner.engine.inspect(id).await {
-            self.leave_volumes(task, anonymous(&found));
+            self.save_anonymous_volumes(task, anonymous(&found));
         }
         if task.desired <= TaskState::Running
             && let Err(error) = self.inner.engine.keep_log(id)
@@ -82,7 +82,7 @@ impl Containers for OnEngine {
                 "cannot keep the log of a container that is replaced"
             );
         }
-        match self.inner.engine.remove(id, RemoveOptions { force: true, volumes }).await {
+        match self.inner.engine.remove(id, ContainerRemoveOptions { force: true, volumes }).await {
             Ok(()) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(chain(&error)),
@@ -98,13 +98,13 @@ impl Containers for OnEngine {
     }
 }
 
-impl OnEngine {
+impl EngineMachine {
     /// Starts watching a container for its task. A later task of the slot may take over both.
-    pub(super) fn watch(&self, id: String) -> Container {
+    pub(super) fn watch(&self, id: String) -> TaskContainer {
         let news = Arc::new(Notify::new());
         let mut watched = self.inner.watched.lock().unwrap_or_else(PoisonError::into_inner);
         watched.insert(id.clone(), Arc::downgrade(&news));
-        Container::new(id, news)
+        TaskContainer::new(id, news)
     }
 
     /// Wakes the task that waits for a container; `is_gone` if the container was removed.
@@ -119,14 +119,14 @@ impl OnEngine {
     }
 
     /// Remembers the anonymous volumes of a container that is about to be recreated.
-    fn leave_volumes(&self, task: &Task, volumes: Vec<(String, String)>) {
+    fn save_anonymous_volumes(&self, task: &Task, volumes: Vec<(String, String)>) {
         if !volumes.is_empty() {
             let mut left = self.inner.left.lock().unwrap_or_else(PoisonError::into_inner);
             left.insert((task.service.clone(), task.slot), volumes);
         }
     }
 
-    pub(super) fn take_left_volumes(&self, task: &Task) -> Vec<(String, String)> {
+    pub(super) fn take_anonymous_volumes(&self, task: &Task) -> Vec<(String, String)> {
         let mut left = self.inner.left.lock().unwrap_or_else(PoisonError::into_inner);
         left.remove(&(task.service.clone(), task.slot)).unwrap_or_default()
     }

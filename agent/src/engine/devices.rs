@@ -7,9 +7,9 @@ use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities};
 
 /// The container label that lists the devices for which it was created.
-const DEVICES: &str = "hoist.task.devices";
+const DEVICES_LABEL: &str = "hoist.task.devices";
 /// The label of containers that belong to a job.
-const JOB: &str = "hoist.job.id";
+const JOB_ID_LABEL: &str = "hoist.job.id";
 
 /// Makes a container request exactly the devices that its task was assigned.
 pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
@@ -28,7 +28,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
             ..std::mem::take(request)
         };
     }
-    if spec.labels.contains_key(JOB) {
+    if spec.labels.contains_key(JOB_ID_LABEL) {
         for request in &mut requests {
             request.options.entry("share".into()).or_insert_with(|| "exclusive".into());
         }
@@ -37,7 +37,7 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
         }
     }
     spec.resources.device_requests = requests;
-    spec.labels.insert(DEVICES.into(), text(task));
+    spec.labels.insert(DEVICES_LABEL.into(), text(task));
 }
 
 /// Adds the resources that programs on GPUs also need, and have on a machine without containers: PyTorch's loaders pass
@@ -61,8 +61,8 @@ fn equip(spec: &mut ContainerSpec, infiniband: &Path) {
 }
 
 /// Returns whether a container was created for the task's current devices.
-pub(super) fn are_of(container: &ContainerSpec, task: &Task) -> bool {
-    container.labels.get(DEVICES).map_or("", String::as_str) == text(task)
+pub(super) fn has_task_devices(container: &ContainerSpec, task: &Task) -> bool {
+    container.labels.get(DEVICES_LABEL).map_or("", String::as_str) == text(task)
 }
 
 fn text(task: &Task) -> String {
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_of_devices_becomes_their_names() {
+    fn device_count_is_replaced_by_assigned_names() {
         let mut spec = ContainerSpec::default();
         spec.resources.device_requests = vec![
             DeviceRequest {
@@ -97,7 +97,7 @@ mod tests {
             ..AssignedDevice::default()
         };
         let mut task = crate::testing::task();
-        assert!(are_of(&spec, &task));
+        assert!(has_task_devices(&spec, &task));
         bind(&mut spec, &task);
         assert_eq!(spec.resources.device_requests[0].count, Some(2));
         task.devices = vec![
@@ -106,9 +106,9 @@ mod tests {
             given(1, "v.com/card", "one"),
             given(2, "SSD", "0"),
         ];
-        assert!(!are_of(&spec, &task));
+        assert!(!has_task_devices(&spec, &task));
         bind(&mut spec, &task);
-        assert!(are_of(&spec, &task));
+        assert!(has_task_devices(&spec, &task));
         let requests = &spec.resources.device_requests;
         assert_eq!((requests[0].driver.as_deref(), requests[0].count), (Some("nvidia.com/gpu"), None));
         assert_eq!(requests[0].device_ids, ["GPU-3", "GPU-1"]);
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!((spec.shm_size, spec.ulimits.len()), (None, 0));
 
         // A job gets its devices exclusively, and what its programs need besides.
-        spec.labels.insert(JOB.into(), "1".into());
+        spec.labels.insert(JOB_ID_LABEL.into(), "1".into());
         bind(&mut spec, &task);
         assert!(spec.resources.device_requests.iter().all(|request| request.options["share"] == "exclusive"));
         assert!(spec.shm_size.unwrap() > 64 << 20);
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_with_gpus_have_infiniband_and_keep_what_they_ask_for() {
+    fn gpu_jobs_get_infiniband_and_keep_explicit_settings() {
         let dir = tempfile::tempdir().unwrap();
         let mut spec = ContainerSpec { shm_size: Some(7), ..ContainerSpec::default() };
         spec.ulimits.push(Ulimit { name: "memlock".into(), soft: 1, hard: 1 });

@@ -5,7 +5,7 @@ use std::{fmt, io, path::PathBuf};
 use hoist_image::ImagePeer;
 use hoist_proto::{id::NodeId, spec::Task, wire::FindImageRequest};
 
-use super::OnEngine;
+use super::EngineMachine;
 
 /// The connections to other nodes' images.
 pub trait ImageNodes: fmt::Debug + Send + Sync {
@@ -18,15 +18,15 @@ pub trait ImageNodes: fmt::Debug + Send + Sync {
 
 /// For a single node, which has no others to fetch images from.
 #[derive(Debug, Clone, Copy)]
-pub struct NoNodes;
+pub struct NoImageNodes;
 
-impl ImageNodes for NoNodes {
+impl ImageNodes for NoImageNodes {
     fn socket(&self, node: &NodeId, _: &str) -> io::Result<PathBuf> {
         Err(io::Error::other(format!("node {node} cannot be reached")))
     }
 }
 
-impl OnEngine {
+impl EngineMachine {
     /// Returns the nodes that have a task's image, according to the manager.
     pub(super) async fn image_peers(&self, task: &Task) -> Vec<ImagePeer> {
         if self.inner.records.data_path().is_none() {

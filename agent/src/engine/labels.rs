@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{label, spec::Task};
 
-pub(super) const SPEC_HASH: &str = "hoist.spec-hash";
+pub(super) const SPEC_HASH_LABEL: &str = "hoist.spec-hash";
 
 /// Adds a task's own labels to those of its service: ours, and Compose's or Swarm's.
-pub(super) fn put(labels: &mut BTreeMap<String, String>, task: &Task) {
+pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task) {
     let mut put = |key: &str, value: String| drop(labels.insert(key.to_owned(), value));
     put(label::TASK_SERVICE, task.service.to_string());
     put("hoist.service.name", task.service_name.to_string());
     put(label::TASK, task.id.to_string());
     put("hoist.task.name", format!("{}.{}", task.service_name, task.slot));
-    put(SPEC_HASH, task.spec_hash.to_string());
+    put(SPEC_HASH_LABEL, task.spec_hash.to_string());
     if task.project.is_some() {
         put(label::NUMBER, task.slot.max(1).to_string());
         return;

@@ -48,72 +48,72 @@ use hoist_toolbox::blocking;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Connection, Machine, NetworkChanges, identity, progress::Progress, records::Records};
-use attach::Attachments;
-pub use images::{ImageNodes, NoNodes};
-use resources::Resources;
+use crate::{Machine, ManagerConnection, NetworkChanges, identity, progress::ProgressPublisher, records::NodeRecords};
+use attach::NetworkAttachments;
+pub use images::{ImageNodes, NoImageNodes};
+use resources::NodeResources;
 pub use start::AgentConfig;
 
 /// How soon a manager learns that others have taken a device.
-const DEVICES_EVERY: Duration = Duration::from_millis(500);
+const DEVICE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often to look for devices that were added or removed.
-const HARDWARE_EVERY: Duration = Duration::from_secs(30);
+const HARDWARE_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often to look at the machine's routes.
-const ROUTES_EVERY: Duration = Duration::from_secs(1);
+const ROUTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The directory for checkpoints of tasks that specify none.
-const CHECKPOINTS: &str = "checkpoints";
+const CHECKPOINTS_DIR: &str = "checkpoints";
 
 /// The machine with its engine. Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct OnEngine {
-    inner: Arc<Inner>,
+pub(crate) struct EngineMachine {
+    inner: Arc<EngineMachineInner>,
 }
 
-struct Inner {
+struct EngineMachineInner {
     engine: Engine,
     node: NodeId,
-    records: Records,
-    resources: Resources,
-    progress: Progress,
-    attachments: Attachments,
+    records: NodeRecords,
+    resources: NodeResources,
+    progress: ProgressPublisher,
+    attachments: NetworkAttachments,
     image_nodes: Arc<dyn ImageNodes>,
     /// The agent's own directory.
     dir: PathBuf,
     /// Containers whose events tasks wait for, by id.
     watched: Mutex<HashMap<String, Weak<Notify>>>,
     /// Anonymous volumes of containers that were removed to be recreated, by service and slot.
-    left: Mutex<HashMap<(ServiceId, u32), LeftVolumes>>,
-    described: Mutex<Described>,
-    releases: Mutex<collect::Releases>,
+    left: Mutex<HashMap<(ServiceId, u32), AnonymousVolumes>>,
+    described: Mutex<ReportedDevices>,
+    releases: Mutex<collect::ReleaseImages>,
     /// Notified when a log or an image may no longer be needed.
     may_collect: Notify,
     volumes_changed: Notify,
 }
 
 /// Anonymous volumes: where they were mounted, and their names.
-type LeftVolumes = Vec<(String, String)>;
+type AnonymousVolumes = Vec<(String, String)>;
 
-/// The devices that the manager knows.
+/// The devices as last reported to the manager.
 #[derive(Clone, Default)]
-struct Described {
+struct ReportedDevices {
     devices: Vec<DeviceKind>,
     /// The engine's count of changes at that time.
     changes: u64,
 }
 
-impl OnEngine {
-    fn new(config: &AgentConfig, records: Records, progress: Progress) -> Self {
+impl EngineMachine {
+    fn new(config: &AgentConfig, records: NodeRecords, progress: ProgressPublisher) -> Self {
         let dir = config.data_root.join("agent");
-        let (checkpoints, now) = (dir.join(CHECKPOINTS), config.clock.now());
+        let (checkpoints, now) = (dir.join(CHECKPOINTS_DIR), config.clock.now());
         tokio::task::spawn_blocking(move || checkpoint::forget_old(&checkpoints, now));
-        let inner = Inner {
+        let inner = EngineMachineInner {
             engine: config.engine.clone(),
             node: config.node.clone(),
             records,
-            resources: Resources::new(config.engine.clone(), progress.clone()),
+            resources: NodeResources::new(config.engine.clone(), progress.clone()),
             progress,
-            attachments: Attachments::default(),
+            attachments: NetworkAttachments::default(),
             image_nodes: config.images.clone(),
             releases: Mutex::new(collect::load(&dir)),
             may_collect: Notify::new(),
@@ -147,16 +147,16 @@ impl OnEngine {
             let is_gone = event.action == "destroy";
             self.wake(&event.actor.id, is_gone);
             if is_gone {
-                self.inner.resources.container_gone().await;
+                self.inner.resources.on_container_removed().await;
             }
         }
     }
 
-    /// Mounts this node's copy of the program that runs the steps of jobs.
-    fn find_steps_program(&self, spec: &mut ContainerSpec) {
-        let named = |mount: &&mut Mount| mount.source.as_deref() == Some(JobBatch::PROGRAM);
+    /// Mounts this node's copy of the binary that runs job steps.
+    fn mount_steps_binary(&self, spec: &mut ContainerSpec) {
+        let named = |mount: &&mut Mount| mount.source.as_deref() == Some(JobBatch::HELPER_MOUNT_SOURCE);
         for mount in spec.mounts.iter_mut().filter(named) {
-            let name = Path::new(JobBatch::PROGRAM_FILE).file_name().unwrap_or_default();
+            let name = Path::new(JobBatch::HELPER_FILE).file_name().unwrap_or_default();
             let path = self.inner.dir.join(name).display().to_string();
             if let Some(run_as) = &mut spec.run_as {
                 run_as.trusted.push(path.clone());
@@ -169,21 +169,21 @@ impl OnEngine {
         self.inner.dir.join("assignments.json")
     }
 
-    fn described(&self) -> std::sync::MutexGuard<'_, Described> {
+    fn described(&self) -> std::sync::MutexGuard<'_, ReportedDevices> {
         self.inner.described.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[hoist_toolbox::boxed]
-impl Machine for OnEngine {
+impl Machine for EngineMachine {
     async fn agent_started(&self) {
         self.fill_networks().await;
-        self.inner.engine.set_wide_networks(Some(Arc::new(self.clone())));
+        self.inner.engine.set_cluster_networks(Some(Arc::new(self.clone())));
         self.inner.engine.set_cluster_data(Some(Arc::new(self.clone())));
     }
 
     fn agent_stopped(&self) {
-        self.inner.engine.set_wide_networks(None);
+        self.inner.engine.set_cluster_networks(None);
         self.inner.engine.set_cluster_data(None);
     }
 
@@ -197,19 +197,19 @@ impl Machine for OnEngine {
             Ok((counts, devices)) => (description.generic_resources, description.devices) = (counts, devices),
             Err(error) => tracing::error!(%error, "cannot list the machine's devices"),
         }
-        *self.described() = Described { devices: description.devices.clone(), changes };
+        *self.described() = ReportedDevices { devices: description.devices.clone(), changes };
         description
     }
 
     async fn wait_for_other_devices(&self) {
-        let Described { devices: told, mut changes } = self.described().clone();
+        let ReportedDevices { devices: told, mut changes } = self.described().clone();
         let mut looked = Instant::now();
         loop {
-            tokio::time::sleep(DEVICES_EVERY).await;
+            tokio::time::sleep(DEVICE_POLL_INTERVAL).await;
             let engine = self.inner.engine.clone();
             let now = engine.devices().changes();
             // The counter does not cover hardware that is added or removed; looking for that is less urgent.
-            if now == changes && looked.elapsed() < HARDWARE_EVERY {
+            if now == changes && looked.elapsed() < HARDWARE_SCAN_INTERVAL {
                 continue;
             }
             (changes, looked) = (now, Instant::now());
@@ -225,7 +225,7 @@ impl Machine for OnEngine {
         if !engine.devices().are_measured() {
             return Vec::new();
         }
-        match tokio::task::spawn_blocking(move || engine.device_uses(TASK)).await {
+        match tokio::task::spawn_blocking(move || engine.device_usage_by_label(TASK)).await {
             Ok(uses) if !uses.is_empty() => serde_json::to_vec(&uses).expect("numbers and texts can be written"),
             _ => Vec::new(),
         }
@@ -264,14 +264,14 @@ impl Machine for OnEngine {
     }
 
     async fn wait_for_inventory(&self) {
-        let _ = tokio::time::timeout(ROUTES_EVERY, self.inner.volumes_changed.notified()).await;
+        let _ = tokio::time::timeout(ROUTE_POLL_INTERVAL, self.inner.volumes_changed.notified()).await;
     }
 
     fn former_ids(&self) -> Vec<String> {
         identity::former_ids(&self.inner.dir)
     }
 
-    async fn session_began(&self, client: DispatcherClient<Connection>, session: &str) {
+    async fn session_began(&self, client: DispatcherClient<ManagerConnection>, session: &str) {
         self.inner.attachments.open(client, session);
         self.keep_attachments().await;
     }

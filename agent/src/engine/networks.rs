@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use hoist_network::{Networks, NodeKey, Peer};
+use hoist_network::{Networks, NodeKey, OverlayPeer};
 use hoist_proto::{
     id::{NetworkId, NodeId},
     spec::{ClusterNetwork, NetworkMember, VirtualService},
 };
 use hoist_toolbox::chain;
 
-use super::OnEngine;
+use super::EngineMachine;
 use crate::NetworkChanges;
 
-impl OnEngine {
+impl EngineMachine {
     /// Makes sure that a network exists on this node, with all its members. The error is a message for users.
-    pub(super) async fn network(&self, network: &ClusterNetwork) -> Result<(), String> {
+    pub(super) async fn ensure_network(&self, network: &ClusterNetwork) -> Result<(), String> {
         let (data_path, own) = self.inner.records.own_addresses(network, &self.inner.node);
-        let made = self.inner.resources.network(network, data_path, &own).await?;
+        let made = self.inner.resources.ensure_network(network, data_path, &own).await?;
         if made && network.spans_nodes() {
             self.fill_network(network).await;
         }
@@ -25,18 +25,18 @@ impl OnEngine {
 
     /// Adds all known members to an overlay network that is new on this node.
     async fn fill_network(&self, network: &ClusterNetwork) {
-        let _order = self.inner.records.in_order().await;
-        let all = self.inner.records.known().assigned.overlays.of(&network.id);
+        let _order = self.inner.records.lock_network_changes().await;
+        let all = self.inner.records.lock_state().assigned.overlays.members_and_services(&network.id);
         fill(self.inner.engine.networks(), &self.inner.node, &network.spec.name, all).await;
     }
 
-    /// Does the same for all overlay networks: an earlier agent may have created them.
+    /// Adds all known members to every overlay network, since an earlier agent may have created them.
     pub(super) async fn fill_networks(&self) {
         let spanning: Vec<ClusterNetwork> = {
-            let known = self.inner.records.known();
+            let known = self.inner.records.lock_state();
             known.assigned.networks.values().filter(|network| network.spans_nodes()).cloned().collect()
         };
-        // The mesh has the ports of the last daemon. If its records are lost, nothing would ever close them.
+        // The mesh still publishes the previous daemon's ports. If its records are lost, nothing would ever close them.
         let networks = self.inner.engine.networks();
         for there in networks.list().await {
             let name = &there.spec.name;
@@ -52,13 +52,13 @@ impl OnEngine {
     }
 
     pub(super) async fn apply(&self, changes: NetworkChanges) {
-        let known = self.inner.records.known().assigned.networks.clone();
+        let known = self.inner.records.lock_state().assigned.networks.clone();
         apply(self.inner.engine.networks(), &self.inner.node, &known, changes).await;
     }
 
     pub(super) async fn connect_to_mesh(&self) {
         let mesh = {
-            let known = self.inner.records.known();
+            let known = self.inner.records.lock_state();
             let mut networks = known.assigned.networks.values();
             networks.find(|network| network.spec.ingress && network.allocation.is_some()).cloned()
         };
@@ -67,7 +67,7 @@ impl OnEngine {
         if own.is_empty() || data_path.is_none() {
             return;
         }
-        if let Err(error) = self.network(&mesh).await {
+        if let Err(error) = self.ensure_network(&mesh).await {
             tracing::error!(error, "cannot connect the node to the routing mesh");
         }
     }
@@ -75,7 +75,7 @@ impl OnEngine {
 
 /// Converts a member to the network crate's type. The node's own containers are left to the engine, which knows them
 /// better.
-fn peer(member: NetworkMember, own: &NodeId) -> Peer {
+fn peer(member: NetworkMember, own: &NodeId) -> OverlayPeer {
     let key = member.node_key.as_deref().and_then(|text| {
         let key = text.parse::<NodeKey>();
         key.inspect_err(
@@ -83,7 +83,7 @@ fn peer(member: NetworkMember, own: &NodeId) -> Peer {
         )
         .ok()
     });
-    Peer {
+    OverlayPeer {
         id: member.id,
         node: (member.node != *own).then_some(member.node_address),
         key,
@@ -120,7 +120,8 @@ async fn fill(
     name: &str,
     (members, services): (Vec<NetworkMember>, Vec<VirtualService>),
 ) {
-    // Members first: a service without them refuses connections, and those of an earlier daemon are in use.
+    // Members first: a service without members refuses connections, and an earlier daemon's services are already in
+    // use.
     let peers = members.into_iter().map(|member| peer(member, own)).collect();
     note(name, networks.replace_peers(name, peers).await);
     note(name, networks.replace_services(name, services).await);

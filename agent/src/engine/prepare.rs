@@ -15,23 +15,23 @@ use hoist_proto::{
 use hoist_toolbox::chain;
 
 use super::{
-    OnEngine,
+    EngineMachine,
     container::anonymous,
     devices,
-    labels::{self, SPEC_HASH},
-    pull::PullTeller,
+    labels::{self, SPEC_HASH_LABEL},
+    pull::PullProgressReporter,
     resources::has_ipv6,
-    template::Values,
+    template::TemplateValues,
 };
-use crate::task::{Container, Containers, NotPrepared, Order};
+use crate::task::{Containers, PrepareError, PrepareRequest, TaskContainer};
 
-impl OnEngine {
-    pub(super) async fn create(&self, order: &Order) -> Result<Container, NotPrepared> {
+impl EngineMachine {
+    pub(super) async fn create(&self, order: &PrepareRequest) -> Result<TaskContainer, PrepareError> {
         let task = &order.task;
         let mesh = task.mesh().and_then(|given| order.networks.iter().find(|network| network.id == given.network));
         let mesh = mesh.map(|network| network.spec.name.clone());
         for network in &order.networks {
-            self.network(network).await?;
+            self.ensure_network(network).await?;
         }
         let values = template_values(task);
         for mut volume in order.volumes.iter().cloned() {
@@ -41,24 +41,24 @@ impl OnEngine {
                 volume.spec.name = values.expand(&volume.spec.name)?;
                 volume.external = false;
             }
-            self.inner.resources.volume(&volume).await?;
+            self.inner.resources.ensure_volume(&volume).await?;
         }
         order.check()?;
-        let mut left = self.take_left_volumes(task);
+        let mut left = self.take_anonymous_volumes(task);
         match self.present(task).await? {
-            Present::Ours(id) => {
+            ExistingContainer::Ours(id) => {
                 self.restore_secrets_of(&id, task)?;
                 return Ok(self.watch(id));
             }
-            Present::Replaced(volumes) => left.extend(volumes),
-            Present::Nothing => {}
+            ExistingContainer::Replaced(volumes) => left.extend(volumes),
+            ExistingContainer::Nothing => {}
         }
         let id = self.fetch(order).await?;
         order.check()?;
         let mut spec = task.spec.container.clone();
         spec.image = id.unwrap_or(spec.image);
         spec.name.clone_from(&task.name);
-        labels::put(&mut spec.labels, task);
+        labels::add_task_labels(&mut spec.labels, task);
         devices::bind(&mut spec, task);
         take_addresses(&mut spec, task);
         if task.spec.files_on.is_some() && task.spec.files_on != task.node {
@@ -72,11 +72,11 @@ impl OnEngine {
         if !task.spec.renew_anon_volumes {
             take_over(&mut spec, left);
         }
-        // In projects and jobs, users may write braces that are not templates of ours.
+        // In projects and jobs, users may write braces that are not Hoist templates.
         let strictly = task.project.is_none() && !spec.labels.contains_key(label::JOB);
         values.fill(&mut spec, strictly)?;
         self.fill_files(&mut spec, &values)?;
-        self.find_steps_program(&mut spec);
+        self.mount_steps_binary(&mut spec);
         say_where_it_runs(&mut spec, task);
         match self.inner.engine.create(spec).await {
             Ok(created) => {
@@ -90,26 +90,26 @@ impl OnEngine {
             }
             Err(error) => {
                 let lacks_devices = matches!(error, EngineError::Device(_));
-                Err(NotPrepared::Failed { why: chain(&error), lacks_devices })
+                Err(PrepareError::Failed { why: chain(&error), lacks_devices })
             }
         }
     }
 
     /// Looks for a container that already has the name. Removes an outdated one of the same service or project.
-    async fn present(&self, task: &Task) -> Result<Present, String> {
+    async fn present(&self, task: &Task) -> Result<ExistingContainer, String> {
         let engine = &self.inner.engine;
         let name = &task.name;
         let found = match engine.inspect(name).await {
             Ok(found) if found.name == *name => found,
-            Ok(_) => return Ok(Present::Nothing),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Present::Nothing),
+            Ok(_) => return Ok(ExistingContainer::Nothing),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ExistingContainer::Nothing),
             Err(error) => return Err(chain(&error)),
         };
         let label = |key: &str| found.effective.labels.get(key).map(String::as_str);
         let same = label(label::TASK_SERVICE) == Some(task.service.as_str())
-            && label(SPEC_HASH) == Some(task.spec_hash.as_str());
-        if same && has_addresses(&found.spec, task) && devices::are_of(&found.spec, task) {
-            return Ok(Present::Ours(found.id.to_string()));
+            && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str());
+        if same && has_addresses(&found.spec, task) && devices::has_task_devices(&found.spec, task) {
+            return Ok(ExistingContainer::Ours(found.id.to_string()));
         }
         let same_project = task.project.is_some() && label(label::PROJECT) == task.project.as_deref();
         if !same_project && label(label::TASK_SERVICE) != Some(task.service.as_str()) {
@@ -120,13 +120,13 @@ impl OnEngine {
             Ok(()) => self.remove(&old, task).await,
             Err(error) => Err(error),
         };
-        self.take_left_volumes(task);
+        self.take_anonymous_volumes(task);
         gone.map_err(|error| format!("cannot remove the container {name}, which it replaces: {error}"))?;
-        Ok(Present::Replaced(volumes))
+        Ok(ExistingContainer::Replaced(volumes))
     }
 
     /// Pulls the image if it is missing or the policy requires it. Returns its id if the name refers to another image.
-    async fn fetch(&self, order: &Order) -> Result<Option<String>, NotPrepared> {
+    async fn fetch(&self, order: &PrepareRequest) -> Result<Option<String>, PrepareError> {
         let task = &order.task;
         let container = &task.spec.container;
         let images = self.inner.engine.images().clone();
@@ -150,7 +150,7 @@ impl OnEngine {
         let auth = task.spec.registry_auth.as_ref().and_then(RegistryAuth::login);
         let peers = self.image_peers(task).await;
         let options = PullOptions { platform, policy: container.pull, auth, id, peers };
-        let teller = PullTeller::new(self.inner.progress.clone(), task.id.clone(), container.image.clone());
+        let teller = PullProgressReporter::new(self.inner.progress.clone(), task.id.clone(), container.image.clone());
         let mut wishes = order.wanted.clone();
         let unwanted = async move {
             loop {
@@ -167,7 +167,7 @@ impl OnEngine {
                 }
                 Err(error) => Err(chain(&error).into()),
             },
-            () = unwanted => Err(NotPrepared::Unwanted),
+            () = unwanted => Err(PrepareError::Unwanted),
         }
     }
 
@@ -184,7 +184,7 @@ impl OnEngine {
     }
 
     /// Replaces references to stored secrets and configs with their content.
-    fn fill_files(&self, spec: &mut ContainerSpec, values: &Values<'_>) -> Result<(), String> {
+    fn fill_files(&self, spec: &mut ContainerSpec, values: &TemplateValues<'_>) -> Result<(), String> {
         let stored = |file: &FileMount| match &file.content {
             FileContent::Stored(id) => self.inner.records.file(id),
             FileContent::Inline(_) | FileContent::HostPath(_) => None,
@@ -202,7 +202,7 @@ impl OnEngine {
                 stored(file).and_then(|(bytes, _)| String::from_utf8(bytes).ok())
             }
         };
-        let templates = values.with(&functions);
+        let templates = values.with_functions(&functions);
         for file in &mut spec.files {
             if !matches!(file.content, FileContent::Stored(_)) {
                 continue;
@@ -222,9 +222,9 @@ impl OnEngine {
     }
 }
 
-fn template_values(task: &Task) -> Values<'_> {
+fn template_values(task: &Task) -> TemplateValues<'_> {
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Values::new(task, hostname, super::describe::architecture().to_owned())
+    TemplateValues::new(task, hostname, super::describe::architecture().to_owned())
 }
 
 /// Sets the addresses and names that the cluster has assigned to the task.
@@ -298,7 +298,7 @@ fn say_where_it_runs(spec: &mut ContainerSpec, task: &Task) {
 }
 
 /// An existing container with the task's name.
-enum Present {
+enum ExistingContainer {
     Nothing,
     /// A container of the same definition.
     Ours(String),
@@ -325,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn anonymous_volumes_pass_on_unless_something_else_is_mounted() {
+    fn anonymous_volumes_are_inherited_unless_target_is_mounted() {
         let mut spec = ContainerSpec {
             mounts: vec![
                 Mount { target: "/data".into(), ..Mount::default() },

@@ -5,26 +5,26 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use hoist_image::{Phase, PullEvent};
+use hoist_image::{LayerPhase, PullEvent};
 use hoist_proto::{id::TaskId, spec::ProjectEvent};
 
-use crate::progress::Progress;
+use crate::progress::ProgressPublisher;
 
-/// The publisher for the progress of a pull, which sends no more often than a person can follow.
-pub(super) struct PullTeller {
-    progress: Progress,
+/// Publishes the progress of a pull, throttled to a rate that a user can follow.
+pub(super) struct PullProgressReporter {
+    progress: ProgressPublisher,
     task: TaskId,
     image: String,
-    layers: Mutex<HashMap<String, (Phase, u64)>>,
+    layers: Mutex<HashMap<String, (LayerPhase, u64)>>,
 }
 
-impl PullTeller {
-    pub(super) fn new(progress: Progress, task: TaskId, image: String) -> Self {
+impl PullProgressReporter {
+    pub(super) fn new(progress: ProgressPublisher, task: TaskId, image: String) -> Self {
         Self { progress, task, image, layers: Mutex::default() }
     }
 }
 
-impl hoist_image::Progress for PullTeller {
+impl hoist_image::TransferProgress for PullProgressReporter {
     fn report(&self, event: PullEvent) {
         let event = match event {
             PullEvent::Status { message, .. } => {
@@ -47,6 +47,6 @@ impl hoist_image::Progress for PullTeller {
                 }
             }
         };
-        self.progress.tell(Some(self.task.clone()), event);
+        self.progress.publish(Some(self.task.clone()), event);
     }
 }

@@ -8,63 +8,63 @@ use hoist_network::{Overlay, Subnet};
 use hoist_proto::{
     id::{NetworkId, NodeId, VolumeId},
     label::{CONFIG_HASH, PROJECT},
-    spec::{ClusterNetwork, ClusterVolume, ENCRYPTED, IpamPool, NetworkSpec, OVERLAY},
+    spec::{ClusterNetwork, ClusterVolume, ENCRYPTED_OPTION, IpamPool, NetworkSpec, OVERLAY_DRIVER},
 };
 use hoist_toolbox::chain;
 use tokio::sync::{Mutex, Notify};
 
-use crate::progress::Progress;
+use crate::progress::ProgressPublisher;
 
 /// How long to wait until a network that is to be replaced is no longer in use.
-const REPLACED: Duration = Duration::from_secs(60);
+const NETWORK_REPLACE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The node's networks and volumes. Clones share them.
 #[derive(Clone)]
-pub(super) struct Resources {
-    inner: Arc<Inner>,
+pub(super) struct NodeResources {
+    inner: Arc<NodeResourcesInner>,
 }
 
-struct Inner {
+struct NodeResourcesInner {
     engine: Engine,
-    progress: Progress,
+    progress: ProgressPublisher,
     /// Held while something is created, so that ten tasks of one network create it once.
-    making: Mutex<Pending>,
+    making: Mutex<PendingRemovals>,
     /// Signals that a container was removed, so that its resources may be free now.
     freed: Notify,
 }
 
 /// Networks and volumes that containers still use although their records are gone.
 #[derive(Default)]
-struct Pending {
+struct PendingRemovals {
     networks: BTreeMap<NetworkId, ClusterNetwork>,
     volumes: BTreeMap<VolumeId, ClusterVolume>,
 }
 
-impl Resources {
-    pub(super) fn new(engine: Engine, progress: Progress) -> Self {
-        let inner = Inner { engine, progress, making: Mutex::default(), freed: Notify::new() };
+impl NodeResources {
+    pub(super) fn new(engine: Engine, progress: ProgressPublisher) -> Self {
+        let inner = NodeResourcesInner { engine, progress, making: Mutex::default(), freed: Notify::new() };
         Self { inner: Arc::new(inner) }
     }
 
     /// Ensures that the network exists, and returns whether it was created now. `data_path` is the local address of the
     /// node's tunnels, `own` the node's addresses on the routing mesh's network. The error is shown to users.
-    pub(super) async fn network(
+    pub(super) async fn ensure_network(
         &self,
         record: &ClusterNetwork,
         data_path: Option<IpAddr>,
         own: &[IpAddr],
     ) -> Result<bool, String> {
         let name = &record.spec.name;
-        let deadline = tokio::time::Instant::now() + REPLACED;
+        let deadline = tokio::time::Instant::now() + NETWORK_REPLACE_TIMEOUT;
         loop {
             let freed = self.inner.freed.notified();
             let holder = {
                 let mut pending = self.inner.making.lock().await;
                 pending.networks.remove(&record.id);
                 match self.try_network(record, data_path, own).await? {
-                    Found::There => return Ok(false),
-                    Found::Made => return Ok(true),
-                    Found::Held(holder) => holder,
+                    EnsureNetworkOutcome::There => return Ok(false),
+                    EnsureNetworkOutcome::Made => return Ok(true),
+                    EnsureNetworkOutcome::Held(holder) => holder,
                 }
             };
             // The containers of the network that this one replaces are being removed.
@@ -80,7 +80,7 @@ impl Resources {
         record: &ClusterNetwork,
         data_path: Option<IpAddr>,
         own: &[IpAddr],
-    ) -> Result<Found, String> {
+    ) -> Result<EnsureNetworkOutcome, String> {
         let networks = self.inner.engine.networks();
         let name = &record.spec.name;
         let there = match networks.inspect(name).await {
@@ -91,7 +91,7 @@ impl Resources {
         let overlay = overlay(record, data_path);
         let label = |key: &str| there.as_ref().and_then(|there| there.spec.labels.get(key).cloned());
         match (&there, record.external) {
-            (Some(_), true) => return Ok(Found::There),
+            (Some(_), true) => return Ok(EnsureNetworkOutcome::There),
             (None, true) => return Err(format!("network {name} is declared as external, and does not exist")),
             (Some(_), false) if label(PROJECT).as_ref() != record.project.as_ref() => {
                 return Err(format!(
@@ -102,21 +102,23 @@ impl Resources {
                 if label(CONFIG_HASH).as_ref() == record.spec.labels.get(CONFIG_HASH) && there.overlay == overlay =>
             {
                 // After a boot, the links that the network needs may have appeared later than the daemon.
-                return match networks.revive(name).await {
-                    Ok(true) => Ok(Found::Made),
-                    Ok(false) => Ok(Found::There),
+                return match networks.retry_create(name).await {
+                    Ok(true) => Ok(EnsureNetworkOutcome::Made),
+                    Ok(false) => Ok(EnsureNetworkOutcome::There),
                     Err(error) => Err(format!("network {name}: {}", chain(&error))),
                 };
             }
             (Some(_), false) => match networks.remove(name).await {
                 Ok(_) | Err(hoist_network::Error::NotFound(_)) => {}
-                Err(error @ hoist_network::Error::InUse { .. }) => return Ok(Found::Held(error.to_string())),
+                Err(error @ hoist_network::Error::InUse { .. }) => {
+                    return Ok(EnsureNetworkOutcome::Held(error.to_string()));
+                }
                 Err(error) => return Err(chain(&error)),
             },
             (None, false) => {}
         }
         let resource = format!("Network {name}");
-        self.inner.progress.resource(&resource, "Creating", None);
+        self.inner.progress.publish_resource_state(&resource, "Creating", None);
         let mut spec = network_spec(record, overlay.is_some());
         if record.spec.ingress {
             if own.is_empty() {
@@ -140,21 +142,21 @@ impl Resources {
         };
         match made {
             Ok(_) => {
-                self.inner.progress.resource(&resource, "Created", None);
-                Ok(Found::Made)
+                self.inner.progress.publish_resource_state(&resource, "Created", None);
+                Ok(EnsureNetworkOutcome::Made)
             }
             Err(error) => {
                 let error = format!("network {name}: {}", chain(&error));
-                self.inner.progress.resource(&resource, "Error", Some(error.clone()));
+                self.inner.progress.publish_resource_state(&resource, "Error", Some(error.clone()));
                 Err(error)
             }
         }
     }
 
     /// Ensures that the volume exists. The error is shown to users.
-    pub(super) async fn volume(&self, record: &ClusterVolume) -> Result<(), String> {
+    pub(super) async fn ensure_volume(&self, record: &ClusterVolume) -> Result<(), String> {
         let mut pending = self.inner.making.lock().await;
-        // An earlier `down -v` could not remove it. That order must not apply to the data that is written from now on.
+        // An earlier `down -v` could not remove it. That pending removal must not apply to data written from now on.
         pending.volumes.retain(|_, earlier| earlier.spec.name != record.spec.name);
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
@@ -169,15 +171,15 @@ impl Resources {
                 Err(error) => return Err(format!("volume {name}: {}", chain(&error))),
             }
             let resource = format!("Volume {name}");
-            progress.resource(&resource, "Creating", None);
+            progress.publish_resource_state(&resource, "Creating", None);
             match volumes.create(record.spec.clone()) {
                 Ok(_) => {
-                    progress.resource(&resource, "Created", None);
+                    progress.publish_resource_state(&resource, "Created", None);
                     Ok(())
                 }
                 Err(error) => {
                     let error = format!("volume {name}: {}", chain(&error));
-                    progress.resource(&resource, "Error", Some(error.clone()));
+                    progress.publish_resource_state(&resource, "Error", Some(error.clone()));
                     Err(error)
                 }
             }
@@ -191,11 +193,11 @@ impl Resources {
             return;
         }
         let mut pending = self.inner.making.lock().await;
-        self.inner.progress.resource(&format!("Network {}", record.spec.name), "Removing", None);
+        self.inner.progress.publish_resource_state(&format!("Network {}", record.spec.name), "Removing", None);
         self.try_drop_network(&mut pending, record, true).await;
     }
 
-    async fn try_drop_network(&self, pending: &mut Pending, record: ClusterNetwork, first: bool) {
+    async fn try_drop_network(&self, pending: &mut PendingRemovals, record: ClusterNetwork, first: bool) {
         let name = record.spec.name.clone();
         let resource = format!("Network {name}");
         let networks = self.inner.engine.networks();
@@ -208,10 +210,12 @@ impl Resources {
         // Another network may have taken the name meanwhile.
         let removed = if ours { networks.remove(&name).await.map(|_| ()) } else { Ok(()) };
         match removed {
-            Ok(()) | Err(hoist_network::Error::NotFound(_)) => self.inner.progress.resource(&resource, "Removed", None),
+            Ok(()) | Err(hoist_network::Error::NotFound(_)) => {
+                self.inner.progress.publish_resource_state(&resource, "Removed", None)
+            }
             Err(error) => {
                 if first {
-                    self.inner.progress.resource(&resource, "Error", Some(chain(&error)));
+                    self.inner.progress.publish_resource_state(&resource, "Error", Some(chain(&error)));
                 }
                 pending.networks.insert(record.id.clone(), record);
             }
@@ -229,23 +233,23 @@ impl Resources {
         let resource = format!("Volume {}", record.spec.name);
         if is_foreign && record.nodes.last() != Some(node) {
             let why = format!("the one on {} was not created for this project", hoist_toolbox::host_name());
-            return self.inner.progress.resource(&resource, "Kept", Some(why));
+            return self.inner.progress.publish_resource_state(&resource, "Kept", Some(why));
         }
-        self.inner.progress.resource(&resource, "Removing", None);
+        self.inner.progress.publish_resource_state(&resource, "Removing", None);
         self.try_drop_volume(&mut pending, record, true).await;
     }
 
-    async fn try_drop_volume(&self, pending: &mut Pending, record: ClusterVolume, first: bool) {
+    async fn try_drop_volume(&self, pending: &mut PendingRemovals, record: ClusterVolume, first: bool) {
         let (volumes, name) = (self.inner.engine.volumes().clone(), record.spec.name.clone());
         let resource = format!("Volume {name}");
         let removed = tokio::task::spawn_blocking(move || volumes.remove(&name)).await;
         match removed {
             Ok(Ok(()) | Err(hoist_volume::Error::NotFound(_))) => {
-                self.inner.progress.resource(&resource, "Removed", None);
+                self.inner.progress.publish_resource_state(&resource, "Removed", None);
             }
             Ok(Err(error)) => {
                 if first {
-                    self.inner.progress.resource(&resource, "Error", Some(chain(&error)));
+                    self.inner.progress.publish_resource_state(&resource, "Error", Some(chain(&error)));
                 }
                 pending.volumes.insert(record.id.clone(), record);
             }
@@ -254,7 +258,7 @@ impl Resources {
     }
 
     /// Retries the pending removals after a container was removed.
-    pub(super) async fn container_gone(&self) {
+    pub(super) async fn on_container_removed(&self) {
         let mut pending = self.inner.making.lock().await;
         for (_, record) in std::mem::take(&mut pending.networks) {
             self.try_drop_network(&mut pending, record, false).await;
@@ -273,7 +277,7 @@ pub(super) fn has_ipv6() -> bool {
 }
 
 /// The result of ensuring that a network exists.
-enum Found {
+enum EnsureNetworkOutcome {
     There,
     Made,
     /// An older network of the same name is still in use; contains the reason.
@@ -292,10 +296,10 @@ fn network_spec(record: &ClusterNetwork, overlay: bool) -> NetworkSpec {
     if let Some(allocation) = record.allocation.as_ref().filter(|_| overlay) {
         spec.ipam.pools.clone_from(&allocation.pools);
     }
-    if spec.driver == OVERLAY && !overlay {
-        // Traffic does not leave the machine, so a bridge does, and there is nothing to encrypt.
+    if spec.driver == OVERLAY_DRIVER && !overlay {
+        // Traffic does not leave the machine, so a bridge is enough and there is nothing to encrypt.
         spec.driver.clear();
-        spec.options.remove(ENCRYPTED);
+        spec.options.remove(ENCRYPTED_OPTION);
     }
     spec
 }

@@ -5,8 +5,8 @@ use std::{path::PathBuf, sync::Arc};
 use hoist_engine::Engine;
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
 
-use super::{ImageNodes, OnEngine};
-use crate::{Agent, Dispatchers, NodeConfig, agent::Shared};
+use super::{EngineMachine, ImageNodes};
+use crate::{Agent, Dispatchers, NodeConfig, agent::AgentSharedState};
 
 /// The settings with which an agent starts.
 #[derive(Clone)]
@@ -26,12 +26,11 @@ pub struct AgentConfig {
 }
 
 impl Agent {
-    /// Continues the tasks from before, and looks for a dispatcher. Never fails: whatever is not possible yet is
-    /// retried.
+    /// Resumes the saved tasks and looks for a dispatcher. Never fails: operations that cannot succeed yet are retried.
     #[hoist_toolbox::boxed]
     pub async fn start(config: AgentConfig) -> Self {
-        let mut shared = Shared::default();
-        let machine = OnEngine::new(&config, shared.records.clone(), shared.progress.clone());
+        let mut shared = AgentSharedState::default();
+        let machine = EngineMachine::new(&config, shared.records.clone(), shared.progress.clone());
         // Subscribe before the tasks continue, so that they miss no event of their containers.
         let events = config.engine.events().subscribe(None);
         let (follower, cancel) = (machine.clone(), shared.cancel.clone());

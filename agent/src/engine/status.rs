@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
-use hoist_engine::{Container, HealthStatus, Status};
-use hoist_proto::spec::{Health, TaskAddress, TaskState, TaskStatus};
+use hoist_engine::{Container, ContainerStatus, HealthStatus};
+use hoist_proto::spec::{HealthState, TaskAddress, TaskState, TaskStatus};
 
 /// Returns the status of a task with this container; keeps previous values that the container does not determine.
-pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
+pub(super) fn from_container(container: &Container, before: &TaskStatus) -> TaskStatus {
     let state = &container.state;
     let mut status = before.clone();
     status.container_id = Some(container.id.to_string());
@@ -15,21 +15,21 @@ pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
     status.pid = state.pid;
     status.interrupted = state.interrupted && !state.stopped_by_hand;
     status.health = match state.health.as_ref().map(|health| health.status) {
-        None => Health::None,
-        Some(HealthStatus::Starting) => Health::Starting,
-        Some(HealthStatus::Healthy) => Health::Healthy,
-        Some(HealthStatus::Unhealthy) => Health::Unhealthy,
+        None => HealthState::None,
+        Some(HealthStatus::Starting) => HealthState::Starting,
+        Some(HealthStatus::Healthy) => HealthState::Healthy,
+        Some(HealthStatus::Unhealthy) => HealthState::Unhealthy,
     };
     match state.status {
-        Status::Running | Status::Paused | Status::Restarting => {
+        ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting => {
             status.state = TaskState::Running;
             // The reason why the restart policy cannot start it.
-            status.error =
-                Some(state.error.clone()).filter(|error| !error.is_empty() && state.status == Status::Restarting);
-            status.exit_code = state.exit_code.filter(|_| state.status == Status::Restarting);
+            status.error = Some(state.error.clone())
+                .filter(|error| !error.is_empty() && state.status == ContainerStatus::Restarting);
+            status.exit_code = state.exit_code.filter(|_| state.status == ContainerStatus::Restarting);
             status.message = match state.status {
-                Status::Paused => "paused".into(),
-                Status::Restarting => {
+                ContainerStatus::Paused => "paused".into(),
+                ContainerStatus::Restarting => {
                     format!("restarting after exit code {}", state.exit_code.unwrap_or_default()).into()
                 }
                 _ => "running".into(),
@@ -38,8 +38,8 @@ pub(super) fn of(container: &Container, before: &TaskStatus) -> TaskStatus {
             status.ports.clone_from(&container.ports);
         }
         // It was created, but has not been started yet.
-        Status::Created => {}
-        Status::Exited | Status::Removing | Status::Dead => ended(container, &mut status),
+        ContainerStatus::Created => {}
+        ContainerStatus::Exited | ContainerStatus::Removing | ContainerStatus::Dead => ended(container, &mut status),
     }
     status
 }

@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use hoist_proto::spec::{ContainerSpec, Task};
 
 /// A function that returns the result of a template's function, given that function's name and its argument.
-type Functions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
+type TemplateFunctions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
 
 /// The values of the placeholders.
-pub(super) struct Values<'a> {
+pub(super) struct TemplateValues<'a> {
     fields: BTreeMap<&'static str, String>,
     labels: &'a BTreeMap<String, String>,
     /// Evaluates functions; `None` where they are not allowed.
-    functions: Option<&'a Functions<'a>>,
+    functions: Option<&'a TemplateFunctions<'a>>,
 }
 
-impl<'a> Values<'a> {
+impl<'a> TemplateValues<'a> {
     pub(super) fn new(task: &'a Task, hostname: String, architecture: String) -> Self {
         let node = task.node.as_ref().map(ToString::to_string).unwrap_or_default();
         let slot = if task.slot == 0 { node.clone() } else { task.slot.to_string() };
@@ -38,8 +38,8 @@ impl<'a> Values<'a> {
     }
 
     /// Returns the same values, with functions for the contents of configs and secrets.
-    pub(super) fn with<'b>(&'b self, functions: &'b Functions<'b>) -> Values<'b> {
-        Values { fields: self.fields.clone(), labels: self.labels, functions: Some(functions) }
+    pub(super) fn with_functions<'b>(&'b self, functions: &'b TemplateFunctions<'b>) -> TemplateValues<'b> {
+        TemplateValues { fields: self.fields.clone(), labels: self.labels, functions: Some(functions) }
     }
 
     /// Returns a text with its placeholders filled in.
@@ -123,9 +123,9 @@ mod tests {
     use crate::testing::task;
 
     #[test]
-    fn placeholders() {
+    fn template_placeholders_are_expanded() {
         let task = task();
-        let values = Values::new(&task, "box".into(), "amd64".into());
+        let values = TemplateValues::new(&task, "box".into(), "amd64".into());
         let filled = values.expand("{{.Service.Name}}-{{ .Task.Slot }}@{{.Node.Hostname}} {x}").unwrap();
         assert_eq!(filled, "web-2@box {x}");
         for text in [
@@ -138,15 +138,15 @@ mod tests {
             assert!(values.expand(text).is_err(), "{text}");
         }
         let functions = |name: &str, argument: &str| (argument == "key").then(|| format!("<{name}>"));
-        let values = values.with(&functions);
+        let values = values.with_functions(&functions);
         assert_eq!(values.expand("a {{- secret \"key\" -}} b").unwrap(), "a<secret>b");
         assert!(values.expand("{{env \"x\"}}").unwrap_err().contains("no env \"x\""));
     }
 
     #[test]
-    fn a_compose_file_s_own_braces_stay() {
+    fn unknown_braces_in_compose_files_are_preserved() {
         let task = task();
-        let values = Values::new(&task, "box".into(), "amd64".into());
+        let values = TemplateValues::new(&task, "box".into(), "amd64".into());
         let mut spec = ContainerSpec {
             env: vec!["A={{.Other}}".into(), "B={{.Task.Slot}}".into()],
             hostname: Some("h{{.Task.Slot}}".into()),

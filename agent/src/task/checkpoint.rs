@@ -2,11 +2,11 @@
 
 use hoist_proto::spec::{CheckpointOutcome, Task, TaskState};
 
-use super::Driver;
+use super::TaskDriver;
 
-impl Driver {
+impl TaskDriver {
     /// Saves the processes of a task that is about to stop, if the manager requests it. This ends them.
-    pub(super) async fn write_down(&mut self, task: &Task) {
+    pub(super) async fn save_checkpoint(&mut self, task: &Task) {
         let Some(wish) = task.spec.checkpoint.as_ref().filter(|_| task.checkpoint_on_stop) else { return };
         let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running) else {
             return;
@@ -24,7 +24,7 @@ impl Driver {
     }
 
     /// Restores a prepared container from a checkpoint; returns `false` if it must start from the beginning.
-    pub(super) async fn go_on(&mut self, task: &Task) -> bool {
+    pub(super) async fn restore_checkpoint(&mut self, task: &Task) -> bool {
         let Some((wish, name)) = task.spec.checkpoint.as_ref().and_then(|wish| Some((wish, wish.restore.as_ref()?)))
         else {
             return false;

@@ -14,17 +14,17 @@ use tokio::sync::{Notify, watch};
 #[hoist_toolbox::boxed]
 pub trait Containers: Send + Sync + 'static {
     /// Finds the task's container: the one with the known id, otherwise the one with the task's name and service.
-    async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container>;
+    async fn find(&self, task: &Task, id: Option<&str>) -> Option<TaskContainer>;
 
     /// Creates the task's container, and everything that it needs before it can start. An existing container of the same
     /// definition is used again.
-    async fn prepare(&self, order: Order) -> Result<Container, NotPrepared>;
+    async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError>;
 
     /// Starts a container; succeeds if it is already running.
-    async fn start(&self, id: &str) -> Result<(), NotStarted>;
+    async fn start(&self, id: &str) -> Result<(), ContainerStartError>;
 
-    /// Looks at a container; `None` if it does not exist. Values that it does not determine are taken from `before`.
-    async fn look(&self, id: &str, before: &TaskStatus) -> Option<Seen>;
+    /// Inspects a container; `None` if it does not exist. Values that it does not determine are taken from `before`.
+    async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer>;
 
     /// Sends a signal to a container's first process.
     async fn signal(&self, id: &str, signal: &str) -> Result<(), String>;
@@ -44,12 +44,12 @@ pub trait Containers: Send + Sync + 'static {
 
 /// A task's container.
 #[derive(Debug)]
-pub struct Container {
+pub struct TaskContainer {
     pub id: String,
     news: Arc<Notify>,
 }
 
-impl Container {
+impl TaskContainer {
     /// Creates a container whose owner notifies `news` when something happens to it.
     pub fn new(id: String, news: Arc<Notify>) -> Self {
         Self { id, news }
@@ -63,7 +63,7 @@ impl Container {
 
 /// A task to prepare, with the records of what it needs.
 #[derive(Debug)]
-pub struct Order {
+pub struct PrepareRequest {
     pub task: Task,
     pub networks: Vec<ClusterNetwork>,
     pub volumes: Vec<ClusterVolume>,
@@ -71,16 +71,16 @@ pub struct Order {
     pub wanted: watch::Receiver<Task>,
 }
 
-impl Order {
+impl PrepareRequest {
     /// Returns an error if the task should no longer run.
-    pub fn check(&self) -> Result<(), NotPrepared> {
-        if self.wanted.borrow().desired > TaskState::Running { Err(NotPrepared::Unwanted) } else { Ok(()) }
+    pub fn check(&self) -> Result<(), PrepareError> {
+        if self.wanted.borrow().desired > TaskState::Running { Err(PrepareError::Unwanted) } else { Ok(()) }
     }
 }
 
 /// Why a task has no container.
 #[derive(Debug)]
-pub enum NotPrepared {
+pub enum PrepareError {
     /// It should no longer run.
     Unwanted,
     Failed {
@@ -90,7 +90,7 @@ pub enum NotPrepared {
     },
 }
 
-impl From<String> for NotPrepared {
+impl From<String> for PrepareError {
     fn from(why: String) -> Self {
         Self::Failed { why, lacks_devices: false }
     }
@@ -98,16 +98,16 @@ impl From<String> for NotPrepared {
 
 /// Why a container could not be started.
 #[derive(Debug)]
-pub struct NotStarted {
+pub struct ContainerStartError {
     pub why: String,
     pub exit_code: Option<i32>,
     /// Whether the node could not provide its devices.
     pub lacks_devices: bool,
 }
 
-/// A container at one moment.
+/// A snapshot of a container's state.
 #[derive(Debug)]
-pub struct Seen {
+pub struct ObservedContainer {
     /// The status of its task.
     pub status: TaskStatus,
     /// Whether it is running, or will be again without the agent's help.

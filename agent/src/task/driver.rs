@@ -8,23 +8,23 @@ use std::{
     time::Duration,
 };
 
-use hoist_proto::spec::{Health, RestartCondition, Task, TaskState, TaskStatus};
+use hoist_proto::spec::{HealthState, RestartCondition, Task, TaskState, TaskStatus};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Container, NotPrepared, NotStarted, Order, Seen};
+use super::{ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
 use crate::{Machine, worker::Worker};
 
 /// The pause before a failed stop or removal is retried; doubled each time.
-const RETRY: Duration = Duration::from_millis(500);
-const LONGEST_RETRY: Duration = Duration::from_secs(30);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// Drives one task.
-pub(crate) struct Driver {
+pub(crate) struct TaskDriver {
     pub(super) worker: Worker,
     pub(super) desired: watch::Receiver<Task>,
     pub(super) status: TaskStatus,
-    pub(super) container: Option<Container>,
+    pub(super) container: Option<TaskContainer>,
     retry: Duration,
     /// Whether the manager's signal has been sent.
     signalled: bool,
@@ -33,22 +33,22 @@ pub(crate) struct Driver {
 }
 
 /// The time that the last connections to a task have before its container is stopped.
-const DRAIN: Duration = Duration::from_millis(200);
+const CONNECTION_DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// How to continue after a step.
-pub(super) enum Next {
+pub(super) enum NextStep {
     /// Take the next step at once.
     Again,
-    /// Wait for news from the manager or the engine.
+    /// Wait for an update from the manager or the engine.
     Wait,
-    /// The same, but for at most this time.
+    /// Wait for an update, but for at most this time.
     Pause(Duration),
 }
 
-impl Driver {
+impl TaskDriver {
     pub(crate) fn new(worker: Worker, desired: watch::Receiver<Task>, left_alone: Arc<AtomicBool>) -> Self {
         let status = desired.borrow().status.clone();
-        Self { worker, desired, status, container: None, retry: RETRY, signalled: false, left_alone }
+        Self { worker, desired, status, container: None, retry: INITIAL_RETRY_DELAY, signalled: false, left_alone }
     }
 
     pub(super) fn machine(&self) -> Arc<dyn Machine> {
@@ -67,13 +67,13 @@ impl Driver {
             let next = tokio::select! {
                 biased;
                 next = self.step(&task) => next,
-                // The daemon is shutting down; the next one finds what a step has begun.
+                // The daemon is shutting down; the next one picks up any unfinished step.
                 () = cancel.cancelled() => break,
             };
             let pause = match next {
-                Next::Again => continue,
-                Next::Wait => None,
-                Next::Pause(pause) => Some(pause),
+                NextStep::Again => continue,
+                NextStep::Wait => None,
+                NextStep::Pause(pause) => Some(pause),
             };
             if self.worker.reports().get(&task.id).is_none() {
                 // The last agent may have saved this status without reaching a manager.
@@ -98,14 +98,14 @@ impl Driver {
         }
         let cancel = self.worker.inner.cancel.clone();
         let task = self.desired.borrow().clone();
-        if self.status.state.is_final() && self.worker.is_succeeded(&task) {
+        if self.status.state.is_final() && self.worker.is_superseded(&task) {
             self.worker.reports().forget(&task.id);
             return;
         }
         while !cancel.is_cancelled() && self.status.state != TaskState::Remove {
             let pause = match self.remove(&task).await {
-                Next::Pause(pause) => Some(pause),
-                Next::Again | Next::Wait => continue,
+                NextStep::Pause(pause) => Some(pause),
+                NextStep::Again | NextStep::Wait => continue,
             };
             tokio::select! {
                 biased;
@@ -128,19 +128,19 @@ impl Driver {
         self.container = self.machine().find(&task, self.status.container_id.as_deref()).await;
     }
 
-    async fn step(&mut self, task: &Task) -> Next {
+    async fn step(&mut self, task: &Task) -> NextStep {
         let state = self.status.state;
         match task.desired {
             TaskState::Remove => return self.remove(task).await,
             desired if desired > TaskState::Running => {
-                return if state.is_final() { Next::Wait } else { self.shut_down(task).await };
+                return if state.is_final() { NextStep::Wait } else { self.shut_down(task).await };
             }
             _ => {}
         }
         match state {
             state if state < TaskState::Accepted => {
                 self.report(TaskState::Accepted, "accepted by the node");
-                Next::Again
+                NextStep::Again
             }
             TaskState::Accepted | TaskState::Preparing => {
                 self.report(TaskState::Preparing, "being prepared");
@@ -150,9 +150,9 @@ impl Driver {
                     Err(None) => {}
                     Err(Some(error)) => self.fail(TaskState::Rejected, "cannot be prepared", error),
                 }
-                Next::Again
+                NextStep::Again
             }
-            TaskState::Ready if task.desired < TaskState::Running => Next::Wait,
+            TaskState::Ready if task.desired < TaskState::Running => NextStep::Wait,
             TaskState::Ready | TaskState::Starting => self.start(task).await,
             TaskState::Running => self.look(task).await,
             // The task has ended, but a user may start its container again.
@@ -165,21 +165,21 @@ impl Driver {
         let Some((networks, volumes)) = self.worker.inner.records.needed_by(task) else {
             return Err(Some("its networks or volumes are not known to the node".into()));
         };
-        let order = Order { task: task.clone(), networks, volumes, wanted: self.desired.clone() };
+        let order = PrepareRequest { task: task.clone(), networks, volumes, wanted: self.desired.clone() };
         match self.machine().prepare(order).await {
             Ok(container) => {
                 self.container = Some(container);
                 Ok(())
             }
-            Err(NotPrepared::Unwanted) => Err(None),
-            Err(NotPrepared::Failed { why, lacks_devices }) => {
+            Err(PrepareError::Unwanted) => Err(None),
+            Err(PrepareError::Failed { why, lacks_devices }) => {
                 self.status.lacks_devices = lacks_devices;
                 Err(Some(why))
             }
         }
     }
 
-    async fn start(&mut self, task: &Task) -> Next {
+    async fn start(&mut self, task: &Task) -> NextStep {
         if self.status.state == TaskState::Starting
             && let Some(container) = &self.container
             && let Some(seen) = self.machine().look(&container.id, &self.status).await
@@ -191,64 +191,66 @@ impl Driver {
                 seen.status
             };
             self.set(status);
-            return Next::Again;
+            return NextStep::Again;
         }
         self.report(TaskState::Starting, "being started");
-        if self.go_on(task).await {
+        if self.restore_checkpoint(task).await {
             return self.look(task).await;
         }
         let Some(container) = &self.container else {
             self.fail(TaskState::Failed, "cannot be started", "its container is gone".into());
-            return Next::Again;
+            return NextStep::Again;
         };
         match self.machine().start(&container.id).await {
             Ok(()) => self.look(task).await,
-            Err(NotStarted { why, exit_code, lacks_devices }) => {
+            Err(ContainerStartError { why, exit_code, lacks_devices }) => {
                 (self.status.exit_code, self.status.lacks_devices) = (exit_code, lacks_devices);
                 self.fail(TaskState::Rejected, "cannot be started", why);
-                Next::Again
+                NextStep::Again
             }
         }
     }
 
-    /// Returns whether an earlier agent has started the container, which may have run to its end since. Whether the task
-    /// runs again is then up to the manager.
-    fn has_started(&self, task: &Task, seen: &Seen) -> bool {
+    /// Returns whether an earlier agent started the container, which may have exited since. Whether the task runs again
+    /// is then up to the manager.
+    fn has_started(&self, task: &Task, seen: &ObservedContainer) -> bool {
         // A project's container may have ended before, for the last task of its slot.
         let for_this_task = task.project.is_none() || seen.started.is_some_and(|at| at >= self.status.at);
         seen.status.state > TaskState::Starting && for_this_task
     }
 
     /// Checks a container that should be running.
-    async fn look(&mut self, task: &Task) -> Next {
+    async fn look(&mut self, task: &Task) -> NextStep {
         let seen = match &self.container {
             Some(container) => self.machine().look(&container.id, &self.status).await,
             None => None,
         };
-        let Some(Seen { status: mut now, unhealthy: why, .. }) = seen else {
+        let Some(ObservedContainer { status: mut now, unhealthy: why, .. }) = seen else {
             self.container = None;
             self.fail(TaskState::Failed, "has ended", "its container was removed".into());
-            return Next::Again;
+            return NextStep::Again;
         };
         if now.interrupted && self.survives_reboot(task) {
             return self.resume(task, now.exit_code).await;
         }
-        let is_unhealthy = now.state == TaskState::Running && !now.is_restarting() && now.health == Health::Unhealthy;
+        let is_unhealthy =
+            now.state == TaskState::Running && !now.is_restarting() && now.health == HealthState::Unhealthy;
         if is_unhealthy {
             now.error = Some(why.clone());
         }
         if is_unhealthy && is_replaced(task) {
-            // Report this at once, but the end only when the container is gone, so that the next task does not find it.
+            // Report this at once, but report the final state only when the container is gone, so that the next task
+            // does not find it.
             now.message = "unhealthy, being replaced".into();
             self.set(now);
             self.stop_and_remove(task).await;
-            self.status.health = Health::Unhealthy;
+            self.status.health = HealthState::Unhealthy;
             self.fail(TaskState::Failed, "unhealthy", why);
-            return Next::Again;
+            return NextStep::Again;
         }
         self.set(now);
         self.pass_signal_on(task).await;
-        Next::Wait
+        NextStep::Wait
     }
 
     /// Sends a running container the signal that the manager asks for. After a restart, the agent sends it again,
@@ -264,35 +266,35 @@ impl Driver {
         }
     }
 
-    async fn look_again(&mut self, task: &Task) -> Next {
-        let Some(container) = &self.container else { return Next::Wait };
+    async fn look_again(&mut self, task: &Task) -> NextStep {
+        let Some(container) = &self.container else { return NextStep::Wait };
         if let Some(seen) = self.machine().look(&container.id, &self.status).await
             && seen.is_up
             && task.desired == TaskState::Running
         {
             self.set(seen.status);
         }
-        Next::Wait
+        NextStep::Wait
     }
 
-    async fn shut_down(&mut self, task: &Task) -> Next {
+    async fn shut_down(&mut self, task: &Task) -> NextStep {
         if self.container.is_none() {
             self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
         }
         // If it has ended by itself while the node was away, that result counts.
         if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)
-            && let Some(Seen { status, .. }) = self.machine().look(&container.id, &self.status).await
+            && let Some(ObservedContainer { status, .. }) = self.machine().look(&container.id, &self.status).await
             && status.state == TaskState::Complete
         {
             self.set(status);
-            return Next::Again;
+            return NextStep::Again;
         }
         self.drain(task).await;
-        self.write_down(task).await;
+        self.save_checkpoint(task).await;
         if let Some(container) = &self.container
             && let Err(error) = self.machine().stop(&container.id, task).await
         {
-            return self.try_later("cannot be stopped", error);
+            return self.retry_later("cannot be stopped", error);
         }
         if let Some(container) = &self.container
             && let Some(seen) = self.machine().look(&container.id, &self.status).await
@@ -302,12 +304,12 @@ impl Driver {
         self.status.pid = None;
         self.status.error = None;
         self.report(TaskState::Shutdown, "stopped");
-        Next::Again
+        NextStep::Again
     }
 
-    async fn remove(&mut self, task: &Task) -> Next {
+    async fn remove(&mut self, task: &Task) -> NextStep {
         if self.status.state == TaskState::Remove {
-            return Next::Wait;
+            return NextStep::Wait;
         }
         if self.container.is_none() {
             self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
@@ -315,7 +317,7 @@ impl Driver {
         self.drain(task).await;
         if let Some(container) = &self.container {
             if let Err(error) = self.machine().stop(&container.id, task).await {
-                return self.try_later("cannot be stopped", error);
+                return self.retry_later("cannot be stopped", error);
             }
             if !self.status.state.is_final() {
                 self.status.pid = None;
@@ -324,27 +326,27 @@ impl Driver {
             if let Some(container) = &self.container
                 && let Err(error) = self.machine().remove(&container.id, task).await
             {
-                return self.try_later("cannot be removed", error);
+                return self.retry_later("cannot be removed", error);
             }
         }
         self.container = None;
         self.status.container_id = None;
         self.status.error = None;
         self.report(TaskState::Remove, "removed");
-        Next::Again
+        NextStep::Again
     }
 
     /// Waits until all nodes know that new connections must not come here; existing ones may end meanwhile.
     async fn drain(&self, task: &Task) {
         if self.status.state == TaskState::Running
             && self.container.is_some()
-            && self.worker.inner.records.is_called(task)
+            && self.worker.inner.records.is_service_backend(task)
         {
-            // Only a stop that the manager has ordered is already on its way to the other nodes.
+            // Only a stop that the manager ordered is already propagating to the other nodes.
             if task.desired > TaskState::Running {
                 self.worker.inner.withdrawals.wait(&task.id).await;
             }
-            tokio::time::sleep(DRAIN).await;
+            tokio::time::sleep(CONNECTION_DRAIN_PERIOD).await;
         }
     }
 
@@ -360,14 +362,14 @@ impl Driver {
         }
     }
 
-    pub(super) fn try_later(&mut self, message: &str, error: String) -> Next {
+    pub(super) fn retry_later(&mut self, message: &str, error: String) -> NextStep {
         let pause = self.retry;
-        self.retry = (self.retry * 2).min(LONGEST_RETRY);
+        self.retry = (self.retry * 2).min(MAX_RETRY_DELAY);
         let mut status = self.status.clone();
         status.message = message.into();
         status.error = Some(error);
         self.set(status);
-        Next::Pause(pause)
+        NextStep::Pause(pause)
     }
 
     /// Reports a new state.
@@ -396,7 +398,7 @@ impl Driver {
             let served = self.status.running_since.map(|since| self.worker.inner.clock.now().duration_since(since));
             status.served_before_restart = Some(served.and_then(|served| served.try_into().ok()).unwrap_or_default());
         }
-        if status.serves() && !self.status.serves() {
+        if status.is_serving() && !self.status.is_serving() {
             status.running_since = Some(self.worker.inner.clock.now());
         }
         if let Some(container) = &self.container {
@@ -421,7 +423,7 @@ async fn sleep(pause: Option<Duration>) {
     }
 }
 
-async fn news(container: Option<&Container>) {
+async fn news(container: Option<&TaskContainer>) {
     match container {
         Some(container) => container.wait().await,
         None => std::future::pending().await,

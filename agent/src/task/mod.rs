@@ -1,6 +1,6 @@
 //! The life of a task, from its acceptance to its end, one step at a time.
 //!
-//! [`Driver`] is the loop: it compares the desired state with the actual one, takes one step, reports, and starts
+//! [`TaskDriver`] is the loop: it compares the desired state with the actual one, takes one step, reports, and starts
 //! again. It controls containers through the trait [`Containers`].
 
 mod checkpoint;
@@ -10,5 +10,5 @@ mod reboot;
 #[cfg(test)]
 mod tests;
 
-pub use containers::{Container, Containers, NotPrepared, NotStarted, Order, Seen};
-pub(crate) use driver::Driver;
+pub use containers::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
+pub(crate) use driver::TaskDriver;

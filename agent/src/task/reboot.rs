@@ -2,13 +2,13 @@
 
 use hoist_proto::spec::{RestartCondition, RestartPolicy, Task, TaskState, TaskStatus};
 
-use super::driver::{Driver, Next};
+use super::driver::{NextStep, TaskDriver};
 
-impl Driver {
+impl TaskDriver {
     /// Returns whether the task continues after a reboot.
     ///
-    /// On a standalone machine that takes a restart policy, as in Docker. In a cluster, the task would have been replaced
-    /// even without one. The queue decides about its jobs, which have the condition `none`.
+    /// On a standalone machine this requires a restart policy, as in Docker. In a cluster, the task would have been
+    /// replaced even without one. The queue decides about its jobs, which have the condition `none`.
     pub(super) fn survives_reboot(&self, task: &Task) -> bool {
         task.spec.container.restart != RestartPolicy::No
             || match &task.spec.restart {
@@ -18,31 +18,31 @@ impl Driver {
     }
 
     /// Starts the interrupted container, unless a manager says in time that the task has moved.
-    pub(super) async fn resume(&mut self, task: &Task, exit_code: Option<i32>) -> Next {
+    pub(super) async fn resume(&mut self, task: &Task, exit_code: Option<i32>) -> NextStep {
         let message = "restarting after its machine went down".into();
         self.set(TaskStatus { exit_code, pid: None, message, ..self.status.clone() });
         if !self.worker.is_confirmed() {
             self.worker.wait_until_confirmed().await;
-            return Next::Again;
+            return NextStep::Again;
         }
         let error = match (self.prepare(task).await, &self.container) {
             (Err(Some(error)), _) => error,
-            (Err(None), _) | (Ok(()), None) => return Next::Again,
+            (Err(None), _) | (Ok(()), None) => return NextStep::Again,
             (Ok(()), Some(container)) => match self.machine().start(&container.id).await {
-                Ok(()) => return Next::Again,
+                Ok(()) => return NextStep::Again,
                 Err(not_started) => not_started.why,
             },
         };
         if !self.worker.inner.withdrawals.has_session() {
-            return self.try_later("cannot be started", error);
+            return self.retry_later("cannot be started", error);
         }
         // The managers try again, perhaps on another node, so the restart policy must not start it here.
         if let Some(container) = &self.container
             && let Err(error) = self.machine().stop(&container.id, task).await
         {
-            return self.try_later("cannot be stopped", error);
+            return self.retry_later("cannot be stopped", error);
         }
         self.fail(TaskState::Rejected, "cannot be started", error);
-        Next::Again
+        NextStep::Again
     }
 }

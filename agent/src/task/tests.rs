@@ -1,4 +1,4 @@
-//! The driver on a machine with a single made-up container.
+//! Tests the driver on a machine with a single fake container.
 
 use std::{
     io,
@@ -18,12 +18,12 @@ use hoist_proto::{
 };
 use tonic::Status;
 
-use super::{Container, Containers, NotPrepared, NotStarted, Order, Seen};
-use crate::{Agent, Connection, Dispatchers, Machine, NodeConfig, records::Assigned, testing::task};
+use super::{ContainerStartError, Containers, ObservedContainer, PrepareError, PrepareRequest, TaskContainer};
+use crate::{Agent, Dispatchers, Machine, ManagerConnection, NodeConfig, records::SavedAssignments, testing::task};
 
-const CONTAINER: &str = "c1";
+const CONTAINER_ID: &str = "c1";
 
-struct Made {
+struct FakeMachine {
     state: Mutex<TaskState>,
     started: Timestamp,
     starts: AtomicUsize,
@@ -31,27 +31,27 @@ struct Made {
 }
 
 #[hoist_toolbox::boxed]
-impl Containers for Made {
-    async fn find(&self, _: &Task, id: Option<&str>) -> Option<Container> {
-        assert_eq!(id, Some(CONTAINER));
-        Some(Container::new(CONTAINER.into(), Arc::default()))
+impl Containers for FakeMachine {
+    async fn find(&self, _: &Task, id: Option<&str>) -> Option<TaskContainer> {
+        assert_eq!(id, Some(CONTAINER_ID));
+        Some(TaskContainer::new(CONTAINER_ID.into(), Arc::default()))
     }
 
-    async fn prepare(&self, _: Order) -> Result<Container, NotPrepared> {
+    async fn prepare(&self, _: PrepareRequest) -> Result<TaskContainer, PrepareError> {
         panic!("the container was prepared before the agent's restart")
     }
 
-    async fn start(&self, _: &str) -> Result<(), NotStarted> {
+    async fn start(&self, _: &str) -> Result<(), ContainerStartError> {
         self.starts.fetch_add(1, Ordering::SeqCst);
         *self.state.lock().unwrap() = TaskState::Running;
         Ok(())
     }
 
-    async fn look(&self, _: &str, before: &TaskStatus) -> Option<Seen> {
+    async fn look(&self, _: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         let state = *self.state.lock().unwrap();
         let status = TaskStatus { state, ..before.clone() };
         let (is_up, started) = (state == TaskState::Running, Some(self.started));
-        Some(Seen { status, is_up, exit_code: None, started, unhealthy: String::new() })
+        Some(ObservedContainer { status, is_up, exit_code: None, started, unhealthy: String::new() })
     }
 
     async fn signal(&self, _: &str, _: &str) -> Result<(), String> {
@@ -76,7 +76,7 @@ impl Containers for Made {
 }
 
 #[hoist_toolbox::boxed]
-impl Machine for Made {
+impl Machine for FakeMachine {
     async fn describe(&self) -> NodeDescription {
         NodeDescription::default()
     }
@@ -92,11 +92,11 @@ impl Machine for Made {
 }
 
 /// No manager answers.
-struct Nobody;
+struct UnreachableDispatchers;
 
-impl Dispatchers for Nobody {
-    fn next(&self) -> Connection {
-        Connection::new(tower::service_fn(|_| async { Err(Status::unavailable("nobody")) }))
+impl Dispatchers for UnreachableDispatchers {
+    fn next(&self) -> ManagerConnection {
+        ManagerConnection::new(tower::service_fn(|_| async { Err(Status::unavailable("nobody")) }))
     }
 
     fn ended(&self, _: &Status) -> bool {
@@ -115,23 +115,23 @@ impl Dispatchers for Nobody {
 }
 
 /// When the last agent was about to start the container.
-const BEFORE: Timestamp = Timestamp::constant(1_000, 0);
-const LONG_BEFORE: Timestamp = Timestamp::constant(10, 0);
-const THEN: Timestamp = Timestamp::constant(1_001, 0);
+const START_REQUESTED_AT: Timestamp = Timestamp::constant(1_000, 0);
+const LONG_BEFORE_REQUEST: Timestamp = Timestamp::constant(10, 0);
+const JUST_AFTER_REQUEST: Timestamp = Timestamp::constant(1_001, 0);
 
 /// Starts an agent whose predecessor ended while it started a container. Returns how often the container is started
 /// now, and the task's next state.
 async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) -> (usize, TaskState) {
     let status = TaskStatus {
         state: TaskState::Starting,
-        at: BEFORE,
-        container_id: Some(CONTAINER.into()),
+        at: START_REQUESTED_AT,
+        container_id: Some(CONTAINER_ID.into()),
         ..TaskStatus::default()
     };
     let task = Task { status, project: project.map(Into::into), ..task() };
     let id = task.id.clone();
-    let assigned = Assigned { format: 1, tasks: [(id.clone(), task)].into(), ..Assigned::default() };
-    let machine = Arc::new(Made {
+    let assigned = SavedAssignments { format: 1, tasks: [(id.clone(), task)].into(), ..SavedAssignments::default() };
+    let machine = Arc::new(FakeMachine {
         state: Mutex::new(container),
         started,
         starts: AtomicUsize::new(0),
@@ -141,25 +141,25 @@ async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) 
         node: NodeId::random(),
         clock: system(),
         protocol: Protocol::NEWEST,
-        dispatchers: Arc::new(Nobody),
+        dispatchers: Arc::new(UnreachableDispatchers),
     };
-    let agent = Agent::over(machine.clone(), config).await;
+    let agent = Agent::start_on_machine(machine.clone(), config).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     agent.stop().await;
-    let saved: Assigned = serde_json::from_slice(&machine.saved.lock().unwrap()).unwrap();
+    let saved: SavedAssignments = serde_json::from_slice(&machine.saved.lock().unwrap()).unwrap();
     (machine.starts.load(Ordering::SeqCst), saved.tasks[&id].status.state)
 }
 
 /// Whether an ended task is followed by another one is up to the restart policy, which the manager applies. A job that
 /// ran twice would do its work twice.
 #[tokio::test(start_paused = true)]
-async fn a_container_that_has_ended_is_not_started_again_after_the_agent_s_restart() {
-    assert_eq!(go_on(TaskState::Complete, THEN, None).await, (0, TaskState::Complete));
-    assert_eq!(go_on(TaskState::Failed, THEN, None).await, (0, TaskState::Failed));
-    assert_eq!(go_on(TaskState::Running, THEN, None).await, (0, TaskState::Running));
-    assert_eq!(go_on(TaskState::Complete, THEN, Some("shop")).await, (0, TaskState::Complete));
+async fn exited_container_is_not_restarted_after_agent_restart() {
+    assert_eq!(go_on(TaskState::Complete, JUST_AFTER_REQUEST, None).await, (0, TaskState::Complete));
+    assert_eq!(go_on(TaskState::Failed, JUST_AFTER_REQUEST, None).await, (0, TaskState::Failed));
+    assert_eq!(go_on(TaskState::Running, JUST_AFTER_REQUEST, None).await, (0, TaskState::Running));
+    assert_eq!(go_on(TaskState::Complete, JUST_AFTER_REQUEST, Some("shop")).await, (0, TaskState::Complete));
     // It was created, and the agent ended before it started it.
-    assert_eq!(go_on(TaskState::Starting, LONG_BEFORE, None).await, (1, TaskState::Running));
+    assert_eq!(go_on(TaskState::Starting, LONG_BEFORE_REQUEST, None).await, (1, TaskState::Running));
     // Tasks of a compose project use their predecessor's container, which has ended before.
-    assert_eq!(go_on(TaskState::Complete, LONG_BEFORE, Some("shop")).await, (1, TaskState::Running));
+    assert_eq!(go_on(TaskState::Complete, LONG_BEFORE_REQUEST, Some("shop")).await, (1, TaskState::Running));
 }

@@ -18,22 +18,22 @@ use rustix::{
 };
 
 /// The prefix of a staging directory. The rest is random, because several machines may share the volume.
-const PARTIAL: &str = ".hoist-copy-partial-";
-const COMPLETE: &str = ".hoist-copy-complete";
+const PARTIAL_COPY_PREFIX: &str = ".hoist-copy-partial-";
+const COMPLETE_COPY_DIR: &str = ".hoist-copy-complete";
 
-/// The right to fill an empty volume. Dropping it discards what was staged.
+/// An exclusive guard for populating an empty volume. Dropping it discards what was staged.
 #[derive(Debug)]
-pub struct FirstCopy {
+pub struct InitialVolumeCopy {
     data: PathBuf,
     staging: PathBuf,
     /// Locks the volume's own directory, which containers cannot reach.
     _lock: File,
 }
 
-impl FirstCopy {
+impl InitialVolumeCopy {
     pub(crate) fn begin(dir: &Path, data: &Path) -> io::Result<Option<Self>> {
         // An ordinary entry appears only after the rename, so in this order the two checks cannot miss a copy.
-        if has_data(data)? && fs_err::symlink_metadata(data.join(COMPLETE)).is_err() {
+        if has_data(data)? && fs_err::symlink_metadata(data.join(COMPLETE_COPY_DIR)).is_err() {
             return Ok(None);
         }
         let lock = fs_err::File::open(dir)?.into_parts().0;
@@ -71,12 +71,12 @@ impl FirstCopy {
         if durable {
             rustix::fs::syncfs(File::open(&self.data)?)?;
         }
-        fs_err::rename(&self.staging, self.data.join(COMPLETE))?;
+        fs_err::rename(&self.staging, self.data.join(COMPLETE_COPY_DIR))?;
         move_up(&self.data)
     }
 }
 
-impl Drop for FirstCopy {
+impl Drop for InitialVolumeCopy {
     fn drop(&mut self) {
         // If this fails, the next start removes it.
         let _ = std::fs::remove_dir_all(&self.staging);
@@ -84,11 +84,11 @@ impl Drop for FirstCopy {
 }
 
 fn staging_in(data: &Path) -> PathBuf {
-    data.join(format!("{PARTIAL}{}", ContainerId::random().short()))
+    data.join(format!("{PARTIAL_COPY_PREFIX}{}", ContainerId::random().short()))
 }
 
 fn is_staging(path: &Path) -> bool {
-    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PARTIAL.as_bytes()))
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PARTIAL_COPY_PREFIX.as_bytes()))
 }
 
 /// Returns whether the volume has anything but staging directories. One that cannot be listed is left alone.
@@ -107,7 +107,7 @@ fn move_up(data: &Path) -> io::Result<()> {
     let volume = File::open(data)?;
     // A container may have put a link to a directory of the host in its place.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let complete = match rustix::fs::openat(&volume, COMPLETE, flags, Mode::empty()) {
+    let complete = match rustix::fs::openat(&volume, COMPLETE_COPY_DIR, flags, Mode::empty()) {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
         opened => opened?,
     };
@@ -118,7 +118,7 @@ fn move_up(data: &Path) -> io::Result<()> {
             rustix::fs::renameat(&complete, name, &volume, name)?;
         }
     }
-    fs_err::remove_dir_all(data.join(COMPLETE))
+    fs_err::remove_dir_all(data.join(COMPLETE_COPY_DIR))
 }
 
 #[cfg(test)]
@@ -145,23 +145,23 @@ mod tests {
         let partial = staging_in(&data);
         fs_err::create_dir(&partial).unwrap();
         fs_err::write(partial.join("cut"), "").unwrap();
-        let copy = FirstCopy::begin(dir.path(), &data).unwrap().unwrap();
+        let copy = InitialVolumeCopy::begin(dir.path(), &data).unwrap().unwrap();
         fs_err::write(copy.stage().unwrap().join("whole"), "").unwrap();
         copy.commit(true).unwrap();
         drop(copy);
         assert_eq!(names(&data), ["whole"]);
-        assert!(FirstCopy::begin(dir.path(), &data).unwrap().is_none());
+        assert!(InitialVolumeCopy::begin(dir.path(), &data).unwrap().is_none());
     }
 
     #[test]
     fn interrupted_move_is_finished_without_overwriting() {
         let (dir, data) = volume();
-        fs_err::create_dir(data.join(COMPLETE)).unwrap();
+        fs_err::create_dir(data.join(COMPLETE_COPY_DIR)).unwrap();
         for name in ["a", "b"] {
-            fs_err::write(data.join(COMPLETE).join(name), "image").unwrap();
+            fs_err::write(data.join(COMPLETE_COPY_DIR).join(name), "image").unwrap();
         }
         fs_err::write(data.join("a"), "container").unwrap();
-        assert!(FirstCopy::begin(dir.path(), &data).unwrap().is_none());
+        assert!(InitialVolumeCopy::begin(dir.path(), &data).unwrap().is_none());
         assert_eq!(names(&data), ["a", "b"]);
         assert_eq!(fs_err::read_to_string(data.join("a")).unwrap(), "container");
     }
@@ -170,8 +170,8 @@ mod tests {
     fn link_in_place_of_the_staging_directory_is_not_followed() {
         let ((dir, data), (_other, host)) = (volume(), volume());
         fs_err::write(host.join("private"), "").unwrap();
-        std::os::unix::fs::symlink(&host, data.join(COMPLETE)).unwrap();
-        assert!(FirstCopy::begin(dir.path(), &data).unwrap().is_none());
+        std::os::unix::fs::symlink(&host, data.join(COMPLETE_COPY_DIR)).unwrap();
+        assert!(InitialVolumeCopy::begin(dir.path(), &data).unwrap().is_none());
         assert_eq!(names(&host), ["private"]);
     }
 }

@@ -4,7 +4,7 @@
 //! the containers that use them, and the `local` driver's mounts (`type`, `o`, `device`), which exist as long as a
 //! container uses the volume. It knows nothing about containers except their ids, and it does not copy files.
 //!
-//! The only entry point is [`Volumes`].
+//! The only entry point is [`VolumeStore`].
 #![forbid(unsafe_code)]
 
 mod error;
@@ -14,6 +14,6 @@ mod model;
 mod volumes;
 
 pub use error::Error;
-pub use first_copy::FirstCopy;
+pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
-pub use volumes::{Volumes, subpath};
+pub use volumes::{VolumeStore, subpath};

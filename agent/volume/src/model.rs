@@ -29,7 +29,7 @@ pub struct Volume {
 
 /// The contents of a volume's file on disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct VolumeRecord {
     pub version: u32,
     #[serde(flatten)]
     pub volume: Volume,

@@ -7,40 +7,40 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use hoist_proto::clock::{Clock, SystemClock};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::VolumeSpec;
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use crate::model::{PruneOptions, PruneReport, Record, Volume};
-use crate::{Error, FirstCopy, local};
+use crate::model::{PruneOptions, PruneReport, Volume, VolumeRecord};
+use crate::{Error, InitialVolumeCopy, local};
 
-const RECORD: &str = "volume.json";
-const DATA: &str = "_data";
+const VOLUME_RECORD_FILE: &str = "volume.json";
+const VOLUME_DATA_DIR: &str = "_data";
 /// The suffix of a volume's directory while it is being removed.
-const REMOVED: &str = ".removed";
+const REMOVED_SUFFIX: &str = ".removed";
 /// Docker's label, by which its tools recognise an anonymous volume.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
 /// The volumes of one data root. Clones share them. Calls only block on the file system.
 #[derive(Clone)]
-pub struct Volumes {
-    inner: Arc<Inner>,
+pub struct VolumeStore {
+    inner: Arc<VolumeStoreInner>,
 }
 
-struct Inner {
+struct VolumeStoreInner {
     root: PathBuf,
-    entries: Mutex<BTreeMap<String, Entry>>,
+    entries: Mutex<BTreeMap<String, VolumeEntry>>,
 }
 
-struct Entry {
+struct VolumeEntry {
     volume: Volume,
     /// Containers that use the volume, running or not.
     users: BTreeSet<String>,
-    /// Those of them that are running.
+    /// The running containers among `users`.
     running: BTreeSet<String>,
 }
 
-impl Volumes {
+impl VolumeStore {
     /// Finds all volumes below `data_root`. If a volume's record is damaged, for example by a power failure during its
     /// creation, it is kept as a named volume without options: its files are never deleted.
     ///
@@ -55,29 +55,29 @@ impl Volumes {
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
             if name.starts_with('.') {
                 // Either its removal was interrupted, or it is not ours, such as a file server's `.snapshot`.
-                if name.ends_with(REMOVED) {
+                if name.ends_with(REMOVED_SUFFIX) {
                     fs_err::remove_dir_all(dir.path())?;
                 }
                 continue;
             }
-            let data = dir.path().join(DATA);
+            let data = dir.path().join(VOLUME_DATA_DIR);
             if !data.is_dir() {
                 // Its creation or removal was interrupted; it contains no data.
-                let _ = std::fs::remove_file(dir.path().join(RECORD));
+                let _ = std::fs::remove_file(dir.path().join(VOLUME_RECORD_FILE));
                 let _ = std::fs::remove_dir(dir.path());
                 continue;
             }
-            let record = std::fs::read(dir.path().join(RECORD)).ok();
-            let record = record.and_then(|json| json::from_slice::<Record>(&json).ok());
+            let record = std::fs::read(dir.path().join(VOLUME_RECORD_FILE)).ok();
+            let record = record.and_then(|json| json::from_slice::<VolumeRecord>(&json).ok());
             let mut volume = record.map_or_else(|| new_volume(name.clone(), VolumeSpec::default()), |r| r.volume);
             volume.name.clone_from(&name);
             volume.mountpoint = data;
-            entries.insert(name, Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() });
+            entries.insert(name, VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new() });
         }
-        Ok(Self { inner: Arc::new(Inner { root, entries: Mutex::new(entries) }) })
+        Ok(Self { inner: Arc::new(VolumeStoreInner { root, entries: Mutex::new(entries) }) })
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, VolumeEntry>> {
         self.inner.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -105,12 +105,12 @@ impl Volumes {
             volume.labels.insert(ANONYMOUS_LABEL.into(), String::new());
         }
         let dir = self.inner.root.join(&name);
-        volume.mountpoint = dir.join(DATA);
+        volume.mountpoint = dir.join(VOLUME_DATA_DIR);
         if let Err(error) = write(&dir, &volume) {
             let _ = std::fs::remove_dir_all(&dir);
             return Err(error.into());
         }
-        let entry = Entry { volume, users: BTreeSet::new(), running: BTreeSet::new() };
+        let entry = VolumeEntry { volume, users: BTreeSet::new(), running: BTreeSet::new() };
         let seen = entry.seen();
         entries.insert(name, entry);
         Ok(seen)
@@ -121,12 +121,12 @@ impl Volumes {
     /// # Errors
     /// [`Error::NotFound`].
     pub fn inspect(&self, name: &str) -> Result<Volume, Error> {
-        self.entries().get(name).map(Entry::seen).ok_or_else(|| Error::NotFound(name.into()))
+        self.entries().get(name).map(VolumeEntry::seen).ok_or_else(|| Error::NotFound(name.into()))
     }
 
     /// Returns all volumes, sorted by name.
     pub fn list(&self) -> Vec<Volume> {
-        self.entries().values().map(Entry::seen).collect()
+        self.entries().values().map(VolumeEntry::seen).collect()
     }
 
     /// Removes a volume and its files.
@@ -143,7 +143,7 @@ impl Volumes {
         local::unmount(&entry.volume.mountpoint)?;
         let dir = self.inner.root.join(name);
         // Rename it first, so that a crash in between does not leave a volume that has lost some of its files.
-        let doomed = self.inner.root.join(format!(".{name}{REMOVED}"));
+        let doomed = self.inner.root.join(format!(".{name}{REMOVED_SUFFIX}"));
         fs_err::rename(&dir, &doomed)?;
         entries.remove(name);
         drop(entries);
@@ -226,13 +226,13 @@ impl Volumes {
         Ok(true)
     }
 
-    /// Waits until no first copy into a mounted volume is in progress, and repairs one that was interrupted. If the volume
-    /// is empty then, returns the right to fill it.
+    /// Waits until no initial copy into a mounted volume is in progress, and repairs an interrupted one. If the volume
+    /// is then empty, returns the exclusive guard for populating it.
     ///
     /// # Errors
     /// Fails if the volume's files cannot be read or changed.
-    pub fn first_copy(&self, name: &str) -> Result<Option<FirstCopy>, Error> {
-        Ok(FirstCopy::begin(&self.inner.root.join(name), &self.inspect(name)?.mountpoint)?)
+    pub fn first_copy(&self, name: &str) -> Result<Option<InitialVolumeCopy>, Error> {
+        Ok(InitialVolumeCopy::begin(&self.inner.root.join(name), &self.inspect(name)?.mountpoint)?)
     }
 
     /// Returns the volume's size on disk, in bytes.
@@ -244,7 +244,7 @@ impl Volumes {
     }
 }
 
-impl Entry {
+impl VolumeEntry {
     fn seen(&self) -> Volume {
         Volume { users: self.users.iter().cloned().collect(), ..self.volume.clone() }
     }
@@ -298,11 +298,13 @@ fn has_label(labels: &BTreeMap<String, String>, wanted: &str) -> bool {
 }
 
 fn write(dir: &Path, volume: &Volume) -> std::io::Result<()> {
-    fs_err::create_dir_all(dir.join(DATA))?;
-    let text = serde_json::to_vec(&Record { version: 1, volume: volume.clone() })?;
+    fs_err::create_dir_all(dir.join(VOLUME_DATA_DIR))?;
+    let text = serde_json::to_vec(&VolumeRecord { version: 1, volume: volume.clone() })?;
     // Private, because options may contain a server's password. Durable, because a volume that loses its options in a
     // power failure would show files of another file system.
-    Replace::PRIVATE.durable(!volume.options.is_empty() || !volume.anonymous).write(&dir.join(RECORD), &text)
+    AtomicWrite::PRIVATE
+        .durable(!volume.options.is_empty() || !volume.anonymous)
+        .write(&dir.join(VOLUME_RECORD_FILE), &text)
 }
 
 fn disk_usage(dir: &Path) -> std::io::Result<u64> {

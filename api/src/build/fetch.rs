@@ -8,18 +8,18 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::Builds;
-use crate::{State, error::ApiError};
+use super::BuildApiState;
+use crate::{ApiState, error::ApiError};
 
 /// The maximum size of a Dockerfile in bytes.
-const LARGEST_DOCKERFILE: u64 = 8 << 20;
+const MAX_DOCKERFILE_BYTES: u64 = 8 << 20;
 
-/// Unpacks an archive into a new directory; nothing in it can lead outside.
+/// Unpacks an archive into a new directory; no entry can escape it.
 ///
 /// # Errors
 /// 400 if it is not a valid archive.
 pub async fn unpack_context(
-    builds: &Builds,
+    builds: &BuildApiState,
     source: impl AsyncRead + Send + Unpin + 'static,
 ) -> Result<tempfile::TempDir, ApiError> {
     let dir = builds.scratch()?;
@@ -42,7 +42,7 @@ pub async fn unpack_context(
 ///
 /// # Errors
 /// 400 if the file does not exist, is too large or is not text.
-pub fn read_in(root: &Path, path: &str) -> Result<String, ApiError> {
+pub fn read_context_file(root: &Path, path: &str) -> Result<String, ApiError> {
     let missing = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound => {
             ApiError::bad_request(format!("failed to read dockerfile: there is no {path} in the context"))
@@ -54,10 +54,10 @@ pub fn read_in(root: &Path, path: &str) -> Result<String, ApiError> {
     let file = openat2(root.file(), path, OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK, Mode::empty(), resolve)
         .map_err(|error| missing(error.into()))?;
     let mut text = Vec::new();
-    std::fs::File::from(file).take(LARGEST_DOCKERFILE + 1).read_to_end(&mut text).map_err(missing)?;
-    if text.len() as u64 > LARGEST_DOCKERFILE {
+    std::fs::File::from(file).take(MAX_DOCKERFILE_BYTES + 1).read_to_end(&mut text).map_err(missing)?;
+    if text.len() as u64 > MAX_DOCKERFILE_BYTES {
         return Err(ApiError::bad_request(format!(
-            "{path} is larger than {LARGEST_DOCKERFILE} bytes, the limit for a Dockerfile"
+            "{path} is larger than {MAX_DOCKERFILE_BYTES} bytes, the limit for a Dockerfile"
         )));
     }
     text_file::decode(&text).map_err(|error| ApiError::bad_request(format!("{path}, {error}")))
@@ -68,7 +68,7 @@ pub fn read_in(root: &Path, path: &str) -> Result<String, ApiError> {
 ///
 /// # Errors
 /// 400 with the reason if the context cannot be fetched.
-pub async fn fetch_context(state: &State, url: &str, keep_git_dir: bool) -> Result<tempfile::TempDir, ApiError> {
+pub async fn fetch_context(state: &ApiState, url: &str, keep_git_dir: bool) -> Result<tempfile::TempDir, ApiError> {
     let source = match url.strip_prefix("github.com/") {
         // The short form may omit `.git` at the end of the repository.
         Some(rest) => {
@@ -93,7 +93,7 @@ pub async fn fetch_context(state: &State, url: &str, keep_git_dir: bool) -> Resu
 }
 
 /// Fetches an archive, or a Dockerfile that needs no other files.
-async fn fetch_file(state: &State, url: &str) -> Result<tempfile::TempDir, ApiError> {
+async fn fetch_file(state: &ApiState, url: &str) -> Result<tempfile::TempDir, ApiError> {
     if !url.starts_with("http://") && !url.starts_with("https://") {
         return Err(ApiError::bad_request(format!(
             "cannot fetch the context {url}: it is not the URL of a git repository or a file"
@@ -124,12 +124,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_do_not_leave_the_context() {
+    fn paths_cannot_escape_the_context() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("Dockerfile"), "FROM a").unwrap();
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("link")).unwrap();
-        assert_eq!(read_in(dir.path(), "Dockerfile").unwrap(), "FROM a");
-        assert_eq!(read_in(dir.path(), "link").unwrap_err().status, 400);
-        assert_eq!(read_in(dir.path(), "../../etc/passwd").unwrap_err().status, 400);
+        assert_eq!(read_context_file(dir.path(), "Dockerfile").unwrap(), "FROM a");
+        assert_eq!(read_context_file(dir.path(), "link").unwrap_err().status, 400);
+        assert_eq!(read_context_file(dir.path(), "../../etc/passwd").unwrap_err().status, 400);
     }
 }

@@ -13,41 +13,51 @@ use std::{
 };
 
 use hoist_build::{
-    BuildError, BuildRequest, BuildResult, CacheEntry, Events, PruneOptions, PruneReport,
-    context::{ContextError, ContextStore, Incoming, Lease},
+    BuildError, BuildEventSender, BuildRequest, BuildResult, CacheEntry, PruneOptions, PruneReport,
+    context::{ContextError, ContextLease, ContextStore, IncomingContext},
 };
 use hoist_engine::{Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
-pub use fetch::{fetch_context, read_in, unpack_context};
-pub use logins::Asking;
+pub use fetch::{fetch_context, read_context_file, unpack_context};
+pub use logins::ClientCredentialPrompt;
 pub use order::{plan, plans, request};
-pub use run::{Run, failure};
+pub use run::{RunningBuild, failure};
 
 use super::{
-    buildkit::{Sessions, Solves},
+    buildkit::{BuildkitSessions, SolveRegistry},
     error::ApiError,
 };
 
-type Answer<'a, T> = std::pin::Pin<Box<dyn Future<Output = Result<T, BuildError>> + Send + 'a>>;
+type BuildBackendFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = Result<T, BuildError>> + Send + 'a>>;
 
 /// The builder: the engine, or a simpler one in tests.
-pub trait Door: Send + Sync + 'static {
-    fn build(&self, request: BuildRequest, events: Events, cancel: CancellationToken) -> Answer<'_, BuildResult>;
-    fn cache(&self) -> Answer<'_, Vec<CacheEntry>>;
-    fn prune(&self, options: PruneOptions) -> Answer<'_, PruneReport>;
+pub trait BuildBackend: Send + Sync + 'static {
+    fn build(
+        &self,
+        request: BuildRequest,
+        events: BuildEventSender,
+        cancel: CancellationToken,
+    ) -> BuildBackendFuture<'_, BuildResult>;
+    fn cache(&self) -> BuildBackendFuture<'_, Vec<CacheEntry>>;
+    fn prune(&self, options: PruneOptions) -> BuildBackendFuture<'_, PruneReport>;
 }
 
-impl Door for Engine {
-    fn build(&self, request: BuildRequest, events: Events, cancel: CancellationToken) -> Answer<'_, BuildResult> {
+impl BuildBackend for Engine {
+    fn build(
+        &self,
+        request: BuildRequest,
+        events: BuildEventSender,
+        cancel: CancellationToken,
+    ) -> BuildBackendFuture<'_, BuildResult> {
         Box::pin(async { Engine::build(self, request, events, cancel).await.map_err(build_error) })
     }
 
-    fn cache(&self) -> Answer<'_, Vec<CacheEntry>> {
+    fn cache(&self) -> BuildBackendFuture<'_, Vec<CacheEntry>> {
         Box::pin(async { self.build_cache().await.map_err(build_error) })
     }
 
-    fn prune(&self, options: PruneOptions) -> Answer<'_, PruneReport> {
+    fn prune(&self, options: PruneOptions) -> BuildBackendFuture<'_, PruneReport> {
         Box::pin(async { self.prune_build_cache(options).await.map_err(build_error) })
     }
 }
@@ -61,21 +71,21 @@ fn build_error(error: EngineError) -> BuildError {
 
 /// The state shared by the handlers of builds. Clones share it too.
 #[derive(Clone)]
-pub struct Builds {
-    pub door: Arc<dyn Door>,
+pub struct BuildApiState {
+    pub door: Arc<dyn BuildBackend>,
     pub contexts: ContextStore,
     /// The directory for temporary files of builds: uploads and results.
     scratch: Arc<PathBuf>,
-    waiting: Arc<Mutex<HashMap<String, (Instant, Waiting)>>>,
+    waiting: Arc<Mutex<HashMap<String, (Instant, PendingBuildData)>>>,
     /// The sessions of BuildKit clients, and their current builds.
-    pub sessions: Sessions,
-    pub solves: Solves,
+    pub sessions: BuildkitSessions,
+    pub solves: SolveRegistry,
 }
 
 /// Data that a client will ask for in a later request.
-pub enum Waiting {
+pub enum PendingBuildData {
     /// A context that still lacks files.
-    Incoming(Incoming),
+    Incoming(IncomingContext),
     /// A complete context.
     Ready(Arc<ReadyContext>),
     /// A build that waits for credentials, in the format of `X-Registry-Auth`.
@@ -86,7 +96,7 @@ pub enum Waiting {
 
 /// A directory to build from, which is kept as long as this value.
 pub enum ReadyContext {
-    Leased(Lease),
+    Leased(ContextLease),
     Unpacked(tempfile::TempDir),
 }
 
@@ -99,8 +109,8 @@ impl ReadyContext {
     }
 }
 
-/// Anything that a client does not come back for within this time is dropped.
-const PATIENCE: Duration = Duration::from_secs(15 * 60);
+/// Data that a client does not claim within this time is dropped.
+const PENDING_DATA_TTL: Duration = Duration::from_secs(15 * 60);
 
 /// Creates a directory, or empties an existing one, which stays because a full disk has no room for a new one.
 fn emptied(dir: &Path) -> std::io::Result<()> {
@@ -112,12 +122,12 @@ fn emptied(dir: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-impl Builds {
+impl BuildApiState {
     /// Opens the daemon's directory for builds, `root`, and removes temporary files of an earlier daemon.
     ///
     /// # Errors
     /// Fails if the directory cannot be used.
-    pub fn open(root: &Path, door: Arc<dyn Door>) -> Result<Self, ContextError> {
+    pub fn open(root: &Path, door: Arc<dyn BuildBackend>) -> Result<Self, ContextError> {
         let contexts = ContextStore::open(&root.join("contexts"))?;
         let scratch = root.join("scratch");
         emptied(&scratch).map_err(|source| ContextError::Io { action: "empty", path: scratch.clone(), source })?;
@@ -126,26 +136,26 @@ impl Builds {
             contexts,
             scratch: Arc::new(scratch),
             waiting: Arc::default(),
-            sessions: Sessions::default(),
-            solves: Solves::default(),
+            sessions: BuildkitSessions::default(),
+            solves: SolveRegistry::default(),
         })
     }
 
-    fn waiting(&self) -> MutexGuard<'_, HashMap<String, (Instant, Waiting)>> {
+    fn waiting(&self) -> MutexGuard<'_, HashMap<String, (Instant, PendingBuildData)>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.retain(|_, (since, _)| since.elapsed() < PATIENCE);
+        waiting.retain(|_, (since, _)| since.elapsed() < PENDING_DATA_TTL);
         waiting
     }
 
     /// Stores something for a client and returns its new id.
-    pub fn wait(&self, what: Waiting) -> String {
+    pub fn store_pending(&self, what: PendingBuildData) -> String {
         let id = hoist_proto::id::ContainerId::random().to_string();
         self.waiting().insert(id.clone(), (Instant::now(), what));
         id
     }
 
     /// Stores something under an existing id, in place of what was there.
-    pub fn put(&self, id: &str, what: Waiting) {
+    pub fn put(&self, id: &str, what: PendingBuildData) {
         self.waiting().insert(id.to_owned(), (Instant::now(), what));
     }
 
@@ -153,7 +163,7 @@ impl Builds {
     ///
     /// # Errors
     /// 404 for an unknown id.
-    pub fn take(&self, id: &str) -> Result<Waiting, ApiError> {
+    pub fn take(&self, id: &str) -> Result<PendingBuildData, ApiError> {
         let found = self.waiting().remove(id).map(|(_, what)| what);
         found
             .ok_or_else(|| ApiError::not_found(format!("there is no build data with the id {id}; it may have expired")))
@@ -165,8 +175,8 @@ impl Builds {
     /// 404 for an unknown context, 409 for one that still lacks files.
     pub fn context(&self, id: &str) -> Result<Arc<ReadyContext>, ApiError> {
         match self.waiting().get(id) {
-            Some((_, Waiting::Ready(context))) => Ok(Arc::clone(context)),
-            Some((_, Waiting::Incoming(_))) => {
+            Some((_, PendingBuildData::Ready(context))) => Ok(Arc::clone(context)),
+            Some((_, PendingBuildData::Incoming(_))) => {
                 Err(ApiError::conflict(format!("context {id} is incomplete: some of its files were not uploaded")))
             }
             _ => Err(ApiError::not_found(format!("there is no context {id}; it may have expired: upload it again"))),

@@ -1,22 +1,22 @@
-//! Translates a client's order into a request for the builder.
+//! Translates a client's build options into a request for the builder.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use base64::Engine as _;
 use hoist_build::{
-    BuildRequest, Context, Credentials, NamedContext, NetworkChoice, Output, Secret,
-    dockerfile::{self, Dockerfile, GlobalScope, Plan, Platform},
+    BuildOutput, BuildRequest, BuildSecret, LocalContext, NamedContext, NetworkChoice, RegistryCredentials,
+    dockerfile::{self, Dockerfile, GlobalScope, Platform, StagePlan},
 };
 
-use super::{Builds, ReadyContext};
+use super::{BuildApiState, ReadyContext};
 use crate::{
     docker::auth,
-    dto::build::{BuildOrder, ContextRef, OutputOrder},
+    dto::build::{BuildRequestBody, ContextRef, RequestedOutput},
     error::ApiError,
 };
 
 /// A build request, with the files that it depends on.
-pub struct Ordered {
+pub struct PreparedBuild {
     pub request: BuildRequest,
     /// Contexts that must be kept while the build runs.
     pub held: Vec<Arc<ReadyContext>>,
@@ -25,21 +25,21 @@ pub struct Ordered {
     pub scratch: Arc<tempfile::TempDir>,
 }
 
-/// Parses an order's Dockerfile and plans the build for the first platform.
+/// Parses the requested Dockerfile and plans the build for the first platform.
 ///
 /// # Errors
 /// Errors in the Dockerfile.
-pub fn plan(order: &BuildOrder) -> Result<(Dockerfile, GlobalScope, Plan), dockerfile::Error> {
+pub fn plan(order: &BuildRequestBody) -> Result<(Dockerfile, GlobalScope, StagePlan), dockerfile::Error> {
     let file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
     let (global, plan) = plan_for(order, &file, order.platforms.first())?;
     Ok((file, global, plan))
 }
 
-/// Parses an order's Dockerfile and plans the build for each platform.
+/// Parses the requested Dockerfile and plans the build for each platform.
 ///
 /// # Errors
 /// Errors in the Dockerfile.
-pub fn plans(order: &BuildOrder) -> Result<(Dockerfile, Vec<Plan>), dockerfile::Error> {
+pub fn plans(order: &BuildRequestBody) -> Result<(Dockerfile, Vec<StagePlan>), dockerfile::Error> {
     let file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
     let mut plans = vec![plan_for(order, &file, order.platforms.first())?.1];
     for platform in order.platforms.iter().skip(1) {
@@ -49,22 +49,22 @@ pub fn plans(order: &BuildOrder) -> Result<(Dockerfile, Vec<Plan>), dockerfile::
 }
 
 fn plan_for(
-    order: &BuildOrder,
+    order: &BuildRequestBody,
     file: &Dockerfile,
     platform: Option<&String>,
-) -> Result<(GlobalScope, Plan), dockerfile::Error> {
+) -> Result<(GlobalScope, StagePlan), dockerfile::Error> {
     let local = Platform::host();
     let target = platform.and_then(|platform| platform.parse().ok());
     let global = GlobalScope::new(file, &order.args, &target.unwrap_or_else(|| local.clone()), &local)?;
-    let plan = Plan::new(file, &global, order.contexts.keys().cloned(), order.target.as_deref())?;
+    let plan = StagePlan::new(file, &global, order.contexts.keys().cloned(), order.target.as_deref())?;
     Ok((global, plan))
 }
 
-/// Translates an order into a build request.
+/// Translates a [`BuildOrder`] into a request for the builder.
 ///
 /// # Errors
 /// 400 for invalid values, 404 for unknown contexts, 409 for incomplete ones.
-pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> {
+pub fn request(builds: &BuildApiState, order: BuildRequestBody) -> Result<PreparedBuild, ApiError> {
     for name in order.names() {
         hoist_image::Reference::parse(name)?;
     }
@@ -74,7 +74,7 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         let context = builds.context(id)?;
         let root = context.path().to_owned();
         held.push(context);
-        Ok::<_, ApiError>(Context { root, ignore: Vec::new(), lasting: true })
+        Ok::<_, ApiError>(LocalContext { root, ignore: Vec::new(), lasting: true })
     };
     let context = order.context.as_deref().map(&mut hold).transpose()?;
     let mut contexts = BTreeMap::new();
@@ -90,12 +90,12 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
     for (index, output) in order.outputs.iter().enumerate() {
         let path = scratch.path().join(index.to_string());
         let (output, file) = match output {
-            OutputOrder::Image(how) => (Output::Image(how.clone()), None),
-            OutputOrder::Local => (Output::Local(path.clone()), Some(path)),
-            OutputOrder::Tar => (Output::Tar(path.clone()), Some(path)),
-            OutputOrder::Docker(how) => (Output::Docker(path.clone(), how.clone()), Some(path)),
-            OutputOrder::Oci(how) => (Output::Oci(path.clone(), how.clone()), Some(path)),
-            OutputOrder::Cacheonly => (Output::Cache, None),
+            RequestedOutput::Image(how) => (BuildOutput::Image(how.clone()), None),
+            RequestedOutput::Local => (BuildOutput::Local(path.clone()), Some(path)),
+            RequestedOutput::Tar => (BuildOutput::Tar(path.clone()), Some(path)),
+            RequestedOutput::Docker(how) => (BuildOutput::Docker(path.clone(), how.clone()), Some(path)),
+            RequestedOutput::Oci(how) => (BuildOutput::Oci(path.clone(), how.clone()), Some(path)),
+            RequestedOutput::Cacheonly => (BuildOutput::Cache, None),
         };
         outputs.push(output);
         results.push(file);
@@ -128,7 +128,7 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         cache_to.push(location);
     }
     let secrets = order.secrets.into_iter().map(|(id, text)| match base64::prelude::BASE64_STANDARD.decode(text) {
-        Ok(bytes) => Ok((id, Secret(bytes))),
+        Ok(bytes) => Ok((id, BuildSecret(bytes))),
         Err(_) => Err(ApiError::bad_request(format!("the secret {id:?} is not valid base64"))),
     });
     let request = BuildRequest {
@@ -167,7 +167,7 @@ pub fn request(builds: &Builds, order: BuildOrder) -> Result<Ordered, ApiError> 
         cache_from,
         cache_to,
     };
-    Ok(Ordered { request, held, results, scratch })
+    Ok(PreparedBuild { request, held, results, scratch })
 }
 
 /// Parses a network as given by `--network`.
@@ -180,7 +180,7 @@ fn network(name: &str) -> NetworkChoice {
     }
 }
 
-fn credentials(headers: &BTreeMap<String, String>) -> Result<BTreeMap<String, Credentials>, ApiError> {
+fn credentials(headers: &BTreeMap<String, String>) -> Result<BTreeMap<String, RegistryCredentials>, ApiError> {
     let mut found = BTreeMap::new();
     for (registry, header) in headers {
         if let Some(credentials) = auth::decode(header)? {

@@ -9,24 +9,24 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Builds, order::Ordered};
-use crate::{State, dto::build::BuildFailure};
+use super::{BuildApiState, order::PreparedBuild};
+use crate::{ApiState, dto::build::BuildFailure};
 
 /// A running build. Dropping it cancels the build, which then cleans up in the background.
-pub struct Run {
+pub struct RunningBuild {
     events: UnboundedReceiver<BuildEvent>,
     task: JoinHandle<Result<BuildResult, BuildError>>,
     _cancel: DropGuard,
 }
 
-impl Run {
+impl RunningBuild {
     /// Starts the build.
-    pub fn start(state: &State, builds: &Builds, ordered: Ordered) -> Self {
+    pub fn start(state: &ApiState, builds: &BuildApiState, ordered: PreparedBuild) -> Self {
         let (sender, events) = unbounded_channel();
         let cancel = state.stop.child_token();
         let token: CancellationToken = cancel.clone();
         let door = Arc::clone(&builds.door);
-        let Ordered { request, held, scratch, .. } = ordered;
+        let PreparedBuild { request, held, scratch, .. } = ordered;
         let task = state.tasks.spawn(async move {
             let result = door.build(request, sender, token).await;
             // Keep the build's inputs and temporary files until it has ended, even if the client has disconnected.
@@ -44,7 +44,7 @@ impl Run {
     /// Returns the result.
     ///
     /// # Errors
-    /// Those of the build.
+    /// The build's errors.
     pub async fn finish(self) -> Result<BuildResult, BuildError> {
         self.task.await.unwrap_or_else(|error| Err(BuildError::Engine(format!("the build stopped: {error}"))))
     }

@@ -1,28 +1,28 @@
-//! Translates the attributes of the Dockerfile frontend and of BuildKit's exporters into an order for the builder.
+//! Translates the attributes of the Dockerfile frontend and of BuildKit's exporters into build options.
 //!
 //! Unsupported attributes are rejected by name, because ignoring them could change the result.
 
 use std::collections::{BTreeMap, HashMap};
 
-use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::is_dockerfile};
+use hoist_build::{Attestations, CacheLocation, ProvenanceOptions, dockerfile::is_dockerfile};
 use hoist_proto::{spec::Resources, unit};
 use hoist_toolbox::json;
 use serde::Deserialize;
 
 use super::{graph, words::control::Definition};
 use crate::dto::{
-    build::{BuildOrder, ContextRef, OutputOrder},
-    build_output::{ImageAttributes, truth},
+    build::{BuildRequestBody, ContextRef, RequestedOutput},
+    build_output::{ImageAttributes, parse_bool_attribute},
 };
 
 /// The default name of the directory that the build copies from.
-const CONTEXT: &str = "context";
+const DEFAULT_CONTEXT_NAME: &str = "context";
 /// The default name of the Dockerfile's directory.
-const DOCKERFILE: &str = "dockerfile";
+const DEFAULT_DOCKERFILE_DIR: &str = "dockerfile";
 
 /// The locations of a build's files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Files {
+pub struct BuildFileSources {
     /// Directories, by the client's names for them.
     pub context: String,
     pub dockerfile: String,
@@ -37,11 +37,11 @@ pub struct Files {
     pub sessions: BTreeMap<String, String>,
 }
 
-impl Default for Files {
+impl Default for BuildFileSources {
     fn default() -> Self {
         Self {
-            context: CONTEXT.to_owned(),
-            dockerfile: DOCKERFILE.to_owned(),
+            context: DEFAULT_CONTEXT_NAME.to_owned(),
+            dockerfile: DEFAULT_DOCKERFILE_DIR.to_owned(),
             filename: "Dockerfile".to_owned(),
             remote: None,
             named: Vec::new(),
@@ -53,10 +53,10 @@ impl Default for Files {
 
 /// A build as the client has requested it, still without the files that come over its session.
 #[derive(Debug, Clone, Default)]
-pub struct Wish {
-    pub order: BuildOrder,
-    pub files: Files,
-    /// The client's number for each of the order's outputs.
+pub struct RequestedBuild {
+    pub order: BuildRequestBody,
+    pub files: BuildFileSources,
+    /// The client's exporter index for each output.
     pub numbers: Vec<usize>,
 }
 
@@ -65,14 +65,17 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The results of other builds that contexts refer to.
-pub type Inputs = HashMap<String, Definition>;
+pub type FrontendInputs = HashMap<String, Definition>;
 
 /// Parses the attributes of the frontend `dockerfile.v0`.
 ///
 /// # Errors
 /// Names the malformed or unsupported attribute.
-pub fn frontend(attributes: impl IntoIterator<Item = (String, String)>, inputs: &Inputs) -> Result<Wish, String> {
-    let mut wish = Wish::default();
+pub fn parse_frontend_attributes(
+    attributes: impl IntoIterator<Item = (String, String)>,
+    inputs: &FrontendInputs,
+) -> Result<RequestedBuild, String> {
+    let mut wish = RequestedBuild::default();
     for (key, value) in attributes {
         attribute(&mut wish, &key, value, inputs)?;
     }
@@ -92,7 +95,7 @@ struct CacheImport {
     attrs: Option<BTreeMap<String, String>>,
 }
 
-fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Result<(), String> {
+fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &FrontendInputs) -> Result<(), String> {
     let (order, files) = (&mut wish.order, &mut wish.files);
     if let Some((kind, name)) = key.split_once(':') {
         match kind {
@@ -200,7 +203,7 @@ fn attribute(wish: &mut Wish, key: &str, value: String, inputs: &Inputs) -> Resu
         // Information about the client. `cmdline` is the line of `# syntax=`, which was checked above.
         "frontend.caps" | "cmdline" | "localhost" => {}
         // Puts even a single platform's image into an index.
-        "multi-platform" if truth(key, &value)? => {
+        "multi-platform" if parse_bool_attribute(key, &value)? => {
             order.args.insert("BUILDKIT_MULTI_PLATFORM".to_owned(), "1".to_owned());
         }
         "multi-platform" => {}
@@ -233,7 +236,7 @@ fn limit(resources: &mut Resources, key: &str, value: String) -> Result<(), Stri
 }
 
 fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), String> {
-    let (mut on, mut how) = (true, Provenance::default());
+    let (mut on, mut how) = (true, ProvenanceOptions::default());
     for part in list(text) {
         let (key, value) = part.split_once('=').unwrap_or((part, ""));
         match (kind, key) {
@@ -241,9 +244,9 @@ fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), S
             // Some clients repeat the type.
             (_, "type") if value == kind => {}
             (_, "false") => on = false,
-            (_, "disabled") => on = !truth(key, value)?,
+            (_, "disabled") => on = !parse_bool_attribute(key, value)?,
             // The client wants it only as part of the image, but here it is a separate descriptor.
-            ("provenance", "inline-only") => on &= !truth(key, value)?,
+            ("provenance", "inline-only") => on &= !parse_bool_attribute(key, value)?,
             ("provenance", "mode") if value == "min" || value == "max" => how.max = value == "max",
             ("provenance", "version") if value == "v1" || value == "v0.2" => how.v02 = value == "v0.2",
             ("provenance", "builder-id") => how.builder_id = value.to_owned(),
@@ -268,7 +271,7 @@ fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), S
 /// # Errors
 /// Names the malformed or unsupported attribute.
 pub fn outputs(
-    wish: &mut Wish,
+    wish: &mut RequestedBuild,
     exporters: impl IntoIterator<Item = (String, BTreeMap<String, String>)>,
 ) -> Result<(), String> {
     let epoch = wish.order.source_date_epoch.is_some();
@@ -278,9 +281,9 @@ pub fn outputs(
         for (key, value) in &attributes {
             let known = match key.as_str() {
                 "load" | "dest" => true,
-                "tar" => truth(key, value)?,
+                "tar" => parse_bool_attribute(key, value)?,
                 // Each of several platforms gets a separate directory, a single one does not.
-                "platform-split" => truth(key, value)? == several,
+                "platform-split" => parse_bool_attribute(key, value)? == several,
                 "attestation-prefix" => value.is_empty(),
                 _ => image.read(key, value).map_err(|why| format!("the output {kind:?}: {why}"))?,
             };
@@ -290,12 +293,12 @@ pub fn outputs(
         }
         let image = image.finish(&kind, epoch).map_err(|why| format!("the output {kind:?}: {why}"))?;
         let output = match kind.as_str() {
-            "image" | "moby" | "registry" => OutputOrder::Image(image),
-            "docker" => OutputOrder::Docker(image),
-            "oci" => OutputOrder::Oci(image),
-            "local" => OutputOrder::Local,
-            "tar" => OutputOrder::Tar,
-            "cacheonly" | "" => OutputOrder::Cacheonly,
+            "image" | "moby" | "registry" => RequestedOutput::Image(image),
+            "docker" => RequestedOutput::Docker(image),
+            "oci" => RequestedOutput::Oci(image),
+            "local" => RequestedOutput::Local,
+            "tar" => RequestedOutput::Tar,
+            "cacheonly" | "" => RequestedOutput::Cacheonly,
             other => {
                 return Err(format!(
                     "the output {other:?} is not supported: expected image, docker, oci, local or tar"
@@ -306,10 +309,10 @@ pub fn outputs(
         wish.numbers.push(number);
     }
     if wish.order.outputs.is_empty() {
-        wish.order.outputs.push(OutputOrder::Cacheonly);
+        wish.order.outputs.push(RequestedOutput::Cacheonly);
         wish.numbers.push(0);
     }
-    let nameless = |output: &OutputOrder| output.pushes() && output.image().is_some_and(|how| how.names.is_empty());
+    let nameless = |output: &RequestedOutput| output.pushes() && output.image().is_some_and(|how| how.names.is_empty());
     match wish.order.outputs.iter().any(nameless) {
         true => Err("an image without a name cannot be pushed".into()),
         false => Ok(()),
@@ -337,12 +340,12 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     }
 
-    fn read(attributes: &[(&str, &str)]) -> Result<Wish, String> {
-        frontend(pairs(attributes), &Inputs::new())
+    fn read(attributes: &[(&str, &str)]) -> Result<RequestedBuild, String> {
+        parse_frontend_attributes(pairs(attributes), &FrontendInputs::new())
     }
 
     #[test]
-    fn attributes_become_an_order() {
+    fn frontend_attributes_become_build_options() {
         let wish = read(&[
             ("filename", "a.Dockerfile"),
             ("contextkey", "context:1"),
@@ -399,30 +402,30 @@ mod tests {
 
     /// Uses the attributes that `docker buildx bake` and Compose send.
     #[test]
-    fn attestations_and_results_of_other_builds() {
+    fn attestation_and_build_input_attributes_are_parsed() {
         let attestations = |attributes: &[(&str, &str)]| read(attributes).unwrap().order.attestations;
         let found = attestations(&[("attest:provenance", "type=provenance,mode=max"), ("attest:sbom", "type=sbom")]);
         assert!(found.sbom && found.provenance.is_some_and(|how| how.max));
         assert_eq!(attestations(&[("attest:provenance", "type=provenance,disabled=true")]), Attestations::default());
-        let inputs = HashMap::from([("0-a".to_owned(), graph::of_image("sha256:12"))]);
+        let inputs = HashMap::from([("0-a".to_owned(), graph::from_image("sha256:12"))]);
         let linked = [("context:base::linux/amd64", "input:0-a"), ("input-metadata:0-a", "{}")];
-        let contexts = frontend(pairs(&linked), &inputs).unwrap().order.contexts;
+        let contexts = parse_frontend_attributes(pairs(&linked), &inputs).unwrap().order.contexts;
         assert!(matches!(&contexts["base"], ContextRef::Image(image) if image == "sha256:12"));
     }
 
     #[test]
     fn exporters_become_outputs() {
         let exporter = |kind: &str, attributes: &[(&str, &str)]| {
-            let mut wish = Wish::default();
+            let mut wish = RequestedBuild::default();
             let attributes = pairs(attributes).into_iter().collect();
             outputs(&mut wish, [(kind.to_owned(), attributes)]).map(|()| wish.order)
         };
         let order = exporter("moby", &[("name", "a,b,a")]).unwrap();
         assert_eq!((order.names().map(String::as_str).collect::<Vec<_>>(), order.outputs.len()), (vec!["a", "b"], 1));
-        assert_eq!(exporter("local", &[]).unwrap().outputs, [OutputOrder::Local]);
+        assert_eq!(exporter("local", &[]).unwrap().outputs, [RequestedOutput::Local]);
         for (kind, attributes, words) in [
             ("image", [("push", "true")].as_slice(), "without a name"),
-            ("image", &[("compression", "zstd")], "kept here is not compressed"),
+            ("image", &[("compression", "zstd")], "stored images are not compressed"),
             ("oci", &[("tar", "false")], "tar=false"),
             ("local", &[("push", "1")], "cannot be pushed"),
             ("gcs", &[], "\"gcs\" is not supported"),

@@ -14,38 +14,38 @@ use tokio::{io::AsyncWriteExt, sync::mpsc::channel};
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
-    session::Session,
+    session::BuildkitSession,
     words::session::{ReadContentRequest, ReadContentResponse, WriteAction, WriteContentRequest, WriteContentResponse},
 };
 
-const READ: &str = "/containerd.services.content.v1.Content/Read";
-const WRITE: &str = "/containerd.services.content.v1.Content/Write";
+const CONTENT_READ_METHOD: &str = "/containerd.services.content.v1.Content/Read";
+const CONTENT_WRITE_METHOD: &str = "/containerd.services.content.v1.Content/Write";
 
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const OCI_MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Bytes per message.
-const PIECE: usize = 256 << 10;
+const BLOB_CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of messages that wait for the client.
-const WAITING: usize = 8;
+const MAX_QUEUED_MESSAGES: usize = 8;
 /// The largest manifest or configuration that is read; even that of a cache with many thousands of steps is smaller.
-const LARGEST_DOCUMENT: u64 = 64 << 20;
+const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 
 /// The reference to a blob in a manifest or an index.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Part {
+struct BlobDescriptor {
     digest: Digest,
 }
 
 #[derive(Deserialize)]
-struct Manifest {
+struct CacheManifest {
     /// An index has none.
-    config: Option<Part>,
+    config: Option<BlobDescriptor>,
     #[serde(default)]
-    layers: Vec<Part>,
+    layers: Vec<BlobDescriptor>,
 }
 
 #[derive(Deserialize)]
-struct Index {
+struct CacheLayoutIndex {
     manifests: Vec<Value>,
 }
 
@@ -65,12 +65,12 @@ fn blob_path(layout: &Path, digest: &Digest) -> PathBuf {
 ///
 /// # Errors
 /// The reason why the cache cannot be used.
-pub async fn fetch(session: &Session, from: &str, digest: &str, layout: &Path) -> Result<(), String> {
-    if !session.offers(READ) {
+pub async fn fetch(session: &BuildkitSession, from: &str, digest: &str, layout: &Path) -> Result<(), String> {
+    if !session.offers(CONTENT_READ_METHOD) {
         return Err("the client's session does not give access to it".into());
     }
     let digest: Digest = digest.parse().map_err(|_| format!("{digest:?} is not a digest"))?;
-    let (bytes, found) = document::<Manifest>(session, from, &digest, layout).await?;
+    let (bytes, found) = document::<CacheManifest>(session, from, &digest, layout).await?;
     let config = found.config.ok_or("it was written by another builder, whose cache keys Hoist cannot use")?;
     let (_, steps) = document::<Value>(session, from, &config.digest, layout).await?;
     // Do not fetch the layers of other builders' caches, which are useless here.
@@ -79,7 +79,7 @@ pub async fn fetch(session: &Session, from: &str, digest: &str, layout: &Path) -
             read(session, from, &layer.digest, layout).await?;
         }
     }
-    let entry = json!({ "mediaType": MANIFEST, "digest": digest.to_string(), "size": bytes });
+    let entry = json!({ "mediaType": OCI_MANIFEST_MEDIA_TYPE, "digest": digest.to_string(), "size": bytes });
     let index = json!({ "schemaVersion": 2, "manifests": [entry] });
     let write = |name: &str, text: String| std::fs::write(layout.join(name), text);
     write("index.json", index.to_string())
@@ -89,7 +89,7 @@ pub async fn fetch(session: &Session, from: &str, digest: &str, layout: &Path) -
 
 /// Fetches and parses a small blob; returns its size as well.
 async fn document<T: serde::de::DeserializeOwned>(
-    session: &Session,
+    session: &BuildkitSession,
     from: &str,
     digest: &Digest,
     layout: &Path,
@@ -97,15 +97,15 @@ async fn document<T: serde::de::DeserializeOwned>(
     let path = read(session, from, digest, layout).await?;
     let wrong = |error: &dyn std::fmt::Display| format!("its blob {digest} is damaged: {error}");
     let size = std::fs::metadata(&path).map_err(|error| wrong(&error))?.len();
-    if size > LARGEST_DOCUMENT {
-        return Err(wrong(&format!("it is larger than {LARGEST_DOCUMENT} bytes")));
+    if size > MAX_DOCUMENT_BYTES {
+        return Err(wrong(&format!("it is larger than {MAX_DOCUMENT_BYTES} bytes")));
     }
     let bytes = std::fs::read(&path).map_err(|error| wrong(&error))?;
     Ok((size, json::from_slice(&bytes).map_err(|error| wrong(&error))?))
 }
 
 /// Fetches a blob and returns its file. The content is verified where it is used.
-async fn read(session: &Session, from: &str, digest: &Digest, layout: &Path) -> Result<PathBuf, String> {
+async fn read(session: &BuildkitSession, from: &str, digest: &Digest, layout: &Path) -> Result<PathBuf, String> {
     let path = blob_path(layout, digest);
     let failed = |error: &dyn std::fmt::Display| format!("cannot fetch its blob {digest}: {error}");
     if let Some(parent) = path.parent() {
@@ -115,7 +115,7 @@ async fn read(session: &Session, from: &str, digest: &Digest, layout: &Path) -> 
     let question = ReadContentRequest { digest: digest.to_string(), ..ReadContentRequest::default() };
     said.send(question).await.map_err(|error| failed(&error))?;
     drop(said);
-    let pieces = session.converse::<_, ReadContentResponse>(READ, store(from)?, hears).await;
+    let pieces = session.call_streaming::<_, ReadContentResponse>(CONTENT_READ_METHOD, store(from)?, hears).await;
     let mut pieces = pieces.map_err(|status| failed(&status.message()))?;
     let mut file = tokio::fs::File::create(&path).await.map_err(|error| failed(&error))?;
     while let Some(piece) = pieces.message().await.map_err(|status| failed(&status.message()))? {
@@ -129,26 +129,28 @@ async fn read(session: &Session, from: &str, digest: &Digest, layout: &Path) -> 
 ///
 /// # Errors
 /// Errors of the client, and of reading the cache.
-pub async fn send(session: &Session, to: &str, layout: &Path) -> Result<Value, String> {
-    if !session.offers(WRITE) {
+pub async fn send(session: &BuildkitSession, to: &str, layout: &Path) -> Result<Value, String> {
+    if !session.offers(CONTENT_WRITE_METHOD) {
         return Err("the client's session does not give access to the directory".into());
     }
     let damaged = |error: &dyn std::fmt::Display| format!("cannot read the cache in {}: {error}", layout.display());
     let json = |path: PathBuf| std::fs::read(path).map_err(|error| damaged(&error));
-    let index: Index = json::from_slice(&json(layout.join("index.json"))?).map_err(|error| damaged(&error))?;
+    let index: CacheLayoutIndex =
+        json::from_slice(&json(layout.join("index.json"))?).map_err(|error| damaged(&error))?;
     let entry = index.manifests.into_iter().next().ok_or_else(|| damaged(&"its index is empty"))?;
-    let digest = Part::deserialize(&entry).map_err(|error| damaged(&error))?.digest;
-    let manifest: Manifest = json::from_slice(&json(blob_path(layout, &digest))?).map_err(|error| damaged(&error))?;
+    let digest = BlobDescriptor::deserialize(&entry).map_err(|error| damaged(&error))?.digest;
+    let manifest: CacheManifest =
+        json::from_slice(&json(blob_path(layout, &digest))?).map_err(|error| damaged(&error))?;
     // Send every blob before those that refer to it.
     for blob in manifest.layers.iter().chain(&manifest.config).map(|part| &part.digest).chain([&digest]) {
         let sent = write(session, store(to)?, blob, blob_path(layout, blob)).await;
         sent.map_err(|status| format!("the client did not accept the blob {blob}: {}", status.message()))?;
     }
-    Ok(json!({ "mediaType": MANIFEST, "digest": digest.to_string(), "size": entry["size"] }))
+    Ok(json!({ "mediaType": OCI_MANIFEST_MEDIA_TYPE, "digest": digest.to_string(), "size": entry["size"] }))
 }
 
 /// Sends a blob, unless the client already has it.
-async fn write(session: &Session, store: MetadataMap, digest: &Digest, path: PathBuf) -> Result<(), Status> {
+async fn write(session: &BuildkitSession, store: MetadataMap, digest: &Digest, path: PathBuf) -> Result<(), Status> {
     let unread = |error: std::io::Error| Status::internal(error.to_string());
     let mut file = std::fs::File::open(&path).map_err(unread)?;
     let total = file.metadata().map_err(unread)?.len().cast_signed();
@@ -161,17 +163,18 @@ async fn write(session: &Session, store: MetadataMap, digest: &Digest, path: Pat
         offset,
         data,
     };
-    let (said, hears) = channel(WAITING);
+    let (said, hears) = channel(MAX_QUEUED_MESSAGES);
     let _ = said.send(request(WriteAction::Probe, 0, Vec::new())).await;
     let known = |status: &Status| status.code() == Code::AlreadyExists;
-    let mut answers = match session.converse::<_, WriteContentResponse>(WRITE, store, hears).await {
+    let mut answers = match session.call_streaming::<_, WriteContentResponse>(CONTENT_WRITE_METHOD, store, hears).await
+    {
         Err(status) if known(&status) => return Ok(()),
         answers => answers?,
     };
     let reading = tokio::task::spawn_blocking(move || {
         let mut offset = 0;
         loop {
-            let mut data = vec![0; PIECE];
+            let mut data = vec![0; BLOB_CHUNK_BYTES];
             let read = file.read(&mut data).map_err(unread)?;
             data.truncate(read);
             let action = if read == 0 { WriteAction::Commit } else { WriteAction::Write };

@@ -11,20 +11,20 @@ use axum::{
     response::Response,
 };
 use futures_util::{Stream, StreamExt, stream};
-use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::Description};
-use hoist_image::RemoveOptions;
-use hoist_link::Connection;
+use hoist_build::{Attestations, BuildResult, PruneOptions, dockerfile::describe::DockerfileDescription};
+use hoist_image::ImageRemoveOptions;
+use hoist_link::PeerConnection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes, transport::Server};
 
 use super::{
-    attributes::{self, Inputs, Wish},
-    filter::Filter,
-    gateway::Gateway,
+    attributes::{self, FrontendInputs, RequestedBuild},
+    filter::CacheFilter,
+    gateway::GatewayService,
     history,
-    session::{self, Line},
-    solves::{End, Solve},
+    session::{self, SessionConnection},
+    solves::{Solve, SolveCompletion},
     words::{
         control::{
             BuildHistoryEvent, BuildHistoryRequest, BuildkitVersion, BytesMessage, CacheOptionsEntry, DiskUsageRequest,
@@ -35,35 +35,35 @@ use super::{
         },
         gateway::llb_bridge_server::LlbBridgeServer,
     },
-    work::Work,
+    work::SessionBuild,
 };
 use crate::{
-    State,
+    ApiState,
     docker::images::used_by,
-    dto::build::OutputOrder,
+    dto::build::RequestedOutput,
     error::ApiError,
-    stream::hijack::{Hijack, Taken},
+    stream::hijack::{HijackRequest, HijackedConnection},
 };
 
 /// The only supported frontend.
-const FRONTEND: &str = "dockerfile.v0";
+const DOCKERFILE_FRONTEND: &str = "dockerfile.v0";
 /// A frontend from an image, which clients request with `BUILDKIT_SYNTAX`. The attribute `source` names it.
-const FROM_IMAGE: &str = "gateway.v0";
+const GATEWAY_FRONTEND: &str = "gateway.v0";
 /// The version of BuildKit whose protocol is (partly) supported: clients and CI actions check this number before they
 /// use newer features. Hoist's version follows it.
-const VERSION: &str = concat!("v0.17.0+hoist.", env!("CARGO_PKG_VERSION"));
+const BUILDKIT_VERSION: &str = concat!("v0.17.0+hoist.", env!("CARGO_PKG_VERSION"));
 
 /// Buffer size for a session inside a call, in bytes.
-const PIPE: usize = 256 << 10;
+const SESSION_BUFFER_BYTES: usize = 256 << 10;
 /// Bytes of a session per message.
-const PIECE: usize = 32 << 10;
+const SESSION_CHUNK_BYTES: usize = 32 << 10;
 
 /// Handles `POST /grpc`.
 ///
 /// # Errors
 /// 400 for a request without an upgrade.
-pub async fn grpc(With(state): With<State>, request: Request) -> Result<Response, ApiError> {
-    let hijack = Hijack::new(request);
+pub async fn grpc(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
+    let hijack = HijackRequest::new(request);
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request(
             "BuildKit's services need an upgraded connection: send Connection: Upgrade and Upgrade: h2c",
@@ -72,16 +72,16 @@ pub async fn grpc(With(state): With<State>, request: Request) -> Result<Response
     let (stop, tasks) = (state.stop.clone(), state.tasks.clone());
     Ok(hijack.answer("application/vnd.docker.raw-stream", &tasks, move |taken| async move {
         let gone = CancellationToken::new();
-        let line = Line::new(taken, &gone);
-        let lines = stream::iter([Ok(Connection::anonymous(line))]).chain(stream::pending());
+        let line = SessionConnection::new(taken, &gone);
+        let lines = stream::iter([Ok(PeerConnection::anonymous(line))]).chain(stream::pending());
         let end = async move {
             tokio::select! {
                 () = gone.cancelled() => {}
                 () = stop.cancelled() => {}
             }
         };
-        let routes = Routes::new(ControlServer::new(Service { state: state.clone() }))
-            .add_service(LlbBridgeServer::new(Gateway { state }));
+        let routes = Routes::new(ControlServer::new(ControlService { state: state.clone() }))
+            .add_service(LlbBridgeServer::new(GatewayService { state }));
         let served = hoist_link::grpc::serve(Server::builder(), routes, Box::pin(lines), Box::pin(end)).await;
         if let Err(error) = served {
             tracing::debug!(%error, "a BuildKit connection failed");
@@ -90,16 +90,16 @@ pub async fn grpc(With(state): With<State>, request: Request) -> Result<Response
 }
 
 /// BuildKit's `Control` service.
-struct Service {
-    state: State,
+struct ControlService {
+    state: ApiState,
 }
 
-impl Service {
+impl ControlService {
     /// Runs a build to its end.
-    async fn solved(&self, solve: &Arc<Solve>, question: Question) -> Result<SolveResponse, Status> {
+    async fn solved(&self, solve: &Arc<Solve>, question: FrontendRequest) -> Result<SolveResponse, Status> {
         if solve.request.frontend.is_empty() {
             // The client requests the parts of the build itself, through the gateway.
-            let returned = solve.returned().await;
+            let returned = solve.wait_for_client_result().await;
             let mut result = solve.outcome().unwrap_or_default();
             if only_for_others(&solve.request) {
                 self.forget(std::mem::take(&mut result).image).await;
@@ -107,10 +107,10 @@ impl Service {
             returned.map_err(Status::unknown)?;
             return Ok(answer(&result));
         }
-        match carry_out(&self.state, solve, question).await? {
-            Made::Built { result, .. } => Ok(answer(&result)),
-            Made::Described(_) => {
-                Err(Status::unimplemented("questions about a Dockerfile must be sent to the gateway"))
+        match run_frontend_request(&self.state, solve, question).await? {
+            FrontendResult::Built { result, .. } => Ok(answer(&result)),
+            FrontendResult::Described(_) => {
+                Err(Status::unimplemented("Dockerfile subrequests must be sent to the gateway"))
             }
         }
     }
@@ -121,7 +121,7 @@ impl Service {
         let images = self.state.engine.images();
         let unnamed = images.get(&image).await.is_ok_and(|found| found.repo_tags.is_empty());
         let Ok(used_by) = used_by(&self.state).await else { return };
-        let options = RemoveOptions { used_by, ..RemoveOptions::default() };
+        let options = ImageRemoveOptions { used_by, ..ImageRemoveOptions::default() };
         if unnamed && let Err(error) = images.remove(&image, options).await {
             tracing::debug!(%error, image, "cannot remove the temporary image of a build");
         }
@@ -142,33 +142,39 @@ fn supported(request: &SolveRequest) -> Result<(), Status> {
 }
 
 /// A request to a frontend.
-pub struct Question {
+pub struct FrontendRequest {
     pub frontend: String,
     pub attributes: HashMap<String, String>,
-    pub inputs: Inputs,
+    pub inputs: FrontendInputs,
     /// Caches to read, besides those of the build request.
     pub caches: Vec<CacheOptionsEntry>,
 }
 
 /// The result of a request to a frontend.
-pub enum Made {
+pub enum FrontendResult {
     Built {
         result: BuildResult,
         /// The image's id or name, by which other builds can use it as a context, if one was created.
         image: Option<String>,
     },
-    Described(Description),
+    Described(DockerfileDescription),
 }
 
 /// Carries out a request to a frontend, as part of the build `solve`.
 ///
 /// # Errors
 /// Malformed or unsupported values, or why the build failed.
-pub async fn carry_out(state: &State, solve: &Arc<Solve>, question: Question) -> Result<Made, Status> {
+pub async fn run_frontend_request(
+    state: &ApiState,
+    solve: &Arc<Solve>,
+    question: FrontendRequest,
+) -> Result<FrontendResult, Status> {
     let frontend = question.frontend.as_str();
-    if frontend != FRONTEND && (frontend != FROM_IMAGE || !question.attributes.contains_key("source")) {
-        let message =
-            format!("the frontend {frontend:?} is not supported: expected {FRONTEND} without a custom syntax image");
+    if frontend != DOCKERFILE_FRONTEND && (frontend != GATEWAY_FRONTEND || !question.attributes.contains_key("source"))
+    {
+        let message = format!(
+            "the frontend {frontend:?} is not supported: expected {DOCKERFILE_FRONTEND} without a custom syntax image"
+        );
         return Err(Status::unimplemented(message));
     }
     let wish = wish(&solve.request, question).map_err(Status::invalid_argument)?;
@@ -177,25 +183,25 @@ pub async fn carry_out(state: &State, solve: &Arc<Solve>, question: Question) ->
         id => Some(state.builds.sessions.find(id).await.map_err(|error| Status::not_found(error.message))?),
     };
     let teller = Arc::clone(solve);
-    let work = Work {
+    let work = SessionBuild {
         state: state.clone(),
         id: solve.request.r#ref.clone(),
         session,
-        tell: Arc::new(move |status| teller.tell(status)),
+        tell: Arc::new(move |status| teller.publish_status(status)),
     };
     if wish.order.call.is_some() {
-        return work.describe(wish).await.map(Made::Described).map_err(Status::unknown);
+        return work.describe(wish).await.map(FrontendResult::Described).map_err(Status::unknown);
     }
     let several = wish.order.platforms.len() > 1;
     let result = work.build(wish).await.map_err(Status::unknown)?;
     solve.finish(result.clone());
     // An id is a single platform's image; only a name refers to all of them.
     let image = if several { result.names.first() } else { result.image.as_ref() }.cloned();
-    Ok(Made::Built { result, image })
+    Ok(FrontendResult::Built { result, image })
 }
 
-fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
-    let mut wish = attributes::frontend(question.attributes, &question.inputs)?;
+fn wish(request: &SolveRequest, question: FrontendRequest) -> Result<RequestedBuild, String> {
+    let mut wish = attributes::parse_frontend_attributes(question.attributes, &question.inputs)?;
     let map = |attrs: &std::collections::HashMap<String, String>| attrs.clone().into_iter().collect::<BTreeMap<_, _>>();
     let mut exporters: Vec<_> = request.exporters.iter().map(|one| (one.r#type.clone(), map(&one.attrs))).collect();
     if exporters.is_empty() && !request.exporter.is_empty() {
@@ -203,7 +209,7 @@ fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     }
     attributes::outputs(&mut wish, exporters)?;
     if only_for_others(request) {
-        wish.order.outputs = vec![OutputOrder::an_image(false)];
+        wish.order.outputs = vec![RequestedOutput::stored_image(false)];
         wish.order.attestations = Attestations::default();
     }
     let cache = request.cache.clone().unwrap_or_default();
@@ -215,8 +221,8 @@ fn wish(request: &SolveRequest, question: Question) -> Result<Wish, String> {
     Ok(wish)
 }
 
-/// Returns whether a client that controls its build step by step wants no result of it. Another of its builds may use
-/// the result as a context, so it must be an image here until the client is done.
+/// Returns whether a client that controls its build step by step requests no output. Another of its builds may use the
+/// result as a context, so it must be kept as a local image until the client is done.
 fn only_for_others(request: &SolveRequest) -> bool {
     request.frontend.is_empty() && request.exporters.is_empty() && request.exporter.is_empty()
 }
@@ -229,20 +235,20 @@ pub fn answer(result: &BuildResult) -> SolveResponse {
 }
 
 /// Records the end of a build, whether it succeeds, fails or is cancelled.
-struct Ending<'s> {
-    state: &'s State,
+struct BuildEndGuard<'s> {
+    state: &'s ApiState,
     solve: &'s Arc<Solve>,
     error: Option<Status>,
 }
 
-impl Drop for Ending<'_> {
+impl Drop for BuildEndGuard<'_> {
     fn drop(&mut self) {
-        self.state.builds.solves.end(self.solve, End { at: self.state.now(), error: self.error.take() });
+        self.state.builds.solves.end(self.solve, SolveCompletion { at: self.state.now(), error: self.error.take() });
     }
 }
 
 /// Describes this machine as the only worker.
-pub fn workers(state: &State) -> Vec<WorkerRecord> {
+pub fn workers(state: &ApiState) -> Vec<WorkerRecord> {
     let local = hoist_build::Platform::host();
     // The second label tells clients that this builder supports everything, not only Docker's own images.
     let labels = [("hostname", state.facts().host_name.clone()), ("snapshotter", "overlayfs".to_owned())];
@@ -260,22 +266,22 @@ pub fn workers(state: &State) -> Vec<WorkerRecord> {
 }
 
 fn version() -> BuildkitVersion {
-    BuildkitVersion { package: "hoist".to_owned(), version: VERSION.to_owned(), revision: String::new() }
+    BuildkitVersion { package: "hoist".to_owned(), version: BUILDKIT_VERSION.to_owned(), revision: String::new() }
 }
 
-type Listened<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[hoist_toolbox::boxed]
-impl Control for Service {
-    type PruneStream = Listened<UsageRecord>;
-    type StatusStream = Listened<StatusResponse>;
-    type SessionStream = Listened<BytesMessage>;
-    type ListenBuildHistoryStream = Listened<BuildHistoryEvent>;
+impl Control for ControlService {
+    type PruneStream = ResponseStream<UsageRecord>;
+    type StatusStream = ResponseStream<StatusResponse>;
+    type SessionStream = ResponseStream<BytesMessage>;
+    type ListenBuildHistoryStream = ResponseStream<BuildHistoryEvent>;
 
     async fn solve(&self, request: tonic::Request<SolveRequest>) -> Result<tonic::Response<SolveResponse>, Status> {
         let mut request = request.into_inner();
         supported(&request)?;
-        let question = Question {
+        let question = FrontendRequest {
             frontend: request.frontend.clone(),
             attributes: request.frontend_attrs.clone(),
             inputs: std::mem::take(&mut request.frontend_inputs),
@@ -284,9 +290,9 @@ impl Control for Service {
         let name = request.r#ref.clone();
         let again = || Status::already_exists(format!("a build {name:?} is already running"));
         let solve = self.state.builds.solves.begin(request, self.state.now()).ok_or_else(again)?;
-        // If the client leaves, this function does not return.
+        // If the client disconnects, this future is dropped and never returns.
         let left = Some(Status::cancelled("the client disconnected"));
-        let mut ending = Ending { state: &self.state, solve: &solve, error: left };
+        let mut ending = BuildEndGuard { state: &self.state, solve: &solve, error: left };
         let solved = self.solved(&solve, question).await;
         ending.error = solved.as_ref().err().cloned();
         solved.map(tonic::Response::new)
@@ -307,15 +313,19 @@ impl Control for Service {
         request: tonic::Request<tonic::Streaming<BytesMessage>>,
     ) -> Result<tonic::Response<Self::SessionStream>, Status> {
         let headers = request.metadata().clone().into_headers();
-        let id = headers.get(session::ID).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+        let id = headers
+            .get(session::SESSION_ID_HEADER)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
         if id.is_empty() {
-            return Err(Status::invalid_argument(format!("a session needs the header {}", session::ID)));
+            return Err(Status::invalid_argument(format!("a session needs the header {}", session::SESSION_ID_HEADER)));
         }
-        let (ours, theirs) = tokio::io::duplex(PIPE);
+        let (ours, theirs) = tokio::io::duplex(SESSION_BUFFER_BYTES);
         let (reader, writer) = tokio::io::split(ours);
-        let taken = Taken { reader: Box::pin(reader), writer: Box::pin(writer) };
+        let taken = HijackedConnection { reader: Box::pin(reader), writer: Box::pin(writer) };
         let (sessions, stop) = (self.state.builds.sessions.clone(), self.state.stop.clone());
-        self.state.tasks.spawn(async move { sessions.keep(&id, &headers, taken, stop).await });
+        self.state.tasks.spawn(async move { sessions.serve_session(&id, &headers, taken, stop).await });
         let (mut reader, mut writer) = tokio::io::split(theirs);
         let mut heard = request.into_inner();
         self.state.tasks.spawn(async move {
@@ -327,7 +337,7 @@ impl Control for Service {
             let _ = writer.shutdown().await;
         });
         Ok(tonic::Response::new(Box::pin(async_stream::stream! {
-            let mut buffer = vec![0; PIECE];
+            let mut buffer = vec![0; SESSION_CHUNK_BYTES];
             while let Ok(read @ 1..) = reader.read(&mut buffer).await {
                 yield Ok(BytesMessage { data: buffer[..read].to_vec() });
             }
@@ -353,7 +363,7 @@ impl Control for Service {
         let mut response: tonic::Response<Self::ListenBuildHistoryStream> =
             tonic::Response::new(Box::pin(records.map(Ok)));
         if let Ok(now) = self.state.now().to_string().parse() {
-            response.metadata_mut().insert(history::NOW, now);
+            response.metadata_mut().insert(history::CURRENT_TIMESTAMP_HEADER, now);
         }
         Ok(response)
     }
@@ -370,12 +380,12 @@ impl Control for Service {
         &self,
         request: tonic::Request<DiskUsageRequest>,
     ) -> Result<tonic::Response<DiskUsageResponse>, Status> {
-        let filter = Filter::parse(&request.into_inner().filter).map_err(Status::invalid_argument)?;
+        let filter = CacheFilter::parse(&request.into_inner().filter).map_err(Status::invalid_argument)?;
         let entries = self.state.builds.door.cache().await.map_err(|error| Status::internal(error.message()))?;
         let second = |seconds: i64| Some(Timestamp { seconds, nanos: 0 });
         let record = entries
             .into_iter()
-            .filter(|entry| filter.fits(entry))
+            .filter(|entry| filter.matches(entry))
             .map(|entry| UsageRecord {
                 id: entry.id,
                 mutable: entry.kind == "exec.cachemount",
@@ -405,11 +415,11 @@ impl Control for Service {
             unused_for: some(request.keep_duration).map(|age| age / 1_000_000_000),
             ..PruneOptions::default()
         };
-        let filter = Filter::parse(&request.filter).map_err(Status::invalid_argument)?;
+        let filter = CacheFilter::parse(&request.filter).map_err(Status::invalid_argument)?;
         let before = self.state.builds.door.cache().await.map_err(|error| Status::internal(error.message()))?;
         if !filter.is_empty() {
-            let with_shared = request.all || filter.picks_shared();
-            let picked = before.iter().filter(|entry| filter.fits(entry) && (with_shared || !entry.shared));
+            let with_shared = request.all || filter.can_select_shared();
+            let picked = before.iter().filter(|entry| filter.matches(entry) && (with_shared || !entry.shared));
             options.ids = picked.map(|entry| entry.id.clone()).collect();
             if options.ids.is_empty() {
                 return Ok(tonic::Response::new(Box::pin(stream::empty::<Result<UsageRecord, Status>>())));

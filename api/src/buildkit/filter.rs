@@ -5,16 +5,16 @@ use regex::Regex;
 
 /// A filter for entries of the build cache: an entry must meet all conditions of at least one group.
 #[derive(Debug, Default)]
-pub struct Filter(Vec<Vec<Condition>>);
+pub struct CacheFilter(Vec<Vec<FilterCondition>>);
 
 #[derive(Debug)]
-struct Condition {
-    field: Field,
-    test: Test,
+struct FilterCondition {
+    field: FilterField,
+    test: FilterPredicate,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Field {
+enum FilterField {
     Id,
     Parents,
     Description,
@@ -27,7 +27,7 @@ enum Field {
 }
 
 #[derive(Debug)]
-enum Test {
+enum FilterPredicate {
     /// Only a field: it must be true, or not empty.
     Set,
     Is(String),
@@ -35,16 +35,16 @@ enum Test {
     Matches(Regex),
 }
 
-const FIELDS: [(&str, Field); 9] = [
-    ("id", Field::Id),
-    ("parents", Field::Parents),
-    ("description", Field::Description),
-    ("type", Field::Type),
-    ("inuse", Field::InUse),
-    ("mutable", Field::Mutable),
-    ("immutable", Field::Immutable),
-    ("shared", Field::Shared),
-    ("private", Field::Private),
+const FILTER_FIELDS: [(&str, FilterField); 9] = [
+    ("id", FilterField::Id),
+    ("parents", FilterField::Parents),
+    ("description", FilterField::Description),
+    ("type", FilterField::Type),
+    ("inuse", FilterField::InUse),
+    ("mutable", FilterField::Mutable),
+    ("immutable", FilterField::Immutable),
+    ("shared", FilterField::Shared),
+    ("private", FilterField::Private),
 ];
 
 /// Splits a filter at its commas, except those in double quotes.
@@ -57,24 +57,26 @@ fn parts(text: &str) -> impl Iterator<Item = &str> {
     text.split(separates).map(str::trim).filter(|part| !part.is_empty())
 }
 
-impl Condition {
+impl FilterCondition {
     fn parse(part: &str) -> Result<Self, String> {
         let end = part.find(['=', '!', '~']).unwrap_or(part.len());
         let (name, rest) = part.split_at(end);
-        let field = FIELDS.iter().find(|(known, _)| *known == name.trim()).map(|(_, field)| *field);
+        let field = FILTER_FIELDS.iter().find(|(known, _)| *known == name.trim()).map(|(_, field)| *field);
         let field = field.ok_or_else(|| {
-            let known: Vec<&str> = FIELDS.iter().map(|(name, _)| *name).collect();
+            let known: Vec<&str> = FILTER_FIELDS.iter().map(|(name, _)| *name).collect();
             format!("invalid filter {part:?}: expected one of the fields {}", known.join(", "))
         })?;
         let value = |text: &str| text.trim().trim_matches('"').to_owned();
         let test = if rest.is_empty() {
-            Test::Set
+            FilterPredicate::Set
         } else if let Some(text) = rest.strip_prefix("!=") {
-            Test::IsNot(value(text))
+            FilterPredicate::IsNot(value(text))
         } else if let Some(text) = rest.strip_prefix("~=") {
-            Test::Matches(Regex::new(&value(text)).map_err(|error| format!("invalid filter {part:?}: {error}"))?)
+            FilterPredicate::Matches(
+                Regex::new(&value(text)).map_err(|error| format!("invalid filter {part:?}: {error}"))?,
+            )
         } else if let Some(text) = rest.strip_prefix("==").or_else(|| rest.strip_prefix('=')) {
-            Test::Is(value(text))
+            FilterPredicate::Is(value(text))
         } else {
             return Err(format!("invalid filter {part:?}: expected ==, != or ~= after the field"));
         };
@@ -84,32 +86,32 @@ impl Condition {
     fn fits(&self, entry: &CacheEntry) -> bool {
         let mutable = entry.kind == "exec.cachemount";
         let value = match self.field {
-            Field::Id => entry.id.clone(),
-            Field::Parents => entry.parents.join(";"),
-            Field::Description => entry.description.clone(),
-            Field::Type => entry.kind.clone(),
-            Field::InUse => entry.in_use.to_string(),
-            Field::Mutable => mutable.to_string(),
-            Field::Immutable => (!mutable).to_string(),
-            Field::Shared => entry.shared.to_string(),
-            Field::Private => (!entry.shared).to_string(),
+            FilterField::Id => entry.id.clone(),
+            FilterField::Parents => entry.parents.join(";"),
+            FilterField::Description => entry.description.clone(),
+            FilterField::Type => entry.kind.clone(),
+            FilterField::InUse => entry.in_use.to_string(),
+            FilterField::Mutable => mutable.to_string(),
+            FilterField::Immutable => (!mutable).to_string(),
+            FilterField::Shared => entry.shared.to_string(),
+            FilterField::Private => (!entry.shared).to_string(),
         };
         match &self.test {
-            Test::Set => !["", "false"].contains(&value.as_str()),
-            Test::Is(wanted) => value == *wanted,
-            Test::IsNot(other) => value != *other,
-            Test::Matches(pattern) => pattern.is_match(&value),
+            FilterPredicate::Set => !["", "false"].contains(&value.as_str()),
+            FilterPredicate::Is(wanted) => value == *wanted,
+            FilterPredicate::IsNot(other) => value != *other,
+            FilterPredicate::Matches(pattern) => pattern.is_match(&value),
         }
     }
 }
 
-impl Filter {
+impl CacheFilter {
     /// Parses all filters of a request. Clients send an empty one if they have none.
     ///
     /// # Errors
     /// Names the malformed part.
     pub fn parse(texts: &[String]) -> Result<Self, String> {
-        let read = |text: &String| parts(text).map(Condition::parse).collect::<Result<Vec<_>, _>>();
+        let read = |text: &String| parts(text).map(FilterCondition::parse).collect::<Result<Vec<_>, _>>();
         let all = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
         Ok(Self(all.into_iter().filter(|conditions| !conditions.is_empty()).collect()))
     }
@@ -119,13 +121,13 @@ impl Filter {
         self.0.is_empty()
     }
 
-    pub fn fits(&self, entry: &CacheEntry) -> bool {
+    pub fn matches(&self, entry: &CacheEntry) -> bool {
         self.is_empty() || self.0.iter().any(|all| all.iter().all(|condition| condition.fits(entry)))
     }
 
     /// Returns whether it can select entries that images share: by their id, or because they are shared.
-    pub fn picks_shared(&self) -> bool {
-        self.0.iter().flatten().any(|condition| matches!(condition.field, Field::Id | Field::Shared))
+    pub fn can_select_shared(&self) -> bool {
+        self.0.iter().flatten().any(|condition| matches!(condition.field, FilterField::Id | FilterField::Shared))
     }
 }
 
@@ -134,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_picked_by_their_fields() {
+    fn filter_selects_cache_entries_by_field() {
         let entry = CacheEntry {
             id: "abc".into(),
             parents: Vec::new(),
@@ -149,7 +151,7 @@ mod tests {
         };
         let fits = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
-            Filter::parse(&texts).map(|filter| filter.fits(&entry))
+            CacheFilter::parse(&texts).map(|filter| filter.matches(&entry))
         };
         for texts in [
             [].as_slice(),

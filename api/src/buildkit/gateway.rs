@@ -4,7 +4,7 @@
 use tonic::{Request, Response, Status};
 
 use super::{
-    control::{Made, Question, carry_out, workers},
+    control::{FrontendRequest, FrontendResult, run_frontend_request, workers},
     graph,
     solves::Solve,
     words::gateway::{
@@ -13,12 +13,12 @@ use super::{
         result,
     },
 };
-use crate::State;
+use crate::ApiState;
 
 /// The header that identifies a call's build.
-const BUILD: &str = "buildkit-controlapi-buildid";
+const BUILD_ID_HEADER: &str = "buildkit-controlapi-buildid";
 /// The capabilities that clients may rely on.
-const CAPS: [&str; 9] = [
+const GATEWAY_CAPS: [&str; 9] = [
     "solve.base",
     "return",
     "returnmap",
@@ -31,29 +31,34 @@ const CAPS: [&str; 9] = [
 ];
 
 /// Capabilities that clients look up among those of graphs (LLB): for the outputs of a build, and for `prune`.
-const OTHERS: [&str; 3] = ["exporter.image.attestations", "exporter.multiple", "gc.freespacefilter"];
+const LLB_CAPS: [&str; 3] = ["exporter.image.attestations", "exporter.multiple", "gc.freespacefilter"];
 
 /// BuildKit's `LLBBridge` service.
-pub struct Gateway {
-    pub state: State,
+pub struct GatewayService {
+    pub state: ApiState,
 }
 
-impl Gateway {
+impl GatewayService {
     async fn solve_of<T>(&self, request: &Request<T>) -> Result<std::sync::Arc<Solve>, Status> {
-        let name = request.metadata().get(BUILD).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
+        let name = request
+            .metadata()
+            .get(BUILD_ID_HEADER)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+            .to_owned();
         let solve = self.state.builds.solves.find(&name).await;
         solve.ok_or_else(|| Status::not_found(format!("there is no build {name:?}")))
     }
 }
 
 #[hoist_toolbox::boxed]
-impl LlbBridge for Gateway {
+impl LlbBridge for GatewayService {
     async fn ping(&self, request: Request<PingRequest>) -> Result<Response<PongResponse>, Status> {
         self.solve_of(&request).await?;
         let cap = |id: &str| Cap { id: id.to_owned(), enabled: true };
         Ok(Response::new(PongResponse {
-            frontend_caps: CAPS.into_iter().map(cap).collect(),
-            llb_caps: OTHERS.into_iter().map(cap).collect(),
+            frontend_caps: GATEWAY_CAPS.into_iter().map(cap).collect(),
+            llb_caps: LLB_CAPS.into_iter().map(cap).collect(),
             workers: workers(&self.state),
         }))
     }
@@ -67,19 +72,19 @@ impl LlbBridge for Gateway {
         if solve.outcome().is_some() {
             return Err(Status::unimplemented("only one build per request is supported"));
         }
-        let question = Question {
+        let question = FrontendRequest {
             frontend: request.frontend,
             attributes: request.frontend_opt,
             inputs: request.frontend_inputs,
             caches: request.cache_imports,
         };
-        let result = match carry_out(&self.state, &solve, question).await? {
-            Made::Built { image, .. } => {
-                let def = image.as_deref().map(graph::of_image);
+        let result = match run_frontend_request(&self.state, &solve, question).await? {
+            FrontendResult::Built { image, .. } => {
+                let def = image.as_deref().map(graph::from_image);
                 let made = Ref { id: solve.request.r#ref.clone(), def };
                 Outcome { result: Some(result::Result::Ref(made)), ..Outcome::default() }
             }
-            Made::Described(description) => Outcome {
+            FrontendResult::Described(description) => Outcome {
                 result: None,
                 metadata: [
                     ("result.json", description.json),
@@ -97,7 +102,7 @@ impl LlbBridge for Gateway {
     async fn r#return(&self, request: Request<ReturnRequest>) -> Result<Response<ReturnResponse>, Status> {
         let solve = self.solve_of(&request).await?;
         let failed = request.into_inner().error.filter(|error| error.code != 0 || !error.message.is_empty());
-        solve.give_back(failed.map_or(Ok(()), |error| Err(error.message)));
+        solve.set_client_result(failed.map_or(Ok(()), |error| Err(error.message)));
         Ok(Response::new(ReturnResponse {}))
     }
 

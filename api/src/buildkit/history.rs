@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::{
     control::answer,
-    solves::{Solve, Solves},
+    solves::{Solve, SolveRegistry},
     status::stamp,
     words::control::{
         BuildError, BuildHistoryEvent, BuildHistoryEventType, BuildHistoryRecord, BuildHistoryRequest,
@@ -19,12 +19,12 @@ use super::{
 };
 
 /// The header with the builder's time, from which clients compute how long a build has been running.
-pub const NOW: &str = "buildkit-current-timestamp";
+pub const CURRENT_TIMESTAMP_HEADER: &str = "buildkit-current-timestamp";
 
-/// Returns the records that a client asks for, and unless it wants to leave early, all changes from then on.
-pub fn listen(solves: Solves, request: BuildHistoryRequest) -> impl Stream<Item = BuildHistoryEvent> + Send {
+/// Returns the records that a client requests and, unless it sets early exit, all later changes.
+pub fn listen(solves: SolveRegistry, request: BuildHistoryRequest) -> impl Stream<Item = BuildHistoryEvent> + Send {
     async_stream::stream! {
-        let news = solves.news();
+        let news = solves.change_notifier();
         // For each record that was sent, whether the build had ended.
         let mut sent: HashMap<String, bool> = HashMap::new();
         loop {
@@ -67,7 +67,7 @@ fn record(solve: &Solve) -> BuildHistoryRecord {
     let end = solve.ended();
     // The last state of each step, by its digest: completed, and cached.
     let (mut steps, mut warnings) = (HashMap::new(), 0);
-    for status in solve.told() {
+    for status in solve.status_history() {
         warnings += status.warnings.len();
         steps.extend(status.vertexes.iter().map(|v| (v.digest.clone(), (v.completed.is_some(), v.cached))));
     }
@@ -96,7 +96,7 @@ fn record(solve: &Solve) -> BuildHistoryRecord {
 ///
 /// # Errors
 /// Names the unsupported change, or the record that does not exist.
-pub fn update(solves: &Solves, request: &UpdateBuildHistoryRequest) -> Result<(), Status> {
+pub fn update(solves: &SolveRegistry, request: &UpdateBuildHistoryRequest) -> Result<(), Status> {
     if !request.delete {
         let what = if request.finalize { "traces of builds" } else { "pinned build records" };
         return Err(Status::unimplemented(format!("{what} are not supported")));
@@ -114,7 +114,7 @@ mod tests {
 
     use super::{
         super::{
-            solves::End,
+            solves::SolveCompletion,
             words::control::{SolveRequest, StatusResponse, Vertex, VertexLog},
         },
         *,
@@ -124,16 +124,16 @@ mod tests {
         Moment::from_second(second).unwrap()
     }
 
-    fn begin(solves: &Solves, name: &str, second: i64) -> Arc<Solve> {
+    fn begin(solves: &SolveRegistry, name: &str, second: i64) -> Arc<Solve> {
         solves.begin(SolveRequest { r#ref: name.into(), ..SolveRequest::default() }, at(second)).unwrap()
     }
 
     #[tokio::test]
     async fn builds_are_listed_while_they_run_and_afterwards() {
-        let solves = Solves::default();
+        let solves = SolveRegistry::default();
         let (one, two) = (begin(&solves, "one", 1), begin(&solves, "two", 2));
         let vertex = Vertex { digest: "a".into(), completed: stamp(at(3)), cached: true, ..Vertex::default() };
-        one.tell(StatusResponse { vertexes: vec![vertex], ..StatusResponse::default() });
+        one.publish_status(StatusResponse { vertexes: vec![vertex], ..StatusResponse::default() });
         let mut all = std::pin::pin!(listen(solves.clone(), BuildHistoryRequest::default()));
         let mut next = async || {
             let event = all.next().await.unwrap();
@@ -141,7 +141,7 @@ mod tests {
             (event.r#type, record.r#ref.clone(), record)
         };
         assert_eq!((next().await.1, next().await.0), ("two".into(), BuildHistoryEventType::Started.into()));
-        solves.end(&one, End { at: at(4), error: Some(Status::cancelled("left")) });
+        solves.end(&one, SolveCompletion { at: at(4), error: Some(Status::cancelled("left")) });
         let (kind, name, record) = next().await;
         assert_eq!((kind, name.as_str()), (BuildHistoryEventType::Complete.into(), "one"));
         assert_eq!((record.num_total_steps, record.num_cached_steps, record.error.unwrap().code), (1, 1, 1));
@@ -156,18 +156,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_last_builds_are_kept_with_a_part_of_their_output() {
-        let solves = Solves::default();
+    async fn recent_builds_are_kept_with_truncated_output() {
+        let solves = SolveRegistry::default();
         for number in 0..60 {
             let solve = begin(&solves, &number.to_string(), number);
             let log = VertexLog { msg: vec![b'x'; 700 << 10], ..VertexLog::default() };
             for _ in 0..2 {
-                solve.tell(StatusResponse { logs: vec![log.clone()], ..StatusResponse::default() });
+                solve.publish_status(StatusResponse { logs: vec![log.clone()], ..StatusResponse::default() });
             }
-            solves.end(&solve, End { at: at(number), error: None });
+            solves.end(&solve, SolveCompletion { at: at(number), error: None });
         }
         let kept: Vec<(String, usize)> =
-            solves.all().iter().map(|solve| (solve.request.r#ref.clone(), solve.told().len())).collect();
+            solves.all().iter().map(|solve| (solve.request.r#ref.clone(), solve.status_history().len())).collect();
         assert_eq!((kept.len(), &kept[0], &kept[49]), (50, &("59".into(), 2), &("10".into(), 1)));
     }
 }

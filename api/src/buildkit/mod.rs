@@ -46,6 +46,6 @@ mod words {
 }
 
 pub use control::grpc;
-pub use session::{Sessions, session};
-pub use solves::Solves;
+pub use session::{BuildkitSessions, session};
+pub use solves::SolveRegistry;
 pub use trace::build;

@@ -9,8 +9,8 @@ use std::{
 use base64::Engine as _;
 use futures_util::{FutureExt, future::BoxFuture};
 use hoist_build::{
-    BuildError, Credentials, Keychain,
-    dockerfile::{Dockerfile, Kind, MountKind, Plan},
+    BuildError, Keychain, RegistryCredentials,
+    dockerfile::{Dockerfile, InstructionKind, MountKind, StagePlan},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -23,7 +23,7 @@ use tokio_util::{
 use tonic::{Code, metadata::MetadataMap};
 
 use super::{
-    session::Session,
+    session::BuildkitSession,
     words::{
         control::BytesMessage,
         session::{
@@ -34,25 +34,25 @@ use super::{
 };
 use crate::error::ApiError;
 
-pub const CREDENTIALS: &str = "/moby.filesync.v1.Auth/Credentials";
-const SECRET: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
-const CHECK_AGENT: &str = "/moby.sshforward.v1.SSH/CheckAgent";
-const FORWARD_AGENT: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
+pub const CREDENTIALS_METHOD: &str = "/moby.filesync.v1.Auth/Credentials";
+const GET_SECRET_METHOD: &str = "/moby.buildkit.secrets.v1.Secrets/GetSecret";
+const CHECK_AGENT_METHOD: &str = "/moby.sshforward.v1.SSH/CheckAgent";
+const FORWARD_AGENT_METHOD: &str = "/moby.sshforward.v1.SSH/ForwardAgent";
 
 /// The secrets and ssh agents that a Dockerfile may use.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Needs {
+pub struct SessionRequirements {
     pub secrets: BTreeSet<String>,
     pub agents: BTreeSet<String>,
 }
 
-impl Needs {
-    /// Returns the needs of the stages that are built.
-    pub fn of(file: &Dockerfile, plans: &[Plan]) -> Self {
+impl SessionRequirements {
+    /// Returns the secrets and ssh agents used by the stages that are built.
+    pub fn for_plans(file: &Dockerfile, plans: &[StagePlan]) -> Self {
         let mut needs = Self::default();
         for (plan, index) in plans.iter().flat_map(|plan| plan.order.iter().map(move |index| (plan, index))) {
             for instruction in &file.instructions[plan.stages[*index].body.clone()] {
-                let Kind::Run(run) = &instruction.kind else { continue };
+                let InstructionKind::Run(run) = &instruction.kind else { continue };
                 for mount in &run.mounts {
                     match &mount.kind {
                         MountKind::Secret { id, .. } => {
@@ -75,14 +75,14 @@ impl Needs {
 }
 
 /// The client's credentials, requested when they are needed.
-pub struct ClientLogins(pub Arc<Session>);
+pub struct ClientLogins(pub Arc<BuildkitSession>);
 
 impl Keychain for ClientLogins {
-    fn credentials(&self, registry: String) -> BoxFuture<'_, Result<Option<Credentials>, BuildError>> {
+    fn credentials(&self, registry: String) -> BoxFuture<'_, Result<Option<RegistryCredentials>, BuildError>> {
         async move {
             // Clients know Docker's registry by its host name.
             let host = if registry == "docker.io" { "registry-1.docker.io".to_owned() } else { registry.clone() };
-            let answer = self.0.ask(CREDENTIALS, CredentialsRequest { host }).await;
+            let answer = self.0.call_unary(CREDENTIALS_METHOD, CredentialsRequest { host }).await;
             let CredentialsResponse { username, secret } = answer.map_err(|status| {
                 BuildError::Engine(format!(
                     "the client cannot provide credentials for {registry}: {}",
@@ -92,22 +92,26 @@ impl Keychain for ClientLogins {
             Ok(match (username.is_empty(), secret.is_empty()) {
                 (_, true) => None,
                 // Without a user name, it is a token.
-                (true, false) => Some(Credentials { identity_token: Some(secret), ..Credentials::default() }),
-                (false, false) => Some(Credentials { username, password: secret, ..Credentials::default() }),
+                (true, false) => {
+                    Some(RegistryCredentials { identity_token: Some(secret), ..RegistryCredentials::default() })
+                }
+                (false, false) => {
+                    Some(RegistryCredentials { username, password: secret, ..RegistryCredentials::default() })
+                }
             })
         }
         .boxed()
     }
 }
 
-/// Returns secrets by id, in base64 as in orders; leaves out those that the client does not have.
+/// Returns secrets by id, in base64 as in a build request; omits those that the client does not have.
 ///
 /// # Errors
-/// The client's, for example if it cannot read a file.
-pub async fn secrets(session: &Session, ids: &BTreeSet<String>) -> Result<BTreeMap<String, String>, ApiError> {
+/// Errors from the client, for example if it cannot read a file.
+pub async fn secrets(session: &BuildkitSession, ids: &BTreeSet<String>) -> Result<BTreeMap<String, String>, ApiError> {
     let mut found = BTreeMap::new();
-    for id in ids.iter().filter(|_| session.offers(SECRET)) {
-        match session.ask::<_, GetSecretResponse>(SECRET, GetSecretRequest { id: id.clone() }).await {
+    for id in ids.iter().filter(|_| session.offers(GET_SECRET_METHOD)) {
+        match session.call_unary::<_, GetSecretResponse>(GET_SECRET_METHOD, GetSecretRequest { id: id.clone() }).await {
             Ok(answer) => drop(found.insert(id.clone(), base64::prelude::BASE64_STANDARD.encode(answer.data))),
             Err(status) if status.code() == Code::NotFound => {}
             Err(status) => return Err(ApiError::bad_request(format!("the secret {id:?}: {}", status.message()))),
@@ -121,13 +125,14 @@ pub async fn secrets(session: &Session, ids: &BTreeSet<String>) -> Result<BTreeM
 /// # Errors
 /// Fails if a socket cannot be created.
 pub async fn agents(
-    session: &Arc<Session>,
+    session: &Arc<BuildkitSession>,
     ids: &BTreeSet<String>,
     dir: &Path,
 ) -> Result<(BTreeMap<String, String>, Vec<AbortOnDropHandle<()>>), ApiError> {
     let (mut sockets, mut tasks) = (BTreeMap::new(), Vec::new());
-    for (index, id) in ids.iter().enumerate().filter(|_| session.offers(FORWARD_AGENT)) {
-        let check = session.ask::<_, CheckAgentResponse>(CHECK_AGENT, CheckAgentRequest { id: id.clone() });
+    for (index, id) in ids.iter().enumerate().filter(|_| session.offers(FORWARD_AGENT_METHOD)) {
+        let check =
+            session.call_unary::<_, CheckAgentResponse>(CHECK_AGENT_METHOD, CheckAgentRequest { id: id.clone() });
         if check.await.is_err() {
             // If a step needs it, that step reports that it is missing.
             continue;
@@ -150,7 +155,7 @@ pub async fn agents(
 }
 
 /// Forwards one connection to an agent.
-async fn forward(session: &Session, id: &str, stream: UnixStream) {
+async fn forward(session: &BuildkitSession, id: &str, stream: UnixStream) {
     let mut metadata = MetadataMap::new();
     let Ok(value) = id.parse() else { return };
     metadata.insert("buildkit.ssh.id", value);
@@ -165,7 +170,7 @@ async fn forward(session: &Session, id: &str, stream: UnixStream) {
         }
     };
     let back = async move {
-        let mut answers = session.converse::<_, BytesMessage>(FORWARD_AGENT, metadata, hears).await?;
+        let mut answers = session.call_streaming::<_, BytesMessage>(FORWARD_AGENT_METHOD, metadata, hears).await?;
         while let Some(message) = answers.message().await? {
             if writer.write_all(&message.data).await.is_err() {
                 break;
@@ -185,15 +190,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_built_needs_something() {
+    fn only_built_stages_require_secrets_or_ssh() {
         let text = "FROM a AS unused\nRUN --mount=type=secret,id=no true\nFROM r.io/b AS one\n\
             RUN --mount=type=secret,id=s --mount=type=ssh true\nFROM scratch\nCOPY --from=one / /\n\
             COPY --from=r2.io/c / /\nRUN --mount=type=secret,target=/run/t --mount=type=ssh,id=k true\n";
         let file = parse("Dockerfile", text.as_bytes()).unwrap();
         let local = Platform::host();
         let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
-        let plan = Plan::new(&file, &global, [], None).unwrap();
+        let plan = StagePlan::new(&file, &global, [], None).unwrap();
         let set = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-        assert_eq!(Needs::of(&file, &[plan]), Needs { secrets: set(&["s", "t"]), agents: set(&["default", "k"]) });
+        assert_eq!(
+            SessionRequirements::for_plans(&file, &[plan]),
+            SessionRequirements { secrets: set(&["s", "t"]), agents: set(&["default", "k"]) }
+        );
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use hoist_build::context::{ContextStore, Entry, EntryKind, Lease, Manifest};
+use hoist_build::context::{ContextEntry, ContextLease, ContextManifest, ContextStore, EntryKind};
 use tokio::{
     io::AsyncWriteExt,
     sync::mpsc::{Sender, channel},
@@ -17,45 +17,45 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 use tonic::{Status, Streaming, metadata::MetadataMap};
 
 use super::{
-    session::Session,
+    session::BuildkitSession,
     words::{
         control::BytesMessage,
         session::{Packet, Stat, packet::Type},
     },
 };
 use crate::{
-    build::{Builds, unpack_context},
+    build::{BuildApiState, unpack_context},
     error::ApiError,
 };
 
-const DIFF_COPY: &str = "/moby.filesync.v1.FileSync/DiffCopy";
-const PULL: &str = "/moby.upload.v1.Upload/Pull";
+const FILESYNC_DIFF_COPY_METHOD: &str = "/moby.filesync.v1.FileSync/DiffCopy";
+const UPLOAD_PULL_METHOD: &str = "/moby.upload.v1.Upload/Pull";
 
 /// The prefix of URLs of archives that the client itself provides.
-pub const UPLOADS: &str = "http://buildkit-session/";
+pub const SESSION_UPLOAD_URL_PREFIX: &str = "http://buildkit-session/";
 
 /// Files up to this size are buffered in memory.
-const SMALL: u64 = 256 << 10;
+const MAX_BUFFERED_FILE_BYTES: u64 = 256 << 10;
 /// Maximum number of small files to request at once.
-const TOGETHER: usize = 64;
+const SMALL_FILE_BATCH_SIZE: usize = 64;
 /// The maximum size of a Dockerfile in bytes.
-const LARGEST_TEXT: usize = 8 << 20;
+const MAX_DOCKERFILE_BYTES: usize = 8 << 20;
 
 // Bits of Go's os.FileMode.
-const DIRECTORY: u32 = 1 << 31;
-const LINK: u32 = 1 << 27;
-const DEVICE: u32 = 1 << 26;
-const PIPE: u32 = 1 << 25;
-const SOCKET: u32 = 1 << 24;
-const SETUID: u32 = 1 << 23;
-const SETGID: u32 = 1 << 22;
-const STICKY: u32 = 1 << 20;
+const GO_MODE_DIR: u32 = 1 << 31;
+const GO_MODE_SYMLINK: u32 = 1 << 27;
+const GO_MODE_DEVICE: u32 = 1 << 26;
+const GO_MODE_NAMED_PIPE: u32 = 1 << 25;
+const GO_MODE_SOCKET: u32 = 1 << 24;
+const GO_MODE_SETUID: u32 = 1 << 23;
+const GO_MODE_SETGID: u32 = 1 << 22;
+const GO_MODE_STICKY: u32 = 1 << 20;
 /// The bits that mark anything other than a regular file.
-const TYPE: u32 = DIRECTORY | LINK | DEVICE | PIPE | SOCKET;
+const GO_MODE_TYPE_MASK: u32 = GO_MODE_DIR | GO_MODE_SYMLINK | GO_MODE_DEVICE | GO_MODE_NAMED_PIPE | GO_MODE_SOCKET;
 
 /// The part of a directory to fetch.
 #[derive(Debug, Clone, Default)]
-pub struct Part<'a> {
+pub struct DirectorySelection<'a> {
     /// The client's name for the directory.
     pub name: &'a str,
     /// Patterns of `.dockerignore`.
@@ -65,7 +65,7 @@ pub struct Part<'a> {
 }
 
 /// The transfer of one directory.
-struct Transfer {
+struct DirectoryTransfer {
     said: Sender<Packet>,
     heard: Streaming<Packet>,
     /// In the client's order: a file's number is its index.
@@ -77,9 +77,9 @@ fn failed(name: &str, status: &Status) -> ApiError {
     ApiError::bad_request(format!("cannot read the client's directory {name:?}: {why}"))
 }
 
-impl Transfer {
-    async fn open(session: &Session, part: &Part<'_>) -> Result<Self, ApiError> {
-        if !session.offers(DIFF_COPY) {
+impl DirectoryTransfer {
+    async fn open(session: &BuildkitSession, part: &DirectorySelection<'_>) -> Result<Self, ApiError> {
+        if !session.offers(FILESYNC_DIFF_COPY_METHOD) {
             return Err(ApiError::bad_request("the client's session does not offer files (FileSync)"));
         }
         let mut metadata = MetadataMap::new();
@@ -94,8 +94,11 @@ impl Transfer {
             // Older clients would otherwise apply their own patterns.
             put(&mut metadata, "override-excludes", &["true".to_owned()])?;
         }
-        let (said, hears) = channel(TOGETHER);
-        let heard = session.converse(DIFF_COPY, metadata, hears).await.map_err(|status| failed(part.name, &status))?;
+        let (said, hears) = channel(SMALL_FILE_BATCH_SIZE);
+        let heard = session
+            .call_streaming(FILESYNC_DIFF_COPY_METHOD, metadata, hears)
+            .await
+            .map_err(|status| failed(part.name, &status))?;
         let mut transfer = Self { said, heard, stats: Vec::new() };
         loop {
             let packet = transfer.next(part.name).await?;
@@ -141,7 +144,8 @@ fn out_of_turn(name: &str, what: Type) -> ApiError {
 fn put(metadata: &mut MetadataMap, key: &'static str, values: &[String]) -> Result<(), ApiError> {
     let encoded = values.iter().any(|value| !value.is_ascii());
     for value in values {
-        let text = if encoded { hoist_toolbox::percent(value, hoist_toolbox::UNRESERVED) } else { value.clone() };
+        let text =
+            if encoded { hoist_toolbox::percent_encode(value, hoist_toolbox::URL_UNRESERVED) } else { value.clone() };
         let text =
             text.parse().map_err(|_| ApiError::bad_request(format!("invalid value {value:?} for the header {key}")))?;
         metadata.append(key, text);
@@ -160,12 +164,12 @@ fn put(metadata: &mut MetadataMap, key: &'static str, values: &[String]) -> Resu
 /// # Errors
 /// Errors of the client, of its files and of the disk.
 pub async fn directory(
-    session: &Session,
-    part: &Part<'_>,
+    session: &BuildkitSession,
+    part: &DirectorySelection<'_>,
     store: &ContextStore,
     mut progress: impl FnMut(u64),
-) -> Result<Lease, ApiError> {
-    let mut transfer = Transfer::open(session, part).await?;
+) -> Result<ContextLease, ApiError> {
+    let mut transfer = DirectoryTransfer::open(session, part).await?;
     measure_links(&mut transfer.stats)?;
     let mut entries = Vec::new();
     let mut numbers = Vec::new();
@@ -176,7 +180,7 @@ pub async fn directory(
         }
     }
     let key = format!("session:{}:{}", session.shared_key, part.name);
-    let (store, manifest) = (store.clone(), Manifest { entries });
+    let (store, manifest) = (store.clone(), ContextManifest { entries });
     let sizes: Vec<(String, u64)> = manifest.entries.iter().map(|entry| (entry.path.clone(), size(entry))).collect();
     let incoming = tokio::task::spawn_blocking(move || store.begin(&key, manifest)).await.map_err(stopped)??;
     let missing = incoming.missing();
@@ -190,20 +194,20 @@ pub async fn directory(
         let mut gathered: HashMap<u32, (Vec<u8>, bool)> = HashMap::new();
         loop {
             while let Some(index) = left.front().copied()
-                && asked.len() < TOGETHER
-                && (asked.is_empty() || sizes[index as usize].1 <= SMALL)
+                && asked.len() < SMALL_FILE_BATCH_SIZE
+                && (asked.is_empty() || sizes[index as usize].1 <= MAX_BUFFERED_FILE_BYTES)
             {
                 left.pop_front();
                 transfer.say(Type::Req, numbers[index as usize]).await?;
                 asked.push_back(index);
                 gathered.insert(numbers[index as usize], (Vec::new(), false));
-                if sizes[index as usize].1 > SMALL {
+                if sizes[index as usize].1 > MAX_BUFFERED_FILE_BYTES {
                     break;
                 }
             }
             let Some(first) = asked.front().copied() else { break };
             let (path, size) = &sizes[first as usize];
-            if *size > SMALL {
+            if *size > MAX_BUFFERED_FILE_BYTES {
                 head(&mut writer, first, *size).await?;
                 let mut came = 0;
                 loop {
@@ -248,7 +252,7 @@ pub async fn directory(
                 false => {
                     progress(data.len() as u64);
                     content.extend_from_slice(&data);
-                    if content.len() as u64 > 4 * SMALL {
+                    if content.len() as u64 > 4 * MAX_BUFFERED_FILE_BYTES {
                         return Err(changed(part.name, "a file grew during the transfer"));
                     }
                 }
@@ -271,7 +275,7 @@ pub async fn directory(
     Ok(lease)
 }
 
-async fn data(transfer: &mut Transfer, name: &str) -> Result<(u32, Vec<u8>), ApiError> {
+async fn data(transfer: &mut DirectoryTransfer, name: &str) -> Result<(u32, Vec<u8>), ApiError> {
     let packet = transfer.next(name).await?;
     match packet.r#type() {
         Type::Data => Ok((packet.id, packet.data)),
@@ -296,14 +300,14 @@ fn changed(path: &str, how: &'static str) -> ApiError {
     hoist_build::context::ContextError::Changed { path: path.into(), how }.into()
 }
 
-fn size(entry: &Entry) -> u64 {
+fn size(entry: &ContextEntry) -> u64 {
     if let EntryKind::File { size, .. } = entry.kind { size } else { 0 }
 }
 
 /// Fills in the sizes of hard links: clients send a file's size with its first name only, and refer to it by that name.
 fn measure_links(stats: &mut [Stat]) -> Result<(), ApiError> {
     let mut sizes: HashMap<String, i64> = HashMap::new();
-    for stat in stats.iter_mut().filter(|stat| stat.mode & TYPE == 0) {
+    for stat in stats.iter_mut().filter(|stat| stat.mode & GO_MODE_TYPE_MASK == 0) {
         if stat.linkname.is_empty() {
             sizes.insert(stat.path.clone(), stat.size);
         } else {
@@ -319,28 +323,28 @@ fn measure_links(stats: &mut [Stat]) -> Result<(), ApiError> {
 }
 
 /// Converts a file to an entry of the store; returns `None` for sockets, which are left out.
-fn entry(stat: &Stat) -> Result<Option<Entry>, ApiError> {
+fn entry(stat: &Stat) -> Result<Option<ContextEntry>, ApiError> {
     let mut mode = stat.mode & 0o777;
-    for (theirs, ours) in [(SETUID, 0o4000), (SETGID, 0o2000), (STICKY, 0o1000)] {
+    for (theirs, ours) in [(GO_MODE_SETUID, 0o4000), (GO_MODE_SETGID, 0o2000), (GO_MODE_STICKY, 0o1000)] {
         if stat.mode & theirs != 0 {
             mode |= ours;
         }
     }
-    let kind = if stat.mode & DIRECTORY != 0 {
+    let kind = if stat.mode & GO_MODE_DIR != 0 {
         EntryKind::Directory
-    } else if stat.mode & LINK != 0 {
+    } else if stat.mode & GO_MODE_SYMLINK != 0 {
         EntryKind::Link { target: stat.linkname.clone() }
-    } else if stat.mode & SOCKET != 0 {
+    } else if stat.mode & GO_MODE_SOCKET != 0 {
         return Ok(None);
-    } else if stat.mode & PIPE != 0 {
+    } else if stat.mode & GO_MODE_NAMED_PIPE != 0 {
         EntryKind::Pipe
-    } else if stat.mode & DEVICE != 0 {
+    } else if stat.mode & GO_MODE_DEVICE != 0 {
         let path = stat.path.clone().into();
         return Err(hoist_build::context::ContextError::Kind { path, what: "a device" }.into());
     } else {
         EntryKind::File { size: u64::try_from(stat.size).unwrap_or(0), stamp: stamp(stat) }
     };
-    Ok(Some(Entry { path: stat.path.trim_end_matches('/').to_owned(), kind, mode, modified: stat.mod_time }))
+    Ok(Some(ContextEntry { path: stat.path.trim_end_matches('/').to_owned(), kind, mode, modified: stat.mod_time }))
 }
 
 /// Returns a value that changes whenever the file's size or time changes.
@@ -356,14 +360,18 @@ fn stamp(stat: &Stat) -> u64 {
 ///
 /// # Errors
 /// Errors of the client; 400 if it is not a valid archive.
-pub async fn archive(session: &Session, path: &str, builds: &Builds) -> Result<tempfile::TempDir, ApiError> {
+pub async fn archive(
+    session: &BuildkitSession,
+    path: &str,
+    builds: &BuildApiState,
+) -> Result<tempfile::TempDir, ApiError> {
     let wrong = |why: &str| ApiError::bad_request(format!("cannot read the client's archive: {why}"));
     let mut metadata = MetadataMap::new();
     metadata.insert("urlpath", format!("/{path}").parse().map_err(|_| wrong("its name is not ASCII"))?);
     metadata.insert("urlhost", tonic::metadata::MetadataValue::from_static("buildkit-session"));
     // Nothing is sent, but this direction must stay open until the response is complete.
     let (_said, hears) = channel::<BytesMessage>(1);
-    let pieces = session.converse::<_, BytesMessage>(PULL, metadata, hears).await;
+    let pieces = session.call_streaming::<_, BytesMessage>(UPLOAD_PULL_METHOD, metadata, hears).await;
     let pieces = pieces.map_err(|status| wrong(status.message()))?;
     let pieces = pieces.map(|piece| piece.map(|piece| Bytes::from(piece.data)).map_err(std::io::Error::other));
     unpack_context(builds, StreamReader::new(pieces)).await
@@ -373,15 +381,19 @@ pub async fn archive(session: &Session, path: &str, builds: &Builds) -> Result<t
 ///
 /// # Errors
 /// Errors of the client; 400 for a file that is too large.
-pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<BTreeMap<String, Bytes>, ApiError> {
-    let part = Part { name, only: wanted.to_vec(), excluded: Vec::new() };
-    let mut transfer = Transfer::open(session, &part).await?;
+pub async fn fetch_small_files(
+    session: &BuildkitSession,
+    name: &str,
+    wanted: &[String],
+) -> Result<BTreeMap<String, Bytes>, ApiError> {
+    let part = DirectorySelection { name, only: wanted.to_vec(), excluded: Vec::new() };
+    let mut transfer = DirectoryTransfer::open(session, &part).await?;
     let mut files: BTreeMap<String, Vec<u8>> = BTreeMap::new();
     let mut links: BTreeMap<String, String> = BTreeMap::new();
     for (number, stat) in std::mem::take(&mut transfer.stats).into_iter().enumerate() {
-        if stat.mode & LINK != 0 {
+        if stat.mode & GO_MODE_SYMLINK != 0 {
             links.insert(stat.path, stat.linkname);
-        } else if stat.mode & (DIRECTORY | DEVICE | PIPE | SOCKET) == 0 {
+        } else if stat.mode & (GO_MODE_DIR | GO_MODE_DEVICE | GO_MODE_NAMED_PIPE | GO_MODE_SOCKET) == 0 {
             transfer.say(Type::Req, u32::try_from(number).unwrap_or(u32::MAX)).await?;
             let mut content = Vec::new();
             loop {
@@ -390,9 +402,10 @@ pub async fn texts(session: &Session, name: &str, wanted: &[String]) -> Result<B
                     break;
                 }
                 content.extend_from_slice(&piece);
-                if content.len() > LARGEST_TEXT {
+                if content.len() > MAX_DOCKERFILE_BYTES {
                     let path = stat.path;
-                    let message = format!("{path} is larger than {LARGEST_TEXT} bytes, the limit for a Dockerfile");
+                    let message =
+                        format!("{path} is larger than {MAX_DOCKERFILE_BYTES} bytes, the limit for a Dockerfile");
                     return Err(ApiError::bad_request(message));
                 }
             }
@@ -435,26 +448,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_and_kinds() {
+    fn go_file_modes_map_to_entry_kinds() {
         let stat = |mode: u32| Stat { path: "a/b".into(), mode, size: 3, linkname: "t".into(), ..Stat::default() };
         let mode = |mode: u32| entry(&stat(mode)).unwrap().map(|entry| (entry.mode, entry.kind));
-        assert_eq!(mode(DIRECTORY | STICKY | 0o777), Some((0o1777, EntryKind::Directory)));
-        assert_eq!(mode(LINK | 0o777), Some((0o777, EntryKind::Link { target: "t".into() })));
-        assert!(matches!(mode(SETUID | 0o755), Some((0o4755, EntryKind::File { size: 3, .. }))));
-        assert_eq!(mode(SOCKET), None);
-        assert_eq!(mode(PIPE | 0o600), Some((0o600, EntryKind::Pipe)));
-        assert!(entry(&stat(DEVICE)).unwrap_err().message.contains("is a device"));
+        assert_eq!(mode(GO_MODE_DIR | GO_MODE_STICKY | 0o777), Some((0o1777, EntryKind::Directory)));
+        assert_eq!(mode(GO_MODE_SYMLINK | 0o777), Some((0o777, EntryKind::Link { target: "t".into() })));
+        assert!(matches!(mode(GO_MODE_SETUID | 0o755), Some((0o4755, EntryKind::File { size: 3, .. }))));
+        assert_eq!(mode(GO_MODE_SOCKET), None);
+        assert_eq!(mode(GO_MODE_NAMED_PIPE | 0o600), Some((0o600, EntryKind::Pipe)));
+        assert!(entry(&stat(GO_MODE_DEVICE)).unwrap_err().message.contains("is a device"));
     }
 
     #[test]
-    fn paths_stay_below() {
+    fn normalized_paths_cannot_escape_directory() {
         for (path, plain) in [("./a//b/../c", "a/c"), ("../../x", "x"), ("Dockerfile", "Dockerfile")] {
             assert_eq!(normal(path), plain);
         }
     }
 
     #[test]
-    fn headers_are_ascii() {
+    fn non_ascii_header_values_are_percent_encoded() {
         let mut metadata = MetadataMap::new();
         put(&mut metadata, "exclude-patterns", &["a b".into(), "ü".into()]).unwrap();
         put(&mut metadata, "followpaths", &["a b".into()]).unwrap();

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{Sender, channel};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    session::Session,
+    session::BuildkitSession,
     words::{
         control::BytesMessage,
         session::{Packet, Stat, packet::Type},
@@ -21,11 +21,11 @@ use super::{
 };
 use crate::error::ApiError;
 
-const DIFF_COPY: &str = "/moby.filesync.v1.FileSend/DiffCopy";
+const FILESEND_DIFF_COPY_METHOD: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 /// Bytes per message.
-const PIECE: usize = 32 << 10;
+const FILE_CHUNK_BYTES: usize = 32 << 10;
 /// Maximum number of messages that wait for the client.
-const WAITING: usize = 32;
+const MAX_QUEUED_MESSAGES: usize = 32;
 
 fn failed(status: &Status) -> ApiError {
     ApiError::bad_request(format!("the client could not receive the result: {}", status.message()))
@@ -46,8 +46,8 @@ fn metadata(output: usize) -> MetadataMap {
     metadata
 }
 
-fn offered(session: &Session) -> Result<(), ApiError> {
-    match session.offers(DIFF_COPY) {
+fn offered(session: &BuildkitSession) -> Result<(), ApiError> {
+    match session.offers(FILESEND_DIFF_COPY_METHOD) {
         true => Ok(()),
         false => Err(ApiError::bad_request("the client's session does not accept results (FileSend)")),
     }
@@ -57,13 +57,13 @@ fn offered(session: &Session) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// Errors of the client.
-pub async fn file(session: &Session, output: usize, path: PathBuf) -> Result<(), ApiError> {
+pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
-    let (said, hears) = channel::<BytesMessage>(WAITING);
+    let (said, hears) = channel::<BytesMessage>(MAX_QUEUED_MESSAGES);
     let reading = tokio::task::spawn_blocking(move || {
         let mut file = std::fs::File::open(&path).map_err(local(&path))?;
         loop {
-            let mut data = vec![0; PIECE];
+            let mut data = vec![0; FILE_CHUNK_BYTES];
             let read = file.read(&mut data).map_err(local(&path))?;
             data.truncate(read);
             // If the client has stopped reading, its response says why.
@@ -73,7 +73,8 @@ pub async fn file(session: &Session, output: usize, path: PathBuf) -> Result<(),
         }
     });
     let answer = async {
-        let mut answers = session.converse::<_, BytesMessage>(DIFF_COPY, metadata(output), hears).await?;
+        let mut answers =
+            session.call_streaming::<_, BytesMessage>(FILESEND_DIFF_COPY_METHOD, metadata(output), hears).await?;
         while answers.message().await?.is_some() {}
         Ok::<_, Status>(())
     };
@@ -86,9 +87,9 @@ pub async fn file(session: &Session, output: usize, path: PathBuf) -> Result<(),
 ///
 /// # Errors
 /// Errors of the client.
-pub async fn directory(session: &Session, output: usize, root: PathBuf) -> Result<(), ApiError> {
+pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
-    let (said, hears) = channel::<Packet>(WAITING);
+    let (said, hears) = channel::<Packet>(MAX_QUEUED_MESSAGES);
     let (top, listed) = (root.clone(), said.clone());
     let listing = tokio::task::spawn_blocking(move || {
         let mut files = Vec::new();
@@ -98,7 +99,7 @@ pub async fn directory(session: &Session, output: usize, root: PathBuf) -> Resul
         Ok::<_, ApiError>(files)
     });
     let answering = async {
-        let mut asks = session.converse::<_, Packet>(DIFF_COPY, metadata(output), hears).await?;
+        let mut asks = session.call_streaming::<_, Packet>(FILESEND_DIFF_COPY_METHOD, metadata(output), hears).await?;
         let files = match listing.await {
             Ok(Ok(files)) => files,
             Ok(Err(error)) => return Err(Status::internal(error.message)),
@@ -173,7 +174,7 @@ fn names(dir: &Path) -> Result<Vec<OsString>, ApiError> {
 /// Describes a file to the client; returns `None` for devices and pipes, which are of no use in its directory.
 fn stat(path: &Path, relative: &str, meta: &std::fs::Metadata) -> Result<Option<Stat>, ApiError> {
     // Bits of Go's os.FileMode.
-    const BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
+    const GO_SPECIAL_MODE_BITS: [(u32, u32); 3] = [(0o4000, 1 << 23), (0o2000, 1 << 22), (0o1000, 1 << 20)];
     let mut stat = Stat {
         path: relative.to_owned(),
         mode: meta.mode() & 0o777,
@@ -182,7 +183,7 @@ fn stat(path: &Path, relative: &str, meta: &std::fs::Metadata) -> Result<Option<
         mod_time: meta.mtime().saturating_mul(1_000_000_000).saturating_add(meta.mtime_nsec()),
         ..Stat::default()
     };
-    for (ours, theirs) in BITS {
+    for (ours, theirs) in GO_SPECIAL_MODE_BITS {
         if meta.mode() & ours != 0 {
             stat.mode |= theirs;
         }
@@ -207,11 +208,11 @@ fn content(path: &Path, id: u32, to: &Sender<Packet>) -> Result<(), ApiError> {
     let file = rustix::fs::open(path, flags, Mode::empty()).map_err(|error| local(path)(error.into()))?;
     let mut file = std::fs::File::from(file);
     loop {
-        let mut data = vec![0; PIECE];
+        let mut data = vec![0; FILE_CHUNK_BYTES];
         let read = file.read(&mut data).map_err(local(path))?;
         data.truncate(read);
         let packet = Packet { r#type: Type::Data.into(), id, data, stat: None };
-        debug_assert!(packet.encoded_len() <= PIECE + 16);
+        debug_assert!(packet.encoded_len() <= FILE_CHUNK_BYTES + 16);
         // An empty packet marks the end of the file.
         if to.blocking_send(packet).is_err() || read == 0 {
             return Ok(());

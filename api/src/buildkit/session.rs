@@ -15,8 +15,8 @@ use axum::{
     response::Response,
 };
 use hoist_link::{
-    Connection,
-    grpc::{self, Connect},
+    PeerConnection,
+    grpc::{self, ConnectFn},
 };
 use prost::Message;
 use tokio::{
@@ -34,46 +34,46 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    stream::hijack::{Hijack, Taken},
+    stream::hijack::{HijackRequest, HijackedConnection},
 };
 
 /// The header with a session's id.
-pub const ID: &str = "x-docker-expose-session-uuid";
-const SHARED_KEY: &str = "x-docker-expose-session-sharedkey";
-const METHOD: &str = "x-docker-expose-session-grpc-method";
+pub const SESSION_ID_HEADER: &str = "x-docker-expose-session-uuid";
+const SHARED_KEY_HEADER: &str = "x-docker-expose-session-sharedkey";
+const GRPC_METHOD_HEADER: &str = "x-docker-expose-session-grpc-method";
 
 /// How long to wait for a session. Clients open it in parallel to the request that names it, so either may arrive
 /// first.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a message; known clients send smaller ones.
-const LARGEST: usize = 32 << 20;
-/// The flow-control window in bytes, large because contexts are.
-const WINDOW: u32 = 4 << 20;
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
+/// The flow-control window in bytes; large, because build contexts are large.
+const HTTP2_WINDOW_BYTES: u32 = 4 << 20;
 
-type Reader = Pin<Box<dyn AsyncRead + Send>>;
-type Writer = Pin<Box<dyn AsyncWrite + Send>>;
+type SessionReader = Pin<Box<dyn AsyncRead + Send>>;
+type SessionWriter = Pin<Box<dyn AsyncWrite + Send>>;
 
 /// An upgraded connection that cancels a token when it is dropped.
-pub struct Line {
-    io: Join<Reader, Writer>,
+pub struct SessionConnection {
+    io: Join<SessionReader, SessionWriter>,
     _open: DropGuard,
 }
 
-impl Line {
-    pub fn new(taken: Taken, gone: &CancellationToken) -> Self {
+impl SessionConnection {
+    pub fn new(taken: HijackedConnection, gone: &CancellationToken) -> Self {
         Self { io: tokio::io::join(taken.reader, taken.writer), _open: gone.clone().drop_guard() }
     }
 }
 
-impl AsyncRead for Line {
+impl AsyncRead for SessionConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Line {
+impl AsyncWrite for SessionConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
@@ -88,7 +88,7 @@ impl AsyncWrite for Line {
 }
 
 /// One client's session.
-pub struct Session {
+pub struct BuildkitSession {
     /// Equal for builds of the same directory, as far as the client can tell.
     pub shared_key: String,
     /// The paths of the methods that the client offers.
@@ -98,21 +98,23 @@ pub struct Session {
     pub gone: CancellationToken,
 }
 
-impl Session {
-    async fn open(headers: &HeaderMap, taken: Taken) -> Result<Self, tonic::transport::Error> {
+impl BuildkitSession {
+    async fn open(headers: &HeaderMap, taken: HijackedConnection) -> Result<Self, tonic::transport::Error> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
-        let methods = headers.get_all(METHOD).iter().filter_map(|value| value.to_str().ok());
+        let methods = headers.get_all(GRPC_METHOD_HEADER).iter().filter_map(|value| value.to_str().ok());
         let gone = CancellationToken::new();
-        let line = Mutex::new(Some(Line::new(taken, &gone)));
-        let connect: Connect = Arc::new(move || {
+        let line = Mutex::new(Some(SessionConnection::new(taken, &gone)));
+        let connect: ConnectFn = Arc::new(move || {
             let line = line.lock().unwrap_or_else(PoisonError::into_inner).take();
-            Box::pin(async move { line.map(Connection::anonymous).ok_or_else(|| io::ErrorKind::NotConnected.into()) })
+            Box::pin(
+                async move { line.map(PeerConnection::anonymous).ok_or_else(|| io::ErrorKind::NotConnected.into()) },
+            )
         });
         let endpoint = Endpoint::from_static("http://session")
-            .initial_stream_window_size(WINDOW)
-            .initial_connection_window_size(WINDOW);
+            .initial_stream_window_size(HTTP2_WINDOW_BYTES)
+            .initial_connection_window_size(HTTP2_WINDOW_BYTES);
         Ok(Self {
-            shared_key: text(SHARED_KEY),
+            shared_key: text(SHARED_KEY_HEADER),
             methods: methods.map(str::to_lowercase).collect(),
             channel: grpc::channel(endpoint, connect).await?,
             gone,
@@ -125,7 +127,7 @@ impl Session {
     }
 
     async fn grpc(&self) -> Result<Grpc<Channel>, Status> {
-        let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(LARGEST);
+        let mut grpc = Grpc::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         grpc.ready().await.map_err(|error| Status::unavailable(format!("the session has ended: {error}")))?;
         Ok(grpc)
     }
@@ -134,7 +136,7 @@ impl Session {
     ///
     /// # Errors
     /// The error that the client returned.
-    pub async fn ask<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
+    pub async fn call_unary<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
     where
         Q: Message + 'static,
         A: Message + Default + 'static,
@@ -149,7 +151,7 @@ impl Session {
     ///
     /// # Errors
     /// The error that the client returned.
-    pub async fn converse<Q, A>(
+    pub async fn call_streaming<Q, A>(
         &self,
         path: &'static str,
         metadata: MetadataMap,
@@ -168,21 +170,27 @@ impl Session {
 
 /// All open sessions. Clones share them.
 #[derive(Clone, Default)]
-pub struct Sessions {
-    open: Arc<Mutex<HashMap<String, Arc<Session>>>>,
+pub struct BuildkitSessions {
+    open: Arc<Mutex<HashMap<String, Arc<BuildkitSession>>>>,
     opened: Arc<Notify>,
 }
 
-impl Sessions {
-    fn change<T>(&self, change: impl FnOnce(&mut HashMap<String, Arc<Session>>) -> T) -> T {
+impl BuildkitSessions {
+    fn change<T>(&self, change: impl FnOnce(&mut HashMap<String, Arc<BuildkitSession>>) -> T) -> T {
         let value = change(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner));
         self.opened.notify_waiters();
         value
     }
 
     /// Keeps a session open until its client disconnects.
-    pub async fn keep(&self, id: &str, headers: &HeaderMap, taken: Taken, stop: CancellationToken) {
-        let session = match Session::open(headers, taken).await {
+    pub async fn serve_session(
+        &self,
+        id: &str,
+        headers: &HeaderMap,
+        taken: HijackedConnection,
+        stop: CancellationToken,
+    ) {
+        let session = match BuildkitSession::open(headers, taken).await {
             Ok(session) => Arc::new(session),
             Err(error) => return tracing::debug!(%error, "cannot open a session"),
         };
@@ -200,7 +208,7 @@ impl Sessions {
     ///
     /// # Errors
     /// 404 if it is not opened in time.
-    pub async fn find(&self, id: &str) -> Result<Arc<Session>, ApiError> {
+    pub async fn find(&self, id: &str) -> Result<Arc<BuildkitSession>, ApiError> {
         let found = async {
             loop {
                 let mut opened = std::pin::pin!(self.opened.notified());
@@ -215,7 +223,7 @@ impl Sessions {
         let none = |_| {
             ApiError::not_found(format!("there is no session {id:?}: its client has disconnected or never opened it"))
         };
-        tokio::time::timeout(PATIENCE, found).await.map_err(none)
+        tokio::time::timeout(SESSION_TIMEOUT, found).await.map_err(none)
     }
 }
 
@@ -223,11 +231,11 @@ impl Sessions {
 ///
 /// # Errors
 /// 400 if the request names no session or does not ask for an upgrade.
-pub async fn session(With(state): With<State>, request: Request) -> Result<Response, ApiError> {
+pub async fn session(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let headers = request.headers().clone();
-    let id = headers.get(ID).and_then(|value| value.to_str().ok()).filter(|id| !id.is_empty());
+    let id = headers.get(SESSION_ID_HEADER).and_then(|value| value.to_str().ok()).filter(|id| !id.is_empty());
     let id = id.ok_or_else(|| ApiError::bad_request("a session needs the header X-Docker-Expose-Session-Uuid"))?;
-    let (id, hijack) = (id.to_owned(), Hijack::new(request));
+    let (id, hijack) = (id.to_owned(), HijackRequest::new(request));
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request(
             "a session needs an upgraded connection: send Connection: Upgrade and Upgrade: h2c",
@@ -235,6 +243,6 @@ pub async fn session(With(state): With<State>, request: Request) -> Result<Respo
     }
     let (sessions, stop) = (state.builds.sessions.clone(), state.stop.clone());
     Ok(hijack.answer("application/vnd.docker.raw-stream", &state.tasks, move |taken| async move {
-        sessions.keep(&id, &headers, taken, stop).await;
+        sessions.serve_session(&id, &headers, taken, stop).await;
     }))
 }

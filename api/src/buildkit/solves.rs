@@ -15,21 +15,21 @@ use super::words::control::{SolveRequest, StatusResponse};
 use crate::build::ReadyContext;
 
 /// How long to wait for a build: the calls that concern it may arrive in any order.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SOLVE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of ended builds that are kept, which is as many as clients show.
-const KEPT: usize = 50;
+const MAX_FINISHED_BUILDS: usize = 50;
 /// The maximum size of an ended build's output in bytes.
-const LOG_KEPT: usize = 1 << 20;
+const MAX_FINISHED_LOG_BYTES: usize = 1 << 20;
 /// How long a context is kept whose build does not start.
-const UPLOADS_KEPT: Duration = Duration::from_secs(15 * 60);
+const UPLOAD_TTL: Duration = Duration::from_secs(15 * 60);
 /// The maximum number of bytes of output per step that are reported and kept. A build may have a thousand steps.
-const STEP_LOG: usize = 2 << 20;
+const MAX_STEP_LOG_BYTES: usize = 2 << 20;
 
 /// One build.
 pub struct Solve {
     pub request: SolveRequest,
     pub began: Moment,
-    told: watch::Sender<Told>,
+    told: watch::Sender<ProgressHistory>,
     outcome: Mutex<Option<BuildResult>>,
     /// The client's own result, which it reports at the end.
     returned: watch::Sender<Option<Result<(), String>>>,
@@ -37,31 +37,32 @@ pub struct Solve {
 
 /// All progress messages so far, for clients that connect later.
 #[derive(Default)]
-struct Told {
+struct ProgressHistory {
     all: Vec<Arc<StatusResponse>>,
     /// The number of bytes that each step has printed.
     printed: HashMap<String, usize>,
-    end: Option<End>,
+    end: Option<SolveCompletion>,
 }
 
 #[derive(Clone)]
-pub struct End {
+pub struct SolveCompletion {
     pub at: Moment,
     /// Why the build failed; `Cancelled` if its client disconnected.
     pub error: Option<Status>,
 }
 
-impl Told {
+impl ProgressHistory {
     /// Drops the output of a step beyond the limit, and reports that once.
     fn cut(&mut self, status: &mut StatusResponse) {
         status.logs.retain_mut(|log| {
             let printed = self.printed.entry(log.vertex.clone()).or_default();
-            if *printed > STEP_LOG {
+            if *printed > MAX_STEP_LOG_BYTES {
                 return false;
             }
             *printed += log.msg.len();
-            if *printed > STEP_LOG {
-                log.msg = format!("[output truncated: the limit per step is {} MiB]\n", STEP_LOG >> 20).into();
+            if *printed > MAX_STEP_LOG_BYTES {
+                log.msg =
+                    format!("[output truncated: the limit per step is {} MiB]\n", MAX_STEP_LOG_BYTES >> 20).into();
             }
             true
         });
@@ -69,7 +70,7 @@ impl Told {
 
     /// Truncates a long output.
     fn shorten(&mut self) {
-        let mut left = LOG_KEPT;
+        let mut left = MAX_FINISHED_LOG_BYTES;
         for status in &mut self.all {
             let size: usize = status.logs.iter().map(|log| log.msg.len()).sum();
             if size > left {
@@ -83,7 +84,7 @@ impl Told {
 }
 
 impl Solve {
-    pub fn tell(&self, mut status: StatusResponse) {
+    pub fn publish_status(&self, mut status: StatusResponse) {
         self.told.send_modify(|told| {
             told.cut(&mut status);
             if status != StatusResponse::default() {
@@ -93,12 +94,12 @@ impl Solve {
     }
 
     /// Returns the end of the build, if it has ended.
-    pub fn ended(&self) -> Option<End> {
+    pub fn ended(&self) -> Option<SolveCompletion> {
         self.told.borrow().end.clone()
     }
 
     /// Returns all progress messages so far.
-    pub fn told(&self) -> Vec<Arc<StatusResponse>> {
+    pub fn status_history(&self) -> Vec<Arc<StatusResponse>> {
         self.told.borrow().all.clone()
     }
 
@@ -132,12 +133,12 @@ impl Solve {
     }
 
     /// Records the result that the client reports.
-    pub fn give_back(&self, result: Result<(), String>) {
+    pub fn set_client_result(&self, result: Result<(), String>) {
         self.returned.send_replace(Some(result));
     }
 
     /// Waits for the result that the client reports.
-    pub async fn returned(&self) -> Result<(), String> {
+    pub async fn wait_for_client_result(&self) -> Result<(), String> {
         let mut returned = self.returned.subscribe();
         match returned.wait_for(Option::is_some).await {
             Ok(value) => value.clone().unwrap_or(Ok(())),
@@ -148,13 +149,13 @@ impl Solve {
 
 /// All builds. Clones share them.
 #[derive(Clone, Default)]
-pub struct Solves {
+pub struct SolveRegistry {
     solves: Arc<Mutex<HashMap<String, Arc<Solve>>>>,
     uploads: Arc<Mutex<HashMap<String, Arc<ReadyContext>>>>,
     news: Arc<tokio::sync::Notify>,
 }
 
-impl Solves {
+impl SolveRegistry {
     fn solves(&self) -> MutexGuard<'_, HashMap<String, Arc<Solve>>> {
         self.solves.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -186,7 +187,7 @@ impl Solves {
         self.news.notify_waiters();
         let (solves, build, context) = (self.clone(), build.to_owned(), Arc::downgrade(&context));
         tokio::spawn(async move {
-            tokio::time::sleep(UPLOADS_KEPT).await;
+            tokio::time::sleep(UPLOAD_TTL).await;
             let mut uploads = solves.uploads.lock().unwrap_or_else(PoisonError::into_inner);
             if uploads.get(&build).is_some_and(|there| std::ptr::eq(Arc::as_ptr(there), context.as_ptr())) {
                 uploads.remove(&build);
@@ -195,20 +196,20 @@ impl Solves {
     }
 
     /// Records the end of a build. The last ones are kept.
-    pub fn end(&self, solve: &Arc<Solve>, end: End) {
+    pub fn end(&self, solve: &Arc<Solve>, end: SolveCompletion) {
         let mut solves = self.solves();
         solve.told.send_modify(|told| told.end = Some(end));
         let mut ended: Vec<_> =
             solves.iter().filter_map(|(name, solve)| Some((solve.ended()?.at, name.clone()))).collect();
         ended.sort();
-        for (_, name) in ended.iter().rev().skip(KEPT) {
+        for (_, name) in ended.iter().rev().skip(MAX_FINISHED_BUILDS) {
             solves.remove(name);
         }
         // Clients of this build may still have to receive its last output, but nobody is reading that of earlier
         // builds.
         let earlier = solves.values().filter(|other| !Arc::ptr_eq(other, solve) && other.ended().is_some());
         for other in earlier.filter(|other| other.told.receiver_count() == 0) {
-            other.told.send_modify(Told::shorten);
+            other.told.send_modify(ProgressHistory::shorten);
         }
         drop(solves);
         self.news.notify_waiters();
@@ -231,12 +232,12 @@ impl Solves {
     }
 
     /// Returns the signal for builds that begin, end or are forgotten.
-    pub fn news(&self) -> Arc<tokio::sync::Notify> {
+    pub fn change_notifier(&self) -> Arc<tokio::sync::Notify> {
         Arc::clone(&self.news)
     }
 
     /// Waits for the context of a build; a large one takes a while to upload.
-    pub async fn uploaded(&self, build: &str) -> Arc<ReadyContext> {
+    pub async fn wait_for_upload(&self, build: &str) -> Arc<ReadyContext> {
         loop {
             let take = || self.uploads.lock().unwrap_or_else(PoisonError::into_inner).remove(build);
             if let Some(context) = self.wait(take).await {
@@ -256,6 +257,6 @@ impl Solves {
                 news.await;
             }
         };
-        tokio::time::timeout(PATIENCE, found).await.ok()
+        tokio::time::timeout(SOLVE_LOOKUP_TIMEOUT, found).await.ok()
     }
 }

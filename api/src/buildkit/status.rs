@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use hoist_build::{BuildEvent, StepId, Stream};
+use hoist_build::{BuildEvent, StepId, StepOutputStream};
 use hoist_proto::clock::Timestamp as Moment;
 use sha2::{Digest, Sha256};
 
@@ -10,7 +10,7 @@ use super::words::control::{StatusResponse, Timestamp, Vertex, VertexLog, Vertex
 
 /// The steps that were reported so far.
 #[derive(Debug)]
-pub struct Board {
+pub struct BuildStatusTracker {
     /// Part of every digest, so that steps of different builds differ.
     build: String,
     steps: HashMap<StepId, Vertex>,
@@ -20,12 +20,12 @@ pub struct Board {
 
 /// Work that is reported as a step but not part of the plan, such as fetching the context.
 #[derive(Debug)]
-pub struct Errand {
+pub struct AuxiliaryStep {
     vertex: Vertex,
     what: &'static str,
 }
 
-impl Board {
+impl BuildStatusTracker {
     pub fn new(build: &str) -> Self {
         Self { build: build.to_owned(), steps: HashMap::new(), first: None }
     }
@@ -35,13 +35,18 @@ impl Board {
         format!("sha256:{}", hoist_toolbox::hex(&hash))
     }
 
-    /// Begins an errand; `what` describes the bytes that are counted.
-    pub fn errand(&mut self, name: &str, what: &'static str, now: Moment) -> (Errand, StatusResponse) {
+    /// Begins an auxiliary step; `what` describes the bytes that are counted.
+    pub fn begin_auxiliary_step(
+        &mut self,
+        name: &str,
+        what: &'static str,
+        now: Moment,
+    ) -> (AuxiliaryStep, StatusResponse) {
         let digest = self.digest(name);
         self.first.get_or_insert_with(|| digest.clone());
         let vertex = Vertex { digest, name: name.to_owned(), started: stamp(now), ..Vertex::default() };
         let told = StatusResponse { vertexes: vec![vertex.clone()], ..StatusResponse::default() };
-        (Errand { vertex, what }, told)
+        (AuxiliaryStep { vertex, what }, told)
     }
 
     /// Translates an event.
@@ -70,7 +75,7 @@ impl Board {
                 told.logs.push(VertexLog {
                     vertex: self.digest(&step.to_string()),
                     timestamp: stamp(now),
-                    stream: if stream == Stream::Stdout { 1 } else { 2 },
+                    stream: if stream == StepOutputStream::Stdout { 1 } else { 2 },
                     msg: (line + "\n").into_bytes(),
                 });
                 return told;
@@ -134,9 +139,9 @@ impl Board {
     }
 }
 
-impl Errand {
+impl AuxiliaryStep {
     /// Reports the number of bytes so far.
-    pub fn counted(&self, bytes: u64, done: bool, now: Moment) -> StatusResponse {
+    pub fn report_bytes(&self, bytes: u64, done: bool, now: Moment) -> StatusResponse {
         let status = VertexStatus {
             id: self.what.to_owned(),
             vertex: self.vertex.digest.clone(),
@@ -150,7 +155,7 @@ impl Errand {
         StatusResponse { statuses: vec![status], ..StatusResponse::default() }
     }
 
-    /// Reports the end of the errand.
+    /// Reports the end of the step.
     pub fn end(mut self, error: Option<&str>, now: Moment) -> StatusResponse {
         self.vertex.completed = stamp(now);
         self.vertex.error = error.unwrap_or_default().to_owned();
@@ -173,9 +178,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_is_told_of_from_its_plan_to_its_end() {
+    fn step_is_reported_from_planned_to_completed() {
         let now = Moment::from_second(10).unwrap();
-        let mut board = Board::new("b");
+        let mut board = BuildStatusTracker::new("b");
         let step = StepId(1);
         let name = "[1/1] RUN true".to_owned();
         let info = StepInfo { id: step, name, stage: None, span: None, inputs: vec![StepId(0)] };
@@ -183,7 +188,7 @@ mod tests {
         assert!(planned.started.is_none() && planned.inputs.len() == 1 && planned.digest.len() == 71);
         let started = board.event(BuildEvent::Started { step }, now).vertexes.remove(0);
         assert_eq!((started.digest.clone(), started.started), (planned.digest.clone(), stamp(now)));
-        let line = board.event(BuildEvent::Output { step, stream: Stream::Stderr, line: "x".into() }, now);
+        let line = board.event(BuildEvent::Output { step, stream: StepOutputStream::Stderr, line: "x".into() }, now);
         assert_eq!((line.logs[0].stream, line.logs[0].msg.as_slice()), (2, b"x\n".as_slice()));
         let failed = board.event(BuildEvent::Failed { step, message: "no".into() }, now).vertexes.remove(0);
         assert_eq!((failed.error.as_str(), failed.completed), ("no", stamp(now)));

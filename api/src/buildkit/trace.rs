@@ -15,24 +15,24 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    attributes::{self, Files, Wish},
-    work::Work,
+    attributes::{self, BuildFileSources, RequestedBuild},
+    work::SessionBuild,
 };
 use crate::{
-    State,
-    build::{self, ReadyContext, Waiting},
+    ApiState,
+    build::{self, PendingBuildData, ReadyContext},
     docker::{build::params, images::reader},
     error::ApiError,
-    params::Params,
-    stream::alive::kept_alive,
+    params::QueryParams,
+    stream::alive::with_keepalive,
 };
 
 /// The value of `remote` for a context that is uploaded in another request.
-const UPLOAD: &str = "upload-request";
+const UPLOAD_REQUEST_REMOTE: &str = "upload-request";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Exporter {
+struct ExporterSpec {
     r#type: String,
     #[serde(default)]
     attrs: Option<BTreeMap<String, String>>,
@@ -42,9 +42,14 @@ struct Exporter {
 ///
 /// # Errors
 /// 400 for unsupported parameters; later errors are reported in the stream.
-pub async fn build(state: State, headers: &HeaderMap, query: &Params, body: Body) -> Result<Response, ApiError> {
+pub async fn build(
+    state: ApiState,
+    headers: &HeaderMap,
+    query: &QueryParams,
+    body: Body,
+) -> Result<Response, ApiError> {
     let name = query.text("buildid").unwrap_or_default().to_owned();
-    if let Some(build) = name.strip_prefix(UPLOAD).and_then(|rest| rest.strip_prefix(':')) {
+    if let Some(build) = name.strip_prefix(UPLOAD_REQUEST_REMOTE).and_then(|rest| rest.strip_prefix(':')) {
         let dir = build::unpack_context(&state.builds, reader(body)).await?;
         state.builds.solves.upload(build, Arc::new(ReadyContext::Unpacked(dir)));
         return Ok(StatusCode::OK.into_response());
@@ -61,16 +66,16 @@ pub async fn build(state: State, headers: &HeaderMap, query: &Params, body: Body
         }
     })?;
     let quiet = query.flag("q");
-    let uploads = query.text("remote") == Some(UPLOAD);
+    let uploads = query.text("remote") == Some(UPLOAD_REQUEST_REMOTE);
     let lines = async_stream::stream! {
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
         let builds = state.builds.clone();
-        let work = Work { state, id: name.clone(), session, tell: Arc::new(move |status| drop(tell.send(status))) };
+        let work = SessionBuild { state, id: name.clone(), session, tell: Arc::new(move |status| drop(tell.send(status))) };
         let building = async move {
             let mut wish = wish;
             if uploads {
-                let context = builds.solves.uploaded(&name).await;
-                wish.order.context = Some(builds.wait(Waiting::Ready(context)));
+                let context = builds.solves.wait_for_upload(&name).await;
+                wish.order.context = Some(builds.store_pending(PendingBuildData::Ready(context)));
             }
             work.build(wish).await
         };
@@ -97,22 +102,22 @@ pub async fn build(state: State, headers: &HeaderMap, query: &Params, body: Body
             Err(message) => yield line(&json!({ "errorDetail": { "message": message }, "error": message })),
         }
     };
-    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(kept_alive(lines))).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(with_keepalive(lines))).into_response())
 }
 
-fn wish(headers: &HeaderMap, query: &Params) -> Result<Wish, ApiError> {
+fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiError> {
     let mut order = params::order(query, headers)?;
     order.outputs.clear();
-    let mut files = Files::default();
+    let mut files = BuildFileSources::default();
     if let Some(name) = query.text("dockerfile").filter(|name| !name.is_empty()) {
         files.filename = name.to_owned();
     }
     files.remote = query
         .text("remote")
-        .filter(|remote| !remote.is_empty() && *remote != "client-session" && *remote != UPLOAD)
+        .filter(|remote| !remote.is_empty() && *remote != "client-session" && *remote != UPLOAD_REQUEST_REMOTE)
         .map(str::to_owned);
-    let mut wish = Wish { order, files, numbers: Vec::new() };
-    let exporters: Option<Vec<Exporter>> = match query.text("outputs").filter(|text| !text.is_empty()) {
+    let mut wish = RequestedBuild { order, files, numbers: Vec::new() };
+    let exporters: Option<Vec<ExporterSpec>> = match query.text("outputs").filter(|text| !text.is_empty()) {
         Some(text) => {
             json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of outputs: {error}")))?
         }

@@ -4,48 +4,51 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hoist_build::{
-    BuildResult, CacheLocation, Logins,
-    dockerfile::{Dockerfile, Kind, MountKind, Origin, Plan, Source, describe::Description, ignore_file_names},
+    BuildResult, CacheLocation, RegistryLogins,
+    dockerfile::{
+        CopySource, Dockerfile, InstructionKind, MountKind, StageOrigin, StagePlan, describe::DockerfileDescription,
+        ignore_file_names,
+    },
 };
 use hoist_toolbox::text_file;
 
 use super::{
-    attributes::{Files, Wish},
+    attributes::{BuildFileSources, RequestedBuild},
     content,
-    offers::{self, ClientLogins, Needs},
-    receive::{self, Part},
+    offers::{self, ClientLogins, SessionRequirements},
+    receive::{self, DirectorySelection},
     send,
-    session::Session,
-    status::{Board, Errand},
+    session::BuildkitSession,
+    status::{AuxiliaryStep, BuildStatusTracker},
     words::control::StatusResponse,
 };
 use crate::{
-    State,
-    build::{self, ReadyContext, Run, Waiting},
-    dto::build::{BuildOrder, ContextRef, OutputOrder},
+    ApiState,
+    build::{self, PendingBuildData, ReadyContext, RunningBuild},
+    dto::build::{BuildRequestBody, ContextRef, RequestedOutput},
     error::ApiError,
-    hoist::build::{NOT_ALLOWED, called, checks},
+    hoist::build::{BUILD_CHECKS_FAILED_MESSAGE, called, checks},
 };
 
 /// Receives the progress of a build.
-pub type Tell = Arc<dyn Fn(StatusResponse) + Send + Sync>;
+pub type StatusCallback = Arc<dyn Fn(StatusResponse) + Send + Sync>;
 
 /// A build, with the client's session.
-pub struct Work {
-    pub state: State,
+pub struct SessionBuild {
+    pub state: ApiState,
     /// Distinguishes this build's steps from those of others.
     pub id: String,
-    /// None if the order is complete, or the daemon fetches the missing files.
-    pub session: Option<Arc<Session>>,
-    pub tell: Tell,
+    /// `None` if the request is self-contained, or the daemon fetches the missing files.
+    pub session: Option<Arc<BuildkitSession>>,
+    pub tell: StatusCallback,
 }
 
-impl Work {
+impl SessionBuild {
     /// Runs the build. Dropping the future cancels it.
     ///
     /// # Errors
     /// A message for the user.
-    pub async fn build(&self, wish: Wish) -> Result<BuildResult, String> {
+    pub async fn build(&self, wish: RequestedBuild) -> Result<BuildResult, String> {
         let gone = async {
             match &self.session {
                 Some(session) => session.gone.cancelled().await,
@@ -58,24 +61,24 @@ impl Work {
         }
     }
 
-    /// Answers the client's question about the Dockerfile.
+    /// Answers the client's subrequest about the Dockerfile.
     ///
     /// # Errors
     /// A message for the user.
-    pub async fn describe(&self, wish: Wish) -> Result<Description, String> {
-        let mut board = Board::new(&self.id);
-        let Wish { mut order, files, .. } = wish;
-        let mut sent = Sent { state: &self.state, ids: Vec::new() };
+    pub async fn describe(&self, wish: RequestedBuild) -> Result<DockerfileDescription, String> {
+        let mut board = BuildStatusTracker::new(&self.id);
+        let RequestedBuild { mut order, files, .. } = wish;
+        let mut sent = PendingContextsGuard { state: &self.state, ids: Vec::new() };
         self.definition(&mut board, &mut order, &files, &mut sent).await.map_err(|error| error.message)?;
         let (warnings, _) = checks(&self.state, &order).await.map_err(|failure| failure.message)?;
         called(&order, &warnings).map_err(|failure| failure.message)
     }
 
-    async fn all(&self, wish: Wish) -> Result<BuildResult, String> {
-        let mut board = Board::new(&self.id);
-        let Wish { mut order, files, numbers } = wish;
+    async fn all(&self, wish: RequestedBuild) -> Result<BuildResult, String> {
+        let mut board = BuildStatusTracker::new(&self.id);
+        let RequestedBuild { mut order, files, numbers } = wish;
         let builds = &self.state.builds;
-        let mut sent = Sent { state: &self.state, ids: Vec::new() };
+        let mut sent = PendingContextsGuard { state: &self.state, ids: Vec::new() };
         // Their names must be known from the beginning; their content comes later.
         for (name, _) in files.named.iter().chain(&files.fetched) {
             order.contexts.insert(name.clone(), ContextRef::Sent(String::new()));
@@ -88,7 +91,7 @@ impl Work {
             (self.tell)(board.event(event, self.state.now()));
         }
         if fail && !warnings.is_empty() {
-            return Err(NOT_ALLOWED.to_owned());
+            return Err(BUILD_CHECKS_FAILED_MESSAGE.to_owned());
         }
         let (file, plans) = build::plans(&order).map_err(|error| error.to_string())?;
         let agents = self.inputs(&mut board, &mut order, &files, (&file, &plans), &mut sent).await;
@@ -106,16 +109,16 @@ impl Work {
             })
             .collect();
         let mut ordered = build::request(builds, order).map_err(|error| error.message)?;
-        if let Some(session) = self.session.as_ref().filter(|session| session.offers(offers::CREDENTIALS)) {
-            ordered.request.logins = Logins::new(ClientLogins(Arc::clone(session)));
+        if let Some(session) = self.session.as_ref().filter(|session| session.offers(offers::CREDENTIALS_METHOD)) {
+            ordered.request.logins = RegistryLogins::new(ClientLogins(Arc::clone(session)));
         }
-        // From here on, the order keeps the contexts.
+        // From here on, the prepared build keeps the contexts alive.
         drop(sent);
         if let Some(context) = &mut ordered.request.context {
             context.ignore = ignore;
         }
         let (results, scratch) = (ordered.results.clone(), Arc::clone(&ordered.scratch));
-        let mut run = Run::start(&self.state, builds, ordered);
+        let mut run = RunningBuild::start(&self.state, builds, ordered);
         while let Some(event) = run.next().await {
             (self.tell)(board.event(event, self.state.now()));
         }
@@ -124,9 +127,9 @@ impl Work {
         for (index, (output, path)) in outputs.iter().zip(&results).enumerate() {
             let (Some(path), Some(session)) = (path, &self.session) else { continue };
             let number = numbers.get(index).copied().unwrap_or(0);
-            let local = *output == OutputOrder::Local;
+            let local = *output == RequestedOutput::Local;
             let name = if local { "exporting to client directory" } else { "sending tarball" };
-            self.errand(&mut board, name, "copying files", async |_| match local {
+            self.run_auxiliary_step(&mut board, name, "copying files", async |_| match local {
                 true => send::directory(session, number, path.clone()).await,
                 false => send::file(session, number, path.clone()).await,
             })
@@ -136,9 +139,10 @@ impl Work {
         // Local caches were written after the outputs.
         for (to, layout) in caches.iter().zip(results.iter().skip(outputs.len()).flatten()) {
             let session = self.session().map_err(|error| error.message)?;
-            let send = async |_: &Errand| content::send(session, to, layout).await.map_err(ApiError::bad_request);
+            let send =
+                async |_: &AuxiliaryStep| content::send(session, to, layout).await.map_err(ApiError::bad_request);
             let name = "exporting cache to client directory";
-            let manifest = self.errand(&mut board, name, "copying cache", send).await;
+            let manifest = self.run_auxiliary_step(&mut board, name, "copying cache", send).await;
             let manifest = manifest.map_err(|error| format!("cannot write the cache {to}: {}", error.message))?;
             result.metadata.insert("cache.manifest".to_owned(), manifest);
         }
@@ -147,14 +151,14 @@ impl Work {
     }
 
     /// Does work that the client sees as a step.
-    async fn errand<T>(
+    async fn run_auxiliary_step<T>(
         &self,
-        board: &mut Board,
+        board: &mut BuildStatusTracker,
         name: &str,
         what: &'static str,
-        work: impl AsyncFnOnce(&Errand) -> Result<T, ApiError>,
+        work: impl AsyncFnOnce(&AuxiliaryStep) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
-        let (errand, told) = board.errand(name, what, self.state.now());
+        let (errand, told) = board.begin_auxiliary_step(name, what, self.state.now());
         (self.tell)(told);
         let done = work(&errand).await;
         let error = done.as_ref().err().map(|error| error.message.as_str());
@@ -162,12 +166,12 @@ impl Work {
         done
     }
 
-    fn session(&self) -> Result<&Arc<Session>, ApiError> {
+    fn session(&self) -> Result<&Arc<BuildkitSession>, ApiError> {
         self.session.as_ref().ok_or_else(|| ApiError::bad_request("the build has no session to take its files from"))
     }
 
     /// Returns the session that provides a directory of the client.
-    async fn session_of(&self, files: &Files, dir: &str) -> Result<Arc<Session>, ApiError> {
+    async fn session_of(&self, files: &BuildFileSources, dir: &str) -> Result<Arc<BuildkitSession>, ApiError> {
         match files.sessions.get(dir) {
             Some(id) => self.state.builds.sessions.find(id).await,
             None => self.session().cloned(),
@@ -177,10 +181,10 @@ impl Work {
     /// Loads the Dockerfile and `.dockerignore`.
     async fn definition(
         &self,
-        board: &mut Board,
-        order: &mut BuildOrder,
-        files: &Files,
-        sent: &mut Sent<'_>,
+        board: &mut BuildStatusTracker,
+        order: &mut BuildRequestBody,
+        files: &BuildFileSources,
+        sent: &mut PendingContextsGuard<'_>,
     ) -> Result<(), ApiError> {
         let name = files.filename.clone();
         order.dockerfile_name = name.rsplit('/').next().unwrap_or("Dockerfile").to_owned();
@@ -193,11 +197,11 @@ impl Work {
         if let Some(url) = &files.remote {
             let keep = order.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").is_some_and(|value| value == "1");
             let label = format!("[internal] load remote build context {url}");
-            let fetch = async |_: &Errand| match url.strip_prefix(receive::UPLOADS) {
+            let fetch = async |_: &AuxiliaryStep| match url.strip_prefix(receive::SESSION_UPLOAD_URL_PREFIX) {
                 Some(path) => receive::archive(self.session()?, path, &self.state.builds).await,
                 None => build::fetch_context(&self.state, url, keep).await,
             };
-            let dir = self.errand(board, &label, "fetching", fetch).await?;
+            let dir = self.run_auxiliary_step(board, &label, "fetching", fetch).await?;
             let context = Arc::new(ReadyContext::Unpacked(dir));
             from_context(&context, &name, order)?;
             order.context = Some(sent.add(context));
@@ -207,11 +211,11 @@ impl Work {
         let label = format!("[internal] load build definition from {}", order.dockerfile_name);
         let [beside, general] = ignore_file_names(&name);
         let mut texts = self
-            .errand(board, &label, "transferring dockerfile:", async |errand| {
+            .run_auxiliary_step(board, &label, "transferring dockerfile:", async |errand| {
                 let wanted = [name.clone(), name.to_lowercase(), beside.clone()];
-                let texts = receive::texts(session, &files.dockerfile, &wanted).await?;
+                let texts = receive::fetch_small_files(session, &files.dockerfile, &wanted).await?;
                 let bytes = texts.values().map(|text| text.len() as u64).sum();
-                (self.tell)(errand.counted(bytes, true, self.state.now()));
+                (self.tell)(errand.report_bytes(bytes, true, self.state.now()));
                 match texts.contains_key(&name) || (name == "Dockerfile" && texts.contains_key("dockerfile")) {
                     true => Ok(texts),
                     false => {
@@ -227,12 +231,18 @@ impl Work {
             Some(found) => text(&beside, &found)?,
             None => {
                 let session = &self.session_of(files, &files.context).await?;
-                self.errand(board, "[internal] load .dockerignore", "transferring context:", async |errand| {
-                    let texts = receive::texts(session, &files.context, std::slice::from_ref(&general)).await?;
-                    let bytes = texts.values().map(|text| text.len() as u64).sum();
-                    (self.tell)(errand.counted(bytes, true, self.state.now()));
-                    texts.get(&general).map_or_else(|| Ok(String::new()), |found| text(&general, found))
-                })
+                self.run_auxiliary_step(
+                    board,
+                    "[internal] load .dockerignore",
+                    "transferring context:",
+                    async |errand| {
+                        let texts =
+                            receive::fetch_small_files(session, &files.context, std::slice::from_ref(&general)).await?;
+                        let bytes = texts.values().map(|text| text.len() as u64).sum();
+                        (self.tell)(errand.report_bytes(bytes, true, self.state.now()));
+                        texts.get(&general).map_or_else(|| Ok(String::new()), |found| text(&general, found))
+                    },
+                )
                 .await?
             }
         };
@@ -242,33 +252,34 @@ impl Work {
     /// Loads everything else that the client has and the build needs.
     async fn inputs(
         &self,
-        board: &mut Board,
-        order: &mut BuildOrder,
-        files: &Files,
-        (file, plans): (&Dockerfile, &[Plan]),
-        sent: &mut Sent<'_>,
+        board: &mut BuildStatusTracker,
+        order: &mut BuildRequestBody,
+        files: &BuildFileSources,
+        (file, plans): (&Dockerfile, &[StagePlan]),
+        sent: &mut PendingContextsGuard<'_>,
     ) -> Result<Option<impl Sized + use<>>, ApiError> {
         let Some(session) = &self.session else { return Ok(None) };
         if order.context.is_none()
             && (plans.iter().any(|plan| uses_context(file, plan)) || self.may_be_triggered(plans).await)
         {
-            let part = Part { name: &files.context, excluded: patterns(&order.ignore), only: Vec::new() };
+            let part = DirectorySelection { name: &files.context, excluded: patterns(&order.ignore), only: Vec::new() };
             let session = self.session_of(files, &files.context).await?;
             let context = self.directory(board, &session, "[internal] load build context", &part).await?;
             order.context = Some(sent.add(context));
         }
         for (name, dir) in &files.named {
             let session = &self.session_of(files, dir).await?;
-            let ignored = receive::texts(session, dir, &[".dockerignore".to_owned()]).await?;
+            let ignored = receive::fetch_small_files(session, dir, &[".dockerignore".to_owned()]).await?;
             let ignored =
                 ignored.get(".dockerignore").map_or(Ok(String::new()), |found| text(".dockerignore", found))?;
-            let part = Part { name: dir, excluded: patterns(&ignored), only: Vec::new() };
+            let part = DirectorySelection { name: dir, excluded: patterns(&ignored), only: Vec::new() };
             let context = self.directory(board, session, &format!("[context {name}] load from client"), &part).await?;
             order.contexts.insert(name.clone(), ContextRef::Sent(sent.add(context)));
         }
         for (name, url) in &files.fetched {
-            let fetch = async |_: &Errand| build::fetch_context(&self.state, url, false).await;
-            let dir = self.errand(board, &format!("[context {name}] load {url}"), "fetching", fetch).await?;
+            let fetch = async |_: &AuxiliaryStep| build::fetch_context(&self.state, url, false).await;
+            let dir =
+                self.run_auxiliary_step(board, &format!("[context {name}] load {url}"), "fetching", fetch).await?;
             let context = sent.add(Arc::new(ReadyContext::Unpacked(dir)));
             order.contexts.insert(name.clone(), ContextRef::Sent(context));
         }
@@ -280,7 +291,7 @@ impl Work {
             });
         }
         order.cache_from = caches;
-        let needs = Needs::of(file, plans);
+        let needs = SessionRequirements::for_plans(file, plans);
         order.secrets = offers::secrets(session, &needs.secrets).await?;
         let scratch = self.state.builds.scratch()?;
         let (sockets, agents) = offers::agents(session, &needs.agents, scratch.path()).await?;
@@ -291,10 +302,10 @@ impl Work {
     /// Fetches a cache from a directory of the client. If it cannot be used, warns the client and returns `None`.
     async fn local_cache(
         &self,
-        board: &mut Board,
-        session: &Session,
+        board: &mut BuildStatusTracker,
+        session: &BuildkitSession,
         mut location: CacheLocation,
-        sent: &mut Sent<'_>,
+        sent: &mut PendingContextsGuard<'_>,
     ) -> Result<Option<CacheLocation>, ApiError> {
         let from = location.options.get("src").cloned().unwrap_or_default();
         // The client has already looked up the tag in the directory's index.
@@ -302,8 +313,8 @@ impl Work {
         let digest = location.options.remove("digest").unwrap_or_default();
         let dir = self.state.builds.scratch()?;
         let label = format!("importing cache from client directory {from}");
-        let fetch = async |_: &Errand| Ok(content::fetch(session, &from, &digest, dir.path()).await);
-        if let Err(why) = self.errand(board, &label, "fetching cache", fetch).await? {
+        let fetch = async |_: &AuxiliaryStep| Ok(content::fetch(session, &from, &digest, dir.path()).await);
+        if let Err(why) = self.run_auxiliary_step(board, &label, "fetching cache", fetch).await? {
             let message = format!("the cache {from} is not used: {why}");
             (self.tell)(board.event(hoist_build::BuildEvent::Warning { message, span: None }, self.state.now()));
             return Ok(None);
@@ -314,10 +325,10 @@ impl Work {
     }
 
     /// Returns whether a base image may have triggers (`ONBUILD`), which may copy anything.
-    async fn may_be_triggered(&self, plans: &[Plan]) -> bool {
+    async fn may_be_triggered(&self, plans: &[StagePlan]) -> bool {
         for plan in plans {
             for index in &plan.order {
-                if let Origin::Image { reference, .. } = &plan.stages[*index].base {
+                if let StageOrigin::Image { reference, .. } = &plan.stages[*index].base {
                     match self.state.engine.images().get(reference).await {
                         Ok(image) if image.config.config.on_build.is_empty() => {}
                         _ => return true,
@@ -330,24 +341,24 @@ impl Work {
 
     async fn directory(
         &self,
-        board: &mut Board,
-        session: &Session,
+        board: &mut BuildStatusTracker,
+        session: &BuildkitSession,
         label: &str,
-        part: &Part<'_>,
+        part: &DirectorySelection<'_>,
     ) -> Result<Arc<ReadyContext>, ApiError> {
         let lease = self
-            .errand(board, label, "transferring context:", async |errand| {
+            .run_auxiliary_step(board, label, "transferring context:", async |errand| {
                 let (mut total, mut told) = (0, 0);
                 let count = |bytes: u64| {
                     total += bytes;
-                    // After every MiB, which is as often as anyone can read.
+                    // Report once per MiB; more often would be unreadable.
                     if total - told > 1 << 20 {
                         told = total;
-                        (self.tell)(errand.counted(total, false, self.state.now()));
+                        (self.tell)(errand.report_bytes(total, false, self.state.now()));
                     }
                 };
                 let lease = receive::directory(session, part, &self.state.builds.contexts, count).await?;
-                (self.tell)(errand.counted(total, true, self.state.now()));
+                (self.tell)(errand.report_bytes(total, true, self.state.now()));
                 Ok(lease)
             })
             .await?;
@@ -355,21 +366,21 @@ impl Work {
     }
 }
 
-/// Contexts that wait for the order. They are removed when this is dropped.
-struct Sent<'s> {
-    state: &'s State,
+/// Contexts stored until the build request takes them over. They are removed when this is dropped.
+struct PendingContextsGuard<'s> {
+    state: &'s ApiState,
     ids: Vec<String>,
 }
 
-impl Sent<'_> {
+impl PendingContextsGuard<'_> {
     fn add(&mut self, context: Arc<ReadyContext>) -> String {
-        let id = self.state.builds.wait(Waiting::Ready(context));
+        let id = self.state.builds.store_pending(PendingBuildData::Ready(context));
         self.ids.push(id.clone());
         id
     }
 }
 
-impl Drop for Sent<'_> {
+impl Drop for PendingContextsGuard<'_> {
     fn drop(&mut self) {
         for id in &self.ids {
             drop(self.state.builds.take(id));
@@ -377,9 +388,10 @@ impl Drop for Sent<'_> {
     }
 }
 
-fn from_context(context: &ReadyContext, name: &str, order: &mut BuildOrder) -> Result<(), ApiError> {
-    order.dockerfile = build::read_in(context.path(), name)?;
-    let ignore = ignore_file_names(name).into_iter().find_map(|file| build::read_in(context.path(), &file).ok());
+fn from_context(context: &ReadyContext, name: &str, order: &mut BuildRequestBody) -> Result<(), ApiError> {
+    order.dockerfile = build::read_context_file(context.path(), name)?;
+    let ignore =
+        ignore_file_names(name).into_iter().find_map(|file| build::read_context_file(context.path(), &file).ok());
     order.ignore = ignore.unwrap_or_default();
     Ok(())
 }
@@ -389,13 +401,15 @@ fn text(name: &str, bytes: &Bytes) -> Result<String, ApiError> {
 }
 
 /// Returns whether a stage that is built reads the main context.
-fn uses_context(file: &Dockerfile, plan: &Plan) -> bool {
-    let reads = |sources: &[Source]| sources.iter().any(|source| matches!(source, Source::Path(_)));
+fn uses_context(file: &Dockerfile, plan: &StagePlan) -> bool {
+    let reads = |sources: &[CopySource]| sources.iter().any(|source| matches!(source, CopySource::Path(_)));
     plan.order.iter().flat_map(|index| &file.instructions[plan.stages[*index].body.clone()]).any(|instruction| {
         match &instruction.kind {
-            Kind::Copy(copy) => copy.from.is_none() && reads(&copy.transfer.sources),
-            Kind::Add(add) => reads(&add.transfer.sources),
-            Kind::Run(run) => run.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind { from: None, .. })),
+            InstructionKind::Copy(copy) => copy.from.is_none() && reads(&copy.transfer.sources),
+            InstructionKind::Add(add) => reads(&add.transfer.sources),
+            InstructionKind::Run(run) => {
+                run.mounts.iter().any(|mount| matches!(mount.kind, MountKind::Bind { from: None, .. }))
+            }
             _ => false,
         }
     })
@@ -424,7 +438,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_as_the_client_wants_them() {
+    fn dockerignore_is_converted_to_client_patterns() {
         assert_eq!(patterns("# no\n\n /a/b/ \n!./c\n**/*.o\n"), ["a/b", "!c", "**/*.o"]);
     }
 }

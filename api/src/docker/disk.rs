@@ -3,32 +3,36 @@
 use std::collections::BTreeSet;
 
 use axum::{Json, extract::State as With};
-use hoist_engine::{Container, ListOptions};
-use hoist_image::{ImageSummary, ListFilter};
+use hoist_engine::{Container, ContainerListOptions};
+use hoist_image::{ImageListFilter, ImageSummary};
 use hoist_proto::clock::Timestamp;
 
 use super::{containers::list::sized_summary, images, volumes};
 use crate::{
-    State,
+    ApiState,
     dto::{
-        container::Summary as ContainerSummary,
-        image::Summary as ImageLine,
-        system::{BuildCache, DiskUsage, Usage},
+        container::ContainerListEntry as ContainerSummary,
+        image::ImageListEntry as ImageLine,
+        system::{BuildCache, DiskUsage, ObjectDiskUsage},
         volume::{UsageData, Volume},
     },
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     translate::time::nanoseconds,
     version::ApiVersion,
 };
 
-pub async fn usage(With(state): With<State>, version: ApiVersion, params: Params) -> Result<Json<DiskUsage>, ApiError> {
+pub async fn usage(
+    With(state): With<ApiState>,
+    version: ApiVersion,
+    params: QueryParams,
+) -> Result<Json<DiskUsage>, ApiError> {
     let kinds: BTreeSet<&str> = params.all("type").collect();
     if let Some(bad) = kinds.iter().find(|kind| !matches!(**kind, "container" | "image" | "volume" | "build-cache")) {
         return Err(ApiError::bad_request(format!("unknown object type: {bad}")));
     }
     let wanted = |kind: &str| kinds.is_empty() || kinds.contains(kind);
-    let containers = state.engine.list(ListOptions { all: true, ..ListOptions::default() }).await?;
+    let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
     let mut answer = DiskUsage::default();
     // Version 1.52 returns both forms, unless the request asks for the details of the newer one.
     let verbose = params.flag("verbose");
@@ -41,28 +45,28 @@ pub async fn usage(With(state): With<State>, version: ApiVersion, params: Params
         if old {
             answer.images = Some(lines.clone());
         }
-        answer.image_usage = new.then(|| Usage { items: verbose.then_some(lines), ..sum });
+        answer.image_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
     }
     if wanted("container") {
         let (lines, sum) = containers_usage(&state, &containers, version).await?;
         if old {
             answer.containers = Some(lines.clone());
         }
-        answer.container_usage = new.then(|| Usage { items: verbose.then_some(lines), ..sum });
+        answer.container_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
     }
     if wanted("volume") {
         let (lines, sum) = volumes_usage(&state).await?;
         if old {
             answer.volumes = Some(lines.clone());
         }
-        answer.volume_usage = new.then(|| Usage { items: verbose.then_some(lines), ..sum });
+        answer.volume_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
     }
     if wanted("build-cache") {
         let (lines, sum) = build_cache_usage(&state).await?;
         if old {
             answer.build_cache = Some(lines.clone());
         }
-        answer.build_cache_usage = new.then(|| Usage { items: verbose.then_some(lines), ..sum });
+        answer.build_cache_usage = new.then(|| ObjectDiskUsage { items: verbose.then_some(lines), ..sum });
     }
     Ok(Json(answer))
 }
@@ -72,15 +76,15 @@ fn signed(number: u64) -> i64 {
 }
 
 async fn images(
-    state: &State,
+    state: &ApiState,
     containers: &[Container],
     version: ApiVersion,
-) -> Result<(Vec<ImageLine>, Usage<ImageLine>), ApiError> {
-    let list = state.engine.images().list(&ListFilter::default()).await?;
+) -> Result<(Vec<ImageLine>, ObjectDiskUsage<ImageLine>), ApiError> {
+    let list = state.engine.images().list(&ImageListFilter::default()).await?;
     let users = |image: &ImageSummary| {
         signed(containers.iter().filter(|one| one.image_id == image.id.to_string()).count() as u64)
     };
-    let mut sum = Usage { total_count: signed(list.len() as u64), ..Usage::default() };
+    let mut sum = ObjectDiskUsage { total_count: signed(list.len() as u64), ..ObjectDiskUsage::default() };
     let mut lines = Vec::new();
     let mut shared = 0;
     for image in &list {
@@ -103,11 +107,11 @@ async fn images(
 }
 
 async fn containers_usage(
-    state: &State,
+    state: &ApiState,
     containers: &[Container],
     version: ApiVersion,
-) -> Result<(Vec<ContainerSummary>, Usage<ContainerSummary>), ApiError> {
-    let mut sum = Usage { total_count: signed(containers.len() as u64), ..Usage::default() };
+) -> Result<(Vec<ContainerSummary>, ObjectDiskUsage<ContainerSummary>), ApiError> {
+    let mut sum = ObjectDiskUsage { total_count: signed(containers.len() as u64), ..ObjectDiskUsage::default() };
     let mut lines = Vec::new();
     for container in containers {
         let line = sized_summary(state, container, version).await;
@@ -123,9 +127,9 @@ async fn containers_usage(
     Ok((lines, sum))
 }
 
-async fn build_cache_usage(state: &State) -> Result<(Vec<BuildCache>, Usage<BuildCache>), ApiError> {
+async fn build_cache_usage(state: &ApiState) -> Result<(Vec<BuildCache>, ObjectDiskUsage<BuildCache>), ApiError> {
     let entries = state.builds.door.cache().await?;
-    let mut sum = Usage { total_count: signed(entries.len() as u64), ..Usage::default() };
+    let mut sum = ObjectDiskUsage { total_count: signed(entries.len() as u64), ..ObjectDiskUsage::default() };
     let moment = |seconds| nanoseconds(Timestamp::from_second(seconds).unwrap_or_default());
     let mut lines = Vec::new();
     for entry in entries {
@@ -154,7 +158,7 @@ async fn build_cache_usage(state: &State) -> Result<(Vec<BuildCache>, Usage<Buil
     Ok((lines, sum))
 }
 
-async fn volumes_usage(state: &State) -> Result<(Vec<Volume>, Usage<Volume>), ApiError> {
+async fn volumes_usage(state: &ApiState) -> Result<(Vec<Volume>, ObjectDiskUsage<Volume>), ApiError> {
     let sized = volumes::with_volumes(state, |volumes| {
         let sized = |volume: hoist_volume::Volume| {
             let size = volumes.size(&volume.name).map_or(-1, signed);
@@ -163,7 +167,7 @@ async fn volumes_usage(state: &State) -> Result<(Vec<Volume>, Usage<Volume>), Ap
         Ok(volumes.list().into_iter().map(sized).collect::<Vec<_>>())
     })
     .await?;
-    let mut sum = Usage { total_count: signed(sized.len() as u64), ..Usage::default() };
+    let mut sum = ObjectDiskUsage { total_count: signed(sized.len() as u64), ..ObjectDiskUsage::default() };
     let mut lines = Vec::new();
     for (volume, size) in sized {
         sum.total_size += size.max(0);

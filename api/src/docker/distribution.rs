@@ -8,15 +8,16 @@ use axum::{
 use hoist_image::Reference;
 
 use super::auth;
-use crate::{State, dto::image::Distribution, error::ApiError};
+use crate::{ApiState, dto::image::DistributionInspect, error::ApiError};
 
 pub async fn inspect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(path): Path<String>,
     headers: HeaderMap,
-) -> Result<Json<Distribution>, ApiError> {
+) -> Result<Json<DistributionInspect>, ApiError> {
     let name = path.strip_suffix("/json").ok_or_else(|| ApiError::not_found("page not found"))?;
     let reference = Reference::parse(name)?;
-    let (descriptor, platforms) = state.engine.images().remote(&reference, auth::from_headers(&headers)?).await?;
-    Ok(Json(Distribution { descriptor, platforms }))
+    let (descriptor, platforms) =
+        state.engine.images().inspect_remote(&reference, auth::from_headers(&headers)?).await?;
+    Ok(Json(DistributionInspect { descriptor, platforms }))
 }

@@ -14,14 +14,14 @@ use hoist_engine::Event;
 use hoist_proto::clock::Timestamp;
 
 use crate::{
-    State,
+    ApiState,
     dto::system as dto,
     error::ApiError,
-    params::{Filters, Params, moment},
+    params::{QueryFilters, QueryParams, parse_timestamp},
     version::ApiVersion,
 };
 
-const FILTERS: [&str; 16] = [
+const EVENT_FILTERS: [&str; 16] = [
     "config",
     "container",
     "daemon",
@@ -41,34 +41,34 @@ const FILTERS: [&str; 16] = [
 ];
 
 pub async fn events(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
     headers: HeaderMap,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
-    let span = Span::read(&params, state.now())?;
-    let filters = params.filters()?.only(&FILTERS)?;
-    let form = Form::negotiate(&headers, version);
+    let span = EventTimeRange::read(&params, state.now())?;
+    let filters = params.filters()?.only(&EVENT_FILTERS)?;
+    let form = EventStreamFormat::negotiate(&headers, version);
     let lines = lines(&state, span, filters, form, version);
     Ok(([(header::CONTENT_TYPE, form.content_type())], Body::from_stream(lines)).into_response())
 }
 
 /// The requested period; without an end, events are sent until the client disconnects.
 #[derive(Debug, Clone, Copy)]
-pub struct Span {
+pub struct EventTimeRange {
     since: Option<Timestamp>,
     until: Option<Timestamp>,
     now: Timestamp,
 }
 
-impl Span {
+impl EventTimeRange {
     /// Reads `since` and `until` from a request.
     ///
     /// # Errors
     /// 400 if a time is invalid, or the end is before the beginning.
-    pub fn read(params: &Params, now: Timestamp) -> Result<Self, ApiError> {
+    pub fn read(params: &QueryParams, now: Timestamp) -> Result<Self, ApiError> {
         // Unlike for logs, zero is a valid time: the epoch.
-        let at = |name: &str| params.text(name).map(|text| moment(text, name, now)).transpose();
+        let at = |name: &str| params.text(name).map(|text| parse_timestamp(text, name, now)).transpose();
         let (since, until) = (at("since")?, at("until")?);
         if let (Some(since), Some(until)) = (since, until)
             && since > until
@@ -81,10 +81,10 @@ impl Span {
 
 /// Returns this node's events, one line each.
 pub fn lines(
-    state: &State,
-    Span { since, until, now }: Span,
-    filters: Filters,
-    form: Form,
+    state: &ApiState,
+    EventTimeRange { since, until, now }: EventTimeRange,
+    filters: QueryFilters,
+    form: EventStreamFormat,
     version: ApiVersion,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send + use<> {
     let past_only = until.is_some_and(|until| until <= now);
@@ -122,14 +122,14 @@ pub fn lines(
 
 /// The format of the lines.
 #[derive(Debug, Clone, Copy)]
-pub enum Form {
+pub enum EventStreamFormat {
     Json,
     Lines(&'static str),
     /// RFC 7464.
     Sequence,
 }
 
-impl Form {
+impl EventStreamFormat {
     fn negotiate(headers: &HeaderMap, version: ApiVersion) -> Self {
         let accept = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let accepts = |kind: &str| accept.split(',').any(|part| part.split(';').next().unwrap_or("").trim() == kind);
@@ -164,15 +164,15 @@ impl Form {
     }
 }
 
-fn message(event: &Event, version: ApiVersion) -> dto::Event {
+fn message(event: &Event, version: ApiVersion) -> dto::EventMessage {
     let old = version < ApiVersion(1, 52) && matches!(event.kind, "container" | "image");
-    dto::Event {
+    dto::EventMessage {
         status: old.then(|| event.action.clone()),
         id: old.then(|| event.actor.id.clone()),
         from: old.then(|| event.actor.attributes.get("image").cloned()).flatten(),
         kind: event.kind.to_owned(),
         action: event.action.clone(),
-        actor: dto::Actor { id: event.actor.id.clone(), attributes: event.actor.attributes.clone() },
+        actor: dto::EventActor { id: event.actor.id.clone(), attributes: event.actor.attributes.clone() },
         scope: scope(event).to_owned(),
         time: event.time.as_second(),
         time_nano: i64::try_from(event.time.as_nanosecond()).unwrap_or(i64::MAX),
@@ -190,7 +190,7 @@ fn scope(event: &Event) -> &'static str {
     }
 }
 
-fn fits(event: &Event, filters: &Filters) -> bool {
+fn fits(event: &Event, filters: &QueryFilters) -> bool {
     let actor = &event.actor;
     let name = actor.attributes.get("name");
     let named = |value: &String| {

@@ -11,23 +11,23 @@ use hoist_engine::{AttachOptions, ExecSpec, TerminalSize};
 
 use super::containers::lifecycle::terminal_size;
 use crate::{
-    State,
+    ApiState,
     body::{self, JsonBody},
     dto::exec::{ExecBody, ExecCreated, ExecInspect, ExecStart, ProcessConfig},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     stream::{
         self,
         detach::DetachKeys,
-        hijack::Hijack,
-        pump::{self, Parting, Plan},
+        hijack::HijackRequest,
+        pump::{self, PumpOptions, PumpOutcome},
     },
     version::ApiVersion,
 };
 
 /// `POST /containers/{id}/exec`.
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     JsonBody(body): JsonBody<ExecBody>,
 ) -> Result<(StatusCode, Json<ExecCreated>), ApiError> {
@@ -65,7 +65,7 @@ pub fn console_size(size: Option<(u16, u16)>) -> Option<TerminalSize> {
 
 /// `POST /exec/{id}/start`.
 pub async fn start(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     request: Request,
@@ -90,8 +90,8 @@ pub async fn start(
     // As in Docker, the start decides how output is sent, whatever was specified when the exec was created.
     let raw = asked.tty;
     let started = state.engine.exec_start(&id, size).await;
-    let plan = Plan { stdin: attach.stdin, stdout: attach.stdout, stderr: attach.stderr, raw, keys };
-    let hijack = Hijack::from_parts(parts.extensions.remove(), &parts.headers);
+    let plan = PumpOptions { stdin: attach.stdin, stdout: attach.stdout, stderr: attach.stderr, raw, keys };
+    let hijack = HijackRequest::from_parts(parts.extensions.remove(), &parts.headers);
     let (stop, engine) = (state.stop.clone(), state.engine.clone());
     // As in Docker, the reason why a command cannot run is sent in the stream, and inspect shows the exit code.
     Ok(hijack.answer(stream::content_type(raw, version), &state.tasks, move |taken| async move {
@@ -100,11 +100,11 @@ pub async fn start(
                 // Clients request the exit code as soon as the stream ends.
                 Ok(attached) => {
                     let parting = pump::run(taken, attached, None, plan, engine.exec_wait(&id)).await;
-                    if parting == Parting::Detached {
+                    if parting == PumpOutcome::Detached {
                         engine.exec_detached(&id);
                     }
                 }
-                Err(err) => pump::complain(taken, &ApiError::from(err).message, raw).await,
+                Err(err) => pump::send_start_error(taken, &ApiError::from(err).message, raw).await,
             }
         };
         tokio::select! {
@@ -115,13 +115,17 @@ pub async fn start(
 }
 
 /// `POST /exec/{id}/resize`.
-pub async fn resize(With(state): With<State>, Path(id): Path<String>, params: Params) -> Result<StatusCode, ApiError> {
+pub async fn resize(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    params: QueryParams,
+) -> Result<StatusCode, ApiError> {
     state.engine.exec_resize(&id, terminal_size(&params)?).await?;
     Ok(StatusCode::OK)
 }
 
 /// `GET /exec/{id}/json`.
-pub async fn inspect(With(state): With<State>, Path(id): Path<String>) -> Result<Json<ExecInspect>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<ExecInspect>, ApiError> {
     let info = state.engine.exec_inspect(&id).await?;
     let mut argv = info.spec.command.into_iter();
     Ok(Json(ExecInspect {

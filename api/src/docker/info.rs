@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, extract::State as With};
-use hoist_engine::{ListOptions, OciRuntime, Status};
+use hoist_engine::{ContainerListOptions, ContainerStatus, OciRuntime};
 use hoist_toolbox::blocking;
 
 use super::ping;
 use crate::{
-    State,
+    ApiState,
     dto::system::{
-        AddressPool, Commit, DiscoveredDevice, Firewall, IndexInfo, Info, Plugins, RegistryConfig, RuntimeInfo,
+        AddressPool, ComponentCommit, DiscoveredDevice, FirewallInfo, IndexInfo, PluginsInfo, RegistryConfig,
+        RuntimeInfo, SystemInfoResponse,
     },
     error::ApiError,
     translate::time,
@@ -18,16 +19,16 @@ use crate::{
 };
 
 /// Docker's name for its own registry.
-pub const INDEX: &str = "https://index.docker.io/v1/";
+pub const DOCKER_INDEX_SERVER: &str = "https://index.docker.io/v1/";
 
 pub async fn info(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
     versioned: IsVersioned,
-) -> Result<Json<Info>, ApiError> {
-    let containers = state.engine.list(ListOptions { all: true, ..ListOptions::default() }).await?;
-    let count = |wanted: &[Status]| containers.iter().filter(|one| wanted.contains(&one.state.status)).count();
-    let images = state.engine.images().list(&hoist_image::ListFilter::default()).await?;
+) -> Result<Json<SystemInfoResponse>, ApiError> {
+    let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
+    let count = |wanted: &[ContainerStatus]| containers.iter().filter(|one| wanted.contains(&one.state.status)).count();
+    let images = state.engine.images().list(&hoist_image::ImageListFilter::default()).await?;
     let facts = state.facts();
     let runtimes = state.engine.runtimes();
     let default_runtime = versioned.runtime(runtimes.default_name()).to_owned();
@@ -41,20 +42,25 @@ pub async fn info(
         let path = format!("/proc/sys/net/bridge/bridge-nf-call-{family}");
         (version < ApiVersion(1, 50)).then(|| fs_err::read_to_string(path).is_ok_and(|text| text.trim() == "1"))
     };
-    let host = Host::read();
+    let host = HostSummary::read();
     let devices = devices(&state).await?;
-    Ok(Json(Info {
+    Ok(Json(SystemInfoResponse {
         id: facts.id.clone(),
         containers: containers.len(),
-        containers_running: count(&[Status::Running, Status::Restarting]),
-        containers_paused: count(&[Status::Paused]),
-        containers_stopped: count(&[Status::Created, Status::Exited, Status::Dead, Status::Removing]),
+        containers_running: count(&[ContainerStatus::Running, ContainerStatus::Restarting]),
+        containers_paused: count(&[ContainerStatus::Paused]),
+        containers_stopped: count(&[
+            ContainerStatus::Created,
+            ContainerStatus::Exited,
+            ContainerStatus::Dead,
+            ContainerStatus::Removing,
+        ]),
         images: images.len(),
         driver: "overlay2".to_owned(),
         driver_status: std::iter::once(("Supports d_type".to_owned(), "true".to_owned()))
             .chain(facts.rootless.iter().map(|mapping| ("User IDs".to_owned(), mapping.clone())))
             .collect(),
-        plugins: Plugins {
+        plugins: PluginsInfo {
             volume: vec!["local".to_owned()],
             network: ["bridge", "host", "ipvlan", "macvlan", "null"].map(str::to_owned).to_vec(),
             authorization: None,
@@ -84,7 +90,7 @@ pub async fn info(
         os_version: host.os_version,
         os_type: "linux".to_owned(),
         architecture: std::env::consts::ARCH.to_owned(),
-        index_server_address: INDEX.to_owned(),
+        index_server_address: DOCKER_INDEX_SERVER.to_owned(),
         registry_config: registries(&facts.insecure_registries, &facts.registry_mirrors),
         n_cpu: std::thread::available_parallelism().map_or(1, usize::from),
         mem_total: host.memory,
@@ -99,13 +105,13 @@ pub async fn info(
         server_version: env!("CARGO_PKG_VERSION").to_owned(),
         runtimes: known_runtimes,
         default_runtime,
-        swarm: super::swarm::told(&state),
+        swarm: super::swarm::swarm_info(&state),
         live_restore_enabled: true,
         isolation: String::new(),
         init_binary: "hoist".to_owned(),
-        containerd_commit: Commit::default(),
-        runc_commit: Commit::default(),
-        init_commit: Commit::default(),
+        containerd_commit: ComponentCommit::default(),
+        runc_commit: ComponentCommit::default(),
+        init_commit: ComponentCommit::default(),
         security_options: security_options(
             state.engine.apparmor_profile().await.is_some(),
             state.engine.has_selinux(),
@@ -116,7 +122,7 @@ pub async fn info(
             .iter()
             .map(|(base, size)| AddressPool { base: base.clone(), size: *size })
             .collect(),
-        firewall_backend: (version >= ApiVersion(1, 49)).then(|| Firewall { driver: "nftables".to_owned() }),
+        firewall_backend: (version >= ApiVersion(1, 49)).then(|| FirewallInfo { driver: "nftables".to_owned() }),
         cdi_spec_dirs: devices.spec_dirs,
         discovered_devices: (version >= ApiVersion(1, 50)).then_some(devices.discovered),
         warnings: state
@@ -136,7 +142,7 @@ fn runtime_info(runtime: OciRuntime) -> RuntimeInfo {
 }
 
 /// The devices in the response.
-struct Devices {
+struct InfoDevices {
     spec_dirs: Vec<String>,
     discovered: Vec<DiscoveredDevice>,
     generic: Option<Vec<serde_json::Value>>,
@@ -144,7 +150,7 @@ struct Devices {
 }
 
 /// Lists CDI devices by every name that requests may use, and counts declared devices by kind.
-async fn devices(state: &State) -> Result<Devices, ApiError> {
+async fn devices(state: &ApiState) -> Result<InfoDevices, ApiError> {
     let devices = state.engine.devices().clone();
     let spec_dirs = devices.spec_dirs().iter().map(|dir| dir.to_string_lossy().into_owned()).collect();
     let inventory = blocking(move || devices.inventory()).await;
@@ -163,7 +169,7 @@ async fn devices(state: &State) -> Result<Devices, ApiError> {
         );
     }
     let generic = (!generic.is_empty()).then_some(generic);
-    Ok(Devices { spec_dirs, discovered, generic, warnings: inventory.warnings })
+    Ok(InfoDevices { spec_dirs, discovered, generic, warnings: inventory.warnings })
 }
 
 fn proxy(name: &str) -> String {
@@ -206,7 +212,7 @@ fn security_options(apparmor: bool, selinux: bool, rootless: bool) -> Vec<String
 
 /// Information about the machine.
 #[derive(Debug, Default)]
-pub struct Host {
+pub struct HostSummary {
     controllers: String,
     cgroup_version: String,
     swap_limit: bool,
@@ -217,7 +223,7 @@ pub struct Host {
     pub os_version: String,
 }
 
-impl Host {
+impl HostSummary {
     pub fn read() -> Self {
         let read = |path: &str| fs_err::read_to_string(path).unwrap_or_default();
         let unified = read("/sys/fs/cgroup/cgroup.controllers");

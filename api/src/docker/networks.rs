@@ -11,20 +11,20 @@ use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
-use hoist_engine::Actor;
+use hoist_engine::EventActor;
 use hoist_network::{Endpoint, Network, Subnet};
-use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY};
+use hoist_proto::spec::{IpamPool, IpamSpec, NetworkSpec, OVERLAY_DRIVER};
 
 use crate::{
-    State,
+    ApiState,
     body::JsonBody,
     dto::network as dto,
     error::ApiError,
-    params::{Filters, Params},
+    params::{QueryFilters, QueryParams},
     translate::{networks::endpoint, time},
 };
 
-pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<dto::Network>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Network>>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "driver", "id", "label", "label!", "name", "scope", "type"])?;
     let dangling = filters.flag("dangling")?;
     if let Some(bad) = filters.get("type").iter().find(|kind| !matches!(kind.as_str(), "custom" | "builtin")) {
@@ -34,12 +34,12 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
     let wide = spanning::all(&state);
     for network in &wide {
         let used = || spanning::is_used(&state, network);
-        if spanning::fits(network, &filters) && dangling.is_none_or(|wanted| wanted != used()) {
+        if spanning::matches_filters(network, &filters) && dangling.is_none_or(|wanted| wanted != used()) {
             found.push(spanning::show(network));
         }
     }
     for network in state.engine.networks().list().await {
-        if !fits(&network, &filters) || spanning::is_part(&wide, &network) {
+        if !fits(&network, &filters) || spanning::is_local_instance(&wide, &network) {
             continue;
         }
         if let Some(wanted) = dangling {
@@ -53,7 +53,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
     Ok(Json(found))
 }
 
-fn fits(network: &Network, filters: &Filters) -> bool {
+fn fits(network: &Network, filters: &QueryFilters) -> bool {
     filters.any("driver", |value| *value == driver(network))
         && filters.any("id", |value| network.id.starts_with(value.as_str()))
         && filters.any("name", |value| network.spec.name.contains(value.as_str()))
@@ -63,15 +63,15 @@ fn fits(network: &Network, filters: &Filters) -> bool {
 }
 
 pub async fn inspect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Json<dto::Network>, ApiError> {
     let scoped = params.text("scope").map(str::to_owned);
     let wide = spanning::find(&state, &id);
     if let Some(wide) = wide.filter(|_| scoped.as_deref().is_none_or(|scope| scope == "swarm")) {
         let mut shown = spanning::show(&wide);
-        if let Some(network) = spanning::part(&state, &wide).await {
+        if let Some(network) = spanning::local_instance(&state, &wide).await {
             members(&state, &network, &mut shown).await;
         }
         return Ok(Json(shown));
@@ -86,7 +86,7 @@ pub async fn inspect(
 }
 
 /// Adds this machine's containers on a network.
-async fn members(state: &State, network: &Network, shown: &mut dto::Network) {
+async fn members(state: &ApiState, network: &Network, shown: &mut dto::Network) {
     for endpoint in state.engine.networks().endpoints(&network.id).await {
         let name = match state.engine.inspect(&endpoint.container).await {
             Ok(container) => container.name,
@@ -124,7 +124,7 @@ fn show(network: &Network) -> dto::Network {
     dto::Network {
         name: spec.name.clone(),
         id: network.id.clone(),
-        created: time::moment(Some(network.created)),
+        created: time::format_rfc3339(Some(network.created)),
         scope: scope(network).to_owned(),
         driver: driver(network).to_owned(),
         enable_ipv4: spec.enable_ipv4,
@@ -156,9 +156,9 @@ fn show_ipam(spec: &IpamSpec, pools: &[IpamPool]) -> dto::Ipam {
 }
 
 pub async fn create(
-    With(state): With<State>,
-    JsonBody(body): JsonBody<dto::Create>,
-) -> Result<(StatusCode, Json<dto::Created>), ApiError> {
+    With(state): With<ApiState>,
+    JsonBody(body): JsonBody<dto::NetworkCreateRequest>,
+) -> Result<(StatusCode, Json<dto::NetworkCreateResponse>), ApiError> {
     if matches!(body.name.as_str(), "bridge" | "host" | "none" | "default") {
         return Err(ApiError::new(
             StatusCode::FORBIDDEN,
@@ -168,15 +168,15 @@ pub async fn create(
             ),
         ));
     }
-    if body.driver == OVERLAY {
+    if body.driver == OVERLAY_DRIVER {
         return spanning::create(&state, body).await;
     }
     let network = state.engine.networks().create(spec(body)?).await?;
     publish(&state, "create", &network);
-    Ok((StatusCode::CREATED, Json(dto::Created { id: network.id, warning: String::new() })))
+    Ok((StatusCode::CREATED, Json(dto::NetworkCreateResponse { id: network.id, warning: String::new() })))
 }
 
-fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
+fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
     if body.ingress {
         return Err(ApiError::bad_request("Ingress networks belong to a cluster, which this node is not part of"));
     }
@@ -230,15 +230,15 @@ fn spec(body: dto::Create) -> Result<NetworkSpec, ApiError> {
     })
 }
 
-fn publish(state: &State, action: &str, network: &Network) {
+fn publish(state: &ApiState, action: &str, network: &Network) {
     let attributes = BTreeMap::from([
         ("name".to_owned(), network.spec.name.clone()),
         ("type".to_owned(), driver(network).to_owned()),
     ]);
-    state.engine.events().publish("network", action, Actor { id: network.id.clone(), attributes });
+    state.engine.events().publish("network", action, EventActor { id: network.id.clone(), attributes });
 }
 
-pub async fn remove(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     if spanning::find(&state, &id).is_some() {
         return spanning::remove(&state, &id).await;
     }
@@ -248,9 +248,9 @@ pub async fn remove(With(state): With<State>, Path(id): Path<String>) -> Result<
 }
 
 pub async fn connect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    JsonBody(body): JsonBody<dto::Connect>,
+    JsonBody(body): JsonBody<dto::NetworkConnectRequest>,
 ) -> Result<StatusCode, ApiError> {
     let network = state.engine.networks().inspect(&id).await?;
     let attachment = endpoint(&network.spec.name, body.endpoint_config.unwrap_or_default())?;
@@ -260,9 +260,9 @@ pub async fn connect(
 }
 
 pub async fn disconnect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    JsonBody(body): JsonBody<dto::Disconnect>,
+    JsonBody(body): JsonBody<dto::NetworkDisconnectRequest>,
 ) -> Result<StatusCode, ApiError> {
     let network = state.engine.networks().inspect(&id).await?;
     let container = state.engine.resolve(&body.container)?;
@@ -270,7 +270,10 @@ pub async fn disconnect(
     Ok(StatusCode::OK)
 }
 
-pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto::Pruned>, ApiError> {
+pub async fn prune(
+    With(state): With<ApiState>,
+    params: QueryParams,
+) -> Result<Json<dto::NetworkPruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;
     let until = filters.until(state.now())?;
     let used: BTreeSet<String> = attached(&state).await?;
@@ -298,13 +301,13 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
         }
     }
     let attributes = BTreeMap::from([("reclaimed".to_owned(), "0".to_owned())]);
-    state.engine.events().publish("network", "prune", Actor { id: String::new(), attributes });
-    Ok(Json(dto::Pruned { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
+    state.engine.events().publish("network", "prune", EventActor { id: String::new(), attributes });
+    Ok(Json(dto::NetworkPruneResponse { networks_deleted: (!deleted.is_empty()).then_some(deleted) }))
 }
 
 /// Returns the networks, by name or id, that containers will use when they start.
-async fn attached(state: &State) -> Result<BTreeSet<String>, ApiError> {
-    let options = hoist_engine::ListOptions { all: true, ..hoist_engine::ListOptions::default() };
+async fn attached(state: &ApiState) -> Result<BTreeSet<String>, ApiError> {
+    let options = hoist_engine::ContainerListOptions { all: true, ..hoist_engine::ContainerListOptions::default() };
     let containers = state.engine.list(options).await?;
     Ok(containers.into_iter().flat_map(|one| one.spec.networks).map(|network| network.network).collect())
 }

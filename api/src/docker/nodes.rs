@@ -5,15 +5,17 @@ use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
-use hoist_engine::Actor;
+use hoist_engine::EventActor;
 use hoist_proto::spec::Node;
 use serde_json::Value;
 
 use super::swarm::manager;
-use crate::{State, body::JsonBody, dto::swarm as dto, error::ApiError, params::Params, translate::swarm as translate};
+use crate::{
+    ApiState, body::JsonBody, dto::swarm as dto, error::ApiError, params::QueryParams, translate::swarm as translate,
+};
 
 /// `GET /nodes`
-pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<Value>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<Value>>, ApiError> {
     let control = manager(&state)?;
     let filters = params.filters()?.only(&["id", "label", "membership", "name", "node.label", "role"])?;
     let leader = state.member.leader();
@@ -34,7 +36,7 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<V
 }
 
 /// Returns this node's id for `self`, and other names unchanged.
-fn named(state: &State, name: String) -> String {
+fn named(state: &ApiState, name: String) -> String {
     match state.member.node() {
         Some(node) if name == "self" => node.to_string(),
         _ => name,
@@ -42,7 +44,7 @@ fn named(state: &State, name: String) -> String {
 }
 
 /// `GET /nodes/{id}`
-pub async fn inspect(With(state): With<State>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
     let control = manager(&state)?;
     let node = control.node(&named(&state, name))?;
     Ok(Json(translate::node(&node, state.member.leader())))
@@ -50,9 +52,9 @@ pub async fn inspect(With(state): With<State>, Path(name): Path<String>) -> Resu
 
 /// `POST /nodes/{id}/update`
 pub async fn update(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
     JsonBody(body): JsonBody<dto::NodeSpec>,
 ) -> Result<StatusCode, ApiError> {
     let control = manager(&state)?;
@@ -71,9 +73,9 @@ pub async fn update(
 
 /// `DELETE /nodes/{id}`
 pub async fn remove(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
     let control = manager(&state)?;
     let node = control.node(&name)?;
@@ -82,8 +84,8 @@ pub async fn remove(
     Ok(StatusCode::OK)
 }
 
-fn publish(state: &State, action: &str, node: &Node) {
+fn publish(state: &ApiState, action: &str, node: &Node) {
     let name = node.spec.name.as_deref().unwrap_or(&node.description.hostname);
     let attributes = [("name".to_owned(), name.to_owned())].into();
-    state.engine.events().publish("node", action, Actor { id: node.id.to_string(), attributes });
+    state.engine.events().publish("node", action, EventActor { id: node.id.to_string(), attributes });
 }

@@ -9,7 +9,7 @@ use axum::{
 };
 
 use crate::{
-    dto::system::{Component, PlatformName, Version},
+    dto::system::{ComponentVersion, PlatformName, SystemVersionResponse},
     version::ApiVersion,
 };
 
@@ -27,7 +27,7 @@ pub async fn ping() -> impl IntoResponse {
 }
 
 /// `GET /version`.
-pub async fn version() -> Json<Version> {
+pub async fn version() -> Json<SystemVersionResponse> {
     let kernel = kernel();
     let details = BTreeMap::from([
         ("ApiVersion".to_owned(), ApiVersion::NEWEST.to_string()),
@@ -38,9 +38,9 @@ pub async fn version() -> Json<Version> {
         ("Experimental".to_owned(), "false".to_owned()),
     ]);
     let number = env!("CARGO_PKG_VERSION").to_owned();
-    Json(Version {
+    Json(SystemVersionResponse {
         platform: PlatformName { name: "Hoist".to_owned() },
-        components: vec![Component { name: "Engine".to_owned(), version: number.clone(), details }],
+        components: vec![ComponentVersion { name: "Engine".to_owned(), version: number.clone(), details }],
         version: number,
         api_version: ApiVersion::NEWEST.to_string(),
         min_api_version: ApiVersion::OLDEST.to_string(),
@@ -58,7 +58,7 @@ pub fn kernel() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
-/// Returns Go's name for this processor.
+/// Returns Go's name for this CPU architecture.
 pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

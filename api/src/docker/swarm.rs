@@ -2,29 +2,29 @@
 
 use axum::{Json, extract::State as With, http::StatusCode};
 use hoist_link::UnlockKey;
-use hoist_manager::control::{Control, ControlError};
+use hoist_manager::control::{ControlApi, ControlError};
 use hoist_proto::spec::ClusterSpec;
 use serde_json::{Value, json};
 
 use crate::{
-    State,
+    ApiState,
     body::JsonBody,
     dto::{
         swarm as dto,
-        system::{LogEnd, RemoteManager, Swarm},
+        system::{RaftLogEnd, RemoteManager, SwarmInfo},
     },
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     translate::swarm as translate,
 };
 
-const INACTIVE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
+const NOT_A_MANAGER_MESSAGE: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";
 
 /// Checks that this node can answer for a cluster.
 ///
 /// # Errors
 /// 503 if it is not part of one, or not a manager.
-pub fn required(state: &State) -> Result<(), ApiError> {
+pub fn require_manager(state: &ApiState) -> Result<(), ApiError> {
     manager(state).map(drop)
 }
 
@@ -32,12 +32,12 @@ pub fn required(state: &State) -> Result<(), ApiError> {
 ///
 /// # Errors
 /// Docker's error, if there is none.
-pub fn manager(state: &State) -> Result<Control, ApiError> {
-    let told = state.member.told();
+pub fn manager(state: &ApiState) -> Result<ControlApi, ApiError> {
+    let told = state.member.membership_info();
     match told.state {
         "active" => state.control(),
         "locked" => Err(locked()),
-        _ => Err(ApiError::unavailable(INACTIVE)),
+        _ => Err(ApiError::unavailable(NOT_A_MANAGER_MESSAGE)),
     }
 }
 
@@ -48,7 +48,7 @@ fn locked() -> ApiError {
 }
 
 /// `GET /swarm`
-pub async fn inspect(With(state): With<State>) -> Result<Json<Value>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>) -> Result<Json<Value>, ApiError> {
     let control = manager(&state)?;
     let cluster = control.cluster()?;
     let tokens = control.tokens()?;
@@ -58,12 +58,12 @@ pub async fn inspect(With(state): With<State>) -> Result<Json<Value>, ApiError> 
 }
 
 /// Returns the requested address, or the one in the daemon's settings.
-pub fn advertised(state: &State, asked: String) -> String {
+pub fn advertised(state: &ApiState, asked: String) -> String {
     if asked.is_empty() { state.facts().advertise.clone() } else { asked }
 }
 
-/// Refuses to make an ordinary user's daemon a node: its networks cannot reach those of other machines.
-fn refuse_users(state: &State) -> Result<(), ApiError> {
+/// Refuses to make a rootless daemon a cluster node: its networks cannot reach those of other machines.
+fn refuse_users(state: &ApiState) -> Result<(), ApiError> {
     match state.facts().rootless {
         Some(_) => Err(ApiError::bad_request(
             "a cluster node needs root for its networks: run this command with the machine's own \
@@ -74,7 +74,10 @@ fn refuse_users(state: &State) -> Result<(), ApiError> {
 }
 
 /// `POST /swarm/init`
-pub async fn init(With(state): With<State>, JsonBody(body): JsonBody<dto::Init>) -> Result<Json<String>, ApiError> {
+pub async fn init(
+    With(state): With<ApiState>,
+    JsonBody(body): JsonBody<dto::SwarmInitRequest>,
+) -> Result<Json<String>, ApiError> {
     refuse_users(&state)?;
     let mut record = blank();
     if let Some(spec) = &body.spec {
@@ -86,7 +89,7 @@ pub async fn init(With(state): With<State>, JsonBody(body): JsonBody<dto::Init>)
     let history = body.spec.as_ref().and_then(|spec| spec.orchestration.as_ref());
     let node = state
         .member
-        .init(hoist_cluster::Init {
+        .init(hoist_cluster::SwarmInitOptions {
             listen: body.listen_addr,
             advertise: advertised(&state, body.advertise_addr),
             data_address: body.data_path_addr,
@@ -122,7 +125,7 @@ fn set_unlock_key(cluster: &mut hoist_proto::spec::Cluster, rotate: bool) -> Res
 fn blank() -> hoist_proto::spec::Cluster {
     hoist_proto::spec::Cluster {
         id: hoist_proto::id::ClusterId::random(),
-        meta: hoist_proto::spec::Meta::default(),
+        meta: hoist_proto::spec::RecordMeta::default(),
         name: "default".into(),
         task_history_limit: 0,
         spec: ClusterSpec::default(),
@@ -133,11 +136,14 @@ fn blank() -> hoist_proto::spec::Cluster {
 }
 
 /// `POST /swarm/join`
-pub async fn join(With(state): With<State>, JsonBody(body): JsonBody<dto::Join>) -> Result<StatusCode, ApiError> {
+pub async fn join(
+    With(state): With<ApiState>,
+    JsonBody(body): JsonBody<dto::SwarmJoinRequest>,
+) -> Result<StatusCode, ApiError> {
     refuse_users(&state)?;
     state
         .member
-        .join(hoist_cluster::Join {
+        .join(hoist_cluster::SwarmJoinOptions {
             listen: body.listen_addr,
             advertise: advertised(&state, body.advertise_addr),
             data_address: body.data_path_addr,
@@ -150,15 +156,15 @@ pub async fn join(With(state): With<State>, JsonBody(body): JsonBody<dto::Join>)
 }
 
 /// `POST /swarm/leave`
-pub async fn leave(With(state): With<State>, params: Params) -> Result<StatusCode, ApiError> {
+pub async fn leave(With(state): With<ApiState>, params: QueryParams) -> Result<StatusCode, ApiError> {
     state.member.leave(params.flag("force")).await?;
     Ok(StatusCode::OK)
 }
 
 /// `POST /swarm/update`
 pub async fn update(
-    With(state): With<State>,
-    params: Params,
+    With(state): With<ApiState>,
+    params: QueryParams,
     JsonBody(body): JsonBody<dto::SwarmSpec>,
 ) -> Result<StatusCode, ApiError> {
     let control = manager(&state)?;
@@ -193,15 +199,18 @@ pub async fn update(
 }
 
 /// `GET /swarm/unlockkey`
-pub async fn unlock_key(With(state): With<State>) -> Result<Json<Value>, ApiError> {
+pub async fn unlock_key(With(state): With<ApiState>) -> Result<Json<Value>, ApiError> {
     let cluster = manager(&state)?.cluster()?;
     let key = cluster.pki.and_then(|pki| pki.unlock_key).map(|key| UnlockKey(key).to_string());
     Ok(Json(json!({ "UnlockKey": key.unwrap_or_default() })))
 }
 
 /// `POST /swarm/unlock`
-pub async fn unlock(With(state): With<State>, JsonBody(body): JsonBody<dto::Unlock>) -> Result<StatusCode, ApiError> {
-    match state.member.told().state {
+pub async fn unlock(
+    With(state): With<ApiState>,
+    JsonBody(body): JsonBody<dto::SwarmUnlockRequest>,
+) -> Result<StatusCode, ApiError> {
+    match state.member.membership_info().state {
         "locked" => state.member.unlock(&body.unlock_key).await?,
         "active" => return Err(ApiError::conflict("swarm is not locked")),
         _ => return Err(ApiError::unavailable("This node is not part of a swarm")),
@@ -210,15 +219,15 @@ pub async fn unlock(With(state): With<State>, JsonBody(body): JsonBody<dto::Unlo
 }
 
 /// Returns the cluster section of `info`.
-pub fn told(state: &State) -> Swarm {
-    let told = state.member.told();
-    let mut swarm = Swarm {
+pub fn swarm_info(state: &ApiState) -> SwarmInfo {
+    let told = state.member.membership_info();
+    let mut swarm = SwarmInfo {
         node_id: told.node,
         node_addr: told.address,
         local_node_state: told.state.to_owned(),
         control_available: told.manager,
         error: told.error,
-        ..Swarm::default()
+        ..SwarmInfo::default()
     };
     if told.state != "active" {
         return swarm;
@@ -231,7 +240,7 @@ pub fn told(state: &State) -> Swarm {
         swarm.nodes = nodes.len();
         swarm.managers = nodes.iter().filter(|node| node.raft.is_some()).count();
         swarm.cluster = control.cluster().ok().map(|cluster| translate::cluster(&cluster));
-        swarm.log = state.member.raft().map(|raft| LogEnd { term: raft.end.term, index: raft.end.index });
+        swarm.log = state.member.raft().map(|raft| RaftLogEnd { term: raft.end.term, index: raft.end.index });
     }
     swarm
 }

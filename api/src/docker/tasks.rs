@@ -6,27 +6,27 @@ use axum::{
     Json,
     extract::{Path, State as With},
 };
-use hoist_manager::control::Control;
+use hoist_manager::control::ControlApi;
 use hoist_proto::{
     id::{NetworkId, ServiceId},
     spec::{ClusterNetwork, Service, Task, TaskState},
 };
 
 use crate::{
-    State,
+    ApiState,
     docker::swarm,
     dto::task as dto,
     error::ApiError,
-    params::{Filters, Params},
+    params::{QueryFilters, QueryParams},
     translate::task,
 };
 
-const FILTERS: [&str; 9] =
+const TASK_FILTERS: [&str; 9] =
     ["_up-to-date", "desired-state", "id", "label", "label!", "name", "node", "runtime", "service"];
 
-pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<dto::Task>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Task>>, ApiError> {
     let control = swarm::manager(&state)?;
-    let filters = params.filters()?.only(&FILTERS)?;
+    let filters = params.filters()?.only(&TASK_FILTERS)?;
     let known = ["running", "shutdown", "accepted"];
     if let Some(bad) = filters.get("desired-state").iter().find(|wanted| !known.contains(&wanted.as_str())) {
         return Err(ApiError::bad_request(format!(
@@ -61,11 +61,11 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
 }
 
 /// Returns the networks that tasks can use, by id.
-fn networks(control: &Control) -> BTreeMap<NetworkId, Arc<ClusterNetwork>> {
+fn networks(control: &ControlApi) -> BTreeMap<NetworkId, Arc<ClusterNetwork>> {
     control.networks().into_iter().map(|network| (network.id.clone(), network)).collect()
 }
 
-fn fits(task: &Task, service: Option<&Service>, filters: &Filters) -> bool {
+fn fits(task: &Task, service: Option<&Service>, filters: &QueryFilters) -> bool {
     let none = BTreeMap::new();
     let labels = service.map_or(&none, |service| &service.spec.labels);
     let desired = |wanted: &String| match wanted.as_str() {
@@ -88,8 +88,8 @@ fn fits(task: &Task, service: Option<&Service>, filters: &Filters) -> bool {
         && filters.labels(labels)
 }
 
-pub async fn inspect(With(state): With<State>, Path(id): Path<String>) -> Result<Json<dto::Task>, ApiError> {
-    swarm::required(&state)?;
+pub async fn inspect(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<dto::Task>, ApiError> {
+    swarm::require_manager(&state)?;
     let task = state.control()?.task(&id)?;
     let job = state.control()?.service(task.service.as_str()).is_ok_and(|service| service.spec.mode.is_job());
     Ok(Json(task::task(&task, job, &networks(&state.control()?))))

@@ -7,31 +7,31 @@ use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
-use hoist_engine::Actor;
+use hoist_engine::EventActor;
 use hoist_proto::label;
 use hoist_proto::spec::VolumeSpec;
-use hoist_volume::{PruneOptions, Volume, Volumes};
+use hoist_volume::{PruneOptions, Volume, VolumeStore};
 
 use crate::{
-    State, body::OptionalBody, dto::volume as dto, error::ApiError, params::Params, translate::time,
+    ApiState, body::OptionalBody, dto::volume as dto, error::ApiError, params::QueryParams, translate::time,
     version::ApiVersion,
 };
 
 /// Calls the volume store in a thread that may block on the file system.
 pub async fn with_volumes<T: Send + 'static>(
-    state: &State,
-    call: impl FnOnce(&Volumes) -> Result<T, hoist_volume::Error> + Send + 'static,
+    state: &ApiState,
+    call: impl FnOnce(&VolumeStore) -> Result<T, hoist_volume::Error> + Send + 'static,
 ) -> Result<T, ApiError> {
     let volumes = state.engine.volumes().clone();
     Ok(hoist_toolbox::blocking(move || call(&volumes)).await?)
 }
 
-pub async fn list(With(state): With<State>, params: Params) -> Result<Json<dto::VolumeList>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<dto::VolumeList>, ApiError> {
     Ok(Json(dto::VolumeList { volumes: matching(&state, &params).await?, warnings: None }))
 }
 
 /// Returns this machine's volumes that match the request's filters.
-pub async fn matching(state: &State, params: &Params) -> Result<Vec<dto::Volume>, ApiError> {
+pub async fn matching(state: &ApiState, params: &QueryParams) -> Result<Vec<dto::Volume>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "driver", "label", "label!", "name"])?;
     let dangling = filters.flag("dangling")?;
     let volumes = with_volumes(state, |volumes| Ok(volumes.list())).await?;
@@ -47,7 +47,7 @@ pub async fn matching(state: &State, params: &Params) -> Result<Vec<dto::Volume>
 /// Converts a volume to Docker's format.
 pub fn show(volume: &Volume) -> dto::Volume {
     dto::Volume {
-        created_at: time::moment(Some(volume.created)),
+        created_at: time::format_rfc3339(Some(volume.created)),
         driver: volume.driver.clone(),
         labels: (!volume.labels.is_empty()).then(|| volume.labels.clone()),
         mountpoint: volume.mountpoint.to_string_lossy().into_owned(),
@@ -60,8 +60,8 @@ pub fn show(volume: &Volume) -> dto::Volume {
 }
 
 pub async fn create(
-    With(state): With<State>,
-    OptionalBody(body): OptionalBody<dto::Create>,
+    With(state): With<ApiState>,
+    OptionalBody(body): OptionalBody<dto::VolumeCreateRequest>,
 ) -> Result<(StatusCode, Json<dto::Volume>), ApiError> {
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
@@ -87,11 +87,11 @@ pub async fn create(
     Ok((StatusCode::CREATED, Json(show(&volume))))
 }
 
-fn publish(state: &State, action: &str, name: &str, attributes: BTreeMap<String, String>) {
-    state.engine.events().publish("volume", action, Actor { id: name.to_owned(), attributes });
+fn publish(state: &ApiState, action: &str, name: &str, attributes: BTreeMap<String, String>) {
+    state.engine.events().publish("volume", action, EventActor { id: name.to_owned(), attributes });
 }
 
-pub async fn inspect(With(state): With<State>, Path(name): Path<String>) -> Result<Json<dto::Volume>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<dto::Volume>, ApiError> {
     let volume = with_volumes(&state, move |volumes| volumes.inspect(&name)).await?;
     Ok(Json(show(&volume)))
 }
@@ -104,9 +104,9 @@ pub async fn update(Path(name): Path<String>) -> ApiError {
 }
 
 pub async fn remove(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
     let is_unused =
         state.engine.volumes().inspect(&name).is_ok_and(|volume| volume.users.is_empty() && !volume.anonymous);
@@ -137,7 +137,7 @@ pub async fn remove(
 }
 
 /// Tells the cluster that volumes were removed, so that tasks with data in them are no longer bound to this node.
-async fn forget(state: &State, names: &[String]) {
+async fn forget(state: &ApiState, names: &[String]) {
     if let (Ok(control), Some(node)) = (state.control(), state.member.node())
         && let Err(error) = control.forget_volumes(names, &node).await
     {
@@ -146,10 +146,10 @@ async fn forget(state: &State, names: &[String]) {
 }
 
 pub async fn prune(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
-    params: Params,
-) -> Result<Json<dto::Pruned>, ApiError> {
+    params: QueryParams,
+) -> Result<Json<dto::VolumePruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["all", "label", "label!"])?;
     // Before version 1.42, named volumes were removed too.
     let all = filters.flag("all")?.unwrap_or(version < ApiVersion(1, 42));
@@ -174,7 +174,7 @@ pub async fn prune(
         publish(&state, "destroy", name, BTreeMap::from([("driver".to_owned(), "local".to_owned())]));
     }
     publish(&state, "prune", "", BTreeMap::from([("reclaimed".to_owned(), report.reclaimed.to_string())]));
-    Ok(Json(dto::Pruned {
+    Ok(Json(dto::VolumePruneResponse {
         volumes_deleted: (!report.removed.is_empty()).then_some(report.removed),
         space_reclaimed: report.reclaimed,
     }))

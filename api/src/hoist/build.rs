@@ -11,11 +11,11 @@ use axum::{
 };
 use bytes::Bytes;
 use hoist_build::{
-    CacheEntry, Logins, PruneOptions,
-    context::Manifest,
+    CacheEntry, PruneOptions, RegistryLogins,
+    context::ContextManifest,
     dockerfile::{
         self, IgnoreFile, check,
-        describe::{Description, Question, describe},
+        describe::{DescribeRequest, DockerfileDescription, describe},
     },
 };
 use hoist_image::archive::{ArchiveOptions, archive as pack};
@@ -24,52 +24,56 @@ use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
-use crate::body::ExactBody;
+use crate::body::NullPreservingBody;
 use crate::{
-    State,
-    build::{self, Asking, ReadyContext, Run, Waiting},
+    ApiState,
+    build::{self, ClientCredentialPrompt, PendingBuildData, ReadyContext, RunningBuild},
     docker::images::{archive, reader},
-    dto::build::{BuildFailure, BuildLine, BuildOrder, ContextAnswer, LoginAnswer},
+    dto::build::{BuildFailure, BuildLine, BuildLoginReply, BuildRequestBody, ContextUploadResponse},
     error::ApiError,
-    params::Params,
-    stream::alive::kept_alive,
+    params::QueryParams,
+    stream::alive::with_keepalive,
 };
 
 /// The error if warnings of the build checks fail a build.
-pub const NOT_ALLOWED: &str =
+pub const BUILD_CHECKS_FAILED_MESSAGE: &str =
     "the build checks found problems, and the Dockerfile's check directive treats them as errors";
 
 /// The largest list of files that is read, in bytes: enough for a context of a million files.
-const LIMIT: usize = 256 << 20;
+const MAX_FILE_LIST_BYTES: usize = 256 << 20;
 
 /// `POST /hoist/v1/build/contexts?key=…`: receives the list of a directory's files, and returns the missing ones.
-pub async fn begin(With(state): With<State>, params: Params, body: Body) -> Result<Json<ContextAnswer>, ApiError> {
+pub async fn begin(
+    With(state): With<ApiState>,
+    params: QueryParams,
+    body: Body,
+) -> Result<Json<ContextUploadResponse>, ApiError> {
     let key = params.text("key").ok_or_else(|| ApiError::bad_request("missing parameter: key"))?.to_owned();
-    let bytes = axum::body::to_bytes(body, LIMIT)
+    let bytes = axum::body::to_bytes(body, MAX_FILE_LIST_BYTES)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the list of files: {error}")))?;
     let builds = state.builds.clone();
     blocking(move || {
-        let manifest: Manifest = json::from_slice(&bytes)
+        let manifest: ContextManifest = json::from_slice(&bytes)
             .map_err(|error| ApiError::bad_request(format!("invalid list of files: {error}")))?;
         let incoming = builds.contexts.begin(&key, manifest)?;
         let missing = incoming.missing();
         let id = if missing.is_empty() {
             // No file follows, only the end marker.
             let lease = incoming.receive(&mut u32::MAX.to_be_bytes().as_slice())?;
-            builds.wait(Waiting::Ready(Arc::new(ReadyContext::Leased(lease))))
+            builds.store_pending(PendingBuildData::Ready(Arc::new(ReadyContext::Leased(lease))))
         } else {
-            builds.wait(Waiting::Incoming(incoming))
+            builds.store_pending(PendingBuildData::Incoming(incoming))
         };
-        Ok(Json(ContextAnswer { id, missing }))
+        Ok(Json(ContextUploadResponse { id, missing }))
     })
     .await
 }
 
 /// `PUT /hoist/v1/build/contexts/{id}`: receives the files that were missing.
-pub async fn files(With(state): With<State>, Path(id): Path<String>, body: Body) -> Result<StatusCode, ApiError> {
+pub async fn files(With(state): With<ApiState>, Path(id): Path<String>, body: Body) -> Result<StatusCode, ApiError> {
     let incoming = match state.builds.take(&id)? {
-        Waiting::Incoming(incoming) => incoming,
+        PendingBuildData::Incoming(incoming) => incoming,
         other => {
             state.builds.put(&id, other);
             return Err(ApiError::conflict(format!("build context {id} is already complete")));
@@ -81,47 +85,51 @@ pub async fn files(With(state): With<State>, Path(id): Path<String>, body: Body)
         let lease = incoming.receive(&mut std::io::BufReader::with_capacity(64 << 10, &mut bridge))?;
         // The end of the request follows the end marker, sometimes later.
         let _ = std::io::copy(&mut std::io::Read::take(&mut bridge, 1 << 10), &mut std::io::sink());
-        builds.put(&id, Waiting::Ready(Arc::new(ReadyContext::Leased(lease))));
+        builds.put(&id, PendingBuildData::Ready(Arc::new(ReadyContext::Leased(lease))));
         Ok(StatusCode::NO_CONTENT)
     })
     .await
 }
 
 /// `POST /hoist/v1/build/contexts/tar`: receives a context as an archive, compressed or not.
-pub async fn tar(With(state): With<State>, body: Body) -> Result<Json<ContextAnswer>, ApiError> {
+pub async fn tar(With(state): With<ApiState>, body: Body) -> Result<Json<ContextUploadResponse>, ApiError> {
     let dir = build::unpack_context(&state.builds, reader(body)).await?;
-    let id = state.builds.wait(Waiting::Ready(Arc::new(ReadyContext::Unpacked(dir))));
-    Ok(Json(ContextAnswer { id, missing: Vec::new() }))
+    let id = state.builds.store_pending(PendingBuildData::Ready(Arc::new(ReadyContext::Unpacked(dir))));
+    Ok(Json(ContextUploadResponse { id, missing: Vec::new() }))
 }
 
 /// `POST /hoist/v1/build/contexts/remote?url=…`: fetches a context from a URL.
-pub async fn remote(With(state): With<State>, params: Params) -> Result<Json<ContextAnswer>, ApiError> {
+pub async fn remote(With(state): With<ApiState>, params: QueryParams) -> Result<Json<ContextUploadResponse>, ApiError> {
     let url = params.text("url").ok_or_else(|| ApiError::bad_request("missing parameter: url"))?;
     let dir = build::fetch_context(&state, url, params.flag("keep-git-dir")).await?;
-    let id = state.builds.wait(Waiting::Ready(Arc::new(ReadyContext::Unpacked(dir))));
-    Ok(Json(ContextAnswer { id, missing: Vec::new() }))
+    let id = state.builds.store_pending(PendingBuildData::Ready(Arc::new(ReadyContext::Unpacked(dir))));
+    Ok(Json(ContextUploadResponse { id, missing: Vec::new() }))
 }
 
 /// `GET /hoist/v1/build/contexts/{id}/file?path=…`: returns the Dockerfile of a context that the client does not have.
-pub async fn file(With(state): With<State>, Path(id): Path<String>, params: Params) -> Result<String, ApiError> {
+pub async fn file(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    params: QueryParams,
+) -> Result<String, ApiError> {
     let context = state.builds.context(&id)?;
     let path = params.text("path").unwrap_or("Dockerfile").to_owned();
-    blocking(move || build::read_in(context.path(), &path)).await
+    blocking(move || build::read_context_file(context.path(), &path)).await
 }
 
 /// `DELETE /hoist/v1/build/contexts/{id}`: removes a context that the client no longer needs.
-pub async fn forget(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn forget(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     drop(state.builds.take(&id)?);
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `POST /hoist/v1/build`.
-pub async fn build(With(state): With<State>, body: Body) -> Result<Response, ApiError> {
+pub async fn build(With(state): With<ApiState>, body: Body) -> Result<Response, ApiError> {
     let bytes = axum::body::to_bytes(body, 64 << 20)
         .await
-        .map_err(|error| ApiError::bad_request(format!("cannot read the build order: {error}")))?;
-    let order: BuildOrder =
-        json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid build order: {error}")))?;
+        .map_err(|error| ApiError::bad_request(format!("cannot read the build request: {error}")))?;
+    let order: BuildRequestBody =
+        json::from_slice(&bytes).map_err(|error| ApiError::bad_request(format!("invalid build request: {error}")))?;
     let lines = async_stream::stream! {
         match checks(&state, &order).await {
             Err(failure) => yield line(&BuildLine::Error(failure)),
@@ -135,7 +143,7 @@ pub async fn build(With(state): With<State>, body: Body) -> Result<Response, Api
                     yield line(&BuildLine::Checks { warnings, fail });
                 }
                 if refuse && !order.check {
-                    let message = NOT_ALLOWED.to_owned();
+                    let message = BUILD_CHECKS_FAILED_MESSAGE.to_owned();
                     yield line(&BuildLine::Error(BuildFailure { message, ..BuildFailure::default() }));
                 } else if !order.check {
                     for await piece in carry_out(state, order) {
@@ -145,7 +153,7 @@ pub async fn build(With(state): With<State>, body: Body) -> Result<Response, Api
             }
         }
     };
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(kept_alive(lines))).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(with_keepalive(lines))).into_response())
 }
 
 fn line(line: &BuildLine) -> std::io::Result<Bytes> {
@@ -154,7 +162,7 @@ fn line(line: &BuildLine) -> std::io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-fn carry_out(state: State, order: BuildOrder) -> impl futures_util::Stream<Item = std::io::Result<Bytes>> {
+fn carry_out(state: ApiState, order: BuildRequestBody) -> impl futures_util::Stream<Item = std::io::Result<Bytes>> {
     async_stream::stream! {
         let answers = order.answers_logins;
         let mut ordered = match build::request(&state.builds, order) {
@@ -167,9 +175,9 @@ fn carry_out(state: State, order: BuildOrder) -> impl futures_util::Stream<Item 
         let (results, scratch) = (ordered.results.clone(), Arc::clone(&ordered.scratch));
         let (lines, mut questions) = tokio::sync::mpsc::unbounded_channel();
         if answers {
-            ordered.request.logins = Logins::new(Asking { builds: state.builds.clone(), lines });
+            ordered.request.logins = RegistryLogins::new(ClientCredentialPrompt { builds: state.builds.clone(), lines });
         }
-        let mut run = Run::start(&state, &state.builds, ordered);
+        let mut run = RunningBuild::start(&state, &state.builds, ordered);
         loop {
             tokio::select! {
                 Some(question) = questions.recv() => yield line(&question),
@@ -182,7 +190,7 @@ fn carry_out(state: State, order: BuildOrder) -> impl futures_util::Stream<Item 
         match run.finish().await {
             Ok(result) => {
                 if results.iter().any(Option::is_some) {
-                    yield line(&BuildLine::Id(state.builds.wait(Waiting::Results(results, scratch))));
+                    yield line(&BuildLine::Id(state.builds.store_pending(PendingBuildData::Results(results, scratch))));
                 }
                 yield line(&BuildLine::Result(Box::new(result)));
             }
@@ -191,33 +199,36 @@ fn carry_out(state: State, order: BuildOrder) -> impl futures_util::Stream<Item 
     }
 }
 
-/// `POST /hoist/v1/build/{id}/login`: receives credentials that a build has requested with [`BuildLine::Login`].
+/// `POST /hoist/v1/build/{id}/login`: receives credentials that a build has requested with [`BuildLine::CredentialsResponse`].
 pub async fn login(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    ExactBody(answer): ExactBody<LoginAnswer>,
+    NullPreservingBody(answer): NullPreservingBody<BuildLoginReply>,
 ) -> Result<StatusCode, ApiError> {
     match state.builds.take(&id)? {
-        Waiting::Login(build) => {
+        PendingBuildData::Login(build) => {
             // A build that has ended meanwhile does not need them.
             let _ = build.send(answer.auth);
             Ok(StatusCode::NO_CONTENT)
         }
         other => {
             state.builds.put(&id, other);
-            Err(ApiError::not_found(format!("no build waits for credentials under {id}")))
+            Err(ApiError::not_found(format!("no pending credential request with id {id}")))
         }
     }
 }
 
 /// Returns the warnings of the build checks, and whether they fail the build. Errors in the Dockerfile end the build
 /// before anything runs.
-pub async fn checks(state: &State, order: &BuildOrder) -> Result<(Vec<check::Warning>, bool), BuildFailure> {
+pub async fn checks(
+    state: &ApiState,
+    order: &BuildRequestBody,
+) -> Result<(Vec<check::CheckWarning>, bool), BuildFailure> {
     let (file, global, plan) = build::plan(order).map_err(mistake)?;
     let ignore = IgnoreFile::parse(".dockerignore", &order.ignore).map_err(mistake)?;
     let mut known = BTreeMap::new();
     for stage in &plan.stages {
-        if let dockerfile::Origin::Image { reference, .. } = &stage.base
+        if let dockerfile::StageOrigin::Image { reference, .. } = &stage.base
             && let Ok(image) = state.engine.images().get(reference).await
         {
             known.insert(reference.clone(), image.config.config.env.clone());
@@ -228,10 +239,13 @@ pub async fn checks(state: &State, order: &BuildOrder) -> Result<(Vec<check::War
     Ok((check::check(&file, &global, &plan, &context), check::fails(&file)))
 }
 
-/// Answers the client's question about a Dockerfile.
-pub fn called(order: &BuildOrder, warnings: &[check::Warning]) -> Result<Description, BuildFailure> {
+/// Answers the client's subrequest about a Dockerfile.
+pub fn called(
+    order: &BuildRequestBody,
+    warnings: &[check::CheckWarning],
+) -> Result<DockerfileDescription, BuildFailure> {
     let (file, global, plan) = build::plan(order).map_err(mistake)?;
-    let question = order.call.unwrap_or(Question::Lint);
+    let question = order.call.unwrap_or(DescribeRequest::Lint);
     describe(question, (&file, &order.dockerfile), &global, &plan, warnings).map_err(mistake)
 }
 
@@ -240,16 +254,19 @@ fn mistake(error: dockerfile::Error) -> BuildFailure {
 }
 
 /// `GET /hoist/v1/build/{id}/outputs/{index}`: returns an output of a build; a directory is sent as an archive.
-pub async fn output(With(state): With<State>, Path((id, index)): Path<(String, usize)>) -> Result<Response, ApiError> {
+pub async fn output(
+    With(state): With<ApiState>,
+    Path((id, index)): Path<(String, usize)>,
+) -> Result<Response, ApiError> {
     let (results, scratch) = match state.builds.take(&id)? {
-        Waiting::Results(results, scratch) => (results, scratch),
+        PendingBuildData::Results(results, scratch) => (results, scratch),
         other => {
             state.builds.put(&id, other);
             return Err(ApiError::not_found(format!("there is no build {id}")));
         }
     };
     let path = results.get(index).cloned().flatten();
-    state.builds.put(&id, Waiting::Results(results, Arc::clone(&scratch)));
+    state.builds.put(&id, PendingBuildData::Results(results, Arc::clone(&scratch)));
     let path = path.ok_or_else(|| ApiError::not_found(format!("output {index} of the build has no file")))?;
     let meta = fs_err::tokio::metadata(&path).await.map_err(|error| ApiError::internal(error.to_string()))?;
     if meta.is_dir() {
@@ -263,29 +280,29 @@ pub async fn output(With(state): With<State>, Path((id, index)): Path<(String, u
             bridge.shutdown()
         });
         let work = async move { work.await.map_err(std::io::Error::other)? };
-        return Ok(archive::tar(archive::while_sending(ours, work)));
+        return Ok(archive::tar(archive::streaming_body(ours, work)));
     }
     let file = fs_err::tokio::File::open(&path).await.map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(archive::tar(archive::while_sending(file, async move {
+    Ok(archive::tar(archive::streaming_body(file, async move {
         drop(scratch);
         Ok(())
     })))
 }
 
 /// `DELETE /hoist/v1/build/{id}`: removes the results, once the client has fetched what it needs.
-pub async fn drop_results(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn drop_results(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
     forget(With(state), Path(id)).await
 }
 
 /// `GET /hoist/v1/build/cache`.
-pub async fn cache(With(state): With<State>) -> Result<Json<Vec<CacheEntry>>, ApiError> {
+pub async fn cache(With(state): With<ApiState>) -> Result<Json<Vec<CacheEntry>>, ApiError> {
     Ok(Json(state.builds.door.cache().await?))
 }
 
 /// The body of `POST /hoist/v1/build/prune`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct PruneOrder {
+pub struct BuildPruneRequest {
     all: bool,
     keep: Option<u64>,
     max_used: Option<u64>,
@@ -297,21 +314,21 @@ pub struct PruneOrder {
 
 /// The result of a prune.
 #[derive(Debug, Serialize)]
-pub struct PruneAnswer {
+pub struct BuildPruneResponse {
     removed: Vec<String>,
     reclaimed: u64,
 }
 
 /// `POST /hoist/v1/build/prune`.
 pub async fn prune(
-    With(state): With<State>,
-    crate::body::OptionalBody(order): crate::body::OptionalBody<PruneOrder>,
-) -> Result<Json<PruneAnswer>, ApiError> {
-    let PruneOrder { all, keep, max_used, min_free, unused_for, ids, kinds } = order;
+    With(state): With<ApiState>,
+    crate::body::OptionalBody(order): crate::body::OptionalBody<BuildPruneRequest>,
+) -> Result<Json<BuildPruneResponse>, ApiError> {
+    let BuildPruneRequest { all, keep, max_used, min_free, unused_for, ids, kinds } = order;
     let options = PruneOptions { all, keep, max_used, min_free, unused_for, ids, kinds };
     let contexts = options == PruneOptions { all: true, ..PruneOptions::default() };
     let report = state.builds.door.prune(options).await?;
     let builds = state.builds.clone();
     let freed = if contexts { blocking(move || builds.contexts.prune()).await? } else { 0 };
-    Ok(Json(PruneAnswer { removed: report.removed, reclaimed: report.reclaimed + freed }))
+    Ok(Json(BuildPruneResponse { removed: report.removed, reclaimed: report.reclaimed + freed }))
 }

@@ -5,17 +5,17 @@ use axum::{
     response::Response,
 };
 
-use crate::{State, error::ApiError, params::Params, stream::hijack::Hijack};
+use crate::{ApiState, error::ApiError, params::QueryParams, stream::hijack::HijackRequest};
 
 pub async fn connect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
+    params: QueryParams,
     request: Request,
 ) -> Result<Response, ApiError> {
     let port = params.text("port").and_then(|port| port.parse::<u16>().ok()).filter(|port| *port > 0);
     let port = port.ok_or_else(|| ApiError::bad_request("port must be a number from 1 to 65535"))?;
-    let hijack = Hijack::new(request);
+    let hijack = HijackRequest::new(request);
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request("this request needs an upgraded connection: send Connection: Upgrade"));
     }

@@ -12,71 +12,78 @@ use axum::{
 };
 
 use crate::{
-    State,
+    ApiState,
     body::{JsonBody, OptionalBody},
-    dto::dashboard::{Open, Opened, User},
+    dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser},
     error::ApiError,
-    peer::Peer,
+    peer::ClientIdentity,
 };
 
-type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+type DashboardFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The dashboard's interface for the API.
-pub trait Dashboard: Send + Sync {
+pub trait DashboardControl: Send + Sync {
     /// Starts to listen unless it already does, and returns an address for this user's browser.
     ///
     /// # Errors
     /// Fails if the port is taken, or the dashboard listens on another one.
-    fn open(&self, peer: Peer, asked: Open) -> Answer<'_, Result<Opened, ApiError>>;
+    fn open(
+        &self,
+        peer: ClientIdentity,
+        asked: DashboardOpenRequest,
+    ) -> DashboardFuture<'_, Result<DashboardOpenResponse, ApiError>>;
 
     /// Signs everybody out and closes the ports; returns whether the dashboard was open.
-    fn close(&self) -> Answer<'_, bool>;
+    fn close(&self) -> DashboardFuture<'_, bool>;
 
-    /// Returns the users who have a password, without it.
-    fn users(&self) -> Vec<User>;
+    /// Returns the users who have a password; the passwords are omitted.
+    fn users(&self) -> Vec<DashboardUser>;
 
     /// Adds a user, or changes an existing one's role and password.
     ///
     /// # Errors
     /// Fails if the name, role or password is not accepted.
-    fn add_user(&self, user: User) -> Answer<'_, Result<(), ApiError>>;
+    fn add_user(&self, user: DashboardUser) -> DashboardFuture<'_, Result<(), ApiError>>;
 
     /// Removes a user and signs them out.
     ///
     /// # Errors
     /// Fails if there is no such user.
-    fn remove_user(&self, name: String) -> Answer<'_, Result<(), ApiError>>;
+    fn remove_user(&self, name: String) -> DashboardFuture<'_, Result<(), ApiError>>;
 }
 
-fn dashboard(state: &State) -> Result<Arc<dyn Dashboard>, ApiError> {
+fn dashboard(state: &ApiState) -> Result<Arc<dyn DashboardControl>, ApiError> {
     state.dashboard.get().cloned().ok_or_else(|| ApiError::unavailable("the daemon is still starting; try again"))
 }
 
 pub async fn open(
-    With(state): With<State>,
-    peer: Peer,
-    OptionalBody(asked): OptionalBody<Open>,
-) -> Result<Json<Opened>, ApiError> {
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    OptionalBody(asked): OptionalBody<DashboardOpenRequest>,
+) -> Result<Json<DashboardOpenResponse>, ApiError> {
     Ok(Json(dashboard(&state)?.open(peer, asked).await?))
 }
 
-pub async fn close(With(state): With<State>) -> Result<StatusCode, ApiError> {
+pub async fn close(With(state): With<ApiState>) -> Result<StatusCode, ApiError> {
     match dashboard(&state)?.close().await {
         true => Ok(StatusCode::NO_CONTENT),
         false => Err(ApiError::not_found("the dashboard is not open")),
     }
 }
 
-pub async fn users(With(state): With<State>) -> Result<Json<Vec<User>>, ApiError> {
+pub async fn users(With(state): With<ApiState>) -> Result<Json<Vec<DashboardUser>>, ApiError> {
     Ok(Json(dashboard(&state)?.users()))
 }
 
-pub async fn add_user(With(state): With<State>, JsonBody(user): JsonBody<User>) -> Result<StatusCode, ApiError> {
+pub async fn add_user(
+    With(state): With<ApiState>,
+    JsonBody(user): JsonBody<DashboardUser>,
+) -> Result<StatusCode, ApiError> {
     dashboard(&state)?.add_user(user).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn remove_user(With(state): With<State>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
+pub async fn remove_user(With(state): With<ApiState>, Path(name): Path<String>) -> Result<StatusCode, ApiError> {
     dashboard(&state)?.remove_user(name).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -11,20 +11,21 @@ use axum::{
     http::{Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use hoist_device::{Device, Kind};
-use hoist_proto::spec::{DeviceFigures, DeviceProcess, DeviceUse};
+use hoist_device::{InventoryDevice, InventoryKind};
+use hoist_proto::spec::{DeviceMetrics, DeviceProcess, DeviceUsageTotals};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    State, body::JsonBody, dto::device::Devices as Listed, error::ApiError, params::Params, peer::Peer, proxy::to_node,
+    ApiState, body::JsonBody, dto::device::DeviceListResponse as Listed, error::ApiError, params::QueryParams,
+    peer::ClientIdentity, proxy::to_node,
 };
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Shown {
+struct DeviceListEntry {
     kind: String,
     name: String,
     aliases: Vec<String>,
@@ -50,22 +51,22 @@ struct Shown {
     faulty: bool,
     /// The node's name.
     node: String,
-    figures: Option<DeviceFigures>,
-    processes: Vec<Process>,
+    figures: Option<DeviceMetrics>,
+    processes: Vec<DeviceProcessEntry>,
     /// The device nodes in a container that has the device.
     nodes: Vec<String>,
-    holders: Vec<Holder>,
+    holders: Vec<DeviceHolderEntry>,
 }
 
 /// A process that uses a device.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Process {
+struct DeviceProcessEntry {
     #[serde(rename = "PID")]
     pid: u32,
     command: String,
     user: String,
-    /// The name of its container; empty if none of this engine's containers with the device has it.
+    /// The name of its container; empty if it is not in any local container that has the device.
     container: String,
     /// The device memory that it uses, in bytes.
     memory: Option<u64>,
@@ -73,7 +74,7 @@ struct Process {
 
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Holder {
+struct DeviceHolderEntry {
     id: String,
     name: String,
     /// The user for whom a job runs.
@@ -83,13 +84,17 @@ struct Holder {
     #[serde(skip_serializing_if = "Option::is_none")]
     job: Option<String>,
     #[serde(rename = "Use")]
-    used: DeviceUse,
+    used: DeviceUsageTotals,
     /// The number of parts; `null` for the whole device, or if it is shared without parts.
     parts: Option<u32>,
 }
 
 /// `GET /hoist/v1/devices`: lists this node's devices; with `nodes=all` on a manager, those of the whole cluster.
-pub async fn list(With(state): With<State>, peer: Peer, params: Params) -> Result<Json<Listed>, ApiError> {
+pub async fn list(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    params: QueryParams,
+) -> Result<Json<Listed>, ApiError> {
     let mut listed = here(&state).await?;
     match params.text("nodes") {
         None | Some("") => {}
@@ -100,7 +105,7 @@ pub async fn list(With(state): With<State>, peer: Peer, params: Params) -> Resul
     }
     // A worker does not know who is an admin of the queue.
     let caller = peer.caller();
-    if peer.is_unprivileged() && !state.member.control().is_some_and(|control| control.sees_all(&caller)) {
+    if peer.is_unprivileged() && !state.member.control().is_some_and(|control| control.can_see_all_users(&caller)) {
         listed.devices.iter_mut().for_each(|device| hide_others(device, &caller.user));
     }
     Ok(Json(listed))
@@ -118,9 +123,9 @@ fn hide_others(device: &mut Value, user: &str) {
     }
 }
 
-async fn here(state: &State) -> Result<Listed, ApiError> {
+async fn here(state: &ApiState) -> Result<Listed, ApiError> {
     let devices = state.engine.devices().clone();
-    let (measured, inventory) = blocking(move || (devices.measured(), devices.inventory())).await;
+    let (measured, inventory) = blocking(move || (devices.measurements(), devices.inventory())).await;
     let node = hoist_toolbox::host_name();
     let mut shown = Vec::new();
     for kind in &inventory.kinds {
@@ -133,26 +138,35 @@ async fn here(state: &State) -> Result<Listed, ApiError> {
     Ok(Listed { devices: shown, warnings: inventory.warnings })
 }
 
-async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: Option<DeviceFigures>) -> Shown {
+async fn show(
+    state: &ApiState,
+    kind: &InventoryKind,
+    device: &InventoryDevice,
+    node: &str,
+    figures: Option<DeviceMetrics>,
+) -> DeviceListEntry {
     let mut holders = Vec::new();
     let devices = state.engine.devices();
     for hold in devices.holds(&kind.name, &device.name) {
         let container = state.engine.inspect(&hold.holder).await.ok();
         let label = |name: &str| container.as_ref().and_then(|one| one.effective.labels.get(name).cloned());
-        holders.push(Holder {
+        holders.push(DeviceHolderEntry {
             name: container.as_ref().map_or_else(|| hold.holder.clone(), |container| container.name.clone()),
             user: label("hoist.job.user"),
             job: label("hoist.job.number"),
-            used: devices.use_of(&hold.holder),
+            used: devices.usage_of(&hold.holder),
             id: hold.holder,
             // 0 means that it shares the device without parts.
             parts: hold.parts.filter(|parts| *parts > 0),
         });
     }
-    let processes =
-        figures.iter().flat_map(|figures| &figures.processes).map(|process| who(process, &holders)).collect();
+    let processes = figures
+        .iter()
+        .flat_map(|figures| &figures.processes)
+        .map(|process| identify_process(process, &holders))
+        .collect();
     let facts = device.facts.clone();
-    Shown {
+    DeviceListEntry {
         kind: kind.name.clone(),
         name: device.name.clone(),
         aliases: device.aliases.clone(),
@@ -181,7 +195,7 @@ async fn show(state: &State, kind: &Kind, device: &Device, node: &str, figures: 
 }
 
 /// Finds the user and container of a process, as far as the kernel shows them.
-fn who(process: &DeviceProcess, holders: &[Holder]) -> Process {
+fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> DeviceProcessEntry {
     let read = |file: &str| fs_err::read_to_string(format!("/proc/{}/{file}", process.pid)).unwrap_or_default();
     let groups = read("cgroup");
     let holder = holders.iter().find(|holder| groups.contains(&holder.id));
@@ -190,7 +204,7 @@ fn who(process: &DeviceProcess, holders: &[Holder]) -> Process {
         let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(uid)).ok().flatten();
         user.map_or_else(|| uid.to_string(), |user| user.name)
     });
-    Process {
+    DeviceProcessEntry {
         pid: process.pid,
         command: read("comm").trim_end().to_owned(),
         user: holder.and_then(|holder| holder.user.clone()).or(name.ok()).unwrap_or_default(),
@@ -202,7 +216,7 @@ fn who(process: &DeviceProcess, holders: &[Holder]) -> Process {
 /// The body of the requests that set a device aside and return it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct One {
+pub struct DeviceSelectionBody {
     kind: String,
     name: String,
     reason: String,
@@ -211,9 +225,9 @@ pub struct One {
 /// Sets a device aside: no other container gets it until it is returned, but those that have it keep it. The parameter
 /// `node` selects another node of the cluster.
 pub async fn set_aside(
-    With(state): With<State>,
-    params: Params,
-    JsonBody(one): JsonBody<One>,
+    With(state): With<ApiState>,
+    params: QueryParams,
+    JsonBody(one): JsonBody<DeviceSelectionBody>,
 ) -> Result<Response, ApiError> {
     if let Some(answer) = elsewhere(&state, &params, "/hoist/v1/devices/aside", &one).await? {
         return Ok(answer);
@@ -226,21 +240,26 @@ pub async fn set_aside(
 }
 
 pub async fn take_back(
-    With(state): With<State>,
-    params: Params,
-    JsonBody(one): JsonBody<One>,
+    With(state): With<ApiState>,
+    params: QueryParams,
+    JsonBody(one): JsonBody<DeviceSelectionBody>,
 ) -> Result<Response, ApiError> {
     if let Some(answer) = elsewhere(&state, &params, "/hoist/v1/devices/return", &one).await? {
         return Ok(answer);
     }
     let devices = state.engine.devices().clone();
-    let work = move || devices.take_back(&one.kind, &one.name);
+    let work = move || devices.make_available(&one.kind, &one.name);
     blocking(work).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// Forwards the request if it names another node.
-async fn elsewhere(state: &State, params: &Params, path: &str, one: &One) -> Result<Option<Response>, ApiError> {
+async fn elsewhere(
+    state: &ApiState,
+    params: &QueryParams,
+    path: &str,
+    one: &DeviceSelectionBody,
+) -> Result<Option<Response>, ApiError> {
     let Some(name) = params.text("node").filter(|name| !name.is_empty()) else { return Ok(None) };
     let node = nodes::named(state, name)?;
     if state.member.node().as_ref() == Some(&node) {
@@ -259,9 +278,9 @@ async fn elsewhere(state: &State, params: &Params, path: &str, one: &One) -> Res
 
 /// Returns a kind of devices as a CDI specification.
 pub async fn specification(
-    With(state): With<State>,
-    params: Params,
-) -> Result<Json<hoist_device::cdi::Spec>, ApiError> {
+    With(state): With<ApiState>,
+    params: QueryParams,
+) -> Result<Json<hoist_device::cdi::CdiSpec>, ApiError> {
     let kind = params.text("kind").unwrap_or_default().to_owned();
     let devices = state.engine.devices().clone();
     let spec = blocking(move || devices.specification(&kind)).await?;

@@ -7,28 +7,28 @@ use axum::{
 use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
 
-use super::session::{self, Event, Gone, Order, Session};
+use super::session::{self, ClientDisconnected, ProcessSession, ProcessSessionCommand, ProcessSessionEvent};
 use crate::{
-    State, body,
+    ApiState, body,
     docker::exec::{console_size, spec},
     dto::exec::ExecBody,
     error::ApiError,
-    stream::hijack::Hijack,
+    stream::hijack::HijackRequest,
 };
 
 /// The body of the request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Exec {
+struct ExecSessionRequest {
     container: String,
     exec: ExecBody,
     detach: bool,
     console_size: Option<(u16, u16)>,
 }
 
-pub async fn exec(With(state): With<State>, request: Request) -> Result<Response, ApiError> {
+pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
-    let hijack = Hijack::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
+    let hijack = HijackRequest::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request(
             "this request needs an upgraded connection: send Connection: Upgrade and Upgrade: hoist-frames",
@@ -37,47 +37,55 @@ pub async fn exec(With(state): With<State>, request: Request) -> Result<Response
     let bytes = axum::body::to_bytes(body, 1 << 20)
         .await
         .map_err(|err| ApiError::bad_request(format!("cannot read the request's body: {err}")))?;
-    let asked: Exec = body::parse(&bytes)?;
+    let asked: ExecSessionRequest = body::parse(&bytes)?;
     let id = state.engine.exec_create(&asked.container, spec(asked.exec)?).await?.to_string();
     let size = console_size(asked.console_size);
     let stop = state.stop.clone();
     let detach = asked.detach;
     let inner = state.clone();
-    Ok(hijack.answer(session::CONTENT_TYPE, &state.tasks, move |taken| async move {
+    Ok(hijack.answer(session::FRAMES_CONTENT_TYPE, &state.tasks, move |taken| async move {
         tokio::select! {
-            () = talk(inner, Session::new(taken), &id, size, detach) => {}
+            () = talk(inner, ProcessSession::new(taken), &id, size, detach) => {}
             () = stop.cancelled() => {}
         }
     }))
 }
 
-async fn talk(state: State, mut session: Session, id: &str, size: Option<hoist_engine::TerminalSize>, detach: bool) {
+async fn talk(
+    state: ApiState,
+    mut session: ProcessSession,
+    id: &str,
+    size: Option<hoist_engine::TerminalSize>,
+    detach: bool,
+) {
     let engine = &state.engine;
     let started = engine.exec_start(id, size).await;
     let attached = match started {
         Ok(attached) => attached,
-        Err(err) => return session.end(&Event::failed(err)).await,
+        Err(err) => return session.end(&ProcessSessionEvent::failed(err)).await,
     };
     let told = async {
-        session.tell(&Event::Created { id: id.to_owned(), warnings: Vec::new() }).await?;
-        session.tell(&Event::Started).await
+        session.send_event(&ProcessSessionEvent::Created { id: id.to_owned(), warnings: Vec::new() }).await?;
+        session.send_event(&ProcessSessionEvent::Started).await
     };
-    if told.await == Err(Gone) || detach {
+    if told.await == Err(ClientDisconnected) || detach {
         return;
     }
-    let obey = |order: Order| async move {
+    let obey = |order: ProcessSessionCommand| async move {
         let done = match &order {
-            Order::Resize(rows, columns) => engine.exec_resize(id, Order::size(*rows, *columns)).await,
-            Order::Signal(signal) => engine.exec_kill(id, signal).await,
+            ProcessSessionCommand::Resize(rows, columns) => {
+                engine.exec_resize(id, ProcessSessionCommand::size(*rows, *columns)).await
+            }
+            ProcessSessionCommand::Signal(signal) => engine.exec_kill(id, signal).await,
         };
         if let Err(err) = done {
             tracing::debug!(exec = id, ?order, "{}", err.message());
         }
     };
-    let last = match session.carry(attached, engine.exec_wait(id), obey).await {
-        Ok(Ok(code)) => Event::Exit { code },
-        Ok(Err(err)) => Event::failed(err),
-        Err(Gone) => return engine.exec_detached(id),
+    let last = match session.relay(attached, engine.exec_wait(id), obey).await {
+        Ok(Ok(code)) => ProcessSessionEvent::Exit { code },
+        Ok(Err(err)) => ProcessSessionEvent::failed(err),
+        Err(ClientDisconnected) => return engine.exec_detached(id),
     };
     session.end(&last).await;
 }

@@ -8,14 +8,21 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use hoist_proto::spec::{
-    Cron, CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueSpec, Submitted, Task,
-    UsageRow,
+    CronSpec, Job, JobChange, JobRequest, JobSpec, JobStartProgress, QueueNode, QueueSpec, RecurringJob, SubmittedJob,
+    Task, UsageRow,
 };
 
-use crate::{State, body::ExactBody, docker::auth, error::ApiError, params::Params, peer::Peer, proxy::said_on};
+use crate::{
+    ApiState, body::NullPreservingBody, docker::auth, error::ApiError, params::QueryParams, peer::ClientIdentity,
+    proxy::origin_node,
+};
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.
-pub async fn list(With(state): With<State>, peer: Peer, params: Params) -> Result<Json<Vec<Job>>, ApiError> {
+pub async fn list(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    params: QueryParams,
+) -> Result<Json<Vec<Job>>, ApiError> {
     let caller = peer.caller();
     let mut jobs = state.control()?.jobs(&caller);
     if params.flag("me") {
@@ -26,36 +33,36 @@ pub async fn list(With(state): With<State>, peer: Peer, params: Params) -> Resul
 
 /// `POST /hoist/v1/jobs`.
 pub async fn submit(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     headers: HeaderMap,
-    ExactBody(mut request): ExactBody<JobRequest>,
-) -> Result<(StatusCode, Json<Submitted>), ApiError> {
+    NullPreservingBody(mut request): NullPreservingBody<JobRequest>,
+) -> Result<(StatusCode, Json<SubmittedJob>), ApiError> {
     with_image(&state, &headers, &mut request.spec).await?;
     let submitted = state.control()?.submit(peer.caller(), request).await?;
     Ok((StatusCode::CREATED, Json(submitted)))
 }
 
 /// Adds what the nodes that run the job need to pull its image.
-async fn with_image(state: &State, headers: &HeaderMap, spec: &mut JobSpec) -> Result<(), ApiError> {
-    spec.image = state.member.image_said(&spec.container.image, said_on(headers).as_ref()).await;
-    spec.registry_auth = auth::to_be_kept(headers)?;
+async fn with_image(state: &ApiState, headers: &HeaderMap, spec: &mut JobSpec) -> Result<(), ApiError> {
+    spec.image = state.member.resolve_task_image(&spec.container.image, origin_node(headers).as_ref()).await;
+    spec.registry_auth = auth::raw_registry_auth(headers)?;
     Ok(())
 }
 
 /// `GET /hoist/v1/jobs/{name}`: one job, or all of an array.
 pub async fn inspect(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<Job>>, ApiError> {
-    Ok(Json(state.control()?.jobs_called(&peer.caller(), &name)?))
+    Ok(Json(state.control()?.jobs_named(&peer.caller(), &name)?))
 }
 
 /// `GET /hoist/v1/jobs/{name}/tasks`: the tasks of their last attempts, by rank.
 pub async fn tasks(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<Task>>, ApiError> {
     Ok(Json(state.control()?.job_tasks(&peer.caller(), &name)?))
@@ -64,26 +71,29 @@ pub async fn tasks(
 /// `GET /hoist/v1/jobs/{name}/start?reason=TEXT`: responds when the job's first task has a container, when the job has
 /// ended, or when it waits for another reason than TEXT.
 pub async fn start(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Json<JobStartProgress>, ApiError> {
     let told = params.text("reason").unwrap_or_default();
     Ok(Json(state.control()?.wait_for_start(&peer.caller(), &name, told).await?))
 }
 
 /// `GET /hoist/v1/crons`.
-pub async fn crons(With(state): With<State>, peer: Peer) -> Result<Json<BTreeMap<String, Cron>>, ApiError> {
+pub async fn crons(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+) -> Result<Json<BTreeMap<String, RecurringJob>>, ApiError> {
     Ok(Json(state.control()?.crons(&peer.caller())))
 }
 
 /// `POST /hoist/v1/crons`: returns the new entry's name.
 pub async fn add_cron(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     headers: HeaderMap,
-    ExactBody(mut spec): ExactBody<CronSpec>,
+    NullPreservingBody(mut spec): NullPreservingBody<CronSpec>,
 ) -> Result<(StatusCode, Json<String>), ApiError> {
     with_image(&state, &headers, &mut spec.request.spec).await?;
     Ok((StatusCode::CREATED, Json(state.control()?.add_cron(peer.caller(), spec).await?)))
@@ -91,8 +101,8 @@ pub async fn add_cron(
 
 /// `DELETE /hoist/v1/crons/{name}`.
 pub async fn remove_cron(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.remove_cron(peer.caller(), &name).await?;
@@ -101,8 +111,8 @@ pub async fn remove_cron(
 
 /// `POST /hoist/v1/crons/{name}/pause`.
 pub async fn pause_cron(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.pause_cron(peer.caller(), &name, true).await?;
@@ -111,8 +121,8 @@ pub async fn pause_cron(
 
 /// `POST /hoist/v1/crons/{name}/resume`.
 pub async fn resume_cron(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.pause_cron(peer.caller(), &name, false).await?;
@@ -120,14 +130,18 @@ pub async fn resume_cron(
 }
 
 /// `POST /hoist/v1/jobs/{name}/wait`: responds when the jobs have ended.
-pub async fn wait(With(state): With<State>, peer: Peer, Path(name): Path<String>) -> Result<Json<Vec<Job>>, ApiError> {
+pub async fn wait(
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    Path(name): Path<String>,
+) -> Result<Json<Vec<Job>>, ApiError> {
     Ok(Json(state.control()?.wait_for_jobs(&peer.caller(), &name).await?))
 }
 
 /// `POST /hoist/v1/jobs/{name}/cancel`.
 pub async fn cancel(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.cancel_jobs(peer.caller(), &name).await?))
@@ -135,18 +149,18 @@ pub async fn cancel(
 
 /// `POST /hoist/v1/jobs/{name}/update`.
 pub async fn update(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
-    ExactBody(change): ExactBody<JobChange>,
+    NullPreservingBody(change): NullPreservingBody<JobChange>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.update_jobs(peer.caller(), &name, change).await?))
 }
 
 /// `POST /hoist/v1/jobs/{name}/hold`.
 pub async fn hold(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.hold_jobs(peer.caller(), &name, true).await?))
@@ -154,8 +168,8 @@ pub async fn hold(
 
 /// `POST /hoist/v1/jobs/{name}/release`.
 pub async fn release(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.hold_jobs(peer.caller(), &name, false).await?))
@@ -163,8 +177,8 @@ pub async fn release(
 
 /// `POST /hoist/v1/jobs/{name}/requeue`.
 pub async fn requeue(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.requeue_jobs(peer.caller(), &name).await?))
@@ -172,39 +186,39 @@ pub async fn requeue(
 
 /// `DELETE /hoist/v1/jobs/{name}`.
 pub async fn remove(
-    With(state): With<State>,
-    peer: Peer,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<String>>, ApiError> {
     Ok(Json(state.control()?.remove_jobs(peer.caller(), &name).await?))
 }
 
 /// `GET /hoist/v1/queue`: the queue's rules, without what they say about users whom the caller may not see.
-pub async fn rules(With(state): With<State>, peer: Peer) -> Result<Json<QueueSpec>, ApiError> {
+pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<QueueSpec>, ApiError> {
     let (control, caller) = (state.control()?, peer.caller());
     let mut rules = control.queue_spec();
-    if !control.sees_all(&caller) {
+    if !control.can_see_all_users(&caller) {
         rules.users.retain(|user, _| *user == caller.user);
     }
     Ok(Json(rules))
 }
 
 /// `GET /hoist/v1/queue/nodes`: the nodes, with what users need to know before they submit jobs.
-pub async fn nodes(With(state): With<State>) -> Result<Json<Vec<QueueNode>>, ApiError> {
+pub async fn nodes(With(state): With<ApiState>) -> Result<Json<Vec<QueueNode>>, ApiError> {
     Ok(Json(state.control()?.queue_nodes()))
 }
 
 /// `PUT /hoist/v1/queue`.
 pub async fn set_rules(
-    With(state): With<State>,
-    peer: Peer,
-    ExactBody(spec): ExactBody<QueueSpec>,
+    With(state): With<ApiState>,
+    peer: ClientIdentity,
+    NullPreservingBody(spec): NullPreservingBody<QueueSpec>,
 ) -> Result<StatusCode, ApiError> {
     state.control()?.set_queue_spec(peer.caller(), spec).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// `GET /hoist/v1/usage`.
-pub async fn usage(With(state): With<State>, peer: Peer) -> Result<Json<Vec<UsageRow>>, ApiError> {
+pub async fn usage(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<Vec<UsageRow>>, ApiError> {
     Ok(Json(state.control()?.usage(&peer.caller())))
 }

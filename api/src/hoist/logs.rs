@@ -10,33 +10,37 @@ use std::{
 
 use axum::{Json, extract::State as With, http::Uri};
 use futures_util::{StreamExt, future::join_all, stream};
-use hoist_engine::{Container, ErrorKind, ListOptions, LogEntry, LogSearch, StreamKind};
+use hoist_engine::{Container, ContainerListOptions, ErrorKind, LogEntry, LogSearch, StreamKind};
 use hoist_proto::{id::ContainerId, label, spec::Node};
 
 use crate::{
-    State,
-    dto::log::{Found, Line},
+    ApiState,
+    dto::log::{LogSearchMatch, LogSearchResponse},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     proxy::fetch,
     translate::time,
 };
 
-/// How long a search may take; a little less than other nodes have to answer.
-const PATIENCE: Duration = Duration::from_secs(4);
-const LIMIT: usize = 200;
-const MOST: usize = 5000;
+/// How long a search may take; slightly less than the timeout for requests to other nodes.
+const LOG_SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
+const DEFAULT_RESULT_LIMIT: usize = 200;
+const MAX_RESULT_LIMIT: usize = 5000;
 
-pub async fn search(With(state): With<State>, params: Params, uri: Uri) -> Result<Json<Found>, ApiError> {
+pub async fn search(
+    With(state): With<ApiState>,
+    params: QueryParams,
+    uri: Uri,
+) -> Result<Json<LogSearchResponse>, ApiError> {
     let now = state.now();
-    let limit = params.number("limit")?.unwrap_or(LIMIT).clamp(1, MOST);
-    let deadline = Instant::now() + PATIENCE;
+    let limit = params.number("limit")?.unwrap_or(DEFAULT_RESULT_LIMIT).clamp(1, MAX_RESULT_LIMIT);
+    let deadline = Instant::now() + LOG_SEARCH_TIMEOUT;
     let mut search = match (params.text("text"), params.text("regex")) {
         (Some(text), None) => LogSearch::text(text, limit, deadline)?,
         (None, Some(pattern)) => LogSearch::regex(pattern, limit, deadline)?,
         _ => return Err(ApiError::bad_request("expected either text or regex")),
     };
-    (search.since, search.until) = (params.moment("since", now)?, params.moment("until", now)?);
+    (search.since, search.until) = (params.timestamp("since", now)?, params.timestamp("until", now)?);
     let search = Arc::new(search);
     let mut found = here(&state, &params, &search).await?;
     if params.text("nodes") == Some("all") {
@@ -49,7 +53,7 @@ pub async fn search(With(state): With<State>, params: Params, uri: Uri) -> Resul
 }
 
 /// A container's log.
-struct Log {
+struct ContainerLogFile {
     id: ContainerId,
     name: String,
     /// `None` if there is no file.
@@ -57,11 +61,11 @@ struct Log {
 }
 
 /// Searches the logs on this node.
-async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result<Found, ApiError> {
+async fn here(state: &ApiState, params: &QueryParams, search: &Arc<LogSearch>) -> Result<LogSearchResponse, ApiError> {
     let labels = [("project", label::PROJECT), ("service", label::SERVICE)];
     let labels = labels.iter().filter_map(|(key, label)| params.text(key).map(|value| format!("{label}={value}")));
-    let options = ListOptions { all: true, labels: labels.collect() };
-    let log = |container: Container| Log {
+    let options = ContainerListOptions { all: true, labels: labels.collect() };
+    let log = |container: Container| ContainerLogFile {
         written: std::fs::metadata(&container.paths.log).and_then(|log| log.modified()).ok(),
         id: container.id,
         name: container.name,
@@ -72,11 +76,11 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
         let id = state.engine.resolve(name).ok();
         containers.retain(|container| Some(&container.id) == id.as_ref());
     }
-    // If the time does not suffice for all, the newest lines are searched.
+    // Newest first, in case there is not enough time to search all logs.
     containers.sort_by_key(|container| std::cmp::Reverse(container.written));
     let at_once = std::thread::available_parallelism().map_or(2, usize::from);
-    let mut found = Found { logs: containers.len(), ..Found::default() };
-    let one = |container: Log| {
+    let mut found = LogSearchResponse { logs: containers.len(), ..LogSearchResponse::default() };
+    let one = |container: ContainerLogFile| {
         let (engine, search) = (state.engine.clone(), search.clone());
         async move {
             let matches = engine.search_log(container.id.as_str(), search).await;
@@ -101,9 +105,9 @@ async fn here(state: &State, params: &Params, search: &Arc<LogSearch>) -> Result
     Ok(found)
 }
 
-fn line(container: &Log, entry: &LogEntry) -> Line {
+fn line(container: &ContainerLogFile, entry: &LogEntry) -> LogSearchMatch {
     let text = String::from_utf8_lossy(&entry.line);
-    Line {
+    LogSearchMatch {
         time: time::nanoseconds(entry.time),
         container: container.name.clone(),
         id: container.id.to_string(),
@@ -114,17 +118,19 @@ fn line(container: &Log, entry: &LogEntry) -> Line {
 }
 
 /// Adds the lines of the other nodes, and a warning for each node that does not answer.
-async fn add_others(state: &State, found: &mut Found, uri: &Uri) -> Result<(), ApiError> {
+async fn add_others(state: &ApiState, found: &mut LogSearchResponse, uri: &Uri) -> Result<(), ApiError> {
     if !state.member.is_active() {
         return Ok(());
     }
     let (own, nodes) = (state.member.node(), state.control()?.nodes());
     let (here, others): (Vec<Node>, Vec<Node>) = nodes.into_iter().partition(|node| own.as_ref() == Some(&node.id));
-    let call = |lines: &mut [Line], node: &Node| lines.iter_mut().for_each(|line| line.node = node.called().to_owned());
+    let call = |lines: &mut [LogSearchMatch], node: &Node| {
+        lines.iter_mut().for_each(|line| line.node = node.display_name().to_owned())
+    };
     here.iter().for_each(|node| call(&mut found.lines, node));
     let query = uri.query().unwrap_or_default().replace("nodes=all", "nodes=");
     let path = format!("/hoist/v1/logs?{query}");
-    let answers = join_all(others.iter().map(|node| fetch::json::<Found>(state, node, &path))).await;
+    let answers = join_all(others.iter().map(|node| fetch::json::<LogSearchResponse>(state, node, &path))).await;
     for (node, answer) in others.iter().zip(answers) {
         match answer {
             Ok(mut theirs) => {
@@ -134,7 +140,7 @@ async fn add_others(state: &State, found: &mut Found, uri: &Uri) -> Result<(), A
                 (found.logs, found.bytes) = (found.logs + theirs.logs, found.bytes + theirs.bytes);
                 found.more |= theirs.more;
             }
-            Err(why) => found.warnings.push(format!("cannot search the logs on node {}: {why}", node.called())),
+            Err(why) => found.warnings.push(format!("cannot search the logs on node {}: {why}", node.display_name())),
         }
     }
     Ok(())

@@ -2,10 +2,10 @@
 
 use axum::{Json, extract::State as With};
 
-use crate::State;
+use crate::ApiState;
 
-/// Returns a sentence, with its remedy, for each thing on this machine that keeps containers from the network or others
-/// from published ports.
-pub async fn warnings(With(state): With<State>) -> Json<Vec<String>> {
+/// Returns a warning, with its remedy, for each host problem that blocks containers' network access or access to
+/// published ports.
+pub async fn warnings(With(state): With<ApiState>) -> Json<Vec<String>> {
     Json(state.engine.networks().warnings().await)
 }

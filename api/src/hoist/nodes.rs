@@ -1,4 +1,4 @@
-//! What is on the nodes' machines: volumes, tasks that have not stopped, and paths.
+//! Per-node information: volumes, active tasks and host paths.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,15 @@ use hoist_proto::spec::{ActiveTask, PathState};
 use hoist_toolbox::blocking;
 
 use crate::{
-    State, body::JsonBody, docker::volumes, dto::volume::VolumeList, error::ApiError, params::Params, proxy::fetch,
+    ApiState, body::JsonBody, docker::volumes, dto::volume::VolumeList, error::ApiError, params::QueryParams,
+    proxy::fetch,
 };
 
 /// `GET /hoist/v1/volumes`: the volumes of all nodes, with the filters of `GET /volumes`.
 pub async fn volumes(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     RawQuery(query): RawQuery,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Json<VolumeList>, ApiError> {
     let (control, own) = (state.control()?, volumes::matching(&state, &params).await?);
     let (nodes, path) = (control.nodes(), format!("/volumes?{}", query.unwrap_or_default()));
@@ -30,13 +31,16 @@ pub async fn volumes(
     for (node, answer) in nodes.iter().zip(answers.await) {
         match answer {
             Ok(mut found) => {
-                found.iter_mut().for_each(|volume| volume.node = Some(node.called().to_owned()));
+                found.iter_mut().for_each(|volume| volume.node = Some(node.display_name().to_owned()));
                 volumes.append(&mut found);
             }
             Err(why) => {
                 let known = control.volumes_on(&node.id);
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-                warnings.push(format!("cannot list the volumes of node {}: {why}; last known: {known}", node.called()));
+                warnings.push(format!(
+                    "cannot list the volumes of node {}: {why}; last known: {known}",
+                    node.display_name()
+                ));
             }
         }
     }
@@ -45,7 +49,7 @@ pub async fn volumes(
 
 /// `GET /hoist/v1/nodes/{id}/tasks`: what a drain has to move.
 pub async fn active_tasks(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
 ) -> Result<Json<Vec<ActiveTask>>, ApiError> {
     Ok(Json(state.control()?.active_tasks(&name)?))

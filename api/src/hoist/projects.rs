@@ -20,10 +20,10 @@ use hoist_store::{ProposeError, StoreError};
 use serde::Serialize;
 
 use crate::{
-    State,
-    body::{ExactBody, JsonBody, OptionalBody},
+    ApiState,
+    body::{JsonBody, NullPreservingBody, OptionalBody},
     error::ApiError,
-    proxy::said_on,
+    proxy::origin_node,
 };
 
 impl From<ControlError> for ApiError {
@@ -54,74 +54,74 @@ impl From<ControlError> for ApiError {
 }
 
 /// `GET /hoist/v1/projects`.
-pub async fn list(With(state): With<State>) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
+pub async fn list(With(state): With<ApiState>) -> Result<Json<Vec<ProjectSummary>>, ApiError> {
     Ok(Json(state.control()?.projects()))
 }
 
 /// `GET /hoist/v1/projects/{name}`.
-pub async fn inspect(With(state): With<State>, Path(name): Path<String>) -> Result<Json<ProjectDetail>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<ProjectDetail>, ApiError> {
     Ok(Json(state.control()?.project(&name)?))
 }
 
 /// `GET /hoist/v1/tasks/{id}`.
-pub async fn task(With(state): With<State>, Path(id): Path<String>) -> Result<Json<Task>, ApiError> {
+pub async fn task(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<Task>, ApiError> {
     Ok(Json(state.control()?.task(&id)?))
 }
 
 /// `GET /hoist/v1/tasks/{id}/explain`: explains why a task runs where it does, or why it waits.
-pub async fn explain(With(state): With<State>, Path(id): Path<String>) -> Result<Response, ApiError> {
+pub async fn explain(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Response, ApiError> {
     let (task, placement, home) = state.control()?.explain(&id)?;
     #[derive(Serialize)]
-    struct Explained<T, P, H> {
+    struct TaskExplanationBody<T, P, H> {
         task: T,
         placement: P,
         home: H,
     }
-    Ok(Json(Explained { task, placement, home }).into_response())
+    Ok(Json(TaskExplanationBody { task, placement, home }).into_response())
 }
 
 /// `GET /hoist/v1/events`: every change of every task.
-pub async fn events(With(state): With<State>) -> Result<Response, ApiError> {
+pub async fn events(With(state): With<ApiState>) -> Result<Response, ApiError> {
     Ok(lines(&state, state.control()?.events()))
 }
 
 /// `POST /hoist/v1/projects/{name}/plan`.
 pub async fn plan(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     headers: HeaderMap,
-    ExactBody(mut request): ExactBody<UpRequest>,
+    NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Json<Plan>, ApiError> {
-    request.passed_by = said_on(&headers);
+    request.passed_by = origin_node(&headers);
     Ok(Json(state.control()?.plan(&name, request).await?))
 }
 
 /// `POST /hoist/v1/projects/{name}/up`.
 pub async fn up(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     headers: HeaderMap,
-    ExactBody(mut request): ExactBody<UpRequest>,
+    NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
-    request.passed_by = said_on(&headers);
+    request.passed_by = origin_node(&headers);
     Ok(lines(&state, state.control()?.up(&name, request)))
 }
 
 /// `POST /hoist/v1/projects/{name}/create`: like `up`, but starts nothing.
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     headers: HeaderMap,
-    ExactBody(mut request): ExactBody<UpRequest>,
+    NullPreservingBody(mut request): NullPreservingBody<UpRequest>,
 ) -> Result<Response, ApiError> {
-    request.passed_by = said_on(&headers);
+    request.passed_by = origin_node(&headers);
     request.options.no_start = true;
     Ok(lines(&state, state.control()?.up(&name, request)))
 }
 
 /// `POST /hoist/v1/projects/{name}/down`.
 pub async fn down(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<DownOptions>,
 ) -> Result<Response, ApiError> {
@@ -130,7 +130,7 @@ pub async fn down(
 
 /// `POST /hoist/v1/projects/{name}/stop`.
 pub async fn stop(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<StopOptions>,
 ) -> Result<Response, ApiError> {
@@ -139,7 +139,7 @@ pub async fn stop(
 
 /// `POST /hoist/v1/projects/{name}/start`.
 pub async fn start(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<StartOptions>,
 ) -> Result<Response, ApiError> {
@@ -148,7 +148,7 @@ pub async fn start(
 
 /// `POST /hoist/v1/projects/{name}/scale`.
 pub async fn scale(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     JsonBody(options): JsonBody<ScaleOptions>,
 ) -> Result<Response, ApiError> {
@@ -157,7 +157,7 @@ pub async fn scale(
 
 /// `POST /hoist/v1/projects/{name}/rm`.
 pub async fn rm(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
     OptionalBody(options): OptionalBody<RmOptions>,
 ) -> Result<Response, ApiError> {
@@ -165,7 +165,7 @@ pub async fn rm(
 }
 
 /// Sends events as JSON lines. If the client disconnects, the operation continues.
-fn lines(state: &State, events: EventStream) -> Response {
+fn lines(state: &ApiState, events: EventStream) -> Response {
     let lines = events.map(|event| {
         let mut line = serde_json::to_vec(&event).map_err(std::io::Error::other)?;
         line.push(b'\n');

@@ -6,32 +6,34 @@ use axum::{
     extract::{Request, State as With},
     response::Response,
 };
-use hoist_engine::{AttachOptions, Created, Engine, EngineError, RemoveOptions, WaitCondition, WaitResult};
-use hoist_image::{Credentials, PullPolicy};
+use hoist_engine::{
+    AttachOptions, ContainerRemoveOptions, CreatedContainer, Engine, EngineError, WaitCondition, WaitResult,
+};
+use hoist_image::{PullPolicy, RegistryCredentials};
 use hoist_proto::spec::ContainerSpec;
 use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
 
-use super::session::{self, Event, Gone, Order, Session};
+use super::session::{self, ClientDisconnected, ProcessSession, ProcessSessionCommand, ProcessSessionEvent};
 use crate::{
-    State, body,
+    ApiState, body,
     docker::{auth, exec::console_size, images::pull},
     dto::config::Config,
     error::ApiError,
-    history::What,
-    peer::Peer,
+    history::AuditAction,
+    peer::ClientIdentity,
     stream::{
-        hijack::Hijack,
-        progress::{self, Board},
+        hijack::HijackRequest,
+        progress::{self, ProgressQueue},
     },
-    translate::create::{self, Query, Translated},
+    translate::create::{self, CreateContainerQuery, TranslatedContainer},
     version::ApiVersion,
 };
 
 /// The body of the request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Run {
+struct RunSessionRequest {
     name: String,
     platform: Option<String>,
     pull: PullPolicy,
@@ -40,55 +42,57 @@ struct Run {
     create: Config,
     /// The container in Hoist's own format, instead of `create`.
     spec: Option<ContainerSpec>,
-    attach: Attach,
+    attach: RunAttachStreams,
     detach: bool,
     console_size: Option<(u16, u16)>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default)]
-struct Attach {
+struct RunAttachStreams {
     stdin: bool,
     stdout: bool,
     stderr: bool,
 }
 
-struct Job {
-    state: State,
-    peer: Peer,
+struct RunOperation {
+    state: ApiState,
+    peer: ClientIdentity,
     spec: ContainerSpec,
     warnings: Vec<String>,
     pull: PullPolicy,
-    auth: Option<Credentials>,
-    attach: Attach,
+    auth: Option<RegistryCredentials>,
+    attach: RunAttachStreams,
     detach: bool,
     console_size: Option<(u16, u16)>,
 }
 
-pub async fn run(With(state): With<State>, request: Request) -> Result<Response, ApiError> {
+pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
-    let hijack = Hijack::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
+    let hijack = HijackRequest::from_parts(parts.extensions.remove::<OnUpgrade>(), &parts.headers);
     if !hijack.is_upgrade() {
         return Err(ApiError::bad_request(
             "this request needs an upgraded connection: send Connection: Upgrade and Upgrade: hoist-frames",
         ));
     }
     let bytes = body::read(body).await?;
-    let run: Run = body::parse(&bytes)?;
-    let query =
-        Query { name: Some(run.name.as_str()).filter(|name| !name.is_empty()), platform: run.platform.as_deref() };
-    let Translated { spec, warnings } = match run.spec {
-        Some(spec) => Translated { spec, warnings: Vec::new() },
+    let run: RunSessionRequest = body::parse(&bytes)?;
+    let query = CreateContainerQuery {
+        name: Some(run.name.as_str()).filter(|name| !name.is_empty()),
+        platform: run.platform.as_deref(),
+    };
+    let TranslatedContainer { spec, warnings } = match run.spec {
+        Some(spec) => TranslatedContainer { spec, warnings: Vec::new() },
         None => create::container(query, run.create, ApiVersion::NEWEST)?,
     };
-    let job = Job {
+    let job = RunOperation {
         auth: run.auth.as_deref().map(auth::decode).transpose()?.flatten(),
         pull: run.pull,
         attach: run.attach,
         detach: run.detach,
         console_size: run.console_size,
         state: state.clone(),
-        peer: Peer::of_request(&parts.extensions, &parts.headers),
+        peer: ClientIdentity::of_request(&parts.extensions, &parts.headers),
         spec,
         warnings,
     };
@@ -102,16 +106,16 @@ pub async fn run(With(state): With<State>, request: Request) -> Result<Response,
         },
     };
     let stop = state.stop.clone();
-    Ok(hijack.answer(session::CONTENT_TYPE, &state.tasks, move |taken| async move {
+    Ok(hijack.answer(session::FRAMES_CONTENT_TYPE, &state.tasks, move |taken| async move {
         tokio::select! {
-            () = job.run(Session::new(taken), made) => {}
+            () = job.run(ProcessSession::new(taken), made) => {}
             () = stop.cancelled() => {}
         }
     }))
 }
 
-impl Job {
-    async fn run(self, mut session: Session, made: Option<Created>) {
+impl RunOperation {
+    async fn run(self, mut session: ProcessSession, made: Option<CreatedContainer>) {
         let made = match made {
             Some(made) => made,
             None => match self.fetch_and_create(&mut session).await {
@@ -121,11 +125,11 @@ impl Job {
             },
         };
         let id = made.id.to_string();
-        let what = What { done: "started", kind: "container", name: id.clone() };
+        let what = AuditAction { done: "started", kind: "container", name: id.clone() };
         self.state.history.add(self.state.now(), self.peer.clone(), what);
         let warnings = self.warnings.iter().cloned().chain(made.warnings).collect();
         // The container runs even if the client disconnects before the start.
-        let _ = session.tell(&Event::Created { id: id.clone(), warnings }).await;
+        let _ = session.send_event(&ProcessSessionEvent::Created { id: id.clone(), warnings }).await;
         let last = self.start_and_wait(&mut session, &id).await;
         if let Ok(last) = last {
             session.end(&last).await;
@@ -133,8 +137,11 @@ impl Job {
     }
 
     /// Pulls the image, reporting the progress, and creates the container.
-    async fn fetch_and_create(&self, session: &mut Session) -> Result<Created, Option<Event>> {
-        let board = Arc::new(Board::default());
+    async fn fetch_and_create(
+        &self,
+        session: &mut ProcessSession,
+    ) -> Result<CreatedContainer, Option<ProcessSessionEvent>> {
+        let board = Arc::new(ProgressQueue::default());
         let platform = self.spec.platform.as_deref();
         let mut pulling = Box::pin(pull::pull_for(
             &self.state,
@@ -148,19 +155,23 @@ impl Job {
             tokio::select! {
                 biased;
                 result = &mut pulling => break result,
-                events = board.news() => {
+                events = board.wait_for_events() => {
                     for event in events {
                         // The pull is cancelled if the client disconnects.
-                        session.tell(&Event::Pull(progress::line(event))).await.map_err(|Gone| None)?;
+                        session.send_event(&ProcessSessionEvent::Pull(progress::line(event))).await.map_err(|ClientDisconnected| None)?;
                     }
                 }
             }
         };
-        result.map_err(|err| Some(Event::refused(&err)))?;
-        self.state.engine.create_to_start(self.spec.clone()).await.map_err(|err| Some(Event::failed(err)))
+        result.map_err(|err| Some(ProcessSessionEvent::refused(&err)))?;
+        self.state.engine.create_to_start(self.spec.clone()).await.map_err(|err| Some(ProcessSessionEvent::failed(err)))
     }
 
-    async fn start_and_wait(&self, session: &mut Session, id: &str) -> Result<Event, Gone> {
+    async fn start_and_wait(
+        &self,
+        session: &mut ProcessSession,
+        id: &str,
+    ) -> Result<ProcessSessionEvent, ClientDisconnected> {
         let engine = &self.state.engine;
         let options =
             AttachOptions { stdin: self.attach.stdin, stdout: self.attach.stdout, stderr: self.attach.stderr };
@@ -176,45 +187,47 @@ impl Job {
         let mut waiting = Box::pin(engine.wait(id, condition));
         if let Some(size) = console_size(self.console_size).filter(|_| self.spec.tty) {
             // If the container has already been removed, starting it reports the error.
-            let _ = engine.set_first_size(id, size);
+            let _ = engine.set_initial_terminal_size(id, size);
         }
         // Begin to wait before the container can end.
         let early = futures_util::poll!(&mut waiting);
         if let Err(err) = engine.start(id).await {
             return Ok(self.undo(id, err).await);
         }
-        let Some(attached) = attached else { return Ok(Event::Started) };
-        session.tell(&Event::Started).await?;
+        let Some(attached) = attached else { return Ok(ProcessSessionEvent::Started) };
+        session.send_event(&ProcessSessionEvent::Started).await?;
         let exit = async move {
             match early {
                 std::task::Poll::Ready(result) => result,
                 std::task::Poll::Pending => waiting.await,
             }
         };
-        let carried = session.carry(attached, exit, |order| obey(engine, id, order)).await;
-        carried.map(ended).inspect_err(|Gone| engine.detached(id))
+        let carried = session.relay(attached, exit, |order| obey(engine, id, order)).await;
+        carried.map(ended).inspect_err(|ClientDisconnected| engine.detached(id))
     }
 
     /// Removes a container that could not start, if it was to be removed at its end.
-    async fn undo(&self, id: &str, error: EngineError) -> Event {
+    async fn undo(&self, id: &str, error: EngineError) -> ProcessSessionEvent {
         if self.spec.auto_remove {
-            let _ = self.state.engine.remove(id, RemoveOptions { force: true, volumes: true }).await;
+            let _ = self.state.engine.remove(id, ContainerRemoveOptions { force: true, volumes: true }).await;
         }
-        Event::failed(error)
+        ProcessSessionEvent::failed(error)
     }
 }
 
-fn ended(result: hoist_engine::Result<WaitResult>) -> Event {
+fn ended(result: hoist_engine::Result<WaitResult>) -> ProcessSessionEvent {
     match result {
-        Ok(result) => Event::Exit { code: result.exit_code },
-        Err(err) => Event::failed(err),
+        Ok(result) => ProcessSessionEvent::Exit { code: result.exit_code },
+        Err(err) => ProcessSessionEvent::failed(err),
     }
 }
 
-async fn obey(engine: &Engine, id: &str, order: Order) {
+async fn obey(engine: &Engine, id: &str, order: ProcessSessionCommand) {
     let done = match &order {
-        Order::Resize(rows, columns) => engine.resize(id, Order::size(*rows, *columns)).await,
-        Order::Signal(signal) => engine.kill(id, Some(signal)).await,
+        ProcessSessionCommand::Resize(rows, columns) => {
+            engine.resize(id, ProcessSessionCommand::size(*rows, *columns)).await
+        }
+        ProcessSessionCommand::Signal(signal) => engine.kill(id, Some(signal)).await,
     };
     if let Err(err) = done {
         // The process has ended in the meantime.

@@ -1,9 +1,9 @@
 //! A connection over which a process is created, receives input, sends output and reports its end.
 //!
-//! Frames go both ways (see [`frames`]): output and events to the client, input and orders to the daemon.
+//! Frames go both ways (see [`frames`]): output and events to the client, input and commands to the daemon.
 
 use bytes::{Bytes, BytesMut};
-use hoist_engine::{Attached, EngineError, TerminalSize};
+use hoist_engine::{AttachedStreams, EngineError, TerminalSize};
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -12,28 +12,28 @@ use tokio::{
 };
 
 use crate::{
-    dto::image::Progress,
+    dto::image::ProgressMessage,
     error::ApiError,
-    stream::{frames, hijack::Taken, pump},
+    stream::{frames, hijack::HijackedConnection, pump},
 };
 
 /// The content type of upgraded connections of this kind.
-pub const CONTENT_TYPE: &str = "application/vnd.hoist.frames";
-/// Maximum number of pieces of input that wait for the process to read them.
-const WAITING: usize = 32;
+pub const FRAMES_CONTENT_TYPE: &str = "application/vnd.hoist.frames";
+/// Maximum number of input chunks queued for the process.
+const MAX_QUEUED_INPUT_CHUNKS: usize = 32;
 
 /// A message from the daemon to the client.
 #[derive(Debug, Clone, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
-pub enum Event {
-    Pull(Progress),
+pub enum ProcessSessionEvent {
+    Pull(ProgressMessage),
     Created { id: String, warnings: Vec<String> },
     Started,
     Exit { code: i32 },
     Error { message: String, status: u16, exit_code: i32 },
 }
 
-impl Event {
+impl ProcessSessionEvent {
     /// Returns a failure with the exit code that a command line returns for it.
     pub fn failed(error: EngineError) -> Self {
         // The exit code is sent separately, so the message does not need the words that Docker's clients look for.
@@ -50,13 +50,13 @@ impl Event {
 /// A message from the client to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Order {
+pub enum ProcessSessionCommand {
     /// Rows and columns.
     Resize(u16, u16),
     Signal(String),
 }
 
-impl Order {
+impl ProcessSessionCommand {
     /// Converts a terminal's size to the engine's type.
     pub fn size(rows: u16, columns: u16) -> TerminalSize {
         TerminalSize { rows, columns }
@@ -65,51 +65,51 @@ impl Order {
 
 /// The client has closed the connection, which means that it detaches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Gone;
+pub struct ClientDisconnected;
 
 /// An upgraded connection that carries frames.
-pub struct Session {
-    taken: Taken,
+pub struct ProcessSession {
+    taken: HijackedConnection,
     unread: BytesMut,
     frame: BytesMut,
 }
 
-impl Session {
-    pub fn new(taken: Taken) -> Self {
+impl ProcessSession {
+    pub fn new(taken: HijackedConnection) -> Self {
         Self { taken, unread: BytesMut::with_capacity(4 << 10), frame: BytesMut::new() }
     }
 
     /// Sends an event to the client.
-    pub async fn tell(&mut self, event: &Event) -> Result<(), Gone> {
-        let json = serde_json::to_vec(event).map_err(|_| Gone)?;
+    pub async fn send_event(&mut self, event: &ProcessSessionEvent) -> Result<(), ClientDisconnected> {
+        let json = serde_json::to_vec(event).map_err(|_| ClientDisconnected)?;
         send(&mut self.taken, &mut self.frame, frames::EVENT, &json).await
     }
 
     /// Sends the last event and closes the connection.
-    pub async fn end(mut self, event: &Event) {
-        let _ = self.tell(event).await;
+    pub async fn end(mut self, event: &ProcessSessionEvent) {
+        let _ = self.send_event(event).await;
         let _ = self.taken.writer.shutdown().await;
     }
 
-    /// Transfers input, output and orders until the process has ended, and returns the result of `exit`.
+    /// Relays input, output and commands until the process has exited, and returns the result of `exit`.
     ///
     /// # Errors
-    /// [`Gone`] if the client disconnects.
-    pub async fn carry<T, F: Future<Output = ()>>(
+    /// [`ClientDisconnected`] if the client disconnects.
+    pub async fn relay<T, F: Future<Output = ()>>(
         &mut self,
-        attached: Attached,
+        attached: AttachedStreams,
         exit: impl Future<Output = T>,
-        obey: impl Fn(Order) -> F,
-    ) -> Result<T, Gone> {
-        let Attached { mut output, mut input, .. } = attached;
-        let Self { taken: Taken { reader, writer }, unread, frame } = self;
-        let (queue, mut waiting) = mpsc::channel::<Bytes>(WAITING);
+        obey: impl Fn(ProcessSessionCommand) -> F,
+    ) -> Result<T, ClientDisconnected> {
+        let AttachedStreams { mut output, mut input, .. } = attached;
+        let Self { taken: HijackedConnection { reader, writer }, unread, frame } = self;
+        let (queue, mut waiting) = mpsc::channel::<Bytes>(MAX_QUEUED_INPUT_CHUNKS);
         let outward = async {
             while let Ok(Some(chunk)) = output.next().await {
                 frame.clear();
                 frames::put(frame, pump::kind(chunk.stream), &chunk.data);
                 if writer.write_all(frame).await.is_err() || writer.flush().await.is_err() {
-                    return Err(Gone);
+                    return Err(ClientDisconnected);
                 }
             }
             Ok(exit.await)
@@ -132,7 +132,7 @@ impl Session {
                     }
                     Ok(Some((frames::EVENT, json))) => match json::from_slice(&json) {
                         Ok(order) => obey(order).await,
-                        Err(err) => tracing::debug!("ignoring an invalid order of a client: {err}"),
+                        Err(err) => tracing::debug!("ignoring an invalid command from a client: {err}"),
                     },
                     Ok(Some(_)) => {}
                     Ok(None) => match reader.read_buf(unread).await {
@@ -149,17 +149,22 @@ impl Session {
         tokio::select! {
             biased;
             ended = outward => ended,
-            () = inward => Err(Gone),
-            () = feed => Err(Gone),
+            () = inward => Err(ClientDisconnected),
+            () = feed => Err(ClientDisconnected),
         }
     }
 }
 
-async fn send(taken: &mut Taken, frame: &mut BytesMut, kind: u8, payload: &[u8]) -> Result<(), Gone> {
+async fn send(
+    taken: &mut HijackedConnection,
+    frame: &mut BytesMut,
+    kind: u8,
+    payload: &[u8],
+) -> Result<(), ClientDisconnected> {
     frame.clear();
     frames::put(frame, kind, payload);
-    taken.writer.write_all(frame).await.map_err(|_| Gone)?;
-    taken.writer.flush().await.map_err(|_| Gone)
+    taken.writer.write_all(frame).await.map_err(|_| ClientDisconnected)?;
+    taken.writer.flush().await.map_err(|_| ClientDisconnected)
 }
 
 #[cfg(test)]
@@ -167,11 +172,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_and_orders_as_json() {
-        let json = serde_json::to_string(&Event::Exit { code: 3 }).unwrap();
+    fn session_events_and_commands_have_expected_json() {
+        let json = serde_json::to_string(&ProcessSessionEvent::Exit { code: 3 }).unwrap();
         assert_eq!(json, r#"{"event":"exit","code":3}"#);
-        assert_eq!(serde_json::to_string(&Event::Started).unwrap(), r#"{"event":"started"}"#);
-        assert_eq!(serde_json::from_str::<Order>(r#"{"resize":[24,80]}"#).unwrap(), Order::Resize(24, 80));
-        assert_eq!(serde_json::from_str::<Order>(r#"{"signal":"TERM"}"#).unwrap(), Order::Signal("TERM".into()));
+        assert_eq!(serde_json::to_string(&ProcessSessionEvent::Started).unwrap(), r#"{"event":"started"}"#);
+        assert_eq!(
+            serde_json::from_str::<ProcessSessionCommand>(r#"{"resize":[24,80]}"#).unwrap(),
+            ProcessSessionCommand::Resize(24, 80)
+        );
+        assert_eq!(
+            serde_json::from_str::<ProcessSessionCommand>(r#"{"signal":"TERM"}"#).unwrap(),
+            ProcessSessionCommand::Signal("TERM".into())
+        );
     }
 }

@@ -1,15 +1,15 @@
 //! Saves and restores the cluster's whole state.
 
 use axum::{Json, body::Bytes, extract::State as With, http::HeaderMap};
-use hoist_cluster::Restore;
+use hoist_cluster::SnapshotRestoreOptions;
 use hoist_link::UnlockKey;
 
 use crate::{
-    State,
+    ApiState,
     docker::swarm::{advertised, manager},
-    dto::swarm::SNAPSHOT_KEY as KEY,
+    dto::swarm::SNAPSHOT_KEY_HEADER as KEY,
     error::ApiError,
-    params::Params,
+    params::QueryParams,
 };
 
 fn key(headers: &HeaderMap) -> Result<UnlockKey, ApiError> {
@@ -20,20 +20,20 @@ fn key(headers: &HeaderMap) -> Result<UnlockKey, ApiError> {
 }
 
 /// `POST /hoist/v1/swarm/snapshot`: returns the state, encrypted with the key in the request.
-pub async fn save(With(state): With<State>, headers: HeaderMap) -> Result<Bytes, ApiError> {
+pub async fn save(With(state): With<ApiState>, headers: HeaderMap) -> Result<Bytes, ApiError> {
     let key = key(&headers)?;
     Ok(manager(&state)?.save(key).await?.into())
 }
 
 /// `POST /hoist/v1/swarm/restore`: restores the state in the body, with this machine as the cluster's only manager.
 pub async fn restore(
-    With(state): With<State>,
-    params: Params,
+    With(state): With<ApiState>,
+    params: QueryParams,
     headers: HeaderMap,
     sealed: Bytes,
 ) -> Result<Json<String>, ApiError> {
     let text = |name: &str| params.text(name).unwrap_or_default().to_owned();
-    let restore = Restore {
+    let restore = SnapshotRestoreOptions {
         listen: text("listen"),
         advertise: advertised(&state, text("advertise")),
         data_address: text("data-path"),

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use hoist_proto::spec::{DeviceFigures, DeviceUse};
+use hoist_proto::spec::{DeviceMetrics, DeviceUsageTotals};
 use hoist_toolbox::blocking;
 
-use super::Page;
-use crate::{State, error::ApiError};
+use super::MetricsWriter;
+use crate::{ApiState, error::ApiError};
 
 /// A metric's name, type and help, and its value in Prometheus' base units.
-type Figure = (&'static str, &'static str, &'static str, fn(&DeviceFigures) -> Option<f64>);
+type DeviceMetric = (&'static str, &'static str, &'static str, fn(&DeviceMetrics) -> Option<f64>);
 
-/// The same for a container's use of its devices, which has no type.
-type OfHolder = (&'static str, &'static str, fn(&DeviceUse) -> f64);
+/// The name, help and value of a metric for a container's use of its devices.
+type ContainerDeviceMetric = (&'static str, &'static str, fn(&DeviceUsageTotals) -> f64);
 
-const FIGURES: &[Figure] = &[
+const DEVICE_METRICS: &[DeviceMetric] = &[
     (
         "hoist_device_utilization_ratio",
         "gauge",
@@ -48,13 +48,13 @@ const FIGURES: &[Figure] = &[
 ];
 
 /// Writes the metrics of devices; writes nothing if there are none.
-pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError> {
+pub(super) async fn write(page: &mut MetricsWriter, state: &ApiState) -> Result<(), ApiError> {
     let devices = state.engine.devices().clone();
-    let (measured, inventory) = blocking(move || (devices.measured(), devices.inventory())).await;
+    let (measured, inventory) = blocking(move || (devices.measurements(), devices.inventory())).await;
     if inventory.kinds.iter().all(|kind| kind.devices.is_empty()) {
         return Ok(());
     }
-    for (name, kind, help, value) in FIGURES {
+    for (name, kind, help, value) in DEVICE_METRICS {
         let known: Vec<_> = measured.iter().filter_map(|one| Some((one, value(&one.figures)?))).collect();
         if known.is_empty() {
             continue;
@@ -77,7 +77,7 @@ pub(super) async fn write(page: &mut Page, state: &State) -> Result<(), ApiError
 }
 
 /// Writes the metrics of containers, labelled with their service, job and user if they have one.
-async fn holders(page: &mut Page, state: &State, inventory: &hoist_device::Inventory) {
+async fn holders(page: &mut MetricsWriter, state: &ApiState, inventory: &hoist_device::DeviceInventory) {
     let devices = state.engine.devices();
     let mut holders = BTreeSet::new();
     for kind in &inventory.kinds {
@@ -87,7 +87,7 @@ async fn holders(page: &mut Page, state: &State, inventory: &hoist_device::Inven
     }
     let mut known = Vec::new();
     for holder in holders {
-        let used = devices.use_of(&holder);
+        let used = devices.usage_of(&holder);
         let Ok(container) = state.engine.inspect(&holder).await else { continue };
         if used.measured_millis > 0 || used.energy_millijoules > 0 {
             known.push((container, used));
@@ -96,7 +96,7 @@ async fn holders(page: &mut Page, state: &State, inventory: &hoist_device::Inven
     if known.is_empty() {
         return;
     }
-    let figures: [OfHolder; 3] = [
+    let figures: [ContainerDeviceMetric; 3] = [
         (
             "hoist_container_device_seconds_total",
             "The time for which the container's use of its devices was measured",

@@ -1,14 +1,14 @@
 //! Metrics of the cluster, under Docker's names where Swarm has them.
 
-use hoist_manager::control::Census;
+use hoist_manager::control::RecordCounts;
 use hoist_proto::spec::{JobState, NodeState, TaskState};
 
-use super::Page;
-use crate::State;
+use super::MetricsWriter;
+use crate::ApiState;
 
 /// Writes this node's role in the cluster and, on a manager, the number of its objects.
-pub(super) fn write(page: &mut Page, state: &State) {
-    let told = state.member.told();
+pub(super) fn write(page: &mut MetricsWriter, state: &ApiState) {
+    let told = state.member.membership_info();
     if told.state != "active" {
         return;
     }
@@ -39,10 +39,10 @@ pub(super) fn write(page: &mut Page, state: &State) {
         "The changes to the cluster's state that this manager has committed; several may share a log entry",
         commits.transactions,
     );
-    census(page, &control.census());
+    census(page, &control.record_counts());
 }
 
-fn census(page: &mut Page, census: &Census) {
+fn census(page: &mut MetricsWriter, census: &RecordCounts) {
     page.family("swarm_manager_nodes", "gauge", "The number of nodes in various states");
     for (state, word) in [
         (NodeState::Unknown, "unknown"),

@@ -8,31 +8,33 @@ use hoist_toolbox::json;
 use serde::de::DeserializeOwned;
 
 use super::to_node;
-use crate::State;
+use crate::ApiState;
 
 /// How long a node may take; after that it is reported as not answering.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a node's answer.
-const LARGEST: usize = 16 << 20;
+const MAX_NODE_RESPONSE_BYTES: usize = 16 << 20;
 
 /// Returns a node's answer to a `GET` of this path and query.
 ///
 /// # Errors
 /// The reason why there is no answer, worded to follow the node's name.
-pub async fn json<T: DeserializeOwned>(state: &State, node: &Node, path: &str) -> Result<T, String> {
+pub async fn json<T: DeserializeOwned>(state: &ApiState, node: &Node, path: &str) -> Result<T, String> {
     let asked = async {
         let answer = open(state, node, path).await?;
-        let body = axum::body::to_bytes(answer.into_body(), LARGEST).await.map_err(|error| error.to_string())?;
+        let body = axum::body::to_bytes(answer.into_body(), MAX_NODE_RESPONSE_BYTES)
+            .await
+            .map_err(|error| error.to_string())?;
         json::from_slice(&body).map_err(|error| error.to_string())
     };
-    tokio::time::timeout(PATIENCE, asked).await.unwrap_or_else(|_| Err("it did not answer in time".into()))
+    tokio::time::timeout(NODE_REQUEST_TIMEOUT, asked).await.unwrap_or_else(|_| Err("it did not answer in time".into()))
 }
 
 /// Like [`json`], but returns the response as a stream, because it may be long and take long.
 ///
 /// # Errors
 /// Like [`json`].
-pub async fn open(state: &State, node: &Node, path: &str) -> Result<Response, String> {
+pub async fn open(state: &ApiState, node: &Node, path: &str) -> Result<Response, String> {
     if node.status.state != NodeState::Ready {
         return Err("it is not ready".into());
     }

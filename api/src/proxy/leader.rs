@@ -7,22 +7,22 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{to_node, was_passed};
-use crate::{State, error::ApiError};
+use super::{to_node, was_forwarded};
+use crate::{ApiState, error::ApiError};
 
 /// The header with the log's index at the time of the leader's answer.
-const INDEX: &str = "hoist-index";
+const RAFT_INDEX_HEADER: &str = "hoist-index";
 
 /// Answers reads here once all acknowledged changes have arrived; forwards changes unless this manager is the leader.
-pub async fn to_leader(With(state): With<State>, request: Request, next: Next) -> Response {
+pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     if matches!(*request.method(), Method::GET | Method::HEAD) {
         return read(&state, request, next).await;
     }
-    let passed = was_passed(&request);
+    let passed = was_forwarded(&request);
     let Some(leader) = state.member.other_leader() else {
         let mut response = next.run(request).await;
         if let Some(control) = state.member.control().filter(|_| passed) {
-            response.headers_mut().insert(INDEX, control.index().into());
+            response.headers_mut().insert(RAFT_INDEX_HEADER, control.index().into());
         }
         return response;
     };
@@ -31,7 +31,8 @@ pub async fn to_leader(With(state): With<State>, request: Request, next: Next) -
     }
     match to_node(&state, &leader, request).await {
         Ok(mut response) => {
-            let index = response.headers_mut().remove(INDEX).and_then(|index| index.to_str().ok()?.parse().ok());
+            let index =
+                response.headers_mut().remove(RAFT_INDEX_HEADER).and_then(|index| index.to_str().ok()?.parse().ok());
             if let Some((index, control)) = index.zip(state.member.control()) {
                 control.caught_up(index).await;
             }
@@ -42,11 +43,11 @@ pub async fn to_leader(With(state): With<State>, request: Request, next: Next) -
 }
 
 /// Answers here once all acknowledged changes have arrived. Without a leader, a header says that the answer may be old.
-pub async fn read(state: &State, request: Request, next: Next) -> Response {
+pub async fn read(state: &ApiState, request: Request, next: Next) -> Response {
     let is_current = state.member.caught_up().await;
     let mut response = next.run(request).await;
     if !is_current {
-        response.headers_mut().insert(hoist_docker::STALE, HeaderValue::from_static("true"));
+        response.headers_mut().insert(hoist_docker::STALE_HEADER, HeaderValue::from_static("true"));
     }
     response
 }

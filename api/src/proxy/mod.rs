@@ -1,6 +1,6 @@
 //! Determines which node answers a request, and forwards it there.
 //!
-//! - [`Place`]: the node that answers a route; the table in [`routes`](crate::routes) assigns one to each route.
+//! - [`RouteTarget`]: the node that answers a route; the table in [`routes`](crate::routes) assigns one to each route.
 //! - `leader`: changes of the cluster's state. `node`: requests about a container on another node. `workers`: requests
 //!   about jobs that workers may send to managers. `people`: requests that unprivileged users may make.
 //! - [`passing`]: forwards a request to another node and returns its answer. [`fetch`]: fetches information that only
@@ -16,17 +16,17 @@ pub mod workers;
 use axum::{Router, middleware::from_fn_with_state};
 
 pub use node::RemoteExecs;
-pub use passing::{said_on, to_node, was_passed};
+pub use passing::{origin_node, to_node, was_forwarded};
 
-use crate::{State, docker::networks};
+use crate::{ApiState, docker::networks};
 
 /// The node that answers a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum RouteTarget {
     /// The node that received it.
     Here,
     /// The node that runs the container it is about.
-    ContainersNode(Named),
+    ContainersNode(ContainerLocator),
     /// Reads are answered here and see all acknowledged changes. Changes go to the cluster's leader.
     Leader,
     /// As [`Leader`](Self::Leader) for networks that span the cluster, as [`Here`](Self::Here) for a node's own.
@@ -35,7 +35,7 @@ pub enum Place {
 
 /// Where a request names its container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Named {
+pub enum ContainerLocator {
     /// By `/containers/{id}/` in the path.
     InPath,
     /// By `/exec/{id}/` in the path: the id of a process that was created in the container before.
@@ -44,9 +44,9 @@ pub enum Named {
     InBody,
 }
 
-impl Place {
+impl RouteTarget {
     /// Makes requests for these routes reach their node.
-    pub fn apply(self, routes: Router<State>, state: &State) -> Router<State> {
+    pub fn apply(self, routes: Router<ApiState>, state: &ApiState) -> Router<ApiState> {
         match self {
             Self::Here => routes,
             Self::ContainersNode(named) => routes.layer(from_fn_with_state((state.clone(), named), node::to_container)),

@@ -16,22 +16,22 @@ use hoist_proto::{id::NodeId, spec::Task};
 use hoist_toolbox::json;
 use serde_json::Value;
 
-use super::{Named, to_node, was_passed};
-use crate::{State, error::ApiError};
+use super::{ContainerLocator, to_node, was_forwarded};
+use crate::{ApiState, error::ApiError};
 
 /// Maximum length of a body that names its container.
-const BODY: usize = 1 << 20;
+const MAX_INSPECTED_BODY_BYTES: usize = 1 << 20;
 /// Maximum number of processes on other nodes that are remembered.
-const REMEMBERED: usize = 4096;
+const MAX_REMOTE_EXECS: usize = 4096;
 
-/// The nodes of the processes that were created through this one in containers elsewhere.
+/// Maps the execs that this node forwarded to the nodes that run them.
 #[derive(Debug, Default)]
 pub struct RemoteExecs(Mutex<HashMap<String, NodeId>>);
 
 impl RemoteExecs {
     fn remember(&self, exec: String, node: NodeId) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.len() >= REMEMBERED {
+        if known.len() >= MAX_REMOTE_EXECS {
             // Most of them ended long ago; a late request about one is answered with 404.
             known.clear();
         }
@@ -44,42 +44,46 @@ impl RemoteExecs {
 }
 
 /// Passes a request about a container on another node to that node; answers all others here.
-pub async fn to_container(With((state, named)): With<(State, Named)>, request: Request, next: Next) -> Response {
-    if !state.member.is_active() || was_passed(&request) {
+pub async fn to_container(
+    With((state, named)): With<(ApiState, ContainerLocator)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !state.member.is_active() || was_forwarded(&request) {
         return next.run(request).await;
     }
     let passed = match named {
-        Named::InPath => by_path(&state, request).await,
-        Named::ByExec => by_exec(&state, request).await,
-        Named::InBody => by_body(&state, request).await,
+        ContainerLocator::InPath => by_path(&state, request).await,
+        ContainerLocator::ByExec => by_exec(&state, request).await,
+        ContainerLocator::InBody => by_body(&state, request).await,
     };
     match passed {
-        Ok(Passed::Answer(response)) => response,
-        Ok(Passed::Here(request)) => next.run(*request).await,
+        Ok(ForwardOutcome::Answer(response)) => response,
+        Ok(ForwardOutcome::Here(request)) => next.run(*request).await,
         Err(error) => error.into_response(),
     }
 }
 
-enum Passed {
+enum ForwardOutcome {
     Answer(Response),
     Here(Box<Request>),
 }
 
-impl Passed {
+impl ForwardOutcome {
     fn here(request: Request) -> Self {
         Self::Here(Box::new(request))
     }
 }
 
 /// Forwards `…/containers/NAME/VERB` as `…/containers/ID/VERB` to the container's node.
-async fn by_path(state: &State, request: Request) -> Result<Passed, ApiError> {
+async fn by_path(state: &ApiState, request: Request) -> Result<ForwardOutcome, ApiError> {
     let path = request.uri().path().to_owned();
     let parts = path.split_once("/containers/").and_then(|(head, tail)| Some((head, tail.split_once('/')?)));
-    let Some((head, (name, verb))) = parts else { return Ok(Passed::here(request)) };
-    let Some((node, container)) = find(state, name).await else { return Ok(Passed::here(request)) };
+    let Some((head, (name, verb))) = parts else { return Ok(ForwardOutcome::here(request)) };
+    let Some((node, container)) = find(state, name).await else { return Ok(ForwardOutcome::here(request)) };
     let response = ask(state, &node, request, &format!("{head}/containers/{container}/{verb}")).await?;
     if verb != "exec" {
-        return Ok(Passed::Answer(response));
+        return Ok(ForwardOutcome::Answer(response));
     }
     let (head, body) = response.into_parts();
     let bytes = read(body).await?;
@@ -87,18 +91,18 @@ async fn by_path(state: &State, request: Request) -> Result<Passed, ApiError> {
     if let Some(id) = id {
         state.remote_execs.remember(id, node);
     }
-    Ok(Passed::Answer(Response::from_parts(head, Body::from(bytes))))
+    Ok(ForwardOutcome::Answer(Response::from_parts(head, Body::from(bytes))))
 }
 
-async fn by_exec(state: &State, request: Request) -> Result<Passed, ApiError> {
+async fn by_exec(state: &ApiState, request: Request) -> Result<ForwardOutcome, ApiError> {
     let path = request.uri().path().to_owned();
     match path.split('/').nth(2).and_then(|exec| state.remote_execs.node(exec)) {
-        Some(node) => Ok(Passed::Answer(ask(state, &node, request, &path).await?)),
-        None => Ok(Passed::here(request)),
+        Some(node) => Ok(ForwardOutcome::Answer(ask(state, &node, request, &path).await?)),
+        None => Ok(ForwardOutcome::here(request)),
     }
 }
 
-async fn by_body(state: &State, request: Request) -> Result<Passed, ApiError> {
+async fn by_body(state: &ApiState, request: Request) -> Result<ForwardOutcome, ApiError> {
     let path = request.uri().path().to_owned();
     let (head, body) = request.into_parts();
     let bytes = read(body).await?;
@@ -108,25 +112,25 @@ async fn by_body(state: &State, request: Request) -> Result<Passed, ApiError> {
         None => None,
     };
     let Some(((node, container), mut asked)) = found.zip(asked) else {
-        return Ok(Passed::here(Request::from_parts(head, Body::from(bytes))));
+        return Ok(ForwardOutcome::here(Request::from_parts(head, Body::from(bytes))));
     };
     asked["container"] = container.into();
     let bytes = serde_json::to_vec(&asked).map_err(|error| ApiError::internal(error.to_string()))?;
     let length = bytes.len();
     let mut request = Request::from_parts(head, Body::from(bytes));
     request.headers_mut().insert(header::CONTENT_LENGTH, length.into());
-    Ok(Passed::Answer(ask(state, &node, request, &path).await?))
+    Ok(ForwardOutcome::Answer(ask(state, &node, request, &path).await?))
 }
 
 /// Reads a body that names its container.
 pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
-    axum::body::to_bytes(body, BODY)
+    axum::body::to_bytes(body, MAX_INSPECTED_BODY_BYTES)
         .await
         .map_err(|error| ApiError::bad_request(format!("cannot read the request's body: {error}")))
 }
 
 /// Forwards a request to a node, under another path and with the same query.
-async fn ask(state: &State, node: &NodeId, mut request: Request, path: &str) -> Result<Response, ApiError> {
+async fn ask(state: &ApiState, node: &NodeId, mut request: Request, path: &str) -> Result<Response, ApiError> {
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     *request.uri_mut() =
         format!("{path}{query}").parse().map_err(|error| ApiError::bad_request(format!("invalid path: {error}")))?;
@@ -135,7 +139,7 @@ async fn ask(state: &State, node: &NodeId, mut request: Request, path: &str) -> 
 
 /// Returns the node and the container's id for a task on another node. `name` is the container's name, or the id of the
 /// task or the container, which may be abbreviated.
-async fn find(state: &State, name: &str) -> Option<(NodeId, String)> {
+async fn find(state: &ApiState, name: &str) -> Option<(NodeId, String)> {
     if name.is_empty() || state.engine.inspect(name).await.is_ok() {
         return None;
     }

@@ -11,45 +11,45 @@ use hoist_proto::id::NodeId;
 use hyper_util::rt::TokioIo;
 use tokio::io::DuplexStream;
 
-use crate::{State, error::ApiError, peer::Peer, version::ApiVersion};
+use crate::{ApiState, error::ApiError, peer::ClientIdentity, version::ApiVersion};
 
 /// Marks a request that another manager has already forwarded, so that it is not forwarded again.
-const PASSED: &str = "hoist-passed-on";
+const FORWARDED_HEADER: &str = "hoist-passed-on";
 
 /// The header with the node that received the client's request, if another one handles it.
-const SAID_ON: &str = "hoist-said-on";
+const ORIGIN_NODE_HEADER: &str = "hoist-said-on";
 
 /// Returns whether another manager has forwarded the request.
-pub fn was_passed(request: &Request) -> bool {
-    request.headers().contains_key(PASSED)
+pub fn was_forwarded(request: &Request) -> bool {
+    request.headers().contains_key(FORWARDED_HEADER)
 }
 
 /// Removes the headers that only nodes may set from a client's request.
-pub fn forget(headers: &mut HeaderMap) {
-    headers.remove(PASSED);
-    headers.remove(SAID_ON);
+pub fn strip_node_headers(headers: &mut HeaderMap) {
+    headers.remove(FORWARDED_HEADER);
+    headers.remove(ORIGIN_NODE_HEADER);
 }
 
 /// Returns the node that the client sent the request to, if it was another one.
-pub fn said_on(headers: &HeaderMap) -> Option<NodeId> {
-    headers.get(SAID_ON)?.to_str().ok()?.parse().ok()
+pub fn origin_node(headers: &HeaderMap) -> Option<NodeId> {
+    headers.get(ORIGIN_NODE_HEADER)?.to_str().ok()?.parse().ok()
 }
 
 /// Forwards a request to another node's API, and returns its response.
 ///
 /// # Errors
 /// Fails if the node cannot be reached.
-pub async fn to_node(state: &State, node: &NodeId, mut request: Request) -> Result<Response, ApiError> {
+pub async fn to_node(state: &ApiState, node: &NodeId, mut request: Request) -> Result<Response, ApiError> {
     let stream = state.member.tunnel(node).await?;
-    request.headers_mut().insert(PASSED, HeaderValue::from_static("true"));
-    through(state, stream, request).await
+    request.headers_mut().insert(FORWARDED_HEADER, HeaderValue::from_static("true"));
+    forward_over(state, stream, request).await
 }
 
 /// Forwards a request over a connection to another node, and returns its response.
 ///
 /// # Errors
 /// Fails if the connection breaks.
-pub async fn through(state: &State, stream: DuplexStream, mut request: Request) -> Result<Response, ApiError> {
+pub async fn forward_over(state: &ApiState, stream: DuplexStream, mut request: Request) -> Result<Response, ApiError> {
     let lost = |error: hyper::Error| ApiError::unavailable(format!("lost the connection to the other node: {error}"));
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
     state.tasks.spawn(async move {
@@ -58,16 +58,16 @@ pub async fn through(state: &State, stream: DuplexStream, mut request: Request) 
         }
     });
     let version = request.extensions().get::<ApiVersion>().copied();
-    let peer = Peer::of_request(request.extensions(), request.headers());
+    let peer = ClientIdentity::of_request(request.extensions(), request.headers());
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     let path = version.map_or_else(|| path.to_owned(), |version| format!("/v{version}{path}"));
-    let path = peer.path_elsewhere(&path);
+    let path = peer.forwarded_path(&path);
     *request.uri_mut() = path.parse::<Uri>().map_err(|error| ApiError::bad_request(error.to_string()))?;
     let headers = request.headers_mut();
     if let Some(own) = state.member.node().and_then(|node| HeaderValue::from_str(node.as_str()).ok()) {
-        headers.entry(SAID_ON).or_insert(own);
+        headers.entry(ORIGIN_NODE_HEADER).or_insert(own);
     }
-    peer.tell(headers);
+    peer.add_caller_headers(headers);
     headers.insert(header::HOST, HeaderValue::from_static("hoist"));
     let wants = headers.contains_key(header::UPGRADE);
     let ours = wants.then(|| hyper::upgrade::on(&mut request));

@@ -11,19 +11,19 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{Named, Place, passing, workers};
+use super::{ContainerLocator, RouteTarget, passing, workers};
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    peer::{self, Peer},
+    peer::{self, ClientIdentity},
 };
 
 /// Allowed requests other than those about jobs: clients send them first.
-const GREETINGS: [&str; 2] = ["/_ping", "/version"];
+const HANDSHAKE_PATHS: [&str; 2] = ["/_ping", "/version"];
 
 /// Rejects what unprivileged users may not do, and lets all other requests continue.
-pub async fn admit(With(state): With<State>, request: Request, next: Next) -> Response {
-    let peer = Peer::of_request(request.extensions(), request.headers());
+pub async fn admit(With(state): With<ApiState>, request: Request, next: Next) -> Response {
+    let peer = ClientIdentity::of_request(request.extensions(), request.headers());
     if !peer.is_unprivileged() {
         return next.run(request).await;
     }
@@ -33,9 +33,9 @@ pub async fn admit(With(state): With<State>, request: Request, next: Next) -> Re
     }
 }
 
-async fn check(state: &State, peer: &Peer, mut request: Request) -> Result<Request, ApiError> {
+async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) -> Result<Request, ApiError> {
     let refuse = |why: &str| Err(ApiError::new(StatusCode::FORBIDDEN, why));
-    if GREETINGS.contains(&request.uri().path()) {
+    if HANDSHAKE_PATHS.contains(&request.uri().path()) {
         return Ok(request);
     }
     let Some(route) = workers::route(&request).filter(|route| route.for_workers) else {
@@ -46,18 +46,18 @@ async fn check(state: &State, peer: &Peer, mut request: Request) -> Result<Reque
     };
     if !peer.speaks_for_others() {
         // Only nodes may set these headers.
-        passing::forget(request.headers_mut());
+        passing::strip_node_headers(request.headers_mut());
     }
     let all_nodes = request.uri().query().is_some_and(|query| query.contains("nodes=all"));
     let Some(control) = state.member.control() else {
-        if route.place == Place::Here && !all_nodes {
+        if route.place == RouteTarget::Here && !all_nodes {
             return Ok(request);
         }
         if peer.speaks_for_others() || !state.member.is_active() {
             return Err(ApiError::unavailable("this node is not part of a cluster at the moment; try again later"));
         }
         // A manager makes the decision.
-        request.headers_mut().insert(hoist_docker::OF_JOB, HeaderValue::from_static("true"));
+        request.headers_mut().insert(hoist_docker::JOB_CONTAINER_HEADER, HeaderValue::from_static("true"));
         return Ok(request);
     };
     if !control.queue_spec().unprivileged {
@@ -66,16 +66,17 @@ async fn check(state: &State, peer: &Peer, mut request: Request) -> Result<Reque
              which then run as their own user: set unprivileged: true in hoist queue rules",
         );
     }
-    if let Place::ContainersNode(named) = route.place {
+    if let RouteTarget::ContainersNode(named) = route.place {
         let path = route.path;
         let (container, whole) = workers::container(named, request).await?;
         request = whole;
-        let enters = named == Named::InBody || ["attach", "connect", "resize"].iter().any(|verb| path.ends_with(verb));
+        let enters = named == ContainerLocator::InBody
+            || ["attach", "connect", "resize"].iter().any(|verb| path.ends_with(verb));
         let caller = peer.caller();
         if !container.is_some_and(|container| control.may_use(&caller, &container, enters)) {
             return Err(ApiError::not_found("none of your jobs has such a container"));
         }
-        peer::vouch_for(&mut request);
+        peer::mark_authorized(&mut request);
     }
     Ok(request)
 }

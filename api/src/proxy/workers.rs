@@ -8,57 +8,57 @@ use axum::{
     middleware::{self, Next},
     response::{IntoResponse, Response},
 };
-use hoist_manager::control::Control;
+use hoist_manager::control::ControlApi;
 use hoist_toolbox::json;
 
-use super::{Named, Place, node::read, passing, was_passed};
+use super::{ContainerLocator, RouteTarget, node::read, passing, was_forwarded};
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    routes::{self, Route},
+    routes::{self, ApiRoute},
 };
 
 /// On a worker, forwards requests about jobs to a manager; handles all others here.
-pub async fn to_manager(With(state): With<State>, request: Request, next: Next) -> Response {
+pub async fn to_manager(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     if state.member.control().is_some()
         || !state.member.is_active()
-        || was_passed(&request)
+        || was_forwarded(&request)
         || !is_for_manager(&request)
     {
         return next.run(request).await;
     }
     let answer = async {
         let stream = state.member.queue_tunnel().await?;
-        passing::through(&state, stream, request).await
+        passing::forward_over(&state, stream, request).await
     };
     answer.await.unwrap_or_else(IntoResponse::into_response)
 }
 
 fn is_for_manager(request: &Request) -> bool {
-    request.headers().contains_key(hoist_docker::OF_JOB)
+    request.headers().contains_key(hoist_docker::JOB_CONTAINER_HEADER)
         || route(request).filter(|route| route.for_workers).is_some_and(|route| match route.place {
-            Place::Leader | Place::LeaderIfSpanning => true,
+            RouteTarget::Leader | RouteTarget::LeaderIfSpanning => true,
             // Each node answers for itself unless the client asks for all.
-            Place::Here => request.uri().query().is_some_and(|query| query.contains("nodes=all")),
+            RouteTarget::Here => request.uri().query().is_some_and(|query| query.contains("nodes=all")),
             // Docker's own containers have the same routes: only the header shows that a job's container is meant.
-            Place::ContainersNode(_) => false,
+            RouteTarget::ContainersNode(_) => false,
         })
 }
 
 /// Restricts a manager's API to the requests that workers may send.
-pub fn router(api: Router, control: Control) -> Router {
+pub fn router(api: Router, control: ControlApi) -> Router {
     api.layer(middleware::from_fn_with_state(control, admit))
 }
 
-async fn admit(With(control): With<Control>, mut request: Request, next: Next) -> Response {
+async fn admit(With(control): With<ControlApi>, mut request: Request, next: Next) -> Response {
     let place = route(&request).filter(|route| route.for_workers).map(|route| route.place);
     let may = match place {
         None => false,
-        Some(Place::Here | Place::Leader | Place::LeaderIfSpanning) => true,
-        Some(Place::ContainersNode(named)) => match self::container(named, request).await {
+        Some(RouteTarget::Here | RouteTarget::Leader | RouteTarget::LeaderIfSpanning) => true,
+        Some(RouteTarget::ContainersNode(named)) => match self::container(named, request).await {
             Ok((container, whole)) => {
                 request = whole;
-                container.is_some_and(|container| control.is_of_job(&container))
+                container.is_some_and(|container| control.is_job_container(&container))
             }
             Err(error) => return error.into_response(),
         },
@@ -73,13 +73,16 @@ async fn admit(With(control): With<Control>, mut request: Request, next: Next) -
 ///
 /// # Errors
 /// Fails if the body that names the container cannot be read.
-pub(super) async fn container(named: Named, request: Request) -> Result<(Option<String>, Request), ApiError> {
+pub(super) async fn container(
+    named: ContainerLocator,
+    request: Request,
+) -> Result<(Option<String>, Request), ApiError> {
     match named {
-        Named::InPath => {
+        ContainerLocator::InPath => {
             let tail = request.uri().path().split_once("/containers/").and_then(|(_, tail)| tail.split_once('/'));
             Ok((tail.map(|(container, _)| container.to_owned()), request))
         }
-        Named::InBody => {
+        ContainerLocator::InBody => {
             let (head, body) = request.into_parts();
             let bytes = read(body).await?;
             let asked = json::from_slice::<serde_json::Value>(&bytes).unwrap_or_default();
@@ -87,11 +90,11 @@ pub(super) async fn container(named: Named, request: Request) -> Result<(Option<
             Ok((container, Request::from_parts(head, bytes.into())))
         }
         // The id does not show to which job the process belongs.
-        Named::ByExec => Ok((None, request)),
+        ContainerLocator::ByExec => Ok((None, request)),
     }
 }
 
 /// Returns the route of a request; `None` if there is none for its path.
-pub(super) fn route(request: &Request) -> Option<&'static Route> {
+pub(super) fn route(request: &Request) -> Option<&'static ApiRoute> {
     routes::find(request.extensions().get::<MatchedPath>()?.as_str())
 }

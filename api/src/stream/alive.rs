@@ -9,14 +9,14 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 
 /// An empty line is sent after this time without any other.
-const SILENCE: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the same lines, with empty ones in between when there is nothing else to send. They have no meaning in JSON.
 /// If one cannot be sent, the remaining lines are dropped.
-pub fn kept_alive(
+pub fn with_keepalive(
     lines: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    broken_every(SILENCE, lines)
+    broken_every(KEEPALIVE_INTERVAL, lines)
 }
 
 fn broken_every(
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silence_is_broken() {
+    async fn idle_stream_sends_keepalive_lines() {
         let (heard, hears) = tokio::sync::oneshot::channel();
         let slow = async_stream::stream! {
             yield Ok::<_, io::Error>(Bytes::from_static(b"1"));

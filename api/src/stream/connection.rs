@@ -21,22 +21,22 @@ use tokio::{
 };
 
 /// The maximum size of a request's headers.
-const HEAD: usize = 64 << 10;
+const MAX_REQUEST_HEAD_BYTES: usize = 64 << 10;
 /// How many milliseconds a client has to read a response's headers before its stream begins.
-const PATIENCE: u32 = 50;
+const HEADER_READ_WAIT_MS: u32 = 50;
 /// Distinguishes the headers that are added here from a client's own.
-pub const OLDER_FORM: &str = "hoist-older-form";
+pub const LEGACY_HIJACK_HEADER: &str = "hoist-older-form";
 
 /// The socket of a connection.
 #[derive(Debug)]
-pub enum Socket {
+pub enum ClientSocket {
     Unix(UnixStream),
     Tls(Box<tokio_rustls::server::TlsStream<TcpStream>>),
     /// A connection from another node of the cluster.
     Tunnel(DuplexStream),
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for ClientSocket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Unix(stream) => Pin::new(stream).poll_read(cx, buf),
@@ -46,7 +46,7 @@ impl AsyncRead for Socket {
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for ClientSocket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Unix(stream) => Pin::new(stream).poll_write(cx, buf),
@@ -74,16 +74,16 @@ impl AsyncWrite for Socket {
 
 /// A client's connection.
 #[derive(Debug)]
-pub struct Connection {
-    stream: Socket,
+pub struct ClientConnection {
+    stream: ClientSocket,
     /// Bytes that were read but not returned yet.
     ahead: BytesMut,
-    answer: Answer,
+    answer: ResponseRewrite,
 }
 
 /// How to handle the response's headers.
 #[derive(Debug)]
-enum Answer {
+enum ResponseRewrite {
     /// They are sent unchanged.
     AsIs,
     /// The next bytes are headers, in which a `101` must be replaced by a `200`.
@@ -92,29 +92,31 @@ enum Answer {
     Writing { bytes: BytesMut, instead_of: usize },
 }
 
-impl Connection {
+impl ClientConnection {
     /// Reads the headers of the first request and prepares for it.
     ///
     /// # Errors
     /// Fails if the socket fails.
-    pub async fn open(mut stream: Socket) -> io::Result<Self> {
+    pub async fn open(mut stream: ClientSocket) -> io::Result<Self> {
         let mut ahead = BytesMut::with_capacity(4 << 10);
         let answer = loop {
             if stream.read_buf(&mut ahead).await? == 0 {
-                break Answer::AsIs;
+                break ResponseRewrite::AsIs;
             }
             if let Some(end) = head_end(&ahead) {
                 if !wants_older_form(&ahead[..end]) {
-                    break Answer::AsIs;
+                    break ResponseRewrite::AsIs;
                 }
                 let line = ahead.iter().position(|byte| *byte == b'\n').map_or(0, |at| at + 1);
                 let rest = ahead.split_off(line);
-                ahead.extend_from_slice(format!("Connection: Upgrade\r\nUpgrade: {OLDER_FORM}\r\n").as_bytes());
+                ahead.extend_from_slice(
+                    format!("Connection: Upgrade\r\nUpgrade: {LEGACY_HIJACK_HEADER}\r\n").as_bytes(),
+                );
                 ahead.unsplit(rest);
-                break Answer::Pending;
+                break ResponseRewrite::Pending;
             }
-            if ahead.len() > HEAD {
-                break Answer::AsIs;
+            if ahead.len() > MAX_REQUEST_HEAD_BYTES {
+                break ResponseRewrite::AsIs;
             }
         };
         Ok(Self { stream, ahead, answer })
@@ -123,10 +125,10 @@ impl Connection {
     /// Waits briefly for the client to read what was written. Clients in some languages read the response's headers
     /// through a buffer, but the stream directly from the socket, and would lose data that arrives together with the
     /// headers.
-    pub async fn head_taken(&self) {
+    pub async fn wait_until_headers_read(&self) {
         // Over TCP, it is not known what the client has read.
-        let Socket::Unix(stream) = &self.stream else { return };
-        for _ in 0..PATIENCE {
+        let ClientSocket::Unix(stream) = &self.stream else { return };
+        for _ in 0..HEADER_READ_WAIT_MS {
             if !matches!(unread_by_peer(stream), Ok(1..)) {
                 return;
             }
@@ -168,7 +170,7 @@ fn as_older_form(head: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for ClientConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.ahead.has_remaining() {
             let length = self.ahead.len().min(buf.remaining());
@@ -183,25 +185,25 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for ClientConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         loop {
             match &mut this.answer {
-                Answer::AsIs => return Pin::new(&mut this.stream).poll_write(cx, buf),
-                Answer::Pending => {
+                ResponseRewrite::AsIs => return Pin::new(&mut this.stream).poll_write(cx, buf),
+                ResponseRewrite::Pending => {
                     this.answer = match head_end(buf).and_then(|end| Some((end, as_older_form(&buf[..end])?))) {
-                        Some((end, head)) => Answer::Writing { bytes: head[..].into(), instead_of: end },
-                        None => Answer::AsIs,
+                        Some((end, head)) => ResponseRewrite::Writing { bytes: head[..].into(), instead_of: end },
+                        None => ResponseRewrite::AsIs,
                     };
                 }
-                Answer::Writing { bytes, instead_of } => {
+                ResponseRewrite::Writing { bytes, instead_of } => {
                     while bytes.has_remaining() {
                         let written = ready!(Pin::new(&mut this.stream).poll_write(cx, bytes))?;
                         bytes.advance(written);
                     }
                     let consumed = *instead_of;
-                    this.answer = Answer::AsIs;
+                    this.answer = ResponseRewrite::AsIs;
                     return Poll::Ready(Ok(consumed));
                 }
             }
@@ -224,7 +226,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_streams_without_an_upgrade_are_helped() {
+    fn only_stream_requests_without_upgrade_are_rewritten() {
         for (head, helped) in [
             ("POST /v1.41/containers/x/attach?stream=1 HTTP/1.1\r\nHost: x\r\n\r\n", true),
             ("POST /exec/x/start HTTP/1.1\r\n\r\n", true),
@@ -237,10 +239,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_upgrade_is_put_in_and_its_answer_changed() {
+    async fn legacy_hijack_gets_upgrade_headers_and_200_response() {
         let (mut client, server) = UnixStream::pair().unwrap();
         client.write_all(b"POST /exec/x/start HTTP/1.1\r\nHost: d\r\n\r\nstdin").await.unwrap();
-        let mut connection = Connection::open(Socket::Unix(server)).await.unwrap();
+        let mut connection = ClientConnection::open(ClientSocket::Unix(server)).await.unwrap();
         let mut got = vec![0; 500];
         let length = connection.read(&mut got).await.unwrap();
         let text = String::from_utf8_lossy(&got[..length]).into_owned();

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_sequence_is_passed_on() {
+    fn partial_detach_sequence_is_forwarded() {
         let mut keys = DetachKeys::default();
         let mut passed = Vec::new();
         assert!(!keys.watch(b"ab\x10", &mut passed));

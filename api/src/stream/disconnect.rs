@@ -18,21 +18,21 @@ use futures_util::StreamExt;
 use rustix::event::{PollFd, PollFlags, poll};
 use tokio::{io::Interest, net::UnixStream};
 
-use super::connection::Socket;
+use super::connection::ClientSocket;
 
 /// The client is checked after the response has been silent for this time.
-const SILENCE: Duration = Duration::from_secs(1);
+const DISCONNECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The client's end of a local connection.
 #[derive(Debug, Clone)]
-pub struct Client {
+pub struct DisconnectWatcher {
     fd: Arc<OwnedFd>,
 }
 
-impl Client {
+impl DisconnectWatcher {
     /// Returns `None` if the kernel cannot report a disconnection.
-    pub fn of(socket: &Socket) -> Option<Self> {
-        let Socket::Unix(stream) = socket else { return None };
+    pub fn of(socket: &ClientSocket) -> Option<Self> {
+        let ClientSocket::Unix(stream) = socket else { return None };
         let fd = rustix::io::fcntl_dupfd_cloexec(stream.as_fd(), 0).ok()?;
         Some(Self { fd: Arc::new(fd) })
     }
@@ -44,7 +44,7 @@ impl Client {
     }
 
     /// Returns once nobody reads any more; never returns if that cannot be detected.
-    async fn gone(&self) {
+    async fn wait_for_disconnect(&self) {
         if self.watch().await.is_err() {
             std::future::pending().await
         }
@@ -56,7 +56,7 @@ impl Client {
             if watched.ready(Interest::READABLE).await?.is_read_closed() {
                 // The client has finished its request. This state persists, so a later disconnection would not cause a
                 // new event.
-                tokio::time::sleep(SILENCE).await;
+                tokio::time::sleep(DISCONNECT_CHECK_INTERVAL).await;
                 continue;
             }
             // Do not read anything, but wait for the next event.
@@ -66,18 +66,18 @@ impl Client {
     }
 
     /// Returns the same body, but ends it as soon as nobody reads it any more.
-    pub fn while_here(self, body: Body) -> Body {
+    pub fn until_disconnect(self, body: Body) -> Body {
         if body.size_hint().exact().is_some() {
             return body;
         }
         let mut pieces = body.into_data_stream();
         Body::from_stream(async_stream::stream! {
             loop {
-                let piece = match tokio::time::timeout(SILENCE, pieces.next()).await {
+                let piece = match tokio::time::timeout(DISCONNECT_CHECK_INTERVAL, pieces.next()).await {
                     Ok(piece) => piece,
                     Err(_) => tokio::select! {
                         piece = pieces.next() => piece,
-                        () = self.gone() => {
+                        () = self.wait_for_disconnect() => {
                             yield Err(axum::Error::new(io::Error::from(io::ErrorKind::BrokenPipe)));
                             break;
                         }
@@ -99,10 +99,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_client_that_left_is_noticed_and_one_that_only_finished_is_not() {
+    async fn disconnect_is_detected_but_half_close_is_not() {
         let (mut client, server) = UnixStream::pair().expect("a pair");
-        let server = Socket::Unix(server);
-        let watched = Client::of(&server).expect("a local socket");
+        let server = ClientSocket::Unix(server);
+        let watched = DisconnectWatcher::of(&server).expect("a local socket");
         // Unread data and no further requests: the client still wants the response.
         client.write_all(b"more").await.expect("it is written");
         client.shutdown().await.expect("one direction is closed");
@@ -111,11 +111,11 @@ mod tests {
         let silent = Body::from_stream(async_stream::stream! {
             let _kept = kept;
             yield Ok::<_, io::Error>(Bytes::from_static(b"one"));
-            tokio::time::sleep(SILENCE * 3 / 2).await;
+            tokio::time::sleep(DISCONNECT_CHECK_INTERVAL * 3 / 2).await;
             yield Ok(Bytes::from_static(b"two"));
             std::future::pending::<()>().await;
         });
-        let mut body = watched.while_here(silent).into_data_stream();
+        let mut body = watched.until_disconnect(silent).into_data_stream();
         assert_eq!(body.next().await.expect("a piece").expect("no error"), "one");
         // The response continues as long as the client listens.
         assert_eq!(body.next().await.expect("a piece").expect("no error"), "two");

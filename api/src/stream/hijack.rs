@@ -14,29 +14,29 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::io::{ReaderStream, StreamReader};
 
-use super::connection::Connection;
+use super::connection::ClientConnection;
 
 /// The protocol of Hoist's own upgrades, whose clients read the headers correctly.
-pub const OURS: &str = "hoist-frames";
+pub const HOIST_FRAMES_PROTOCOL: &str = "hoist-frames";
 
 /// Both directions of an upgraded connection.
-pub struct Taken {
+pub struct HijackedConnection {
     pub reader: Pin<Box<dyn AsyncRead + Send>>,
     pub writer: Pin<Box<dyn AsyncWrite + Send>>,
 }
 
 /// A request that asks to take over its connection.
-pub struct Hijack {
+pub struct HijackRequest {
     upgrade: Option<(OnUpgrade, HeaderValue)>,
     body: Body,
 }
 
-type Talk = Box<dyn FnOnce(Taken) -> BoxFuture<'static, ()> + Send>;
+type HijackHandler = Box<dyn FnOnce(HijackedConnection) -> BoxFuture<'static, ()> + Send>;
 
 /// The buffer size if a request has no upgrade, and its response's body is used instead.
-const BUFFER: usize = 64 << 10;
+const FALLBACK_BUFFER_BYTES: usize = 64 << 10;
 
-impl Hijack {
+impl HijackRequest {
     /// Creates it from a request whose body is still unread.
     pub fn new(request: Request) -> Self {
         let (mut parts, body) = request.into_parts();
@@ -61,34 +61,39 @@ impl Hijack {
         self,
         content_type: &'static str,
         tasks: &tokio_util::task::TaskTracker,
-        talk: impl FnOnce(Taken) -> F + Send + 'static,
+        talk: impl FnOnce(HijackedConnection) -> F + Send + 'static,
     ) -> Response {
         self.respond(content_type, tasks, Box::new(|taken| Box::pin(talk(taken))))
     }
 
-    fn respond(self, content_type: &'static str, tasks: &tokio_util::task::TaskTracker, talk: Talk) -> Response {
+    fn respond(
+        self,
+        content_type: &'static str,
+        tasks: &tokio_util::task::TaskTracker,
+        talk: HijackHandler,
+    ) -> Response {
         let kind = (header::CONTENT_TYPE, HeaderValue::from_static(content_type));
         let Some((upgrade, name)) = self.upgrade else {
-            let (ours, theirs) = tokio::io::simplex(BUFFER);
+            let (ours, theirs) = tokio::io::simplex(FALLBACK_BUFFER_BYTES);
             let reader = StreamReader::new(self.body.into_data_stream().map_err(std::io::Error::other));
-            tasks.spawn(talk(Taken { reader: Box::pin(reader), writer: Box::pin(theirs) }));
+            tasks.spawn(talk(HijackedConnection { reader: Box::pin(reader), writer: Box::pin(theirs) }));
             return ([kind], Body::from_stream(ReaderStream::new(ours))).into_response();
         };
-        let ours = name == OURS;
+        let ours = name == HOIST_FRAMES_PROTOCOL;
         tasks.spawn(async move {
             match upgrade.await {
                 Ok(upgraded) => {
-                    let parts = match upgraded.downcast::<TokioIo<Connection>>() {
+                    let parts = match upgraded.downcast::<TokioIo<ClientConnection>>() {
                         Ok(parts) => parts,
                         Err(_) => return tracing::error!("an upgraded connection has an unknown type"),
                     };
                     let connection = parts.io.into_inner();
                     if !ours {
-                        connection.head_taken().await;
+                        connection.wait_until_headers_read().await;
                     }
                     let (reader, writer) = tokio::io::split(connection);
                     let reader = std::io::Cursor::new(parts.read_buf).chain(reader);
-                    talk(Taken { reader: Box::pin(reader), writer: Box::pin(writer) }).await;
+                    talk(HijackedConnection { reader: Box::pin(reader), writer: Box::pin(writer) }).await;
                 }
                 Err(err) => tracing::debug!("a client disconnected before its upgrade: {err}"),
             }

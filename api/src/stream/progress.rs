@@ -14,26 +14,26 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use hoist_image::{Phase, PullEvent};
+use hoist_image::{LayerPhase, PullEvent};
 use tokio::sync::Notify;
 
 use crate::{
-    dto::image::{ErrorDetail, Progress, ProgressDetail},
+    dto::image::{ErrorDetail, ProgressDetail, ProgressMessage},
     error::ApiError,
 };
 
-/// The minimum time between two lines, because people read them.
-const PACE: Duration = Duration::from_millis(60);
+/// The minimum time between two lines, so that users can follow them.
+const PROGRESS_LINE_INTERVAL: Duration = Duration::from_millis(60);
 
 /// Events that wait to be sent. A layer's new progress replaces an older one that was not sent yet, so that a slow
 /// reader does not use more memory.
 #[derive(Debug, Default)]
-pub struct Board {
+pub struct ProgressQueue {
     waiting: Mutex<VecDeque<PullEvent>>,
     news: Notify,
 }
 
-impl hoist_image::Progress for Board {
+impl hoist_image::TransferProgress for ProgressQueue {
     fn report(&self, event: PullEvent) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let same = |old: &PullEvent| match (old, &event) {
@@ -49,13 +49,13 @@ impl hoist_image::Progress for Board {
     }
 }
 
-impl Board {
+impl ProgressQueue {
     fn take(&self) -> VecDeque<PullEvent> {
         std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Waits until there are events, and returns them.
-    pub async fn news(&self) -> VecDeque<PullEvent> {
+    pub async fn wait_for_events(&self) -> VecDeque<PullEvent> {
         loop {
             let events = self.take();
             if !events.is_empty() {
@@ -67,28 +67,33 @@ impl Board {
 }
 
 /// Formats one event for Docker's clients.
-pub fn line(event: PullEvent) -> Progress {
+pub fn line(event: PullEvent) -> ProgressMessage {
     match event {
-        PullEvent::Status { id, message } => Progress { id, status: Some(message), ..Progress::default() },
+        PullEvent::Status { id, message } => {
+            ProgressMessage { id, status: Some(message), ..ProgressMessage::default() }
+        }
         PullEvent::Layer { id, phase, current, total } => {
-            let counts = matches!(phase, Phase::Downloading | Phase::Extracting | Phase::Pushing | Phase::LoadingLayer);
+            let counts = matches!(
+                phase,
+                LayerPhase::Downloading | LayerPhase::Extracting | LayerPhase::Pushing | LayerPhase::LoadingLayer
+            );
             let number = |number: u64| Some(number).filter(|number| counts && *number > 0);
-            Progress {
+            ProgressMessage {
                 id: Some(id),
                 status: Some(phase.to_string()),
                 detail: Some(ProgressDetail { current: number(current), total: number(total) }),
-                ..Progress::default()
+                ..ProgressMessage::default()
             }
         }
     }
 }
 
 /// Returns the last line of a stream that has failed.
-pub fn failure(error: &ApiError) -> Progress {
-    Progress {
+pub fn failure(error: &ApiError) -> ProgressMessage {
+    ProgressMessage {
         error_detail: Some(ErrorDetail { message: error.message.clone() }),
         error: Some(error.message.clone()),
-        ..Progress::default()
+        ..ProgressMessage::default()
     }
 }
 
@@ -97,7 +102,7 @@ pub fn failed(error: &ApiError) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], encode([failure(error)])).into_response()
 }
 
-fn encode(lines: impl IntoIterator<Item = Progress>) -> Bytes {
+fn encode(lines: impl IntoIterator<Item = ProgressMessage>) -> Bytes {
     let mut out = Vec::new();
     for line in lines {
         serde_json::to_writer(&mut out, &line).expect("writing to memory does not fail, and all keys are strings");
@@ -112,10 +117,10 @@ fn encode(lines: impl IntoIterator<Item = Progress>) -> Bytes {
 /// # Errors
 /// Errors of `work`.
 pub async fn respond<T: Send + 'static>(
-    board: Arc<Board>,
+    board: Arc<ProgressQueue>,
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
     quiet: bool,
-    last: impl FnOnce(T) -> Vec<Progress> + Send + 'static,
+    last: impl FnOnce(T) -> Vec<ProgressMessage> + Send + 'static,
 ) -> Result<Response, ApiError> {
     let mut work = Box::pin(work);
     let mut early = Vec::new();
@@ -124,7 +129,7 @@ pub async fn respond<T: Send + 'static>(
         tokio::select! {
             biased;
             result = &mut work => ended = Some(result?),
-            events = board.news() => {
+            events = board.wait_for_events() => {
                 let moves = events.iter().any(|event| matches!(event, PullEvent::Layer { .. }));
                 early.extend(events);
                 if moves {
@@ -146,11 +151,11 @@ pub async fn respond<T: Send + 'static>(
                 tokio::select! {
                     biased;
                     result = &mut work => break result,
-                    events = board.news() => {
+                    events = board.wait_for_events() => {
                         yield Ok(encode(shown(events.into())));
                         tokio::select! {
                             result = &mut work => break result,
-                            () = tokio::time::sleep(PACE) => {}
+                            () = tokio::time::sleep(PROGRESS_LINE_INTERVAL) => {}
                         }
                     }
                 }
@@ -167,17 +172,17 @@ pub async fn respond<T: Send + 'static>(
 
 #[cfg(test)]
 mod tests {
-    use hoist_image::Progress as _;
+    use hoist_image::TransferProgress as _;
 
     use super::*;
 
     fn layer(current: u64) -> PullEvent {
-        PullEvent::Layer { id: "a".into(), phase: Phase::Downloading, current, total: 9 }
+        PullEvent::Layer { id: "a".into(), phase: LayerPhase::Downloading, current, total: 9 }
     }
 
     #[tokio::test]
-    async fn counts_are_replaced_and_errors_end_the_stream() {
-        let board = Arc::new(Board::default());
+    async fn progress_is_coalesced_and_errors_end_the_stream() {
+        let board = Arc::new(ProgressQueue::default());
         let teller = board.clone();
         let work = async move {
             teller.report(PullEvent::Status { id: Some("1".into()), message: "Pulling from x".into() });
@@ -199,7 +204,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_early_failure_has_a_status() {
+    async fn early_failure_is_returned_as_http_status() {
         let work = async { Err::<(), _>(ApiError::not_found("no such image")) };
         let err = respond(Arc::default(), work, false, |()| Vec::new()).await.unwrap_err();
         assert_eq!(err.status, 404);

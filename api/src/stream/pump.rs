@@ -1,15 +1,15 @@
 //! Copies data between a client and a process.
 
 use bytes::{BufMut, BytesMut};
-use hoist_engine::{Attached, Chunk, Input, LogStream, Output, StreamKind};
+use hoist_engine::{AttachedStreams, ContainerStdin, LogStream, OutputChunk, ProcessOutput, StreamKind};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::{detach::DetachKeys, frames, hijack::Taken};
-use crate::docker::containers::logs::Form;
+use super::{detach::DetachKeys, frames, hijack::HijackedConnection};
+use crate::docker::containers::logs::LogLineFormat;
 
 /// The streams that a connection transfers.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct PumpOptions {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
@@ -21,7 +21,7 @@ pub struct Plan {
 
 /// How a client's connection to a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Parting {
+pub enum PumpOutcome {
     /// The process has ended its output.
     Over,
     /// The client has pressed its detach keys or disconnected.
@@ -30,27 +30,27 @@ pub enum Parting {
 
 /// Transfers data until the process's output has ended and `over` is ready, or the client detaches.
 pub async fn run(
-    taken: Taken,
-    attached: Attached,
+    taken: HijackedConnection,
+    attached: AttachedStreams,
     earlier: Option<LogStream>,
-    plan: Plan,
+    plan: PumpOptions,
     over: impl Future,
-) -> Parting {
-    let Taken { mut reader, mut writer } = taken;
-    let Attached { output, mut input, tty } = attached;
+) -> PumpOutcome {
+    let HijackedConnection { mut reader, mut writer } = taken;
+    let AttachedStreams { output, mut input, tty } = attached;
     let keys = (tty && plan.stdin).then(|| plan.keys.clone());
     let outward = async {
         if let Some(lines) = earlier
             && replay(lines, &mut writer, plan.raw).await.is_err()
         {
-            return Parting::Detached;
+            return PumpOutcome::Detached;
         }
-        if forward(output, &mut writer, &plan).await == Parting::Detached {
-            return Parting::Detached;
+        if forward(output, &mut writer, &plan).await == PumpOutcome::Detached {
+            return PumpOutcome::Detached;
         }
         over.await;
         let _ = writer.shutdown().await;
-        Parting::Over
+        PumpOutcome::Over
     };
     let mut outward = std::pin::pin!(outward);
     let inward = async {
@@ -60,27 +60,27 @@ pub async fn run(
             // No input is expected, and its end does not mean that the client has disconnected.
             let mut ignored = [0; 256];
             while matches!(reader.read(&mut ignored).await, Ok(1..)) {}
-            Fed::Ended
+            InputEndReason::Ended
         }
     };
     tokio::select! {
         parting = &mut outward => return parting,
-        fed = inward => if matches!(fed, Fed::Detached) { return Parting::Detached },
+        fed = inward => if matches!(fed, InputEndReason::Detached) { return PumpOutcome::Detached },
     }
     outward.await
 }
 
 /// Why there is no more input.
-enum Fed {
+enum InputEndReason {
     Ended,
     Detached,
 }
 
 async fn feed(
     reader: &mut (impl tokio::io::AsyncRead + Unpin),
-    input: &mut Input,
+    input: &mut ContainerStdin,
     mut keys: Option<DetachKeys>,
-) -> Fed {
+) -> InputEndReason {
     let mut buffer = BytesMut::with_capacity(32 << 10);
     let mut passed = Vec::new();
     loop {
@@ -89,16 +89,16 @@ async fn feed(
             // The input of a terminal does not end, so a client with detach keys has detached, as Docker's client does
             // when they are pressed.
             if keys.is_some() {
-                return Fed::Detached;
+                return InputEndReason::Detached;
             }
             let _ = input.close().await;
-            return Fed::Ended;
+            return InputEndReason::Ended;
         }
         let data = match &mut keys {
             Some(keys) => {
                 passed.clear();
                 if keys.watch(&buffer, &mut passed) {
-                    return Fed::Detached;
+                    return InputEndReason::Detached;
                 }
                 &passed[..]
             }
@@ -106,20 +106,20 @@ async fn feed(
         };
         if !data.is_empty() && input.write(data).await.is_err() {
             // The process no longer reads, but its output still matters.
-            return Fed::Ended;
+            return InputEndReason::Ended;
         }
     }
 }
 
-async fn forward(mut output: Output, writer: &mut (impl AsyncWrite + Unpin), plan: &Plan) -> Parting {
+async fn forward(mut output: ProcessOutput, writer: &mut (impl AsyncWrite + Unpin), plan: &PumpOptions) -> PumpOutcome {
     let mut framed = BytesMut::new();
     loop {
         let chunk = match output.next().await {
             Ok(Some(chunk)) => chunk,
-            Ok(None) => return Parting::Over,
+            Ok(None) => return PumpOutcome::Over,
             Err(err) => {
                 tracing::debug!("cannot read the output of a process: {}", err.message());
-                return Parting::Over;
+                return PumpOutcome::Over;
             }
         };
         if !wanted(&chunk, plan) {
@@ -133,12 +133,12 @@ async fn forward(mut output: Output, writer: &mut (impl AsyncWrite + Unpin), pla
             writer.write_all(&framed).await
         };
         if sent.is_err() || writer.flush().await.is_err() {
-            return Parting::Detached;
+            return PumpOutcome::Detached;
         }
     }
 }
 
-fn wanted(chunk: &Chunk, plan: &Plan) -> bool {
+fn wanted(chunk: &OutputChunk, plan: &PumpOptions) -> bool {
     match chunk.stream {
         StreamKind::Stdout => plan.stdout,
         StreamKind::Stderr => plan.stderr,
@@ -154,7 +154,7 @@ pub fn kind(stream: StreamKind) -> u8 {
 }
 
 /// Sends the earlier output, and nothing that follows.
-pub async fn recall(taken: Taken, earlier: Option<LogStream>, raw: bool) {
+pub async fn replay_output(taken: HijackedConnection, earlier: Option<LogStream>, raw: bool) {
     let mut writer = taken.writer;
     if let Some(lines) = earlier {
         let _ = replay(lines, &mut writer, raw).await;
@@ -165,7 +165,7 @@ pub async fn recall(taken: Taken, earlier: Option<LogStream>, raw: bool) {
 async fn replay(mut lines: LogStream, writer: &mut (impl AsyncWrite + Unpin), tty: bool) -> std::io::Result<()> {
     let mut out = BytesMut::new();
     while let Ok(Some(entry)) = lines.next().await {
-        Form::default().put(&mut out, &entry, tty);
+        LogLineFormat::default().put(&mut out, &entry, tty);
         if out.len() > 32 << 10 {
             writer.write_all(&out).await?;
             out.clear();
@@ -176,7 +176,7 @@ async fn replay(mut lines: LogStream, writer: &mut (impl AsyncWrite + Unpin), tt
 }
 
 /// Sends the reason why a process could not be started in place of its output.
-pub async fn complain(taken: Taken, message: &str, tty: bool) {
+pub async fn send_start_error(taken: HijackedConnection, message: &str, tty: bool) {
     let mut writer = taken.writer;
     let mut out = BytesMut::new();
     let line = format!("{message}\r\n");

@@ -1,4 +1,4 @@
-//! Reads the part of a request's body that its handler has left.
+//! Drains the part of a request body that its handler did not read.
 //!
 //! The response may be sent before the body has arrived, because an archive ends before its padding, or because the
 //! first bytes are enough to refuse it. If the connection were then closed, a client that is still writing would get a
@@ -19,26 +19,26 @@ use bytes::Bytes;
 use hyper::body::{Frame, Incoming, SizeHint};
 
 /// How long a client may continue to write after its response.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BODY_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of bytes that it may still write.
-const MOST: usize = 256 << 20;
+const MAX_DRAINED_BYTES: usize = 256 << 20;
 
 /// A body whose rest is read when it is dropped.
-struct Whole {
+struct DrainOnDropBody {
     /// `None` after its end was read.
     body: Option<Incoming>,
-    /// Whether the client waits to be asked for the body, which has not happened.
+    /// Whether the client is still waiting for `100 Continue` before it sends the body.
     held_back: bool,
 }
 
 /// Makes sure that a request's body is read to its end, whatever the handler does.
 pub fn read_to_end(request: Request<Incoming>) -> Request<Body> {
     let held_back = request.headers().contains_key(header::EXPECT);
-    request.map(|body| Body::new(Whole { body: Some(body), held_back }))
+    request.map(|body| Body::new(DrainOnDropBody { body: Some(body), held_back }))
 }
 
-impl HttpBody for Whole {
+impl HttpBody for DrainOnDropBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -61,14 +61,14 @@ impl HttpBody for Whole {
     }
 }
 
-impl Drop for Whole {
+impl Drop for DrainOnDropBody {
     fn drop(&mut self) {
         let Some(mut body) = self.body.take().filter(|body| !self.held_back && !body.is_end_stream()) else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        runtime.spawn(tokio::time::timeout(PATIENCE, async move {
+        runtime.spawn(tokio::time::timeout(BODY_DRAIN_TIMEOUT, async move {
             let mut read = 0;
             while let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
-                && read < MOST
+                && read < MAX_DRAINED_BYTES
             {
                 read += frame.data_ref().map_or(0, Bytes::len);
             }

@@ -48,8 +48,8 @@ fn show(network: &ClusterNetwork, pools: &[IpamPool]) -> Value {
     json!({
         "ID": network.id.to_string(),
         "Version": { "Index": network.meta.version },
-        "CreatedAt": time::moment(Some(network.meta.created)),
-        "UpdatedAt": time::moment(Some(network.meta.updated)),
+        "CreatedAt": time::format_rfc3339(Some(network.meta.created)),
+        "UpdatedAt": time::format_rfc3339(Some(network.meta.updated)),
         "Spec": {
             "Name": spec.name,
             "Labels": spec.labels,

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use hoist_engine::Container;
 use hoist_proto::spec::{
-    ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, Noted, PortSpec, RestartPolicy, SeccompChoice,
+    ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, PortSpec, RestartPolicy, SeccompChoice,
+    StoredClientSettings,
 };
 
 use crate::{
     dto::{
-        Empty,
+        EmptyObject,
         config::{Config, HealthConfig},
         endpoint::{PortBinding, PortMap},
         host_config::{self as dto, HostConfig},
@@ -19,9 +20,9 @@ use crate::{
 };
 
 /// Docker's default size of `/dev/shm`.
-const SHM_SIZE: i64 = 64 << 20;
+const DEFAULT_SHM_SIZE: i64 = 64 << 20;
 /// The paths that Docker masks or makes read-only by default; the runtime has the same lists.
-const MASKED: [&str; 13] = [
+const DEFAULT_MASKED_PATHS: [&str; 13] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -36,20 +37,23 @@ const MASKED: [&str; 13] = [
     "/sys/firmware",
     "/sys/fs/selinux",
 ];
-const READONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+const DEFAULT_READONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Returns `Config`: the spec, completed with the image's settings.
 pub fn config(container: &Container, version: ApiVersion) -> Config {
     let (spec, effective) = (&container.spec, &container.effective);
     // Defaults for containers that were not created by a client: show the output, and read no input unless the spec
     // says so.
-    let unsaid = || Noted { attached: [spec.open_stdin && spec.stdin_once, true, true], ..Noted::default() };
+    let unsaid = || StoredClientSettings {
+        attached: [spec.open_stdin && spec.stdin_once, true, true],
+        ..StoredClientSettings::default()
+    };
     let noted = spec.noted.clone().unwrap_or_else(unsaid);
-    let volumes: BTreeMap<String, Empty> = effective
+    let volumes: BTreeMap<String, EmptyObject> = effective
         .volumes
         .iter()
         .chain(spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| &mount.target))
-        .map(|path| (path.clone(), Empty {}))
+        .map(|path| (path.clone(), EmptyObject {}))
         .collect();
     Config {
         hostname: effective.hostname.clone(),
@@ -58,7 +62,7 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         attach_stdin: noted.attached[0],
         attach_stdout: noted.attached[1],
         attach_stderr: noted.attached[2],
-        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), Empty {})).collect(),
+        exposed_ports: effective.exposed_ports.iter().map(|port| (port.clone(), EmptyObject {})).collect(),
         tty: spec.tty,
         open_stdin: spec.open_stdin,
         stdin_once: spec.stdin_once,
@@ -123,7 +127,7 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
         storage_opt: spec.storage_options.clone(),
         uts_mode: namespace(&spec.namespaces.uts, ""),
         userns_mode: namespace(&spec.namespaces.user, ""),
-        shm_size: spec.shm_size.map_or(SHM_SIZE, signed),
+        shm_size: spec.shm_size.map_or(DEFAULT_SHM_SIZE, signed),
         sysctls: spec.sysctls.clone(),
         runtime: spec.runtime.clone().unwrap_or_else(|| "hoist".to_owned()),
         init: spec.init,
@@ -327,8 +331,8 @@ fn paths(host: &mut HostConfig, spec: &ContainerSpec) {
         None if open => None,
         None => Some(default.iter().map(|path| (*path).to_owned()).collect()),
     };
-    host.masked_paths = shown(&security.masked_paths, &MASKED);
-    host.readonly_paths = shown(&security.readonly_paths, &READONLY);
+    host.masked_paths = shown(&security.masked_paths, &DEFAULT_MASKED_PATHS);
+    host.readonly_paths = shown(&security.readonly_paths, &DEFAULT_READONLY_PATHS);
 }
 
 /// Returns Docker's name for a container's network mode.
@@ -418,11 +422,11 @@ pub(super) fn signed(number: u64) -> i64 {
 mod tests {
     use super::*;
     use crate::body;
-    use crate::translate::create::{Query, container};
+    use crate::translate::create::{CreateContainerQuery, container};
 
     /// A `HostConfig` survives the conversion to a spec and back, and converting it again gives the same spec.
     #[test]
-    fn a_host_config_comes_back() {
+    fn host_config_round_trips_through_spec() {
         let json = r#"{"Image":"x","Volumes":{"/anon":{}},"HostConfig":{
             "Binds":["/a:/b:ro,z,rshared","vol:/c"],"NetworkMode":"web","PortBindings":{"80/tcp":[{"HostIp":"127.0.0.1","HostPort":"8080"}]},
             "RestartPolicy":{"Name":"on-failure","MaximumRetryCount":2},"CapAdd":["NET_ADMIN"],"Memory":67108864,"NanoCpus":500000000,
@@ -431,7 +435,7 @@ mod tests {
             "Devices":[{"PathOnHost":"/dev/null","PathInContainer":"/dev/n","CgroupPermissions":"r"}],
             "Mounts":[{"Type":"volume","Source":"work","Target":"/w","VolumeOptions":{"Subpath":"s"}}],"PidsLimit":5,"Init":true}}"#;
         let ask = |json: &str| {
-            let query = Query { name: None, platform: None };
+            let query = CreateContainerQuery { name: None, platform: None };
             container(query, body::parse(json.as_bytes()).unwrap(), ApiVersion::NEWEST).unwrap().spec
         };
         let spec = ask(json);
@@ -440,7 +444,7 @@ mod tests {
         assert_eq!(host.network_mode, "web");
         assert_eq!(host.masked_paths, Some(vec![]));
         assert_eq!(host.readonly_paths.as_ref().map(Vec::len), Some(5));
-        let volumes: BTreeMap<String, Empty> = [("/anon".to_owned(), Empty {})].into();
+        let volumes: BTreeMap<String, EmptyObject> = [("/anon".to_owned(), EmptyObject {})].into();
         let again = serde_json::json!({"Image": "x", "HostConfig": host, "Volumes": volumes}).to_string();
         let mut again = ask(&again);
         // Defaults are shown explicitly, and requesting them is the same as leaving them out.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hoist_engine::{Container, HealthStatus, State, Status};
+use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
 use hoist_network::Endpoint;
 use hoist_proto::{
     clock::Timestamp,
@@ -12,7 +12,7 @@ use hoist_proto::{
 use super::{back, time};
 use crate::{
     dto::{
-        container::{self as dto, Inspect, NetworkSettings, PortSummary, Summary},
+        container::{self as dto, ContainerInspectResponse, ContainerListEntry, NetworkSettings, PortSummary},
         endpoint::{EndpointIpamConfig, EndpointSettings, PortBinding, PortMap},
         mount::MountPoint,
     },
@@ -20,13 +20,13 @@ use crate::{
 };
 
 /// Returns the response of `GET /containers/{id}/json`.
-pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
+pub fn inspect(container: &Container, version: ApiVersion) -> ContainerInspectResponse {
     let mut argv = container.argv().into_iter();
     let show = |path: &std::path::Path| path.to_string_lossy().into_owned();
     let networks = networks(container, version);
-    Inspect {
+    ContainerInspectResponse {
         id: container.id.to_string(),
-        created: time::moment(Some(container.created)),
+        created: time::format_rfc3339(Some(container.created)),
         path: argv.next().unwrap_or_default(),
         args: argv.collect(),
         state: state(&container.state),
@@ -60,28 +60,33 @@ pub fn inspect(container: &Container, version: ApiVersion) -> Inspect {
     }
 }
 
-fn state(state: &State) -> dto::State {
-    dto::State {
+fn state(state: &ContainerRunState) -> dto::ContainerInspectState {
+    dto::ContainerInspectState {
         status: state.status.as_str().to_owned(),
-        running: matches!(state.status, Status::Running | Status::Paused | Status::Restarting),
-        paused: state.status == Status::Paused,
-        restarting: state.status == Status::Restarting,
+        running: matches!(
+            state.status,
+            ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting
+        ),
+        paused: state.status == ContainerStatus::Paused,
+        restarting: state.status == ContainerStatus::Restarting,
         oom_killed: state.oom_killed,
-        dead: state.status == Status::Dead,
+        dead: state.status == ContainerStatus::Dead,
         pid: state.pid.unwrap_or(0),
         exit_code: state.exit_code.unwrap_or(0),
         error: state.error.clone(),
-        started_at: time::moment(state.started_at),
-        finished_at: time::moment(state.finished_at.filter(|_| !state.status.is_up() || state.restart_count > 0)),
-        health: state.health.as_ref().map(|health| dto::Health {
+        started_at: time::format_rfc3339(state.started_at),
+        finished_at: time::format_rfc3339(
+            state.finished_at.filter(|_| !state.status.is_up() || state.restart_count > 0),
+        ),
+        health: state.health.as_ref().map(|health| dto::ContainerInspectHealth {
             status: health.status.as_str().to_owned(),
             failing_streak: health.failing_streak,
             log: health
                 .log
                 .iter()
                 .map(|result| dto::HealthResult {
-                    start: time::moment(Some(result.start)),
-                    end: time::moment(Some(result.end)),
+                    start: time::format_rfc3339(Some(result.start)),
+                    end: time::format_rfc3339(Some(result.end)),
                     exit_code: result.exit_code,
                     output: result.output.clone(),
                 })
@@ -227,8 +232,8 @@ fn legacy(networks: &BTreeMap<String, EndpointSettings>) -> dto::LegacyNetworkSe
 }
 
 /// Returns an entry of `GET /containers/json`.
-pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Summary {
-    Summary {
+pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> ContainerListEntry {
+    ContainerListEntry {
         id: container.id.to_string(),
         names: vec![format!("/{}", container.name)],
         image: container.spec.image.clone(),
@@ -255,7 +260,7 @@ pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Su
         },
         network_settings: dto::SummaryNetworks { networks: networks(container, version) },
         mounts: mounts(container),
-        ..Summary::default()
+        ..ContainerListEntry::default()
     }
 }
 
@@ -276,12 +281,12 @@ fn command(argv: &[String]) -> String {
 }
 
 /// Formats a status such as `Up 3 minutes (healthy)` or `Exited (0) 2 hours ago`.
-pub fn status(state: &State, now: Timestamp) -> String {
+pub fn status(state: &ContainerRunState, now: Timestamp) -> String {
     let since = |moment: Option<Timestamp>| moment.map_or_else(|| "some time".to_owned(), |then| time::age(then, now));
     let code = state.exit_code.unwrap_or(0);
     match state.status {
-        Status::Created => "Created".to_owned(),
-        Status::Running => {
+        ContainerStatus::Created => "Created".to_owned(),
+        ContainerStatus::Running => {
             let health = match state.health.as_ref().map(|health| health.status) {
                 None => "",
                 Some(HealthStatus::Starting) => " (health: starting)",
@@ -290,11 +295,11 @@ pub fn status(state: &State, now: Timestamp) -> String {
             };
             format!("Up {}{health}", since(state.started_at))
         }
-        Status::Paused => format!("Up {} (Paused)", since(state.started_at)),
-        Status::Restarting => format!("Restarting ({code}) {} ago", since(state.finished_at)),
-        Status::Removing => "Removal In Progress".to_owned(),
-        Status::Exited => format!("Exited ({code}) {} ago", since(state.finished_at)),
-        Status::Dead => "Dead".to_owned(),
+        ContainerStatus::Paused => format!("Up {} (Paused)", since(state.started_at)),
+        ContainerStatus::Restarting => format!("Restarting ({code}) {} ago", since(state.finished_at)),
+        ContainerStatus::Removing => "Removal In Progress".to_owned(),
+        ContainerStatus::Exited => format!("Exited ({code}) {} ago", since(state.finished_at)),
+        ContainerStatus::Dead => "Dead".to_owned(),
     }
 }
 
@@ -323,14 +328,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_in_words() {
+    fn status_text_matches_container_state() {
         let now: Timestamp = "2024-01-02T03:04:05Z".parse().unwrap();
         let then = Some("2024-01-02T03:00:05Z".parse().unwrap());
-        let up = State { status: Status::Running, started_at: then, ..State::default() };
+        let up =
+            ContainerRunState { status: ContainerStatus::Running, started_at: then, ..ContainerRunState::default() };
         assert_eq!(status(&up, now), "Up 4 minutes");
-        let well = hoist_engine::Health { status: HealthStatus::Healthy, ..hoist_engine::Health::default() };
-        assert_eq!(status(&State { health: Some(well), ..up.clone() }, now), "Up 4 minutes (healthy)");
-        let ended = State { status: Status::Exited, exit_code: Some(3), finished_at: then, ..State::default() };
+        let well =
+            hoist_engine::ContainerHealth { status: HealthStatus::Healthy, ..hoist_engine::ContainerHealth::default() };
+        assert_eq!(status(&ContainerRunState { health: Some(well), ..up.clone() }, now), "Up 4 minutes (healthy)");
+        let ended = ContainerRunState {
+            status: ContainerStatus::Exited,
+            exit_code: Some(3),
+            finished_at: then,
+            ..ContainerRunState::default()
+        };
         assert_eq!(status(&ended, now), "Exited (3) 4 minutes ago");
         assert_eq!(command(&["sh".into(), "-c".into(), "a b".into()]), "sh -c 'a b'");
     }

@@ -15,7 +15,7 @@ use crate::{dto::service as dto, error::ApiError};
 
 /// The context of a translation.
 #[derive(Debug, Clone, Copy)]
-pub struct Around<'a> {
+pub struct ServiceTranslationContext<'a> {
     /// The current spec of the service: what the client has not changed is kept.
     pub base: Option<&'a ServiceSpec>,
     /// Ids of `host`, `none` and `bridge` on this machine, with their names.
@@ -26,7 +26,7 @@ pub struct Around<'a> {
 ///
 /// # Errors
 /// 400 for invalid values, 501 for unsupported ones; the message names the field.
-pub fn service(body: dto::ServiceSpec, around: Around<'_>) -> Result<ServiceSpec, ApiError> {
+pub fn service(body: dto::ServiceSpec, around: ServiceTranslationContext<'_>) -> Result<ServiceSpec, ApiError> {
     let translate = |body| definition(body, around.predefined);
     match around.base {
         Some(base) => service_change::apply(base, body, &translate),
@@ -88,7 +88,7 @@ fn refuse_runtimes(template: &dto::TaskSpec) -> Result<(), ApiError> {
     }
 }
 
-fn mode(mode: dto::Mode) -> Result<ServiceMode, ApiError> {
+fn mode(mode: dto::ServiceModeConfig) -> Result<ServiceMode, ApiError> {
     let count = |field: &str, value: Option<u64>| {
         u32::try_from(value.unwrap_or(1)).map_err(|_| ApiError::bad_request(format!("{field} is too large")))
     };

@@ -13,16 +13,16 @@ use super::{
     back::{as_object, signed},
     time,
 };
-use crate::dto::{Empty, config::HealthConfig, host_config::Ulimit, service as dto};
+use crate::dto::{EmptyObject, config::HealthConfig, host_config::Ulimit, service as dto};
 
 /// Converts a service, without the fields that need its tasks.
 pub fn service(service: &Service) -> dto::Service {
     let endpoint = endpoint(&service.spec);
     dto::Service {
         id: service.id.to_string(),
-        version: dto::Version { index: service.meta.version },
-        created_at: time::moment(Some(service.meta.created)),
-        updated_at: time::moment(Some(service.meta.updated)),
+        version: dto::ObjectVersion { index: service.meta.version },
+        created_at: time::format_rfc3339(Some(service.meta.created)),
+        updated_at: time::format_rfc3339(Some(service.meta.updated)),
         spec: spec(&service.spec),
         previous_spec: service.previous.as_deref().map(spec),
         endpoint: dto::Endpoint { ports: ports(service), spec: endpoint, virtual_ips: virtual_ips(service) },
@@ -43,8 +43,8 @@ fn update_status(update: &UpdateStatus) -> dto::UpdateStatus {
     };
     dto::UpdateStatus {
         state: state.to_owned(),
-        started_at: Some(time::moment(Some(update.started))),
-        completed_at: update.completed.map(|at| time::moment(Some(at))),
+        started_at: Some(time::format_rfc3339(Some(update.started))),
+        completed_at: update.completed.map(|at| time::format_rfc3339(Some(at))),
         message: update.message.clone(),
     }
 }
@@ -62,20 +62,25 @@ pub fn spec(spec: &ServiceSpec) -> dto::ServiceSpec {
     }
 }
 
-fn mode(mode: ServiceMode) -> dto::Mode {
+fn mode(mode: ServiceMode) -> dto::ServiceModeConfig {
     match mode {
-        ServiceMode::Replicated { replicas } => {
-            dto::Mode { replicated: Some(dto::Replicated { replicas: Some(replicas.into()) }), ..dto::Mode::default() }
+        ServiceMode::Replicated { replicas } => dto::ServiceModeConfig {
+            replicated: Some(dto::ReplicatedMode { replicas: Some(replicas.into()) }),
+            ..dto::ServiceModeConfig::default()
+        },
+        ServiceMode::Global => {
+            dto::ServiceModeConfig { global: Some(EmptyObject {}), ..dto::ServiceModeConfig::default() }
         }
-        ServiceMode::Global => dto::Mode { global: Some(Empty {}), ..dto::Mode::default() },
-        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => dto::Mode {
+        ServiceMode::ReplicatedJob { max_concurrent, total_completions } => dto::ServiceModeConfig {
             replicated_job: Some(dto::ReplicatedJob {
                 max_concurrent: Some(max_concurrent.into()),
                 total_completions: Some(total_completions.into()),
             }),
-            ..dto::Mode::default()
+            ..dto::ServiceModeConfig::default()
         },
-        ServiceMode::GlobalJob => dto::Mode { global_job: Some(Empty {}), ..dto::Mode::default() },
+        ServiceMode::GlobalJob => {
+            dto::ServiceModeConfig { global_job: Some(EmptyObject {}), ..dto::ServiceModeConfig::default() }
+        }
     }
 }
 
@@ -163,7 +168,7 @@ pub fn task_spec(task: &TaskSpec) -> dto::TaskSpec {
         restart_policy: task.restart.as_ref().map(restart),
         placement: Some(placement(task)),
         networks: networks(task),
-        log_driver: (logging.driver.is_some() || !logging.options.is_empty()).then(|| dto::Driver {
+        log_driver: (logging.driver.is_some() || !logging.options.is_empty()).then(|| dto::SwarmDriver {
             name: logging.driver.clone().unwrap_or_default(),
             options: logging.options.clone(),
         }),
@@ -212,7 +217,9 @@ fn placement(task: &TaskSpec) -> dto::Placement {
         preferences: placement
             .spread
             .iter()
-            .map(|key| dto::Preference { spread: Some(dto::Spread { spread_descriptor: key.clone() }) })
+            .map(|key| dto::PlacementPreferenceEntry {
+                spread: Some(dto::SpreadPreference { spread_descriptor: key.clone() }),
+            })
             .collect(),
         max_replicas: placement.max_replicas_per_node.unwrap_or(0).into(),
         platforms: placement.platforms.iter().map(platform).collect(),
@@ -220,7 +227,7 @@ fn placement(task: &TaskSpec) -> dto::Placement {
 }
 
 fn resources(resources: &Resources) -> dto::Resources {
-    let limits = dto::Limit {
+    let limits = dto::TaskResourceLimit {
         nano_cpus: resources.nano_cpus.map_or(0, signed),
         memory_bytes: resources.memory.map_or(0, signed),
         pids: resources.pids.unwrap_or(0),
@@ -235,14 +242,15 @@ fn resources(resources: &Resources) -> dto::Resources {
             discrete_resource_spec: Some(dto::DiscreteResource { kind: kind.clone(), value: signed(*count) }),
         },
     });
-    let reservations = dto::Reservation {
+    let reservations = dto::TaskResourceReservation {
         nano_cpus: resources.reserved_nano_cpus.map_or(0, signed),
         memory_bytes: resources.reserved_memory.map_or(0, signed),
         generic_resources: generic.collect(),
     };
     dto::Resources {
-        limits: Some(limits).filter(|limits| *limits != dto::Limit::default()),
-        reservations: Some(reservations).filter(|reservations| *reservations != dto::Reservation::default()),
+        limits: Some(limits).filter(|limits| *limits != dto::TaskResourceLimit::default()),
+        reservations: Some(reservations)
+            .filter(|reservations| *reservations != dto::TaskResourceReservation::default()),
         swap_bytes: resources.memory_swap.map(|total| match total {
             -1 => -1,
             total => total - resources.memory.map_or(0, signed),
@@ -360,7 +368,7 @@ mod tests {
 
     /// A spec survives the conversion to the API's format and back.
     #[test]
-    fn a_definition_comes_back() {
+    fn service_spec_round_trips_through_api_format() {
         let json = r#"{"Name":"web","Labels":{"a":"b"},"TaskTemplate":{"ContainerSpec":{"Image":"busybox","Command":["sh"],
             "Args":["-c","x"],"Hostname":"{{.Node.Hostname}}","Env":["A=b"],"Dir":"/w","User":"1:2","Groups":["g"],
             "Privileges":{"SELinuxContext":{"Disable":false,"Type":"t"},"Seccomp":{"Mode":"unconfined"},"AppArmor":{"Mode":"disabled"},"NoNewPrivileges":true},
@@ -384,7 +392,7 @@ mod tests {
             "EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8080,"PublishMode":"ingress"}]}}"#;
         let asked: dto::ServiceSpec = body::parse(json.as_bytes()).unwrap();
         let predefined = Default::default();
-        let around = there::Around { base: None, predefined: &predefined };
+        let around = there::ServiceTranslationContext { base: None, predefined: &predefined };
         let made = there::service(asked.clone(), around).unwrap();
         let mut shown = spec(&made);
         let again = there::service(shown.clone(), around).unwrap();
@@ -396,12 +404,14 @@ mod tests {
         // Fields that the API does not have are kept.
         let mut base = made.clone();
         base.task.container.security.privileged = true;
-        let kept = there::service(asked, there::Around { base: Some(&base), predefined: &predefined }).unwrap();
+        let kept =
+            there::service(asked, there::ServiceTranslationContext { base: Some(&base), predefined: &predefined })
+                .unwrap();
         assert_eq!(kept, base);
     }
 
     #[test]
-    fn nonsense_is_refused_by_name() {
+    fn invalid_service_spec_error_names_the_field() {
         let predefined = Default::default();
         for (json, message) in [
             (r#"{"Mode":{"Global":{},"Replicated":{}}}"#, "only one service mode"),
@@ -417,7 +427,8 @@ mod tests {
             (r#"{"RollbackConfig":{"FailureAction":"rollback"}}"#, "failure action"),
         ] {
             let asked = body::parse(json.as_bytes()).unwrap();
-            let err = there::service(asked, there::Around { base: None, predefined: &predefined }).unwrap_err();
+            let err = there::service(asked, there::ServiceTranslationContext { base: None, predefined: &predefined })
+                .unwrap_err();
             assert!(err.message.contains(message), "{json}: {}", err.message);
         }
     }

@@ -11,7 +11,7 @@ use super::service_back;
 use crate::{dto::service as dto, error::ApiError};
 
 /// Converts a client's spec without regard to the current one.
-type Translate<'a> = dyn Fn(dto::ServiceSpec) -> Result<ServiceSpec, ApiError> + 'a;
+type SpecTranslator<'a> = dyn Fn(dto::ServiceSpec) -> Result<ServiceSpec, ApiError> + 'a;
 
 /// Applies a client's changes to a spec.
 ///
@@ -20,7 +20,7 @@ type Translate<'a> = dyn Fn(dto::ServiceSpec) -> Result<ServiceSpec, ApiError> +
 pub(super) fn apply(
     base: &ServiceSpec,
     mut asked: dto::ServiceSpec,
-    translate: &Translate<'_>,
+    translate: &SpecTranslator<'_>,
 ) -> Result<ServiceSpec, ApiError> {
     let listed = std::mem::take(&mut asked.networks);
     if asked.task_template.networks.is_empty() {
@@ -80,12 +80,12 @@ fn undo_habits(shown: &dto::ServiceSpec, asked: &mut dto::ServiceSpec) {
 
 /// Removes the parts that are equal in both: they do not change, even if a new service could not have them.
 fn drop_same(shown: &mut Value, asked: &mut Value) {
-    const PARTS: [&[&str]; 3] = [&[], &["TaskTemplate"], &["TaskTemplate", "ContainerSpec"]];
+    const COMPARED_SPEC_PATHS: [&[&str]; 3] = [&[], &["TaskTemplate"], &["TaskTemplate", "ContainerSpec"]];
     // Keep these, because the translation of other fields depends on them.
-    const KEPT: [&str; 4] = ["Name", "Mode", "TaskTemplate", "ContainerSpec"];
-    for path in PARTS {
+    const ALWAYS_KEPT_FIELDS: [&str; 4] = ["Name", "Mode", "TaskTemplate", "ContainerSpec"];
+    for path in COMPARED_SPEC_PATHS {
         let (Some(shown), Some(asked)) = (object(shown, path), object(asked, path)) else { return };
-        let same = |key: &String| !KEPT.contains(&key.as_str()) && shown.get(key) == asked.get(key);
+        let same = |key: &String| !ALWAYS_KEPT_FIELDS.contains(&key.as_str()) && shown.get(key) == asked.get(key);
         let same: Vec<String> = shown.keys().filter(|key| same(key)).cloned().collect();
         for key in same {
             shown.remove(&key);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use hoist_link::Trust;
+use hoist_link::TrustedRoot;
 use hoist_proto::spec::{Availability, Cluster, ClusterSpec, DeviceKind, Node, NodeSpec, NodeState, NodeTls, Role};
 use hoist_raft::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 use serde_json::{Map, Value, json};
@@ -12,16 +12,16 @@ use super::time;
 use crate::{dto::swarm as dto, error::ApiError};
 
 /// The election and heartbeat ticks of Raft, which cannot be changed.
-const TICKS: (i64, i64) = (10, 1);
+const RAFT_TICKS: (i64, i64) = (10, 1);
 
 fn moment(at: hoist_proto::clock::Timestamp) -> String {
-    time::moment(Some(at))
+    time::format_rfc3339(Some(at))
 }
 
 /// Converts a cluster, without its join tokens.
 pub fn cluster(cluster: &Cluster) -> Value {
     let spec = &cluster.spec;
-    let tls = cluster.pki.as_ref().and_then(|pki| Trust::from_pem(&pki.root).ok()).map(|trust| {
+    let tls = cluster.pki.as_ref().and_then(|pki| TrustedRoot::from_pem(&pki.root).ok()).map(|trust| {
         json!({
             "TrustRoot": trust.pem(),
             "CertIssuerSubject": STANDARD.encode(trust.subject()),
@@ -42,8 +42,8 @@ pub fn cluster(cluster: &Cluster) -> Value {
                 "KeepOldSnapshots": 0,
                 "LogEntriesForSlowFollowers":
                     spec.entries_for_slow_followers.unwrap_or(ENTRIES_FOR_SLOW_FOLLOWERS),
-                "ElectionTick": TICKS.0,
-                "HeartbeatTick": TICKS.1,
+                "ElectionTick": RAFT_TICKS.0,
+                "HeartbeatTick": RAFT_TICKS.1,
             },
             "Dispatcher": { "HeartbeatPeriod": nanoseconds(spec.heartbeat) },
             "CAConfig": { "NodeCertExpiry": nanoseconds(spec.certificate_life), "ForceRotate": spec.force_rotate },
@@ -51,7 +51,7 @@ pub fn cluster(cluster: &Cluster) -> Value {
             "EncryptionConfig": { "AutoLockManagers": spec.autolock },
         },
         "TLSInfo": tls.unwrap_or_else(|| json!({})),
-        // An addition of Hoist: the protocol version that all managers support.
+        // A Hoist extension: the protocol version that all managers support.
         "Protocol": cluster.protocol.number(),
         "RootRotationInProgress": cluster.pki.as_ref().is_some_and(|pki| pki.rotation.is_some()),
         "DefaultAddrPool": spec.address_pools,
@@ -90,7 +90,7 @@ pub fn set(record: &mut Cluster, spec: &dto::SwarmSpec) -> Result<(), ApiError> 
     }
     if let Some(raft) = &spec.raft {
         for (set, only, name) in
-            [(raft.election_tick, TICKS.0, "ElectionTick"), (raft.heartbeat_tick, TICKS.1, "HeartbeatTick")]
+            [(raft.election_tick, RAFT_TICKS.0, "ElectionTick"), (raft.heartbeat_tick, RAFT_TICKS.1, "HeartbeatTick")]
         {
             if set != 0 && set != only {
                 return refuse(&format!("{name} can only be {only}"));
@@ -138,7 +138,7 @@ pub fn set(record: &mut Cluster, spec: &dto::SwarmSpec) -> Result<(), ApiError> 
 ///
 /// # Errors
 /// Fails if a pool or port is invalid.
-pub fn set_networks(spec: &mut ClusterSpec, init: &dto::Init) -> Result<(), ApiError> {
+pub fn set_networks(spec: &mut ClusterSpec, init: &dto::SwarmInitRequest) -> Result<(), ApiError> {
     if let Some(pools) = init.default_addr_pool.as_ref().filter(|pools| !pools.is_empty()) {
         for pool in pools {
             let fits = pool.split_once('/').is_some_and(|(base, size)| {
@@ -186,7 +186,7 @@ pub fn node(node: &Node, leader: Option<u64>) -> Value {
                 "MemoryBytes": description.memory,
             },
             "Engine": { "EngineVersion": description.engine_version },
-            // An addition of Hoist: the newest protocol version that the node supports.
+            // A Hoist extension: the newest protocol version that the node supports.
             "Protocol": description.protocol.number(),
             "TLSInfo": description.tls.as_ref().map_or_else(|| json!({}), tls),
         },
@@ -254,7 +254,7 @@ fn devices(kind: &DeviceKind) -> impl Iterator<Item = Value> + '_ {
 
 fn tls(tls: &NodeTls) -> Value {
     let issuer = pem_blocks(&tls.trust)
-        .filter_map(|pem| Trust::from_pem(&pem).ok())
+        .filter_map(|pem| TrustedRoot::from_pem(&pem).ok())
         .find(|trust| trust.key_id() == tls.issuer_key);
     json!({
         "TrustRoot": tls.trust,
@@ -264,8 +264,8 @@ fn tls(tls: &NodeTls) -> Value {
 }
 
 fn pem_blocks(text: &str) -> impl Iterator<Item = String> {
-    const END: &str = "-----END CERTIFICATE-----\n";
-    text.split_inclusive(END).map(str::to_owned)
+    const PEM_CERTIFICATE_END: &str = "-----END CERTIFICATE-----\n";
+    text.split_inclusive(PEM_CERTIFICATE_END).map(str::to_owned)
 }
 
 /// Returns the kernel's name for an architecture, which Docker shows for nodes.

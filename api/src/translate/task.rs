@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{attachments::attachments, service_back, time};
 use crate::dto::{
-    service::{PortConfig, Version},
+    service::{ObjectVersion, PortConfig},
     task as dto,
 };
 
@@ -26,9 +26,9 @@ pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNe
     });
     dto::Task {
         id: task.id.to_string(),
-        version: Version { index: task.meta.version },
-        created_at: time::moment(Some(task.meta.created)),
-        updated_at: time::moment(Some(task.meta.updated)),
+        version: ObjectVersion { index: task.meta.version },
+        created_at: time::format_rfc3339(Some(task.meta.created)),
+        updated_at: time::format_rfc3339(Some(task.meta.updated)),
         name: String::new(),
         labels: BTreeMap::new(),
         spec: service_back::task_spec(&task.spec),
@@ -41,7 +41,11 @@ pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNe
             .map(|device| json!({ "NamedResourceSpec": { "Kind": device.kind, "Value": device.name } }))
             .collect(),
         status: dto::TaskStatus {
-            timestamp: time::moment(Some(if status.state == TaskState::New { task.meta.created } else { status.at })),
+            timestamp: time::format_rfc3339(Some(if status.state == TaskState::New {
+                task.meta.created
+            } else {
+                status.at
+            })),
             state: status.displayed_state().to_string(),
             message: status.message.to_string(),
             err: status

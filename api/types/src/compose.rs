@@ -1,10 +1,10 @@
-//! Reads a container's place in a Compose project from its labels.
+//! Reads a container's Compose service and replica number from its labels.
 
 use hoist_proto::{clock::Timestamp, label};
 
-use crate::dto::{container::Summary, system::Event};
+use crate::dto::{container::ContainerListEntry, system::EventMessage};
 
-impl Summary {
+impl ContainerListEntry {
     /// Returns the name without the slash that the API adds.
     pub fn name(&self) -> &str {
         self.names.first().map_or(self.id.as_str(), |name| name.trim_start_matches('/'))
@@ -35,7 +35,7 @@ impl Summary {
     }
 }
 
-impl Event {
+impl EventMessage {
     pub fn service(&self) -> &str {
         self.actor.attributes.get(label::SERVICE).map_or("", String::as_str)
     }
@@ -44,18 +44,18 @@ impl Event {
         self.actor.attributes.get("exitCode").and_then(|text| text.parse().ok())
     }
 
-    pub fn moment(&self) -> Timestamp {
+    pub fn timestamp(&self) -> Timestamp {
         Timestamp::from_nanosecond(i128::from(self.time_nano)).unwrap_or_default()
     }
 
     /// Returns the container that the event is about, with the fields that the event contains.
-    pub fn container(&self) -> Summary {
-        Summary {
+    pub fn container(&self) -> ContainerListEntry {
+        ContainerListEntry {
             id: self.actor.id.clone(),
             names: self.actor.attributes.get("name").cloned().into_iter().collect(),
             image: self.actor.attributes.get("image").cloned().unwrap_or_default(),
             labels: self.actor.attributes.clone(),
-            ..Summary::default()
+            ..ContainerListEntry::default()
         }
     }
 }
@@ -67,8 +67,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_tell_service_and_number() {
-        let web: Summary = serde_json::from_value(serde_json::json!({
+    fn service_and_number_are_read_from_labels() {
+        let web: ContainerListEntry = serde_json::from_value(serde_json::json!({
             "Id": "abc", "Names": ["/demo-web-2"], "State": "exited", "Status": "Exited (3) 2 minutes ago", "ExitCode": 3,
             "Labels": {SERVICE: "web", NUMBER: "2", ONE_OFF: "False"},
         }))

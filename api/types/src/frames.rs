@@ -15,7 +15,7 @@ pub const STDERR: u8 = 2;
 pub const EVENT: u8 = 4;
 
 /// The longest frame. Longer output is split.
-pub const MAX: usize = 1 << 20;
+pub const MAX_FRAME_BYTES: usize = 1 << 20;
 
 /// The header of a frame.
 pub fn header(kind: u8, length: usize) -> [u8; 8] {
@@ -29,27 +29,27 @@ pub fn put(out: &mut BytesMut, kind: u8, payload: &[u8]) {
     if payload.is_empty() {
         out.put_slice(&header(kind, 0));
     }
-    for part in payload.chunks(MAX) {
+    for part in payload.chunks(MAX_FRAME_BYTES) {
         out.put_slice(&header(kind, part.len()));
         out.put_slice(part);
     }
 }
 
-/// The error for a frame that is longer than [`MAX`].
+/// The error for a frame that is longer than [`MAX_FRAME_BYTES`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a frame of {0} bytes is longer than any may be")]
-pub struct TooLong(usize);
+#[error("a frame of {0} bytes exceeds the maximum frame size")]
+pub struct FrameTooLong(usize);
 
 /// Takes the next whole frame from a buffer, if there is one.
 ///
 /// # Errors
-/// [`TooLong`] when the other side does not send frames.
-pub fn take(buffer: &mut BytesMut) -> Result<Option<(u8, Bytes)>, TooLong> {
+/// [`FrameTooLong`] when the other side does not send frames.
+pub fn take(buffer: &mut BytesMut) -> Result<Option<(u8, Bytes)>, FrameTooLong> {
     let Some(head) = buffer.first_chunk::<8>() else { return Ok(None) };
     let kind = head[0];
     let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
-    if length > MAX {
-        return Err(TooLong(length));
+    if length > MAX_FRAME_BYTES {
+        return Err(FrameTooLong(length));
     }
     if buffer.len() < 8 + length {
         buffer.reserve(8 + length - buffer.len());
@@ -64,11 +64,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_out_as_they_went_in() {
+    fn frames_round_trip() {
         let mut wire = BytesMut::new();
         put(&mut wire, STDOUT, b"hello");
         put(&mut wire, STDIN, b"");
-        put(&mut wire, STDERR, &vec![7; MAX + 1]);
+        put(&mut wire, STDERR, &vec![7; MAX_FRAME_BYTES + 1]);
         let mut got = BytesMut::new();
         let mut frames = Vec::new();
         for byte in wire {
@@ -77,11 +77,11 @@ mod tests {
                 frames.push((kind, payload.len()));
             }
         }
-        assert_eq!(frames, [(STDOUT, 5), (STDIN, 0), (STDERR, MAX), (STDERR, 1)]);
+        assert_eq!(frames, [(STDOUT, 5), (STDIN, 0), (STDERR, MAX_FRAME_BYTES), (STDERR, 1)]);
     }
 
     #[test]
-    fn text_is_not_taken_for_a_frame() {
+    fn plain_text_is_rejected_as_frame() {
         let mut buffer = BytesMut::from(&b"GET / HTTP/1.1"[..]);
         assert!(take(&mut buffer).is_err());
     }

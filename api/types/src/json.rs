@@ -1,43 +1,43 @@
 //! Parses JSON as Docker's clients write it.
 
-use hoist_toolbox::json::Document;
+use hoist_toolbox::json::JsonDocument;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use crate::Refusal;
+use crate::InvalidRequest;
 
 /// Parses JSON in which `null` means absent and field names may be in any case. Errors contain the invalid field.
-pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
+pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidRequest> {
     lenient(bytes)?.read().map_err(refusal)
 }
 
-/// Parses JSON without these exceptions. Errors contain the invalid field.
-pub fn parse_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
+/// Parses JSON strictly: `null` is kept and field names are case-sensitive. Errors contain the invalid field.
+pub fn parse_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidRequest> {
     exact(bytes)?.read().map_err(refusal)
 }
 
-fn lenient(bytes: &[u8]) -> Result<Document, Refusal> {
+fn lenient(bytes: &[u8]) -> Result<JsonDocument, InvalidRequest> {
     let mut value = untyped(bytes)?;
     drop_nulls(&mut value);
-    Ok(Document::of(&value).map_err(refusal)?.in_any_case())
+    Ok(JsonDocument::of(&value).map_err(refusal)?.case_insensitive())
 }
 
-fn exact(bytes: &[u8]) -> Result<Document, Refusal> {
-    Document::of(&untyped(bytes)?).map_err(refusal)
+fn exact(bytes: &[u8]) -> Result<JsonDocument, InvalidRequest> {
+    JsonDocument::of(&untyped(bytes)?).map_err(refusal)
 }
 
 /// Of several entries with the same name the last one is kept, as in Go.
-fn untyped(bytes: &[u8]) -> Result<Value, Refusal> {
+fn untyped(bytes: &[u8]) -> Result<Value, InvalidRequest> {
     // The parser refuses more than 128 nested levels, and all functions that visit values recursively rely on it.
     let mut parser = serde_json::Deserializer::from_slice(bytes);
     let value = Value::deserialize(&mut parser)
-        .map_err(|err| Refusal::new(format!("invalid JSON: {}", syntax(&err, bytes))))?;
-    parser.end().map_err(|_| Refusal::new("unexpected content after JSON"))?;
+        .map_err(|err| InvalidRequest::new(format!("invalid JSON: {}", syntax(&err, bytes))))?;
+    parser.end().map_err(|_| InvalidRequest::new("unexpected content after JSON"))?;
     Ok(value)
 }
 
-fn refusal(error: serde_json::Error) -> Refusal {
-    Refusal::new(format!("invalid JSON: {error}"))
+fn refusal(error: serde_json::Error) -> InvalidRequest {
+    InvalidRequest::new(format!("invalid JSON: {error}"))
 }
 
 /// Describes a syntax error and its position, with the messages of Go's parser, which clients search for.
@@ -80,20 +80,20 @@ mod tests {
 
     #[derive(Debug, Default, serde::Deserialize)]
     #[serde(default)]
-    struct Sample {
+    struct SampleBody {
         list: Vec<u32>,
         map: BTreeMap<String, Vec<u32>>,
     }
 
     #[test]
-    fn null_stays_where_it_says_something() {
+    fn exact_parsing_preserves_null() {
         let value: Value = parse_exact(br#"{"networks":{"default":null}}"#).unwrap();
         assert_eq!(value["networks"].as_object().unwrap().len(), 1);
         assert!(parse_exact::<Value>(b"{").is_err());
     }
 
     #[test]
-    fn deep_values_are_refused() {
+    fn deeply_nested_json_is_rejected() {
         let deep = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
         assert!(parse::<Value>(deep(127).as_bytes()).is_ok());
         for levels in [128, 1_000, 1_000_000] {
@@ -103,22 +103,22 @@ mod tests {
     }
 
     #[test]
-    fn null_is_absent() {
-        let sample: Sample = parse(br#"{"list":null,"map":{"a":null,"b":[1]}}"#).unwrap();
+    fn null_is_treated_as_absent() {
+        let sample: SampleBody = parse(br#"{"list":null,"map":{"a":null,"b":[1]}}"#).unwrap();
         assert!(sample.list.is_empty());
         assert_eq!(sample.map.len(), 1);
     }
 
     #[test]
     fn errors_name_the_field() {
-        let err = parse::<Sample>(br#"{"map":{"a":[1,"x"]}}"#).unwrap_err();
+        let err = parse::<SampleBody>(br#"{"map":{"a":[1,"x"]}}"#).unwrap_err();
         assert_eq!(err.message, "invalid JSON: map.a[1]: invalid type: string \"x\", expected u32");
-        assert!(parse::<Sample>(b"{").unwrap_err().message.starts_with("invalid JSON: EOF"));
+        assert!(parse::<SampleBody>(b"{").unwrap_err().message.starts_with("invalid JSON: EOF"));
         assert_eq!(
-            parse::<Sample>(b"{invalid json").unwrap_err().message,
+            parse::<SampleBody>(b"{invalid json").unwrap_err().message,
             "invalid JSON: invalid character 'i' looking for beginning of object key string (line 1, column 2)"
         );
-        assert!(parse::<Sample>(b"{\"a\" 1}").unwrap_err().message.contains("'1' after object key (line 1"));
-        assert_eq!(parse::<Sample>(b"{} x").unwrap_err().message, "unexpected content after JSON");
+        assert!(parse::<SampleBody>(b"{\"a\" 1}").unwrap_err().message.contains("'1' after object key (line 1"));
+        assert_eq!(parse::<SampleBody>(b"{} x").unwrap_err().message, "unexpected content after JSON");
     }
 }

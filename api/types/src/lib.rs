@@ -18,15 +18,15 @@ pub mod time;
 pub mod translate;
 mod version;
 
-pub use refusal::Refusal;
+pub use refusal::InvalidRequest;
 pub use response::parse_response;
 pub use version::ApiVersion;
 
 /// Marks a response of a manager that cannot reach a leader, so that the data may be outdated.
-pub const STALE: &str = "hoist-stale";
+pub const STALE_HEADER: &str = "hoist-stale";
 
 /// Marks a request to a container that belongs to a job, which may run anywhere.
-pub const OF_JOB: &str = "hoist-of-job";
+pub const JOB_CONTAINER_HEADER: &str = "hoist-of-job";
 
 /// Marks a response with a container's log whose oldest lines were deleted by rotation.
-pub const LOG_CUT: &str = "hoist-log-cut";
+pub const LOG_TRUNCATED_HEADER: &str = "hoist-log-cut";

@@ -5,11 +5,11 @@ use std::time::Duration;
 use hoist_proto::{clock::Timestamp, unit};
 
 /// RFC 3339, without trailing zeros in the fraction. A time that is not set is written as Go's zero time.
-pub fn moment(time: Option<Timestamp>) -> String {
+pub fn format_rfc3339(time: Option<Timestamp>) -> String {
     time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| time.to_string())
 }
 
-/// With exactly nine digits after the second, as log lines have them.
+/// Formats a time with exactly nine fractional digits, as in log lines.
 pub fn nanoseconds(time: Timestamp) -> String {
     let text = time.to_string();
     let (seconds, fraction) = match text.strip_suffix('Z').map(|text| text.split_once('.').unwrap_or((text, ""))) {
@@ -29,11 +29,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nine_digits() {
+    fn log_timestamps_have_nine_fractional_digits() {
         let time: Timestamp = "2024-01-02T03:04:05.5Z".parse().unwrap();
         assert_eq!(nanoseconds(time), "2024-01-02T03:04:05.500000000Z");
-        assert_eq!(moment(Some(time)), "2024-01-02T03:04:05.5Z");
-        assert_eq!(moment(None), "0001-01-01T00:00:00Z");
+        assert_eq!(format_rfc3339(Some(time)), "2024-01-02T03:04:05.5Z");
+        assert_eq!(format_rfc3339(None), "0001-01-01T00:00:00Z");
         assert_eq!(age(time, "2024-01-02T03:06:06Z".parse().unwrap()), "2 minutes");
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::build::guard::{CLEANER, GUARD};
+use crate::build::guard::{CLEANER_SUBCOMMAND, GUARD_SUBCOMMAND};
 
 /// Run containers as the same user inside as outside, without root and without a daemon
 #[derive(Debug, Parser)]
@@ -21,7 +21,7 @@ use crate::build::guard::{CLEANER, GUARD};
   apptainer exec --nv torch.sif python3 train.py
   apptainer build --fakeroot mine.sif mine.def"
 )]
-pub(crate) struct Cli {
+pub(crate) struct ApptainerCli {
     /// Show warnings only
     #[arg(short, long)]
     pub quiet: bool,
@@ -38,37 +38,37 @@ pub(crate) struct Cli {
     #[arg(long, hide = true)]
     pub nocolor: bool,
     #[command(subcommand)]
-    pub command: Command,
+    pub command: ApptainerCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum ApptainerCommand {
     /// Run a command in a container
     #[command(after_help = "Example:\n  apptainer exec -B /scratch image.sif python3 train.py")]
-    Exec(Action),
+    Exec(ActionArgs),
     /// Run the container's default command
     #[command(after_help = "Example:\n  apptainer run docker://alpine:3.22")]
-    Run(Action),
+    Run(ActionArgs),
     /// Start a shell in a container
     #[command(after_help = "Example:\n  apptainer shell --nv torch.sif")]
-    Shell(Shell),
+    Shell(ShellArgs),
     /// Run the image's test script
     #[command(after_help = "Example:\n  apptainer test mine.sif")]
-    Test(Action),
+    Test(ActionArgs),
     /// Download an image as a .sif file
     #[command(after_help = "Example:\n  apptainer pull docker://python:3.13")]
-    Pull(Pull),
+    Pull(ImagePullArgs),
     /// Build an image from a definition file, a registry, an archive or a directory
     #[command(after_help = "Example:\n  apptainer build mine.sif mine.def")]
-    Build(Box<Build>),
+    Build(Box<ImageBuildArgs>),
     /// Manage instances: containers that run in the background
     Instance {
         #[command(subcommand)]
-        command: Instance,
+        command: InstanceCommand,
     },
     /// Show an image's labels and scripts
     #[command(after_help = "Example:\n  apptainer inspect --runscript mine.sif")]
-    Inspect(Inspect),
+    Inspect(ImageInspectArgs),
     /// Show the help text of the image's definition
     #[command(after_help = "Example:\n  apptainer run-help mine.sif")]
     RunHelp {
@@ -80,30 +80,30 @@ pub(crate) enum Command {
     /// Manage the cache of downloaded layers and unpacked images
     Cache {
         #[command(subcommand)]
-        command: Cache,
+        command: CacheCommand,
     },
     /// Work with the objects in a .sif file
     Sif {
         #[command(subcommand)]
-        command: Sif,
+        command: SifCommand,
     },
     /// Print the version
     Version,
     /// Runs a script of a build, and ends everything that it has started
-    #[command(name = GUARD, hide = true)]
+    #[command(name = GUARD_SUBCOMMAND, hide = true)]
     BuildGuard {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         words: Vec<OsString>,
     },
     /// Removes the directories that it reads from standard input once the build has ended
-    #[command(name = CLEANER, hide = true)]
+    #[command(name = CLEANER_SUBCOMMAND, hide = true)]
     BuildCleaner,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Action {
+pub(crate) struct ActionArgs {
     #[command(flatten)]
-    pub flags: Flags,
+    pub flags: ContainerFlags,
     /// Image, then the command and its arguments
     // One list, so that flags after the image belong to the container's command.
     #[arg(value_name = "IMAGE [ARG]", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -111,9 +111,9 @@ pub(crate) struct Action {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Shell {
+pub(crate) struct ShellArgs {
     #[command(flatten)]
-    pub flags: Flags,
+    pub flags: ContainerFlags,
     /// Shell to start [default: bash, or sh if the image has no bash]
     #[arg(short = 's', long = "shell", value_name = "PATH")]
     pub shell: Option<PathBuf>,
@@ -124,7 +124,7 @@ pub(crate) struct Shell {
 
 // Each flag can also be set through an environment variable: APPTAINER_BIND, APPTAINER_NV and so on.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Flags {
+pub(crate) struct ContainerFlags {
     /// Bind-mount a file or directory of the host: SOURCE[:DESTINATION[:ro]], separated by commas
     #[arg(short = 'B', long, value_name = "SPEC")]
     pub bind: Vec<String>,
@@ -228,7 +228,7 @@ pub(crate) struct Flags {
     #[arg(long)]
     pub no_eval: bool,
     #[command(flatten)]
-    pub registry: Registry,
+    pub registry: RegistryFlags,
 
     /// Run in a new user namespace even as root, without root's rights on the host
     #[arg(short = 'u', long)]
@@ -237,7 +237,7 @@ pub(crate) struct Flags {
     #[arg(long, hide = true)]
     pub no_privs: bool,
 
-    // Accepted for compatibility: they ask for what happens in any case.
+    // Accepted for compatibility: they request what is already the default behaviour.
     /// Images are always unpacked before use
     #[arg(long, hide = true)]
     pub unsquash: bool,
@@ -255,7 +255,7 @@ pub(crate) struct Flags {
 
 /// Flags of the commands that may contact a registry.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Registry {
+pub(crate) struct RegistryFlags {
     /// Use plain HTTP for registries
     #[arg(long, alias = "nohttps")]
     pub no_https: bool,
@@ -274,7 +274,7 @@ pub(crate) struct Registry {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Pull {
+pub(crate) struct ImagePullArgs {
     /// Overwrite an existing file
     #[arg(short = 'F', long)]
     pub force: bool,
@@ -294,14 +294,14 @@ pub(crate) struct Pull {
     #[arg(long, value_name = "NAME")]
     pub arch: Option<String>,
     #[command(flatten)]
-    pub registry: Registry,
+    pub registry: RegistryFlags,
     /// File to write (optional), then the image, such as docker://python:3.13
     #[arg(value_name = "FILE IMAGE", required = true, num_args = 1..=2)]
     pub words: Vec<OsString>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Build {
+pub(crate) struct ImageBuildArgs {
     /// Build a sandbox directory instead of a .sif file
     #[arg(short, long)]
     pub sandbox: bool,
@@ -341,7 +341,7 @@ pub(crate) struct Build {
     /// Accepted for compatibility; files are always readable by their owner
     #[arg(long, hide = true)]
     pub fix_perms: bool,
-    // Accepted for compatibility: they ask for what happens in any case.
+    // Accepted for compatibility: they request what is already the default behaviour.
     #[arg(long, hide = true)]
     pub userns: bool,
     #[arg(long, hide = true)]
@@ -349,7 +349,7 @@ pub(crate) struct Build {
     #[arg(long, hide = true)]
     pub ignore_fakeroot_command: bool,
     #[command(flatten)]
-    pub registry: Registry,
+    pub registry: RegistryFlags,
     /// .sif file or directory to build
     pub target: PathBuf,
     /// Definition file, docker://IMAGE, docker-archive:FILE, oci-archive:FILE, oci:DIR, a .sif file or a directory
@@ -357,9 +357,9 @@ pub(crate) struct Build {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct NewInstance {
+pub(crate) struct InstanceStartArgs {
     #[command(flatten)]
-    pub flags: Flags,
+    pub flags: ContainerFlags,
     /// Write the instance's process ID to this file
     #[arg(long, value_name = "FILE")]
     pub pid_file: Option<PathBuf>,
@@ -369,13 +369,13 @@ pub(crate) struct NewInstance {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Instance {
+pub(crate) enum InstanceCommand {
     /// Start a container in the background
     #[command(after_help = "Example:\n  apptainer instance start server.sif web\n  apptainer exec instance://web ps")]
-    Start(Box<NewInstance>),
+    Start(Box<InstanceStartArgs>),
     /// Start a container in the background, with its default command in place of the start script
     #[command(after_help = "Example:\n  apptainer instance run docker://redis:8 cache")]
-    Run(Box<NewInstance>),
+    Run(Box<InstanceStartArgs>),
     /// List running instances
     #[command(after_help = "Example:\n  apptainer instance list 'web*'")]
     List {
@@ -409,7 +409,7 @@ pub(crate) enum Instance {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Inspect {
+pub(crate) struct ImageInspectArgs {
     /// Show the labels (the default)
     #[arg(short, long)]
     pub labels: bool,
@@ -448,7 +448,7 @@ pub(crate) struct Inspect {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Cache {
+pub(crate) enum CacheCommand {
     /// Show how much the cache holds
     #[command(after_help = "Example:\n  apptainer cache list --verbose")]
     List {
@@ -478,7 +478,7 @@ pub(crate) enum Cache {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Sif {
+pub(crate) enum SifCommand {
     /// List the objects in a .sif file
     #[command(after_help = "Example:\n  apptainer sif list mine.sif")]
     List { file: PathBuf },

@@ -5,35 +5,35 @@ use std::path::{Path, PathBuf};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
-use crate::args::Inspect;
+use crate::args::ImageInspectArgs;
 use crate::container::app;
-use crate::failure::{Doing, Failure, Result};
-use crate::image::metadata::{DIRECTORY, labels};
+use crate::failure::{ApptainerError, ErrorContext, Result};
+use crate::image::metadata::{METADATA_DIR, labels};
 use crate::say;
-use crate::sif::Image;
-use crate::squashfs::Reader;
+use crate::sif::SifImage;
+use crate::squashfs::SquashReader;
 
 /// The files of an image.
-pub(crate) enum Files {
+pub(crate) enum ImageFiles {
     Directory(PathBuf),
-    Image(Box<Reader>),
+    Image(Box<SquashReader>),
 }
 
-impl Files {
-    fn open(path: &Path) -> Result<Files> {
+impl ImageFiles {
+    fn open(path: &Path) -> Result<ImageFiles> {
         if path.is_dir() {
-            return Ok(Files::Directory(path.to_owned()));
+            return Ok(ImageFiles::Directory(path.to_owned()));
         }
         let shown = || path.display().to_string();
-        Ok(Files::Image(Box::new(Image::open(path).doing(shown)?.root().doing(shown)?)))
+        Ok(ImageFiles::Image(Box::new(SifImage::open(path).doing(shown)?.root().doing(shown)?)))
     }
 
     /// Reads a text file in `/.singularity.d`, or in the directory of an app.
     fn text(&self, directory: &str, name: &str) -> Result<Option<String>> {
         let path = format!("{directory}/{name}");
         let bytes = match self {
-            Files::Directory(root) => std::fs::read(root.join(path)).ok(),
-            Files::Image(reader) => reader.file(&path)?,
+            ImageFiles::Directory(root) => std::fs::read(root.join(path)).ok(),
+            ImageFiles::Image(reader) => reader.file(&path)?,
         };
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
@@ -41,11 +41,11 @@ impl Files {
     /// Lists the names in a directory.
     fn names(&self, directory: &str) -> Result<Vec<String>> {
         let mut names = match self {
-            Files::Directory(root) => {
+            ImageFiles::Directory(root) => {
                 let entries = std::fs::read_dir(root.join(directory)).into_iter().flatten().flatten();
                 entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
             }
-            Files::Image(reader) => reader.names(directory)?,
+            ImageFiles::Image(reader) => reader.names(directory)?,
         };
         names.sort();
         Ok(names)
@@ -68,17 +68,17 @@ impl Files {
 
     /// Returns the directory with the metadata of an app.
     fn app(&self, name: &str) -> Result<String> {
-        let names = self.names(app::APPS)?;
+        let names = self.names(app::SCIF_APPS_DIR)?;
         if names.iter().any(|known| known == name) {
-            return Ok(format!("{}/{name}/scif", app::APPS));
+            return Ok(format!("{}/{name}/scif", app::SCIF_APPS_DIR));
         }
         let known = if names.is_empty() { "it has none".into() } else { format!("it has {}", names.join(", ")) };
-        Err(Failure::new(format!("the image has no app {name:?}: {known}")))
+        Err(ApptainerError::new(format!("the image has no app {name:?}: {known}")))
     }
 }
 
-/// The parts that are single files: the name in JSON, and the file.
-const TEXTS: [(&str, &str); 5] = [
+/// The attributes that are stored as one file each: the JSON key and the file name.
+const TEXT_ATTRIBUTES: [(&str, &str); 5] = [
     ("deffile", "Singularity"),
     ("runscript", "runscript"),
     ("startscript", "startscript"),
@@ -88,11 +88,11 @@ const TEXTS: [(&str, &str); 5] = [
 
 /// Returns the metadata of an image in a directory, in the format that is stored in `.sif` files.
 pub(crate) fn describe(root: &Path) -> Result<Value> {
-    everything(&Files::Directory(root.to_owned()))
+    everything(&ImageFiles::Directory(root.to_owned()))
 }
 
-fn everything(files: &Files) -> Result<Value> {
-    let mut found = attributes(files, DIRECTORY, |_| true)?;
+fn everything(files: &ImageFiles) -> Result<Value> {
+    let mut found = attributes(files, METADATA_DIR, |_| true)?;
     let apps = apps(files)?;
     if !apps.is_empty() {
         found.insert("apps".into(), apps.into());
@@ -100,9 +100,9 @@ fn everything(files: &Files) -> Result<Value> {
     Ok(document(found))
 }
 
-fn apps(files: &Files) -> Result<Map<String, Value>> {
+fn apps(files: &ImageFiles) -> Result<Map<String, Value>> {
     let app = |name: String| Ok((name.clone(), attributes(files, &files.app(&name)?, |_| true)?.into()));
-    files.names(app::APPS)?.into_iter().map(app).collect()
+    files.names(app::SCIF_APPS_DIR)?.into_iter().map(app).collect()
 }
 
 fn document(attributes: Map<String, Value>) -> Value {
@@ -110,9 +110,9 @@ fn document(attributes: Map<String, Value>) -> Value {
 }
 
 /// Returns the wanted parts of an image, or of the app in `directory`.
-fn attributes(files: &Files, directory: &str, wanted: impl Fn(&str) -> bool) -> Result<Map<String, Value>> {
+fn attributes(files: &ImageFiles, directory: &str, wanted: impl Fn(&str) -> bool) -> Result<Map<String, Value>> {
     let mut attributes = Map::new();
-    for (name, file) in TEXTS.into_iter().filter(|(name, _)| wanted(name)) {
+    for (name, file) in TEXT_ATTRIBUTES.into_iter().filter(|(name, _)| wanted(name)) {
         if let Some(text) = files.text(directory, file)? {
             attributes.insert(name.into(), text.trim_end_matches('\n').into());
         }
@@ -130,10 +130,10 @@ fn attributes(files: &Files, directory: &str, wanted: impl Fn(&str) -> bool) -> 
 }
 
 /// Runs `inspect`.
-pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
-    let files = Files::open(&args.image)?;
+pub(crate) fn inspect(args: &ImageInspectArgs) -> Result<u8> {
+    let files = ImageFiles::open(&args.image)?;
     if args.list_apps && !args.json && !args.all {
-        let names: String = files.names(app::APPS)?.iter().map(|name| format!("{name}\n")).collect();
+        let names: String = files.names(app::SCIF_APPS_DIR)?.iter().map(|name| format!("{name}\n")).collect();
         say::print(&names)?;
         return Ok(0);
     }
@@ -152,7 +152,7 @@ pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
     };
     let found = match &args.app {
         Some(name) => attributes(&files, &files.app(name)?, wanted)?,
-        None => attributes(&files, DIRECTORY, wanted)?,
+        None => attributes(&files, METADATA_DIR, wanted)?,
     };
     if args.json || args.all {
         let found = match &args.app {
@@ -185,8 +185,8 @@ pub(crate) fn inspect(args: &Inspect) -> Result<u8> {
 
 /// Runs `run-help`.
 pub(crate) fn help(path: &Path, app: Option<&str>) -> Result<u8> {
-    let files = Files::open(path)?;
-    let directory = app.map_or_else(|| Ok(DIRECTORY.to_owned()), |name| files.app(name))?;
+    let files = ImageFiles::open(path)?;
+    let directory = app.map_or_else(|| Ok(METADATA_DIR.to_owned()), |name| files.app(name))?;
     let text = files.text(&directory, "runscript.help")?;
     say::print(&text.unwrap_or_else(|| "No help sections were defined for this image\n".into()))?;
     Ok(0)
@@ -194,7 +194,7 @@ pub(crate) fn help(path: &Path, app: Option<&str>) -> Result<u8> {
 
 /// Runs `sif list`.
 pub(crate) fn list(path: &Path) -> Result<u8> {
-    let image = Image::open(path).doing(|| path.display().to_string())?;
+    let image = SifImage::open(path).doing(|| path.display().to_string())?;
     let line = "-".repeat(78);
     let mut text =
         format!("{line}\n{:<5}|{:<8}|{:<8}|{:<26}|TYPE\n{line}\n", "ID", "GROUP", "LINK", "SIF POSITION (start-end)");

@@ -1,7 +1,7 @@
 //! Instances, which are named containers in the background.
 //!
-//! The first process of an instance runs until the instance is stopped, even if the start script ends earlier. It stays
-//! in the cgroup in which it was started, and a batch job's instances end with the job.
+//! The init process of an instance runs until the instance is stopped, even if the start script exits earlier. It stays
+//! in the cgroup in which it was started, and a batch job's instances stop when the job ends.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -19,17 +19,17 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use crate::args::Flags;
-use crate::container::{self, Action, Plan, Request, namespace, supervise};
-use crate::failure::{Doing, Failure, Result};
+use crate::args::ContainerFlags;
+use crate::container::{self, ContainerAction, ContainerLaunchPlan, EnvironmentRequest, namespace, supervise};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::{job, say};
 
 /// The message that an instance sends once it has started.
-const READY: &[u8] = b"ready";
+const READY_MESSAGE: &[u8] = b"ready";
 
 /// An instance, as stored in the home directory.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Record {
+struct InstanceRecord {
     name: String,
     pid: u32,
     /// The start time of the process in clock ticks, because its PID may have been reused.
@@ -43,12 +43,12 @@ struct Record {
 
 /// Returns the directory for this machine's instances.
 fn directory() -> Result<PathBuf> {
-    let home = std::env::var_os("HOME").ok_or_else(|| Failure::new("the variable HOME is not set"))?;
+    let home = std::env::var_os("HOME").ok_or_else(|| ApptainerError::new("the variable HOME is not set"))?;
     Ok(PathBuf::from(home).join(".apptainer/instances").join(hoist_toolbox::host_name()))
 }
 
-/// Returns the start time of a process, or `None` if it has ended.
-fn start_of(pid: u32) -> Option<u64> {
+/// Returns the start time of a process, or `None` if it has exited.
+fn process_start_time(pid: u32) -> Option<u64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The program's name is in brackets and may contain anything.
     let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
@@ -56,15 +56,15 @@ fn start_of(pid: u32) -> Option<u64> {
 }
 
 /// Returns the running instances whose names match the pattern, or all for `None`.
-fn instances(pattern: Option<&str>) -> Result<Vec<Record>> {
+fn instances(pattern: Option<&str>) -> Result<Vec<InstanceRecord>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory()?).into_iter().flatten().flatten() {
         let path = entry.path();
         if path.extension().is_none_or(|end| end != "json") {
             continue;
         }
-        let Ok(record) = json::from_slice::<Record>(&fs::read(&path)?) else { continue };
-        if start_of(record.pid) != Some(record.started) {
+        let Ok(record) = json::from_slice::<InstanceRecord>(&fs::read(&path)?) else { continue };
+        if process_start_time(record.pid) != Some(record.started) {
             let _ = fs::remove_file(&path);
         } else if pattern.is_none_or(|pattern| hoist_toolbox::path_match(pattern, &record.name) == Some(true)) {
             found.push(record);
@@ -74,27 +74,37 @@ fn instances(pattern: Option<&str>) -> Result<Vec<Record>> {
     Ok(found)
 }
 
-fn one(name: &str) -> Result<Record> {
+fn one(name: &str) -> Result<InstanceRecord> {
     let mut found = instances(Some(name))?;
     found.retain(|record| record.name == name);
-    found.pop().ok_or_else(|| Failure::new(format!("there is no instance {name:?}; see: apptainer instance list")))
+    found
+        .pop()
+        .ok_or_else(|| ApptainerError::new(format!("there is no instance {name:?}; see: apptainer instance list")))
 }
 
 /// Starts an instance. `line` is the whole command line, with which its first process starts this program again.
-pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>, line: &[OsString]) -> Result<u8> {
-    if container::inside().is_some() {
-        return first_process(plan);
+pub(crate) fn start(
+    plan: ContainerLaunchPlan,
+    name: &str,
+    image: &str,
+    pid_file: Option<&Path>,
+    line: &[OsString],
+) -> Result<u8> {
+    if container::inherited_root().is_some() {
+        return run_instance_init(plan);
     }
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.')) {
-        return Err(Failure::new(format!("invalid name {name:?}: expected letters, digits, \"_\", \"-\" and \".\"")));
+        return Err(ApptainerError::new(format!(
+            "invalid name {name:?}: expected letters, digits, \"_\", \"-\" and \".\""
+        )));
     }
     if instances(None)?.iter().any(|record| record.name == name) {
-        return Err(Failure::new(format!("there is already an instance {name:?}")));
+        return Err(ApptainerError::new(format!("there is already an instance {name:?}")));
     }
     let directory = directory()?;
     fs::create_dir_all(&directory)?;
-    // Where Apptainer has them, as scripts read them from there.
-    let user = container::account::Account::of_caller(false).name;
+    // Use the same log paths as Apptainer, because scripts read the logs from there.
+    let user = container::account::CallerAccount::of_caller(false).name;
     let logs = directory.with_file_name("logs").join(hoist_toolbox::host_name()).join(user);
     fs::create_dir_all(&logs)?;
     let [out, err] = ["out", "err"].map(|end| logs.join(format!("{name}.{end}")));
@@ -103,25 +113,25 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>
 
     let job = job::find();
     namespace::enter(plan.separate, plan.as_root)?;
-    namespace::keep_rights()?;
+    namespace::keep_capabilities()?;
     let (mut ours, theirs) = UnixStream::pair()?;
     job::send(&ours, job.as_ref())?;
-    let mut command = container::again(line, &plan.image)?;
+    let mut command = container::reexec_command(line, &plan.image)?;
     command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(logs.0).stderr(logs.1);
     let child = command.spawn().doing(|| "cannot start the instance".into())?;
     // The command holds the other end of the socket.
     drop(command);
     let mut answer = Vec::new();
     ours.read_to_end(&mut answer)?;
-    if answer != READY {
+    if answer != READY_MESSAGE {
         let text = fs::read_to_string(&err)?;
         let reason = text.trim().trim_start_matches("FATAL:").trim_start().to_owned();
-        return Err(Failure::new(format!("the instance did not start: {reason}")));
+        return Err(ApptainerError::new(format!("the instance did not start: {reason}")));
     }
     let pid = child.id();
-    let started =
-        start_of(pid).ok_or_else(|| Failure::new(format!("the instance exited immediately; see {}", err.display())))?;
-    let record = Record {
+    let started = process_start_time(pid)
+        .ok_or_else(|| ApptainerError::new(format!("the instance exited immediately; see {}", err.display())))?;
+    let record = InstanceRecord {
         name: name.to_owned(),
         pid,
         started,
@@ -132,7 +142,7 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>
         err,
     };
     let path = directory.join(format!("{name}.json"));
-    hoist_toolbox::Replace::PRIVATE.durable(false).write(&path, json::to_string_pretty(&record)?.as_bytes())?;
+    hoist_toolbox::AtomicWrite::PRIVATE.durable(false).write(&path, json::to_string_pretty(&record)?.as_bytes())?;
     if let Some(mut file) = pid_file {
         writeln!(file, "{pid}")?;
     }
@@ -141,7 +151,7 @@ pub(crate) fn start(plan: Plan, name: &str, image: &str, pid_file: Option<&Path>
 }
 
 /// Runs as an instance's first process: starts the script, reaps processes, and stops all of them on a signal.
-fn first_process(plan: Plan) -> Result<u8> {
+fn run_instance_init(plan: ContainerLaunchPlan) -> Result<u8> {
     rustix::process::setsid()?;
     let job = job::receive(std::io::stdin())?;
     namespace::enter_mounts()?;
@@ -152,7 +162,7 @@ fn first_process(plan: Plan) -> Result<u8> {
     }
     let answer = std::io::stdin();
     let mut answer = std::fs::File::from(rustix::io::dup(&answer)?);
-    answer.write_all(READY)?;
+    answer.write_all(READY_MESSAGE)?;
     drop(answer);
     // The process that started the instance waits until this descriptor is closed too.
     rustix::stdio::dup2_stdin(nothing.file())?;
@@ -160,7 +170,7 @@ fn first_process(plan: Plan) -> Result<u8> {
     let all = SigSet::all();
     all.thread_block()?;
     if let Some(job) = job {
-        job::end_with(job);
+        job::stop_when_job_ends(job);
     }
     let mut stopping = false;
     loop {
@@ -183,9 +193,14 @@ fn first_process(plan: Plan) -> Result<u8> {
 }
 
 /// Runs a program in an instance.
-pub(crate) fn join(name: &str, flags: &Flags, action: &Action, arguments: Vec<OsString>) -> Result<u8> {
+pub(crate) fn join(
+    name: &str,
+    flags: &ContainerFlags,
+    action: &ContainerAction,
+    arguments: Vec<OsString>,
+) -> Result<u8> {
     let record = one(name)?;
-    let mut request = Request::new(flags)?;
+    let mut request = EnvironmentRequest::new(flags)?;
     request.home.clone_from(&record.home);
     request.describe("CONTAINER", &record.image);
     request.describe("NAME", record.image.rsplit('/').next().unwrap_or_default());
@@ -208,7 +223,7 @@ pub(crate) fn join(name: &str, flags: &Flags, action: &Action, arguments: Vec<Os
 pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> {
     let found = instances(pattern)?;
     if json {
-        let entry = |record: &Record| {
+        let entry = |record: &InstanceRecord| {
             serde_json::json!({
                 "instance": record.name, "pid": record.pid, "img": record.image, "ip": "",
                 "logErrPath": record.err, "logOutPath": record.out,
@@ -232,26 +247,26 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
     Ok(0)
 }
 
-/// Stops instances, and kills those that do not end in time.
+/// Stops instances, and kills those that do not exit in time.
 pub(crate) fn stop(pattern: Option<&str>, signal: Option<&str>, patience: Duration) -> Result<u8> {
     let signal = match signal {
         None => Signal::SIGINT,
         Some(text) => signal_of(text)
-            .ok_or_else(|| Failure::new(format!("invalid --signal {text:?}: expected a name or a number")))?,
+            .ok_or_else(|| ApptainerError::new(format!("invalid --signal {text:?}: expected a name or a number")))?,
     };
     let found = instances(pattern)?;
     if found.is_empty() {
-        return Err(Failure::new(match pattern {
+        return Err(ApptainerError::new(match pattern {
             Some(pattern) => format!("there is no instance {pattern:?}; see: apptainer instance list"),
             None => "there are no instances".into(),
         })
-        .code(Failure::USAGE));
+        .code(ApptainerError::USAGE));
     }
     let directory = directory()?;
     for record in found {
         say::info(format!("Stopping {} instance of {} (PID={})", record.name, record.image, record.pid));
         let pid = Pid::from_raw(record.pid.cast_signed());
-        let runs = || start_of(record.pid) == Some(record.started);
+        let runs = || process_start_time(record.pid) == Some(record.started);
         let begin = Instant::now();
         // It may end by itself at any moment.
         let _ = kill(pid, signal);

@@ -1,4 +1,5 @@
-//! Ends instances with the batch job in which they were started, as only a batch system with cgroups finds them itself.
+//! Stops instances when the batch job that started them ends. Only a batch system that uses cgroups can find them
+//! itself.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -14,8 +15,8 @@ use rustix::process::{PidfdFlags, Signal, geteuid, getpid, kill_process, pidfd_o
 
 use crate::failure::Result;
 
-/// The time that an instance's processes have to end after the job.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long an instance's processes have to exit after the job ends.
+const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Returns the process that ends with the job; `None` outside of jobs.
 pub(crate) fn find() -> Option<OwnedFd> {
@@ -51,11 +52,11 @@ pub(crate) fn receive(socket: impl AsFd) -> Result<Option<OwnedFd>> {
 
 /// Stops this instance when the job has ended. The calling thread must have blocked all signals.
 #[allow(clippy::exit)] // the main thread still waits for processes that do not end
-pub(crate) fn end_with(job: OwnedFd) {
+pub(crate) fn stop_when_job_ends(job: OwnedFd) {
     std::thread::spawn(move || {
         while poll(&mut [PollFd::new(&job, PollFlags::IN)], None) == Err(rustix::io::Errno::INTR) {}
         let _ = kill_process(getpid(), Signal::TERM);
-        std::thread::sleep(PATIENCE);
+        std::thread::sleep(STOP_GRACE_PERIOD);
         // The kernel kills all other processes of the namespace.
         std::process::exit(0);
     });

@@ -32,26 +32,28 @@ use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use hoist_toolbox::unit::format_bytes;
 
-use args::{Action as Words, Cache as CacheCommand, Cli, Command, Flags, Instance, Sif};
-use container::{Action, Plan};
-use failure::{Failure, Result};
-use image::cache::{Cache, Entry, Kind, is_older};
-use image::source::Source;
-use say::Level;
+use args::{
+    ActionArgs as Words, ApptainerCli, ApptainerCommand, CacheCommand, ContainerFlags, InstanceCommand, SifCommand,
+};
+use container::{ContainerAction, ContainerLaunchPlan};
+use failure::{ApptainerError, Result};
+use image::cache::{ImageCache, ImageCacheEntry, ImageCacheEntryKind, is_older};
+use image::source::ImageSource;
+use say::MessageLevel;
 
 /// The program names that select Apptainer's command line, each with its implied command.
-pub const NAMES: [(&str, Option<&str>); 3] =
+pub const PROGRAM_NAMES: [(&str, Option<&str>); 3] =
     [("apptainer", None), ("singularity", None), ("run-singularity", Some("run"))];
 
 /// The release of Apptainer whose commands are supported. Workflow programs check it before they use a feature.
-pub(crate) const VERSION: &str = concat!("1.4.0+hoist.", env!("CARGO_PKG_VERSION"));
+pub(crate) const APPTAINER_VERSION: &str = concat!("1.4.0+hoist.", env!("CARGO_PKG_VERSION"));
 
 /// Flags of Apptainer that are not supported, each with the reason or a remedy.
-const REFUSED: [(&str, &str); 37] = [
+const UNSUPPORTED_FLAGS: [(&str, &str); 37] = [
     ("--add-caps", "a container has the caller's privileges"),
     ("--allow-setuid", "a container has the caller's privileges"),
     ("--apply-cgroups", "limits are set by the batch job, or with: systemd-run --user --scope -p MemoryMax=…"),
-    ("--arch-variant", "name it with the architecture: --arch arm/v7"),
+    ("--arch-variant", "specify it with the architecture: --arch arm/v7"),
     ("--blkio-weight-device", "limits are set by the batch job"),
     ("--blkio-weight", "limits are set by the batch job, or with: systemd-run --user --scope -p IOWeight=…"),
     ("--boot", "it needs root; start services with: hoist run"),
@@ -74,7 +76,7 @@ const REFUSED: [(&str, &str); 37] = [
     ("--mksquashfs-args", "images are packed without mksquashfs"),
     ("--netns-path", "it needs root; use: nsenter --net=PATH apptainer …"),
     ("--network-args", "only --network none is supported"),
-    ("--no-cleanup", "to look at a stage, build it with --sandbox"),
+    ("--no-cleanup", "to inspect a stage, build it with --sandbox"),
     ("--oci", "for containers like Docker's, use hoist run"),
     ("--oom-kill-disable", "limits are set by the batch job"),
     ("--passphrase", "encrypted images are not supported"),
@@ -88,7 +90,7 @@ const REFUSED: [(&str, &str); 37] = [
 ];
 
 /// Commands of Apptainer that are not supported.
-const REFUSED_COMMANDS: [(&str, &str); 16] = [
+const UNSUPPORTED_COMMANDS: [(&str, &str); 16] = [
     ("capability", "a container has the caller's privileges"),
     ("checkpoint", "checkpoints are not supported here"),
     ("config", "there is nothing to configure"),
@@ -110,15 +112,17 @@ const REFUSED_COMMANDS: [(&str, &str); 16] = [
 /// Runs a command line without the program's name; returns the exit code.
 pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
     let line: Vec<OsString> = words.collect();
-    let cli = match Cli::try_parse_from(std::iter::once("apptainer".into()).chain(switches::without_values(&line))) {
+    let cli = match ApptainerCli::try_parse_from(
+        std::iter::once("apptainer".into()).chain(switches::strip_switch_values(&line)),
+    ) {
         Ok(cli) => cli,
         Err(error) => return usage(&error, &line),
     };
     say::set_level(match &cli {
-        Cli { debug: true, .. } | Cli { verbose: true, .. } => Level::Verbose,
-        Cli { silent: true, .. } => Level::Silent,
-        Cli { quiet: true, .. } => Level::Quiet,
-        _ => Level::Info,
+        ApptainerCli { debug: true, .. } | ApptainerCli { verbose: true, .. } => MessageLevel::Verbose,
+        ApptainerCli { silent: true, .. } => MessageLevel::Silent,
+        ApptainerCli { quiet: true, .. } => MessageLevel::Quiet,
+        _ => MessageLevel::Info,
     });
     run(cli.command, &line).unwrap_or_else(|failure| {
         say::fatal(&failure.message);
@@ -129,10 +133,11 @@ pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
 /// Prints help, the version, or the error in a command line.
 fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
     if line.first().is_some_and(|word| word == "--version") {
-        return say::print(&format!("apptainer version {VERSION}\n")).map_or(Failure::OWN, |()| 0);
+        return say::print(&format!("apptainer version {APPTAINER_VERSION}\n"))
+            .map_or(ApptainerError::OWN_FAILURE_CODE, |()| 0);
     }
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) {
-        return say::print(&error.render().to_string()).map_or(Failure::OWN, |()| 0);
+        return say::print(&error.render().to_string()).map_or(ApptainerError::OWN_FAILURE_CODE, |()| 0);
     }
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.clone()),
@@ -142,7 +147,7 @@ fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
     let command = text(ContextKind::InvalidSubcommand).unwrap_or_default();
     let text = match error.kind() {
         ErrorKind::UnknownArgument => unknown_flag(&flag),
-        ErrorKind::InvalidSubcommand => match REFUSED_COMMANDS.iter().find(|(name, _)| *name == command) {
+        ErrorKind::InvalidSubcommand => match UNSUPPORTED_COMMANDS.iter().find(|(name, _)| *name == command) {
             Some((name, why)) => format!("{name} is not supported: {why}"),
             None => format!("{command:?} is not a command; see: apptainer --help"),
         },
@@ -154,47 +159,47 @@ fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
         }
     };
     say::fatal(&text);
-    Failure::USAGE
+    ApptainerError::USAGE
 }
 
 fn unknown_flag(flag: &str) -> String {
     let name = flag.split('=').next().unwrap_or(flag);
-    match REFUSED.iter().find(|(known, _)| *known == name) {
+    match UNSUPPORTED_FLAGS.iter().find(|(known, _)| *known == name) {
         Some((name, why)) => format!("{name} is not supported: {why}"),
         None => format!("unknown flag {name}; --help lists the flags"),
     }
 }
 
-fn run(command: Command, line: &[OsString]) -> Result<u8> {
+fn run(command: ApptainerCommand, line: &[OsString]) -> Result<u8> {
     match command {
-        Command::Exec(words) => start(Action::Exec, words, line),
-        Command::Run(words) => start(Action::Run, words, line),
-        Command::Test(words) => start(Action::Test, words, line),
-        Command::Shell(args::Shell { flags, shell, words }) => {
+        ApptainerCommand::Exec(words) => start(ContainerAction::Exec, words, line),
+        ApptainerCommand::Run(words) => start(ContainerAction::Run, words, line),
+        ApptainerCommand::Test(words) => start(ContainerAction::Test, words, line),
+        ApptainerCommand::Shell(args::ShellArgs { flags, shell, words }) => {
             let shell = shell.or_else(|| settings::variable("SHELL").map(Into::into));
-            start(Action::Shell(shell), Words { flags, words }, line)
+            start(ContainerAction::Shell(shell), Words { flags, words }, line)
         }
-        Command::Pull(args) => build::pull(args),
-        Command::Build(args) => build::build(*args),
-        Command::Instance { command } => on_instance(command, line),
-        Command::Inspect(args) => inspect::inspect(&args),
-        Command::RunHelp { app, image } => inspect::help(&image, app.as_deref()),
-        Command::Cache { command } => on_cache(&command),
-        Command::Sif { command: Sif::List { file } } => inspect::list(&file),
-        Command::BuildGuard { words } => build::guard::guard(&words),
-        Command::BuildCleaner => build::guard::cleaner(),
-        Command::Version => {
-            say::print(&format!("{VERSION}\n"))?;
+        ApptainerCommand::Pull(args) => build::pull(args),
+        ApptainerCommand::Build(args) => build::build(*args),
+        ApptainerCommand::Instance { command } => on_instance(command, line),
+        ApptainerCommand::Inspect(args) => inspect::inspect(&args),
+        ApptainerCommand::RunHelp { app, image } => inspect::help(&image, app.as_deref()),
+        ApptainerCommand::Cache { command } => on_cache(&command),
+        ApptainerCommand::Sif { command: SifCommand::List { file } } => inspect::list(&file),
+        ApptainerCommand::BuildGuard { words } => build::guard::guard(&words),
+        ApptainerCommand::BuildCleaner => build::guard::cleaner(),
+        ApptainerCommand::Version => {
+            say::print(&format!("{APPTAINER_VERSION}\n"))?;
             Ok(0)
         }
     }
 }
 
-fn start(action: Action, words: Words, line: &[OsString]) -> Result<u8> {
+fn start(action: ContainerAction, words: Words, line: &[OsString]) -> Result<u8> {
     let flags = words.flags.complete();
     let (name, arguments) = image_and_rest(words.words)?;
-    let source = Source::parse(&name)?;
-    if let Source::Instance(instance) = &source {
+    let source = ImageSource::parse(&name)?;
+    if let ImageSource::Instance(instance) = &source {
         return instance::join(instance, &flags, &action, arguments);
     }
     container::run(plan(&source, &name, &flags, action, arguments)?, line)
@@ -202,45 +207,51 @@ fn start(action: Action, words: Words, line: &[OsString]) -> Result<u8> {
 
 fn image_and_rest(words: Vec<OsString>) -> Result<(OsString, Vec<OsString>)> {
     let mut words = words.into_iter();
-    let image = words.next().ok_or_else(|| Failure::new("the image is missing").code(Failure::USAGE))?;
+    let image = words.next().ok_or_else(|| ApptainerError::new("the image is missing").code(ApptainerError::USAGE))?;
     // Flags after the image belong to the program, so the parser treats an unknown flag as the image.
     if image.as_encoded_bytes().starts_with(b"-") {
-        return Err(Failure::new(unknown_flag(&image.to_string_lossy())).code(Failure::USAGE));
+        return Err(ApptainerError::new(unknown_flag(&image.to_string_lossy())).code(ApptainerError::USAGE));
     }
     Ok((image, words.collect()))
 }
 
-fn plan(source: &Source, name: &OsString, flags: &Flags, action: Action, arguments: Vec<OsString>) -> Result<Plan> {
-    match container::inside() {
+fn plan(
+    source: &ImageSource,
+    name: &OsString,
+    flags: &ContainerFlags,
+    action: ContainerAction,
+    arguments: Vec<OsString>,
+) -> Result<ContainerLaunchPlan> {
+    match container::inherited_root() {
         // The process outside has already printed the warnings.
-        Some(image) => say::quietly(|| Plan::new(image, name, flags, action, arguments)),
-        None => Plan::new(image::root(source, &flags.registry)?, name, flags, action, arguments),
+        Some(image) => say::quietly(|| ContainerLaunchPlan::new(image, name, flags, action, arguments)),
+        None => ContainerLaunchPlan::new(image::root(source, &flags.registry)?, name, flags, action, arguments),
     }
 }
 
-fn start_instance(args: args::NewInstance, action: Action, line: &[OsString]) -> Result<u8> {
+fn start_instance(args: args::InstanceStartArgs, action: ContainerAction, line: &[OsString]) -> Result<u8> {
     let mut flags = args.flags.complete();
-    // All processes of an instance end with its first one.
+    // All processes of an instance exit with its init process.
     flags.pid = true;
     let (image, mut rest) = image_and_rest(args.words)?;
     if rest.is_empty() {
-        return Err(Failure::new("an instance needs an image and a name").code(Failure::USAGE));
+        return Err(ApptainerError::new("an instance needs an image and a name").code(ApptainerError::USAGE));
     }
     let name = rest.remove(0).to_string_lossy().into_owned();
     let shown = std::path::absolute(&image).ok().filter(|path| path.exists()).unwrap_or_else(|| (&image).into());
-    let mut plan = plan(&Source::parse(&image)?, &image, &flags, action, rest)?;
+    let mut plan = plan(&ImageSource::parse(&image)?, &image, &flags, action, rest)?;
     plan.describe("INSTANCE", &name);
     instance::start(plan, &name, &shown.to_string_lossy(), args.pid_file.as_deref(), line)
 }
 
-fn on_instance(command: Instance, line: &[OsString]) -> Result<u8> {
+fn on_instance(command: InstanceCommand, line: &[OsString]) -> Result<u8> {
     match command {
-        Instance::Start(args) => start_instance(*args, Action::Start, line),
-        Instance::Run(args) => start_instance(*args, Action::Run, line),
-        Instance::List { json, logs, name } => instance::list(name.as_deref(), json, logs),
-        Instance::Stop { all, force, signal, timeout, name } => {
+        InstanceCommand::Start(args) => start_instance(*args, ContainerAction::Start, line),
+        InstanceCommand::Run(args) => start_instance(*args, ContainerAction::Run, line),
+        InstanceCommand::List { json, logs, name } => instance::list(name.as_deref(), json, logs),
+        InstanceCommand::Stop { all, force, signal, timeout, name } => {
             if name.is_none() && !all {
-                return Err(Failure::new("instance stop needs a name, or --all").code(Failure::USAGE));
+                return Err(ApptainerError::new("instance stop needs a name, or --all").code(ApptainerError::USAGE));
             }
             let signal = if force { Some("KILL".to_owned()) } else { signal };
             instance::stop(name.as_deref(), signal.as_deref(), Duration::from_secs(timeout))
@@ -249,7 +260,7 @@ fn on_instance(command: Instance, line: &[OsString]) -> Result<u8> {
 }
 
 fn on_cache(command: &CacheCommand) -> Result<u8> {
-    let cache = Cache::open()?;
+    let cache = ImageCache::open()?;
     let (CacheCommand::List { kinds, .. } | CacheCommand::Clean { kinds, .. }) = command;
     let kinds = kinds.iter().map(|name| kinds_of(name)).collect::<Result<Vec<_>>>()?;
     let mut entries = cache.entries();
@@ -259,19 +270,19 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
             let mut text = String::new();
             if *verbose {
                 text.push_str(&format!("{:<72} {:<20} {:<10} TYPE\n", "NAME", "LAST USED", "SIZE"));
-                for Entry { kind, path, size, used } in &entries {
+                for ImageCacheEntry { kind, path, size, used } in &entries {
                     let name = path.file_name().unwrap_or_default().to_string_lossy();
                     let used = jiff::Timestamp::try_from(*used)?.strftime("%Y-%m-%d %H:%M:%S").to_string();
-                    let kind = if *kind == Kind::Image { "image" } else { "blob" };
+                    let kind = if *kind == ImageCacheEntryKind::Image { "image" } else { "blob" };
                     text.push_str(&format!("{name:<72} {used:<20} {:<10} {kind}\n", format_bytes(*size)));
                 }
                 text.push('\n');
             }
-            let sum = |wanted: Kind| {
+            let sum = |wanted: ImageCacheEntryKind| {
                 let sizes = entries.iter().filter(|entry| entry.kind == wanted).map(|entry| entry.size);
                 (sizes.clone().count(), sizes.sum::<u64>())
             };
-            let ((images, used), (blobs, more)) = (sum(Kind::Image), sum(Kind::Blob));
+            let ((images, used), (blobs, more)) = (sum(ImageCacheEntryKind::Image), sum(ImageCacheEntryKind::Blob));
             text.push_str(&format!(
                 "There are {images} container file(s) using {} and {blobs} oci blob file(s) using {} of space\n\
                  Total space used: {}\n",
@@ -282,7 +293,7 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
             say::print(&text)?;
         }
         CacheCommand::Clean { force, dry_run, days, .. } => {
-            let old: Vec<Entry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect();
+            let old: Vec<ImageCacheEntry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect();
             let total = format_bytes(old.iter().map(|entry| entry.size).sum());
             if *dry_run {
                 let names: String = old.iter().map(|entry| format!("{}\n", entry.path.display())).collect();
@@ -305,14 +316,15 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
 }
 
 /// Returns the entries that a value of `--type` selects. Apptainer's other kinds are all images here.
-fn kinds_of(name: &str) -> Result<&'static [Kind]> {
+fn kinds_of(name: &str) -> Result<&'static [ImageCacheEntryKind]> {
     match name {
-        "all" => Ok(&[Kind::Blob, Kind::Image]),
-        "blob" => Ok(&[Kind::Blob]),
-        "image" | "oci-tmp" | "oras" => Ok(&[Kind::Image]),
+        "all" => Ok(&[ImageCacheEntryKind::Blob, ImageCacheEntryKind::Image]),
+        "blob" => Ok(&[ImageCacheEntryKind::Blob]),
+        "image" | "oci-tmp" | "oras" => Ok(&[ImageCacheEntryKind::Image]),
         // Nothing is ever downloaded from there.
         "library" | "shub" | "net" => Ok(&[]),
-        _ => Err(Failure::new(format!("invalid --type {name:?}: expected blob, image or all")).code(Failure::USAGE)),
+        _ => Err(ApptainerError::new(format!("invalid --type {name:?}: expected blob, image or all"))
+            .code(ApptainerError::USAGE)),
     }
 }
 
@@ -320,7 +332,7 @@ fn kinds_of(name: &str) -> Result<&'static [Kind]> {
 fn is_confirmed(text: &str) -> Result<bool> {
     use std::io::IsTerminal;
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::new("cannot ask for confirmation without a terminal; use --force"));
+        return Err(ApptainerError::new("cannot ask for confirmation without a terminal; use --force"));
     }
     say::print(&format!("{text}. Continue? [N/y] "))?;
     let mut answer = String::new();
@@ -335,22 +347,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
-        let known: Vec<String> = Cli::command()
+    fn clap_definition_is_valid() {
+        ApptainerCli::command().debug_assert();
+        let known: Vec<String> = ApptainerCli::command()
             .get_subcommands()
             .flat_map(|command| {
                 command.get_arguments().filter_map(|arg| arg.get_long().map(|name| format!("--{name}")))
             })
             .collect();
-        assert!(REFUSED.iter().all(|(name, _)| !known.iter().any(|flag| flag == name)), "a supported flag is refused");
+        assert!(
+            UNSUPPORTED_FLAGS.iter().all(|(name, _)| !known.iter().any(|flag| flag == name)),
+            "a supported flag is refused"
+        );
     }
 
     #[test]
     fn flags_after_the_image_belong_to_the_program() {
         let cli =
-            Cli::try_parse_from(["apptainer", "exec", "-B", "/a", "--nv", "x.sif", "-B", "--nv", "--", "ls"]).unwrap();
-        let Command::Exec(found) = cli.command else { panic!("another command") };
+            ApptainerCli::try_parse_from(["apptainer", "exec", "-B", "/a", "--nv", "x.sif", "-B", "--nv", "--", "ls"])
+                .unwrap();
+        let ApptainerCommand::Exec(found) = cli.command else { panic!("another command") };
         assert_eq!(found.words, ["x.sif", "-B", "--nv", "--", "ls"]);
         assert_eq!((found.flags.bind.len(), found.flags.nv), (1, true));
     }

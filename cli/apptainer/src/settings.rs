@@ -3,17 +3,17 @@
 
 use std::path::PathBuf;
 
-use hoist_toolbox::truth;
+use hoist_toolbox::parse_bool;
 
-use crate::args::{Flags, Registry};
+use crate::args::{ContainerFlags, RegistryFlags};
 use crate::say;
 
 /// Prefixes of variables, the preferred one first.
-pub(crate) const PREFIXES: [&str; 2] = ["APPTAINER", "SINGULARITY"];
+pub(crate) const ENV_PREFIXES: [&str; 2] = ["APPTAINER", "SINGULARITY"];
 
 /// Returns the value of `APPTAINER_NAME`, or of `SINGULARITY_NAME`. An empty value counts as none.
 pub(crate) fn variable(name: &str) -> Option<String> {
-    let values = PREFIXES.iter().filter_map(|prefix| std::env::var(format!("{prefix}_{name}")).ok());
+    let values = ENV_PREFIXES.iter().filter_map(|prefix| std::env::var(format!("{prefix}_{name}")).ok());
     values.into_iter().find(|value| !value.is_empty())
 }
 
@@ -23,7 +23,7 @@ fn first(names: &[&str]) -> Option<String> {
 
 fn is_set(name: &str) -> bool {
     let Some(value) = variable(name) else { return false };
-    truth(&value).unwrap_or_else(|| {
+    parse_bool(&value).unwrap_or_else(|| {
         say::warning(format!("ignoring APPTAINER_{name}={value}: expected true or false"));
         false
     })
@@ -34,9 +34,9 @@ fn list(names: &[&str]) -> impl Iterator<Item = String> {
     values.into_iter().flat_map(|value| value.split(',').map(str::to_owned).collect::<Vec<_>>())
 }
 
-impl Flags {
+impl ContainerFlags {
     /// Applies the variables, and what flags imply.
-    pub fn complete(mut self) -> Flags {
+    pub fn complete(mut self) -> ContainerFlags {
         let switches: [(&mut bool, &[&str]); 22] = [
             (&mut self.cleanenv, &["CLEANENV"]),
             (&mut self.contain, &["CONTAIN"]),
@@ -104,9 +104,9 @@ impl Flags {
     }
 }
 
-impl Registry {
+impl RegistryFlags {
     /// Applies the variables.
-    pub fn complete(mut self) -> Registry {
+    pub fn complete(mut self) -> RegistryFlags {
         self.no_https |= is_set("NOHTTPS") || is_set("NO_HTTPS");
         self.disable_cache |= is_set("DISABLE_CACHE");
         self.docker_username = self.docker_username.or_else(|| variable("DOCKER_USERNAME"));

@@ -6,27 +6,27 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::squashfs::{self, Reader, SquashError};
+use crate::squashfs::{self, SquashError, SquashReader};
 
 /// The interpreter line, with which an image can be executed like a program.
-const LAUNCH: &[u8; 32] = b"#!/usr/bin/env run-singularity\n\0";
-const MAGIC: &[u8; 10] = b"SIF_MAGIC\0";
-const VERSION: &[u8; 3] = b"01\0";
-const HEADER: usize = 128;
-const DESCRIPTOR: usize = 585;
+const LAUNCH_SCRIPT: &[u8; 32] = b"#!/usr/bin/env run-singularity\n\0";
+const SIF_MAGIC_BYTES: &[u8; 10] = b"SIF_MAGIC\0";
+const SIF_VERSION: &[u8; 3] = b"01\0";
+const HEADER_BYTES: usize = 128;
+const DESCRIPTOR_BYTES: usize = 585;
 /// The number of descriptors for which new images have room.
-const DESCRIPTORS: u64 = 48;
-const DESCRIPTORS_AT: u64 = 4096;
-const DATA_AT: u64 = 32768;
+const RESERVED_DESCRIPTORS: u64 = 48;
+const DESCRIPTORS_OFFSET: u64 = 4096;
+const DATA_OFFSET: u64 = 32768;
 /// The alignment of objects.
-const PAGE: u64 = 4096;
+const OBJECT_ALIGNMENT: u64 = 4096;
 /// The maximum number of descriptors in an image.
-const MOST: u64 = 4096;
+const MAX_DESCRIPTORS: u64 = 4096;
 /// The flag that marks the number of a group.
-const GROUP: u32 = 0xf000_0000;
+const GROUP_ID_MASK: u32 = 0xf000_0000;
 
 /// The names of architectures in Go and in SIF.
-const ARCHITECTURES: [(&str, &str); 11] = [
+const SIF_ARCHITECTURES: [(&str, &str); 11] = [
     ("386", "01"),
     ("amd64", "02"),
     ("arm", "03"),
@@ -42,12 +42,12 @@ const ARCHITECTURES: [(&str, &str); 11] = [
 
 /// The type of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DataType(pub i32);
+pub struct SifDataType(pub i32);
 
-impl DataType {
-    pub const DEFINITION: DataType = DataType(0x4001);
-    pub const PARTITION: DataType = DataType(0x4004);
-    pub const JSON: DataType = DataType(0x4006);
+impl SifDataType {
+    pub const DEFINITION: SifDataType = SifDataType(0x4001);
+    pub const PARTITION: SifDataType = SifDataType(0x4004);
+    pub const JSON: SifDataType = SifDataType(0x4006);
 
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -69,8 +69,8 @@ impl DataType {
 
 /// An object of an image.
 #[derive(Debug, Clone)]
-pub struct Object {
-    pub kind: DataType,
+pub struct SifObject {
+    pub kind: SifDataType,
     pub id: u32,
     /// 0 for none.
     pub group: u32,
@@ -80,21 +80,21 @@ pub struct Object {
     pub size: u64,
     pub name: String,
     /// Only for partitions.
-    pub partition: Option<Partition>,
+    pub partition: Option<SifPartition>,
 }
 
 /// What a partition contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Partition {
+pub struct SifPartition {
     /// 1 for squashfs.
     pub filesystem: i32,
     /// 2 for the image's root.
     pub role: i32,
-    /// Go's name.
+    /// The architecture's name in Go (`GOARCH`).
     pub architecture: String,
 }
 
-impl Partition {
+impl SifPartition {
     pub fn describe(&self) -> String {
         let filesystem = match self.filesystem {
             1 => "Squashfs",
@@ -139,10 +139,10 @@ pub enum SifError {
 }
 
 /// An open image.
-pub struct Image {
+pub struct SifImage {
     pub file: File,
     /// Empty for a bare squashfs file system.
-    pub objects: Vec<Object>,
+    pub objects: Vec<SifObject>,
     /// Where the root file system begins.
     root: u64,
 }
@@ -167,23 +167,23 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(&bytes[..end]).into_owned()
 }
 
-impl Image {
+impl SifImage {
     /// Opens a `.sif` file, or a file that contains only a squashfs file system.
-    pub fn open(path: &Path) -> Result<Image, SifError> {
+    pub fn open(path: &Path) -> Result<SifImage, SifError> {
         let file = File::open(path).map_err(|e| SifError::Io("open", e))?;
-        let mut head = [0; HEADER];
+        let mut head = [0; HEADER_BYTES];
         file.read_exact_at(&mut head, 0).map_err(|e| match e.kind() {
             io::ErrorKind::UnexpectedEof => SifError::Unknown,
             _ => SifError::Io("read", e),
         })?;
-        if head.starts_with(squashfs::MAGIC) {
-            return Ok(Image { file, objects: Vec::new(), root: 0 });
+        if head.starts_with(squashfs::SQUASHFS_MAGIC) {
+            return Ok(SifImage { file, objects: Vec::new(), root: 0 });
         }
-        if head[32..42] != *MAGIC {
+        if head[32..42] != *SIF_MAGIC_BYTES {
             // Singularity 2 put a line for the interpreter before the file system.
             let start = head.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-            if head.starts_with(b"#!") && head[start..].starts_with(squashfs::MAGIC) {
-                return Ok(Image { file, objects: Vec::new(), root: start as u64 });
+            if head.starts_with(b"#!") && head[start..].starts_with(squashfs::SQUASHFS_MAGIC) {
+                return Ok(SifImage { file, objects: Vec::new(), root: start as u64 });
             }
             let mut mark = [0; 2];
             let ext3 = file.read_exact_at(&mut mark, start as u64 + 1080).is_ok() && mark == [0x53, 0xef];
@@ -191,19 +191,20 @@ impl Image {
         }
         let at = |place| u64::from_le_bytes(number(&head, place));
         let (count, start) = (at(88), at(96));
-        if count > MOST {
+        if count > MAX_DESCRIPTORS {
             return Err(SifError::Damaged("too many descriptors"));
         }
-        let mut table = vec![0; count as usize * DESCRIPTOR];
+        let mut table = vec![0; count as usize * DESCRIPTOR_BYTES];
         file.read_exact_at(&mut table, start).map_err(|_| SifError::Damaged("incomplete descriptors"))?;
-        let objects: Vec<Object> = table.chunks_exact(DESCRIPTOR).filter(|entry| entry[4] != 0).map(object).collect();
+        let objects: Vec<SifObject> =
+            table.chunks_exact(DESCRIPTOR_BYTES).filter(|entry| entry[4] != 0).map(object).collect();
         let root = objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 2));
         let root = root.ok_or(SifError::NoRoot)?.offset;
-        Ok(Image { file, objects, root })
+        Ok(SifImage { file, objects, root })
     }
 
     /// Returns the root file system; the image must be for this machine.
-    pub fn root(&self) -> Result<Reader, SifError> {
+    pub fn root(&self) -> Result<SquashReader, SifError> {
         if let Some(part) = self.objects.iter().filter_map(|o| o.partition.as_ref()).find(|part| part.role == 2) {
             match part.filesystem {
                 1 => {}
@@ -217,28 +218,28 @@ impl Image {
             }
         }
         let file = self.file.try_clone().map_err(|e| SifError::Io("open", e))?;
-        Ok(Reader::open(file, self.root)?)
+        Ok(SquashReader::open(file, self.root)?)
     }
 }
 
-fn object(entry: &[u8]) -> Object {
+fn object(entry: &[u8]) -> SifObject {
     let u32_at = |at| u32::from_le_bytes(number(entry, at));
     let u64_at = |at| u64::from_le_bytes(number(entry, at));
-    let kind = DataType(u32_at(0) as i32);
-    let extra = &entry[DESCRIPTOR - 384..];
-    let partition = (kind == DataType::PARTITION).then(|| {
+    let kind = SifDataType(u32_at(0) as i32);
+    let extra = &entry[DESCRIPTOR_BYTES - 384..];
+    let partition = (kind == SifDataType::PARTITION).then(|| {
         let code = text(&extra[8..11]);
-        let known = ARCHITECTURES.iter().find(|(_, number)| *number == code);
-        Partition {
+        let known = SIF_ARCHITECTURES.iter().find(|(_, number)| *number == code);
+        SifPartition {
             filesystem: i32::from_le_bytes(number(extra, 0)),
             role: i32::from_le_bytes(number(extra, 4)),
             architecture: known.map_or("unknown", |(name, _)| name).to_owned(),
         }
     });
-    Object {
+    SifObject {
         kind,
         id: u32_at(5),
-        group: u32_at(9) & !GROUP,
+        group: u32_at(9) & !GROUP_ID_MASK,
         link: u32_at(13),
         offset: u64_at(17),
         size: u64_at(25),
@@ -248,7 +249,7 @@ fn object(entry: &[u8]) -> Object {
 }
 
 /// Returns the name of the file at `path` until it is complete.
-pub(crate) fn unfinished(path: &Path) -> PathBuf {
+pub(crate) fn partial_path(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!(".{name}.{}.part", std::process::id()))
 }
@@ -259,15 +260,15 @@ pub(crate) fn create(
     path: &Path,
     root: &Path,
     architecture: &str,
-    objects: &[(DataType, &str, Vec<u8>)],
+    objects: &[(SifDataType, &str, Vec<u8>)],
 ) -> Result<(), SifError> {
     let broken = |e| SifError::Io("write", e);
-    let code = ARCHITECTURES.iter().find(|(name, _)| *name == architecture).map_or("00", |(_, code)| code);
+    let code = SIF_ARCHITECTURES.iter().find(|(name, _)| *name == architecture).map_or("00", |(_, code)| code);
     let beside = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut builder = tempfile::Builder::new();
     // Let everyone read and execute the file, as far as the umask allows.
     let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o777);
-    let name = unfinished(path);
+    let name = partial_path(path);
     let _ = std::fs::remove_file(&name);
     let mut temporary = builder
         .prefix(name.file_name().unwrap_or_default())
@@ -276,16 +277,16 @@ pub(crate) fn create(
         .tempfile_in(beside)
         .map_err(|e| SifError::Io("create", e))?;
     let out = temporary.as_file_mut();
-    out.seek(SeekFrom::Start(DATA_AT)).map_err(broken)?;
+    out.seek(SeekFrom::Start(DATA_OFFSET)).map_err(broken)?;
 
     let now = jiff::Timestamp::now().as_second().to_le_bytes();
     let mut table = Vec::new();
-    let mut end = DATA_AT;
-    let mut describe = |kind: DataType, name: &str, (offset, size): (u64, u64), end: &mut u64, extra: &[u8]| {
-        let id = (table.len() / DESCRIPTOR) as u32 + 1;
+    let mut end = DATA_OFFSET;
+    let mut describe = |kind: SifDataType, name: &str, (offset, size): (u64, u64), end: &mut u64, extra: &[u8]| {
+        let id = (table.len() / DESCRIPTOR_BYTES) as u32 + 1;
         table.extend(kind.0.to_le_bytes());
         table.push(1);
-        for number in [id, GROUP | 1, 0] {
+        for number in [id, GROUP_ID_MASK | 1, 0] {
             table.extend(number.to_le_bytes());
         }
         for number in [offset, size, offset + size - *end] {
@@ -297,21 +298,29 @@ pub(crate) fn create(
         *end = offset + size;
     };
     for (kind, name, content) in objects {
-        let offset = end.next_multiple_of(PAGE);
+        let offset = end.next_multiple_of(OBJECT_ALIGNMENT);
         out.seek(SeekFrom::Start(offset)).and_then(|_| out.write_all(content)).map_err(broken)?;
         describe(*kind, name, (offset, content.len() as u64), &mut end, &[]);
     }
-    let offset = end.next_multiple_of(PAGE);
+    let offset = end.next_multiple_of(OBJECT_ALIGNMENT);
     out.seek(SeekFrom::Start(offset)).map_err(broken)?;
     let size = squashfs::write(root, out)?;
     let extra = [&1i32.to_le_bytes(), &2i32.to_le_bytes(), code.as_bytes()].concat();
-    describe(DataType::PARTITION, "", (offset, size), &mut end, &extra);
+    describe(SifDataType::PARTITION, "", (offset, size), &mut end, &extra);
 
-    let used = (table.len() / DESCRIPTOR) as u64;
-    let all = DESCRIPTORS as usize * DESCRIPTOR;
-    out.seek(SeekFrom::Start(DESCRIPTORS_AT)).and_then(|_| out.write_all(&padded(&table, all))).map_err(broken)?;
-    let mut head = [LAUNCH.as_slice(), MAGIC, VERSION, code.as_bytes(), &[0], &uuid(), &now, &now].concat();
-    for number in [DESCRIPTORS - used, DESCRIPTORS, DESCRIPTORS_AT, all as u64, DATA_AT, end - DATA_AT] {
+    let used = (table.len() / DESCRIPTOR_BYTES) as u64;
+    let all = RESERVED_DESCRIPTORS as usize * DESCRIPTOR_BYTES;
+    out.seek(SeekFrom::Start(DESCRIPTORS_OFFSET)).and_then(|_| out.write_all(&padded(&table, all))).map_err(broken)?;
+    let mut head =
+        [LAUNCH_SCRIPT.as_slice(), SIF_MAGIC_BYTES, SIF_VERSION, code.as_bytes(), &[0], &uuid(), &now, &now].concat();
+    for number in [
+        RESERVED_DESCRIPTORS - used,
+        RESERVED_DESCRIPTORS,
+        DESCRIPTORS_OFFSET,
+        all as u64,
+        DATA_OFFSET,
+        end - DATA_OFFSET,
+    ] {
         head.extend(number.to_le_bytes());
     }
     out.rewind().and_then(|()| out.write_all(&head)).and_then(|()| out.sync_all()).map_err(broken)?;
@@ -338,18 +347,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_image_has_the_layout_that_others_expect() {
+    fn created_image_has_the_standard_sif_layout() {
         let place = tempfile::tempdir().unwrap();
         let (root, path) = (place.path().join("root"), place.path().join("x.sif"));
         std::fs::create_dir_all(root.join("etc")).unwrap();
         std::fs::write(root.join("etc/file"), "content").unwrap();
-        create(&path, &root, "arm64", &[(DataType::DEFINITION, "", b"bootstrap: scratch\n".to_vec())]).unwrap();
+        create(&path, &root, "arm64", &[(SifDataType::DEFINITION, "", b"bootstrap: scratch\n".to_vec())]).unwrap();
         let bytes = std::fs::read(&path).unwrap();
         assert!(bytes.starts_with(b"#!/usr/bin/env run-singularity\n\0SIF_MAGIC\x0001\x0004\0"));
         let number = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().unwrap());
         assert_eq!([80, 88, 96, 104, 112].map(number), [46, 48, 4096, 48 * 585, 32768]);
         assert_eq!(number(112) + number(120), bytes.len() as u64);
-        let image = Image::open(&path).unwrap();
+        let image = SifImage::open(&path).unwrap();
         let found: Vec<_> = image.objects.iter().map(|o| (o.kind.name(), o.id, o.group, o.offset)).collect();
         assert_eq!(found, [("Def.FILE", 1, 1, 32768), ("FS", 2, 1, 36864)]);
         assert_eq!(image.objects[1].partition.as_ref().unwrap().describe(), "Squashfs/*System/arm64");
@@ -362,18 +371,18 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_refused_with_a_reason() {
+    fn invalid_image_files_are_rejected_with_a_reason() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("x");
         let mut ext3 = vec![0; 4096];
         ext3[1080..1082].copy_from_slice(&[0x53, 0xef]);
-        let mut many = [LAUNCH.as_slice(), MAGIC, VERSION].concat();
+        let mut many = [LAUNCH_SCRIPT.as_slice(), SIF_MAGIC_BYTES, SIF_VERSION].concat();
         many.resize(4096, 0xff);
         for (content, wanted) in
             [(vec![], "not an image"), (vec![b'x'; 500], "not an image"), (ext3, "ext3"), (many, "too many")]
         {
             std::fs::write(&path, content).unwrap();
-            let error = Image::open(&path).err().unwrap().to_string();
+            let error = SifImage::open(&path).err().unwrap().to_string();
             assert!(error.contains(wanted), "{error}");
         }
     }

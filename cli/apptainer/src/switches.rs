@@ -5,11 +5,11 @@ use std::ffi::OsString;
 
 use clap::CommandFactory;
 
-use crate::args::Cli;
+use crate::args::ApptainerCli;
 
 /// Replaces `--switch=true` by `--switch`, and removes `--switch=false`. The words from the image on are left alone.
-pub(crate) fn without_values(line: &[OsString]) -> Vec<OsString> {
-    let root = Cli::command();
+pub(crate) fn strip_switch_values(line: &[OsString]) -> Vec<OsString> {
+    let root = ApptainerCli::command();
     let (mut command, mut words, mut plain) = (&root, line.iter(), Vec::new());
     while let Some(word) = words.next() {
         let text = word.to_string_lossy();
@@ -21,7 +21,7 @@ pub(crate) fn without_values(line: &[OsString]) -> Vec<OsString> {
                 arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|names| names.contains(&name))
             };
             let flag = command.get_arguments().find(is_named);
-            if let Some(is_on) = value.and_then(hoist_toolbox::truth)
+            if let Some(is_on) = value.and_then(hoist_toolbox::parse_bool)
                 && flag.is_some_and(|flag| !takes_value(flag))
             {
                 plain.extend(is_on.then(|| format!("--{name}").into()));
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_apptainer_s_own_switches_lose_their_values() {
+    fn values_are_stripped_only_from_apptainer_switches() {
         for (typed, wanted) in [
             ("--quiet=1 exec --nv=true --contain=false x.sif a --nv=true", "--quiet exec --nv x.sif a --nv=true"),
             ("run -eB /a --pwd /b --hostname=true --nv=0 x.sif", "run -eB /a --pwd /b --hostname=true x.sif"),
@@ -59,7 +59,7 @@ mod tests {
             ("instance start --nv=maybe -- x.sif --nv=1", "instance start --nv=maybe -- x.sif --nv=1"),
         ] {
             let words = |text: &str| text.split(' ').map(OsString::from).collect::<Vec<_>>();
-            assert_eq!(without_values(&words(typed)), words(wanted));
+            assert_eq!(strip_switch_values(&words(typed)), words(wanted));
         }
     }
 }

@@ -13,7 +13,7 @@ pub enum BuilderCommand {
     /// Build an image from a Dockerfile
     Build(Box<BuildArgs>),
     /// Remove build cache
-    Prune(PruneArgs),
+    Prune(BuilderPruneArgs),
 }
 
 // `hoist buildx …`
@@ -28,12 +28,12 @@ pub enum BuildxCommand {
     Build(Box<BuildArgs>),
     /// Not available: there is only the builder "default"
     #[command(hide = true)]
-    Create(RefusedArgs),
+    Create(UnsupportedCommandArgs),
     /// Show disk usage of the build cache
-    Du(DuArgs),
+    Du(BuildxDuArgs),
     /// Not available: finished builds are not recorded
     #[command(hide = true)]
-    History(RefusedArgs),
+    History(UnsupportedCommandArgs),
     /// Inspect and combine images in registries
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Imagetools {
@@ -41,26 +41,26 @@ pub enum BuildxCommand {
         command: ImagetoolsCommand,
     },
     /// Show details of the builder
-    Inspect(BuilderArgs),
+    Inspect(BuildxInspectArgs),
     /// List builders
-    Ls(BuildersArgs),
+    Ls(BuildxLsArgs),
     /// Remove build cache
-    Prune(PruneArgs),
+    Prune(BuilderPruneArgs),
     /// Not available: the builder is part of the daemon
     #[command(hide = true)]
-    Rm(RefusedArgs),
+    Rm(UnsupportedCommandArgs),
     /// Not available: the builder stops with the daemon
     #[command(hide = true)]
-    Stop(RefusedArgs),
+    Stop(UnsupportedCommandArgs),
     /// Select a builder; "default" is the only one
-    Use(UseArgs),
+    Use(BuildxUseArgs),
     /// Show version information
-    Version(NoArgs),
+    Version(BuildxVersionArgs),
 }
 
 /// How progress is shown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub enum Progress {
+pub enum BuildProgressMode {
     /// tty on a terminal, plain elsewhere
     #[default]
     Auto,
@@ -162,7 +162,7 @@ pub struct BuildArgs {
     pub metadata_file: Option<PathBuf>,
     /// How to show progress
     #[arg(long, value_enum, value_name = "HOW", env = "BUILDKIT_PROGRESS", hide_env = true, default_value = "auto")]
-    pub progress: Progress,
+    pub progress: BuildProgressMode,
     /// Suppress the build output and print only the image's id
     #[arg(short, long)]
     pub quiet: bool,
@@ -288,7 +288,7 @@ pub struct BakeArgs {
     pub metadata_file: Option<PathBuf>,
     /// How to show progress
     #[arg(long, value_enum, value_name = "HOW", env = "BUILDKIT_PROGRESS", hide_env = true, default_value = "auto")]
-    pub progress: Progress,
+    pub progress: BuildProgressMode,
     /// Show errors only
     #[arg(short, long)]
     pub quiet: bool,
@@ -299,7 +299,7 @@ pub struct BakeArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist builder prune --keep-storage 10GB")]
-pub struct PruneArgs {
+pub struct BuilderPruneArgs {
     /// Remove all cache that is not in use
     #[arg(short, long)]
     pub all: bool,
@@ -324,7 +324,7 @@ pub struct PruneArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx du --verbose")]
-pub struct DuArgs {
+pub struct BuildxDuArgs {
     /// Show details of every entry
     #[arg(long)]
     pub verbose: bool,
@@ -347,11 +347,11 @@ pub struct BuilderChoice {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx version")]
-pub struct NoArgs {}
+pub struct BuildxVersionArgs {}
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx ls")]
-pub struct BuildersArgs {
+pub struct BuildxLsArgs {
     #[command(flatten)]
     pub format: ListFormat,
     /// Accepted for compatibility; output is never truncated
@@ -361,7 +361,7 @@ pub struct BuildersArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx inspect --bootstrap")]
-pub struct BuilderArgs {
+pub struct BuildxInspectArgs {
     /// Start the builder; it already runs as part of the daemon
     #[arg(long)]
     pub bootstrap: bool,
@@ -374,7 +374,7 @@ pub struct BuilderArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx use default")]
-pub struct UseArgs {
+pub struct BuildxUseArgs {
     /// Make it the default of this context; it always is
     #[arg(long)]
     pub default: bool,
@@ -389,7 +389,7 @@ pub struct UseArgs {
 /// The arguments of a command that is always refused.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx ls")]
-pub struct RefusedArgs {
+pub struct UnsupportedCommandArgs {
     #[arg(value_name = "ARG", hide = true, num_args = 0.., allow_hyphen_values = true, trailing_var_arg = true)]
     pub rest: Vec<String>,
 }

@@ -7,20 +7,20 @@ use clap::{Args, Subcommand};
 #[command(defer = true)]
 pub enum CheckpointCommand {
     /// Save the processes of a running container to disk, then stop it
-    Create(CreateArgs),
+    Create(CheckpointCreateArgs),
     /// List a container's checkpoints
     #[command(visible_alias = "list")]
-    Ls(LsArgs),
+    Ls(CheckpointLsArgs),
     /// Remove a checkpoint
     #[command(visible_alias = "remove")]
-    Rm(RmArgs),
+    Rm(CheckpointRmArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Checkpoints need the program criu on the daemon's machine.\n\nExamples:
   hoist checkpoint create web before-lunch && hoist start --checkpoint before-lunch web
   hoist checkpoint create --leave-running --checkpoint-dir /srv/checkpoints web noon")]
-pub struct CreateArgs {
+pub struct CheckpointCreateArgs {
     /// Directory for the checkpoint, on the daemon's machine [default: with the container's data]
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<String>,
@@ -37,7 +37,7 @@ pub struct CreateArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist checkpoint ls web")]
-pub struct LsArgs {
+pub struct CheckpointLsArgs {
     /// Directory with the checkpoints, on the daemon's machine
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<String>,
@@ -48,7 +48,7 @@ pub struct LsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist checkpoint rm web before-lunch")]
-pub struct RmArgs {
+pub struct CheckpointRmArgs {
     /// Directory with the checkpoint, on the daemon's machine
     #[arg(long, value_name = "DIR")]
     pub checkpoint_dir: Option<String>,

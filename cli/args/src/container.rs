@@ -19,7 +19,7 @@ pub enum ContainerCommand {
     /// Create a container without starting it
     Create(create::CreateArgs),
     /// Show changes to a container's file system
-    Diff(OneArgs),
+    Diff(SingleContainerArgs),
     /// Run a command in a running container
     Exec(ExecArgs),
     /// Export a container's file system as a tar archive
@@ -34,7 +34,7 @@ pub enum ContainerCommand {
     #[command(visible_aliases = ["ps", "list"])]
     Ls(PsArgs),
     /// Pause all processes of containers
-    Pause(NamesArgs),
+    Pause(ContainerNamesArgs),
     /// List a container's published ports
     Port(PortArgs),
     /// Remove all stopped containers
@@ -57,17 +57,17 @@ pub enum ContainerCommand {
     /// List the processes of a container
     Top(TopArgs),
     /// Unpause containers
-    Unpause(NamesArgs),
+    Unpause(ContainerNamesArgs),
     /// Change the resource limits or restart policy of containers
     Update(UpdateArgs),
     /// Wait until containers stop, then print their exit codes
-    Wait(NamesArgs),
+    Wait(ContainerNamesArgs),
 }
 
 // For commands that take only names of containers.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist pause web db && hoist unpause web db")]
-pub struct NamesArgs {
+pub struct ContainerNamesArgs {
     /// Names or ids
     #[arg(value_name = "CONTAINER", required = true)]
     pub containers: Vec<String>,
@@ -76,7 +76,7 @@ pub struct NamesArgs {
 // For commands that take only the name of a container.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist diff web")]
-pub struct OneArgs {
+pub struct SingleContainerArgs {
     /// Name or id
     #[arg(value_name = "CONTAINER")]
     pub container: String,

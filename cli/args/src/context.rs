@@ -9,33 +9,33 @@ use super::ListFormat;
 #[command(defer = true)]
 pub enum ContextCommand {
     /// Create a context: a name for a daemon
-    Create(CreateArgs),
+    Create(ContextCreateArgs),
     /// Export a context to a tar archive
-    Export(ExportArgs),
+    Export(ContextExportArgs),
     /// Import a context from a tar archive
-    Import(ImportArgs),
+    Import(ContextImportArgs),
     /// Show details of contexts
-    Inspect(InspectArgs),
+    Inspect(ContextInspectArgs),
     /// List contexts
     #[command(visible_alias = "list")]
-    Ls(LsArgs),
+    Ls(ContextLsArgs),
     /// Remove contexts
     #[command(visible_alias = "remove")]
-    Rm(RmArgs),
+    Rm(ContextRmArgs),
     /// Print the name of the current context
     #[command(after_help = "Example:\n  hoist context show")]
     Show,
     /// Change a context
-    Update(UpdateArgs),
+    Update(ContextUpdateArgs),
     /// Set the current context
-    Use(UseArgs),
+    Use(ContextUseArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist context create far --docker host=ssh://root@10.0.0.1
   hoist context create far --docker host=tcp://10.0.0.1:2376,ca=ca.pem,cert=cert.pem,key=key.pem")]
-pub struct CreateArgs {
+pub struct ContextCreateArgs {
     /// Description of the context
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
@@ -51,7 +51,7 @@ pub struct CreateArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context update far --description 'server in the basement'")]
-pub struct UpdateArgs {
+pub struct ContextUpdateArgs {
     /// Description of the context
     #[arg(long, value_name = "TEXT")]
     pub description: Option<String>,
@@ -66,7 +66,7 @@ pub struct UpdateArgs {
 #[command(
     after_help = "Example:\n  hoist context export far far.tar   (on another machine: hoist context import far far.tar)"
 )]
-pub struct ExportArgs {
+pub struct ContextExportArgs {
     #[arg(value_name = "CONTEXT")]
     pub name: String,
     /// File to write; - is standard output [default: CONTEXT.dockercontext]
@@ -76,7 +76,7 @@ pub struct ExportArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context import far far.tar")]
-pub struct ImportArgs {
+pub struct ContextImportArgs {
     #[arg(value_name = "CONTEXT")]
     pub name: String,
     /// File to read; - is standard input
@@ -86,7 +86,7 @@ pub struct ImportArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context inspect -f '{{.Endpoints.docker.Host}}' far")]
-pub struct InspectArgs {
+pub struct ContextInspectArgs {
     /// Output format: json or a Go template
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<String>,
@@ -97,7 +97,7 @@ pub struct InspectArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context ls")]
-pub struct LsArgs {
+pub struct ContextLsArgs {
     #[command(flatten)]
     pub format: ListFormat,
     /// Show names only
@@ -107,7 +107,7 @@ pub struct LsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context rm far")]
-pub struct RmArgs {
+pub struct ContextRmArgs {
     /// Remove even the current context, and ignore contexts that do not exist
     #[arg(short, long)]
     pub force: bool,
@@ -117,7 +117,7 @@ pub struct RmArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist context use far; hoist ps; hoist context use default")]
-pub struct UseArgs {
+pub struct ContextUseArgs {
     #[arg(value_name = "CONTEXT")]
     pub name: String,
 }

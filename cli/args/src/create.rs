@@ -366,7 +366,7 @@ pub struct LifecycleFlags {
     pub platform: Option<String>,
     /// When to pull the image: always, missing or never
     #[arg(long, value_name = "WHEN", default_value = "missing")]
-    pub pull: PullWhen,
+    pub pull: PullMode,
     /// Suppress the pull output
     #[arg(short, long)]
     pub quiet: bool,
@@ -404,14 +404,14 @@ pub struct WindowsFlags {
 
 /// When to pull an image.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum PullWhen {
+pub enum PullMode {
     Always,
     #[default]
     Missing,
     Never,
 }
 
-impl PullWhen {
+impl PullMode {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Always => "always",

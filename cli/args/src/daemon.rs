@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 /// A value that does not have the format its flag expects.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid value {value:?} for --{setting}: {reason}")]
-pub struct BadDaemonFlag {
+pub struct InvalidDaemonFlag {
     setting: &'static str,
     value: String,
     reason: String,
@@ -210,7 +210,7 @@ impl DaemonFlags {
     ///
     /// # Errors
     /// Returns an error for a value that does not have the format its flag expects.
-    pub fn given(&self) -> Result<Map<String, Value>, BadDaemonFlag> {
+    pub fn explicit_settings(&self) -> Result<Map<String, Value>, InvalidDaemonFlag> {
         let mut given = Map::new();
         let paths = [
             ("data-root", &self.data_root),
@@ -306,11 +306,11 @@ impl DaemonFlags {
     }
 }
 
-fn wrong(setting: &'static str, value: &str, reason: &str) -> BadDaemonFlag {
-    BadDaemonFlag { setting, value: value.to_owned(), reason: reason.to_owned() }
+fn wrong(setting: &'static str, value: &str, reason: &str) -> InvalidDaemonFlag {
+    InvalidDaemonFlag { setting, value: value.to_owned(), reason: reason.to_owned() }
 }
 
-fn pool(text: &str) -> Result<Value, BadDaemonFlag> {
+fn pool(text: &str) -> Result<Value, InvalidDaemonFlag> {
     let mut pool = Map::new();
     for part in text.split(',') {
         let fail = || wrong("default-address-pool", text, "expected base=CIDR,size=N");
@@ -329,7 +329,7 @@ fn pool(text: &str) -> Result<Value, BadDaemonFlag> {
 }
 
 /// Parses options of the form `DRIVER=KEY=VALUE` and groups them by driver.
-fn network_options(texts: &[String]) -> Result<Value, BadDaemonFlag> {
+fn network_options(texts: &[String]) -> Result<Value, InvalidDaemonFlag> {
     let mut drivers: Map<String, Value> = Map::new();
     for text in texts {
         let fail = || wrong("default-network-opt", text, "expected DRIVER=KEY=VALUE");
@@ -341,19 +341,19 @@ fn network_options(texts: &[String]) -> Result<Value, BadDaemonFlag> {
     Ok(drivers.into())
 }
 
-fn runtime(text: &str) -> Result<(String, Value), BadDaemonFlag> {
+fn runtime(text: &str) -> Result<(String, Value), InvalidDaemonFlag> {
     match text.split_once('=') {
         Some((name, path)) if !name.is_empty() && !path.is_empty() => Ok((name.to_owned(), json!({ "path": path }))),
         _ => Err(wrong("add-runtime", text, "expected NAME=PATH")),
     }
 }
 
-fn option(text: &str) -> Result<(String, Value), BadDaemonFlag> {
+fn option(text: &str) -> Result<(String, Value), InvalidDaemonFlag> {
     let (key, value) = text.split_once('=').ok_or_else(|| wrong("log-opt", text, "expected KEY=VALUE"))?;
     Ok((key.to_owned(), json!(value)))
 }
 
-fn ulimit(text: &str) -> Result<(String, Value), BadDaemonFlag> {
+fn ulimit(text: &str) -> Result<(String, Value), InvalidDaemonFlag> {
     let limit: hoist_proto::spec::Ulimit = text
         .parse()
         .map_err(|error: hoist_proto::spec::BadUlimit| wrong("default-ulimit", text, &error.to_string()))?;

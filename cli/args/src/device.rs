@@ -21,12 +21,12 @@ pub enum DeviceCommand {
         command: CdiCommand,
     },
     /// Show details of devices
-    Inspect(InspectArgs),
+    Inspect(DeviceInspectArgs),
     /// List devices and the containers that use them
     #[command(visible_alias = "list")]
-    Ls(LsArgs),
+    Ls(DeviceLsArgs),
     /// Make devices available again after set-aside
-    Return(ReturnArgs),
+    Return(DeviceReturnArgs),
     /// Take devices out of service until they are returned
     SetAside(SetAsideArgs),
 }
@@ -34,14 +34,14 @@ pub enum DeviceCommand {
 #[derive(Debug, Subcommand)]
 pub enum CdiCommand {
     /// Generate a CDI specification for this machine's devices
-    Generate(GenerateArgs),
+    Generate(CdiGenerateArgs),
     /// List the CDI device names that --device accepts
     List(CdiListArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device ls --format '{{.Name}}\\t{{.Holders}}'")]
-pub struct LsArgs {
+pub struct DeviceLsArgs {
     #[command(flatten)]
     pub format: ListFormat,
     /// Show names only
@@ -51,7 +51,7 @@ pub struct LsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device inspect -f '{{.Model}}' nvidia.com/gpu=0")]
-pub struct InspectArgs {
+pub struct DeviceInspectArgs {
     /// Output format: json or a Go template
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<String>,
@@ -71,14 +71,14 @@ pub struct SetAsideArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device return nvidia.com/gpu=3")]
-pub struct ReturnArgs {
+pub struct DeviceReturnArgs {
     #[arg(value_name = "KIND=NAME", required = true)]
     pub devices: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist device cdi generate --output /etc/cdi/nvidia.yaml")]
-pub struct GenerateArgs {
+pub struct CdiGenerateArgs {
     /// Kind of devices, such as nvidia.com/gpu [default: the first kind found]
     #[arg(long, value_name = "KIND", default_value = "")]
     pub kind: String,
@@ -87,11 +87,11 @@ pub struct GenerateArgs {
     pub output: Option<PathBuf>,
     /// File format [default: from the file extension, otherwise yaml]
     #[arg(long, value_enum)]
-    pub format: Option<Form>,
+    pub format: Option<CdiSpecFormat>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Form {
+pub enum CdiSpecFormat {
     Json,
     Yaml,
 }

@@ -10,20 +10,20 @@ use super::ListFormat;
 pub enum GpuCommand {
     /// List the GPUs of all nodes, with their load and the jobs or containers that use them
     #[command(visible_alias = "list")]
-    Ls(LsArgs),
+    Ls(GpuLsArgs),
     /// Show a live view of the load on GPUs
-    Top(TopArgs),
+    Top(GpuTopArgs),
     /// Drain GPUs: give them to no new job or container until they are returned
-    Drain(DrainArgs),
+    Drain(GpuDrainArgs),
     /// Make drained or faulty GPUs available again
-    Return(ReturnArgs),
+    Return(GpuReturnArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu ls --format '{{.Node}} {{.Device}} {{.Utilisation}}'")]
-pub struct LsArgs {
+pub struct GpuLsArgs {
     #[command(flatten)]
-    pub which: Which,
+    pub which: GpuFilterArgs,
     #[command(flatten)]
     pub format: ListFormat,
     /// Show names only
@@ -32,7 +32,7 @@ pub struct LsArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct Which {
+pub struct GpuFilterArgs {
     /// Show only the devices of this node
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
@@ -43,9 +43,9 @@ pub struct Which {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu top --no-stream --format json")]
-pub struct TopArgs {
+pub struct GpuTopArgs {
     #[command(flatten)]
-    pub which: Which,
+    pub which: GpuFilterArgs,
     /// Print once and exit
     #[arg(long)]
     pub no_stream: bool,
@@ -55,7 +55,7 @@ pub struct TopArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu drain --node lab2 --reason 'fan is broken' nvidia.com/gpu=3")]
-pub struct DrainArgs {
+pub struct GpuDrainArgs {
     /// Node that has the devices [default: this node]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
@@ -68,7 +68,7 @@ pub struct DrainArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist gpu return --node lab2 nvidia.com/gpu=3")]
-pub struct ReturnArgs {
+pub struct GpuReturnArgs {
     /// Node that has the devices [default: this node]
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,

@@ -17,23 +17,23 @@ use super::{
 #[command(defer = true)]
 pub enum JobCommand {
     /// Submit a job, follow its output and exit with its exit code
-    Run(Box<RunArgs>),
+    Run(Box<JobRunArgs>),
     /// Submit a job and print its number
     Submit(Box<SubmitArgs>),
     /// List jobs
     #[command(visible_aliases = ["list", "ps"])]
-    Ls(LsArgs),
+    Ls(JobLsArgs),
     /// Show details of jobs
     #[command(visible_alias = "inspect")]
-    Show(ShowArgs),
+    Show(JobShowArgs),
     /// Show the output of a job
-    Logs(LogsArgs),
+    Logs(JobLogsArgs),
     /// Attach this terminal to a running job
-    Attach(OneArgs),
+    Attach(JobTaskArgs),
     /// Run a command in a running job
-    Exec(ExecArgs),
+    Exec(JobExecArgs),
     /// Show the processes of a job
-    Top(OneArgs),
+    Top(JobTaskArgs),
     /// Forward local ports to ports of a job until it ends
     Forward(ForwardArgs),
     /// Manage recurring jobs
@@ -48,24 +48,24 @@ pub enum JobCommand {
     },
     /// Cancel jobs
     #[command(after_help = "Examples:\n  hoist job cancel 12 13_4 train\n  hoist job cancel --me --state pending")]
-    Cancel(NamesArgs),
+    Cancel(JobNamesArgs),
     /// Change jobs: their priority, time limit or earliest start
-    Update(UpdateArgs),
+    Update(JobUpdateArgs),
     /// Hold pending jobs so that they do not start until released
     #[command(after_help = "Example:\n  hoist job hold 12")]
-    Hold(NamesArgs),
+    Hold(JobNamesArgs),
     /// Release held jobs
     #[command(after_help = "Example:\n  hoist job release 12")]
-    Release(NamesArgs),
+    Release(JobNamesArgs),
     /// Return running or finished jobs to the queue
     #[command(after_help = "Example:\n  hoist job requeue 12")]
-    Requeue(NamesArgs),
+    Requeue(JobNamesArgs),
     /// Wait until jobs finish, then print their exit codes
     #[command(after_help = "Example:\n  hoist job wait 12 && hoist job logs 12")]
-    Wait(NamesArgs),
+    Wait(JobNamesArgs),
     /// Remove finished jobs and their output
     #[command(visible_alias = "remove", after_help = "Example:\n  hoist job rm --me --state completed")]
-    Rm(NamesArgs),
+    Rm(JobNamesArgs),
 }
 
 #[derive(Debug, Args)]
@@ -77,7 +77,7 @@ pub enum JobCommand {
   hoist job run -it --gpus 1 --time 2h trainer bash      a shell with a GPU, as soon as one is free
   hoist job run --service train                          a service of the compose file"
 )]
-pub struct RunArgs {
+pub struct JobRunArgs {
     #[command(flatten)]
     pub submit: SubmitFlags,
 }
@@ -222,7 +222,7 @@ pub struct JobFlags {
 
 // Selects jobs by owner or state.
 #[derive(Debug, Default, Args)]
-pub struct WhichJobs {
+pub struct JobFilterArgs {
     /// Only your own jobs
     #[arg(long)]
     pub me: bool,
@@ -236,12 +236,12 @@ pub struct WhichJobs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  hoist job ls --me\n  hoist job ls --user ann --state running")]
-pub struct LsArgs {
+pub struct JobLsArgs {
     /// Include finished jobs
     #[arg(short, long)]
     pub all: bool,
     #[command(flatten)]
-    pub which: WhichJobs,
+    pub which: JobFilterArgs,
     #[command(flatten)]
     pub format: ListFormat,
     /// Show job numbers only
@@ -251,7 +251,7 @@ pub struct LsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job show 12 --format '{{.State}}'")]
-pub struct ShowArgs {
+pub struct JobShowArgs {
     /// Output format: json or a Go template
     #[arg(short, long, value_name = "FORMAT")]
     pub format: Option<String>,
@@ -262,7 +262,7 @@ pub struct ShowArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job logs -f 12")]
-pub struct LogsArgs {
+pub struct JobLogsArgs {
     /// Follow the output
     #[arg(short, long)]
     pub follow: bool,
@@ -282,7 +282,7 @@ pub struct LogsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist job attach --rank 1 12")]
-pub struct OneArgs {
+pub struct JobTaskArgs {
     /// Task of the job; the first is 0
     #[arg(long, value_name = "RANK", default_value = "0")]
     pub rank: u32,
@@ -296,7 +296,7 @@ pub struct OneArgs {
     override_usage = "hoist job exec [OPTIONS] JOB COMMAND [ARG...]",
     after_help = "Examples:\n  hoist job exec 12 nvidia-smi\n  hoist job exec -it --rank 1 12 bash"
 )]
-pub struct ExecArgs {
+pub struct JobExecArgs {
     /// Task of the job; the first is 0
     #[arg(long, value_name = "RANK", default_value = "0")]
     pub rank: u32,
@@ -366,19 +366,19 @@ pub struct CronNamesArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct NamesArgs {
+pub struct JobNamesArgs {
     /// Job number (for an array, all its jobs), NUMBER_INDEX or name
     #[arg(value_name = "JOB", required_unless_present_any = ["me", "user", "state"])]
     pub jobs: Vec<String>,
     #[command(flatten)]
-    pub which: WhichJobs,
+    pub which: JobFilterArgs,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   hoist job update --time 8h --priority 5 12
   hoist job update --partition long 13            only the time limit of a running job can change")]
-pub struct UpdateArgs {
+pub struct JobUpdateArgs {
     /// Priority; jobs with a higher priority start first
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub priority: Option<i32>,

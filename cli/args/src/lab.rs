@@ -9,31 +9,31 @@ use super::ListFormat;
 #[command(defer = true)]
 pub enum LabCommand {
     /// Start a lab and create a cluster of its machines
-    Up(UpArgs),
+    Up(LabUpArgs),
     /// Remove a lab with all its machines and data
-    Down(DownArgs),
+    Down(LabDownArgs),
     /// List the machines of labs
     #[command(visible_alias = "list")]
-    Ls(LsArgs),
+    Ls(LabLsArgs),
     /// Run a command in a machine's network, with hoist commands going to its daemon
-    Exec(ExecArgs),
+    Exec(LabExecArgs),
     /// Disconnect machines from the others
-    Cut(CutArgs),
+    Cut(LabCutArgs),
     /// Undo the effects of cut and slow
-    Heal(HealArgs),
+    Heal(LabHealArgs),
     /// Limit the bandwidth of machines, or add delay and packet loss
-    Slow(SlowArgs),
+    Slow(LabSlowArgs),
     /// Simulate a power failure: kill machines' daemons and containers, and empty their run roots
-    Kill(KillArgs),
+    Kill(LabKillArgs),
     /// Shut down machines' daemons cleanly; their containers keep running
-    Stop(NodesArgs),
+    Stop(LabNodesArgs),
     /// Start machines that were killed or stopped
-    Start(NodesArgs),
+    Start(LabNodesArgs),
 }
 
 // Selects a lab.
 #[derive(Debug, Clone, Args)]
-pub struct Which {
+pub struct LabSelector {
     /// Name of the lab
     #[arg(long = "lab", value_name = "NAME", default_value = "lab")]
     pub name: String,
@@ -43,7 +43,7 @@ pub struct Which {
 #[command(after_help = "Example:
   hoist lab up --managers 3 --workers 4
   hoist -c lab-m1 node ls")]
-pub struct UpArgs {
+pub struct LabUpArgs {
     /// Number of managers, named m1, m2, …
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub managers: u16,
@@ -60,19 +60,19 @@ pub struct UpArgs {
     #[arg(long, value_name = "FILE")]
     pub daemon_config: Option<std::path::PathBuf>,
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab down")]
-pub struct DownArgs {
+pub struct LabDownArgs {
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab ls --format '{{.Name}} {{.Address}}'")]
-pub struct LsArgs {
+pub struct LabLsArgs {
     #[command(flatten)]
     pub format: ListFormat,
     /// Show names only
@@ -85,9 +85,9 @@ pub struct LsArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab exec w1 -- wget -qO- http://10.213.0.1:8080")]
-pub struct ExecArgs {
+pub struct LabExecArgs {
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     #[arg(value_name = "NODE")]
     pub node: String,
     #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -100,7 +100,7 @@ pub struct ExecArgs {
   hoist lab cut m1 w1 w2            isolate three machines, which still reach each other
   hoist lab cut m1 --from m2        cut only the link between m1 and m2
   hoist lab cut m1 --hears          m1 receives packets, but can send none")]
-pub struct CutArgs {
+pub struct LabCutArgs {
     /// Disconnect them from these machines only
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub from: Vec<String>,
@@ -111,16 +111,16 @@ pub struct CutArgs {
     #[arg(long)]
     pub speaks: bool,
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab heal")]
-pub struct HealArgs {
+pub struct LabHealArgs {
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     /// Machines to reconnect [default: all]
     #[arg(value_name = "NODE")]
     pub nodes: Vec<String>,
@@ -128,7 +128,7 @@ pub struct HealArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab slow w1 --rate 1m")]
-pub struct SlowArgs {
+pub struct LabSlowArgs {
     /// Maximum rate at which a machine sends, in bytes per second
     #[arg(long, value_name = "BYTES")]
     pub rate: Option<String>,
@@ -142,28 +142,28 @@ pub struct SlowArgs {
     #[arg(long, value_name = "PERCENT")]
     pub loss: Option<f64>,
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab kill m1")]
-pub struct KillArgs {
+pub struct LabKillArgs {
     /// Kill only the daemon; containers keep running
     #[arg(long)]
     pub daemon: bool,
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist lab start m1")]
-pub struct NodesArgs {
+pub struct LabNodesArgs {
     #[command(flatten)]
-    pub lab: Which,
+    pub lab: LabSelector,
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }

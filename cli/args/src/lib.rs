@@ -54,14 +54,14 @@ use daemon::DaemonFlags;
 )]
 pub struct Cli {
     #[command(flatten)]
-    pub global: Global,
+    pub global: GlobalFlags,
     #[command(subcommand)]
     pub command: Command,
 }
 
 // The flags before the command.
 #[derive(Debug, Clone, Args)]
-pub struct Global {
+pub struct GlobalFlags {
     /// Daemon to connect to: unix://PATH, ssh://USER@HOST or tcp://HOST:PORT [env: HOIST_HOST, DOCKER_HOST]
     #[arg(short = 'H', long, value_name = "HOST")]
     pub host: Option<String>,
@@ -166,13 +166,13 @@ top_level! {
     Kill(container::KillArgs),
     /// Pause all processes of containers
     #[command(display_order = 3)]
-    Pause(container::NamesArgs),
+    Pause(container::ContainerNamesArgs),
     /// Unpause containers
     #[command(display_order = 3)]
-    Unpause(container::NamesArgs),
+    Unpause(container::ContainerNamesArgs),
     /// Wait until containers stop, then print their exit codes
     #[command(display_order = 3)]
-    Wait(container::NamesArgs),
+    Wait(container::ContainerNamesArgs),
     /// Remove containers
     #[command(display_order = 3)]
     Rm(container::RmArgs),
@@ -190,7 +190,7 @@ top_level! {
     Cp(container::CpArgs),
     /// Show changes to a container's file system
     #[command(display_order = 3)]
-    Diff(container::OneArgs),
+    Diff(container::SingleContainerArgs),
     /// Export a container's file system as a tar archive
     #[command(display_order = 3)]
     Export(container::ExportArgs),
@@ -417,10 +417,10 @@ top_level! {
     Daemon(Box<DaemonFlags>),
     /// Run an OCI runtime command: create, start, state, kill, delete, …
     #[command(display_order = 6, disable_help_flag = true)]
-    Oci(OciArgs),
+    Oci(PassthroughArgs),
     /// Run containers as Apptainer does: without a daemon, and as the current user
     #[command(display_order = 5, disable_help_flag = true)]
-    Apptainer(OciArgs),
+    Apptainer(PassthroughArgs),
     /// Run a command that may change the files of all users in your containers
     #[command(display_order = 5)]
     Unshare(UnshareArgs),
@@ -446,7 +446,7 @@ pub struct UnshareArgs {
 
 // Arguments that are passed on unchanged to another command line: the OCI runtime's or Apptainer's.
 #[derive(Debug, Args)]
-pub struct OciArgs {
+pub struct PassthroughArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,
 }
@@ -490,7 +490,7 @@ mod tests {
 
     /// Otherwise `--detach web` would take `web` for the flag's value.
     #[test]
-    fn optional_values_stand_behind_an_equals_sign() {
+    fn flags_with_optional_values_require_an_equals_sign() {
         let mut root = Cli::command();
         root.build();
         let mut open = vec![root];
@@ -511,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_stand_together() {
+    fn short_flags_can_be_combined() {
         for line in [
             "run -it busybox sh",
             "run -ti --rm busybox sh",

@@ -2,18 +2,18 @@
 
 use super::{
     create::{
-        LifecycleFlags, NetworkFlags, ProcessFlags, PullWhen, ResourceFlags, SecurityFlags, StorageFlags,
+        LifecycleFlags, NetworkFlags, ProcessFlags, PullMode, ResourceFlags, SecurityFlags, StorageFlags,
         UpdatableLimits, WindowsFlags,
     },
     job::{JobFlags, SubmitFlags},
 };
 
 /// Merges later flags into these: a value replaces the earlier one, lists are joined, and a switch that is on stays on.
-pub trait Over {
+pub trait MergeFlags {
     fn over(&mut self, later: Self);
 }
 
-impl<T> Over for Option<T> {
+impl<T> MergeFlags for Option<T> {
     fn over(&mut self, later: Self) {
         if later.is_some() {
             *self = later;
@@ -21,19 +21,19 @@ impl<T> Over for Option<T> {
     }
 }
 
-impl<T> Over for Vec<T> {
+impl<T> MergeFlags for Vec<T> {
     fn over(&mut self, later: Self) {
         self.extend(later);
     }
 }
 
-impl Over for bool {
+impl MergeFlags for bool {
     fn over(&mut self, later: Self) {
         *self |= later;
     }
 }
 
-impl Over for PullWhen {
+impl MergeFlags for PullMode {
     fn over(&mut self, later: Self) {
         if later != Self::default() {
             *self = later;
@@ -41,10 +41,10 @@ impl Over for PullWhen {
     }
 }
 
-/// Implements [`Over`] by field. A struct with a field that is missing here does not compile.
+/// Implements [`MergeFlags`] by field. A struct with a field that is missing here does not compile.
 macro_rules! each_over {
     ($($flags:ident { $($field:ident),* $(,)? })*) => {
-        $(impl Over for $flags {
+        $(impl MergeFlags for $flags {
             fn over(&mut self, later: Self) {
                 let Self { $($field),* } = later;
                 $(self.$field.over($field);)*

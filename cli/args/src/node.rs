@@ -2,21 +2,21 @@
 
 use clap::{Args, Subcommand};
 
-use super::{ListFormat, service::TaskList};
+use super::{ListFormat, service::TaskListFlags};
 
 // `hoist node …`
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub enum NodeCommand {
     /// Demote managers to workers
-    Demote(NamesArgs),
+    Demote(NodeNamesArgs),
     /// Show details of nodes
     Inspect(InspectArgs),
     /// List nodes
     #[command(visible_alias = "list")]
     Ls(LsArgs),
     /// Promote workers to managers
-    Promote(NamesArgs),
+    Promote(NodeNamesArgs),
     /// List the tasks running on nodes
     Ps(PsArgs),
     /// Remove nodes from the cluster
@@ -28,7 +28,7 @@ pub enum NodeCommand {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist node promote worker1")]
-pub struct NamesArgs {
+pub struct NodeNamesArgs {
     #[arg(value_name = "NODE", required = true)]
     pub nodes: Vec<String>,
 }
@@ -63,7 +63,7 @@ pub struct LsArgs {
 #[command(after_help = "Example:\n  hoist node ps worker1")]
 pub struct PsArgs {
     #[command(flatten)]
-    pub list: TaskList,
+    pub list: TaskListFlags,
     #[arg(value_name = "self|NODE")]
     pub nodes: Vec<String>,
 }

@@ -11,27 +11,27 @@ use super::ListFormat;
 #[command(defer = true)]
 pub enum PluginCommand {
     /// Not supported: create a plugin
-    Create(RefusedArgs),
+    Create(UnsupportedPluginArgs),
     /// Disable a plugin
-    Disable(NamedArgs),
+    Disable(SinglePluginArgs),
     /// Enable a plugin
-    Enable(NamedArgs),
+    Enable(SinglePluginArgs),
     /// Show details of plugins
     Inspect(InspectArgs),
     /// Not supported: install a plugin
-    Install(RefusedArgs),
+    Install(UnsupportedPluginArgs),
     /// List plugins
     #[command(visible_alias = "list")]
     Ls(LsArgs),
     /// Push a plugin to a registry
-    Push(NamedArgs),
+    Push(SinglePluginArgs),
     /// Remove plugins
     #[command(visible_alias = "remove")]
-    Rm(NamesArgs),
+    Rm(PluginRmArgs),
     /// Change a plugin's settings
-    Set(SetArgs),
+    Set(PluginSetArgs),
     /// Upgrade a plugin
-    Upgrade(NamedArgs),
+    Upgrade(SinglePluginArgs),
 }
 
 #[derive(Debug, Args)]
@@ -60,13 +60,13 @@ pub struct InspectArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct NamedArgs {
+pub struct SinglePluginArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
 }
 
 #[derive(Debug, Args)]
-pub struct NamesArgs {
+pub struct PluginRmArgs {
     /// Remove plugins even if they are in use
     #[arg(short, long)]
     pub force: bool,
@@ -75,7 +75,7 @@ pub struct NamesArgs {
 }
 
 #[derive(Debug, Args)]
-pub struct SetArgs {
+pub struct PluginSetArgs {
     #[arg(value_name = "PLUGIN")]
     pub plugin: String,
     #[arg(value_name = "KEY=VALUE", required = true)]
@@ -84,7 +84,7 @@ pub struct SetArgs {
 
 // Ignored, as the command is always refused.
 #[derive(Debug, Args)]
-pub struct RefusedArgs {
+pub struct UnsupportedPluginArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<OsString>,
 }

@@ -23,7 +23,7 @@ pub enum ServiceCommand {
     Rebalance(RebalanceArgs),
     /// Remove services
     #[command(visible_alias = "remove")]
-    Rm(NamesArgs),
+    Rm(ServiceNamesArgs),
     /// Roll a service back to its previous definition
     Rollback(RollbackArgs),
     /// Set the number of tasks of services
@@ -34,7 +34,7 @@ pub enum ServiceCommand {
 
 // The flags that `create` and `update` share.
 #[derive(Debug, Clone, Default, Args)]
-pub struct SharedFlags {
+pub struct CommonServiceFlags {
     /// Exit immediately instead of waiting until the service has converged
     #[arg(short, long)]
     pub detach: bool,
@@ -205,7 +205,7 @@ pub struct SharedFlags {
   hoist service create --name migrate --mode replicated-job --restart-condition none app ./migrate")]
 pub struct CreateArgs {
     #[command(flatten)]
-    pub shared: SharedFlags,
+    pub shared: CommonServiceFlags,
     /// Name of the service [default: a random one]
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
@@ -282,7 +282,7 @@ pub struct CreateArgs {
   hoist service update --secret-rm key --secret-add source=key2,target=key web")]
 pub struct UpdateArgs {
     #[command(flatten)]
-    pub shared: SharedFlags,
+    pub shared: CommonServiceFlags,
     /// New image
     #[arg(long, value_name = "IMAGE")]
     pub image: Option<String>,
@@ -469,7 +469,7 @@ pub struct LsArgs {
 
 // The flags that lists of tasks share.
 #[derive(Debug, Clone, Args)]
-pub struct TaskList {
+pub struct TaskListFlags {
     /// Filter by a condition on desired-state, id, name or node
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<String>,
@@ -490,14 +490,14 @@ pub struct TaskList {
 #[command(after_help = "Example:\n  hoist service ps --filter desired-state=running web")]
 pub struct PsArgs {
     #[command(flatten)]
-    pub list: TaskList,
+    pub list: TaskListFlags,
     #[arg(value_name = "SERVICE", required = true)]
     pub services: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist service rm web")]
-pub struct NamesArgs {
+pub struct ServiceNamesArgs {
     #[arg(value_name = "SERVICE", required = true)]
     pub services: Vec<String>,
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
-use super::{ListFormat, service::TaskList};
+use super::{ListFormat, service::TaskListFlags};
 
 // `hoist stack …`
 #[derive(Debug, Subcommand)]
@@ -40,7 +40,7 @@ pub struct ConfigArgs {
 
 /// When to resolve an image name to a digest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Resolve {
+pub enum ResolveImageMode {
     Always,
     /// Only if the service's image has changed
     Changed,
@@ -65,7 +65,7 @@ pub struct DeployArgs {
     pub quiet: bool,
     /// When to query the registries for image digests
     #[arg(long, value_enum, value_name = "WHEN", default_value = "always")]
-    pub resolve_image: Resolve,
+    pub resolve_image: ResolveImageMode,
     /// Send your registry credentials to the nodes
     #[arg(long)]
     pub with_registry_auth: bool,
@@ -84,7 +84,7 @@ pub struct LsArgs {
 #[command(after_help = "Example:\n  hoist stack ps --filter desired-state=running shop")]
 pub struct PsArgs {
     #[command(flatten)]
-    pub list: TaskList,
+    pub list: TaskListFlags,
     #[arg(value_name = "STACK")]
     pub stack: String,
 }

@@ -37,14 +37,14 @@ pub enum SwarmCommand {
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     /// Restore a cluster from a snapshot, with this machine as its only manager
-    Restore(RestoreArgs),
+    Restore(SnapshotRestoreArgs),
     /// Save the cluster's whole state to an encrypted file
-    Save(SaveArgs),
+    Save(SnapshotSaveArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm snapshot save swarm.snapshot")]
-pub struct SaveArgs {
+pub struct SnapshotSaveArgs {
     /// File with the encryption key [default: a new key, which is printed]
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub struct SaveArgs {
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist swarm snapshot restore swarm.snapshot < key")]
-pub struct RestoreArgs {
+pub struct SnapshotRestoreArgs {
     /// Address to advertise to other nodes: an address or an interface, optionally with :PORT
     #[arg(long, value_name = "ADDRESS")]
     pub advertise_addr: Option<String>,
@@ -78,7 +78,7 @@ pub struct RestoreArgs {
 
 // The settings that `init` and `update` share.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Settings {
+pub struct SwarmSettingsFlags {
     /// Validity period of node certificates [default: 2160h]
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<String>,
@@ -130,7 +130,7 @@ pub struct InitArgs {
     #[arg(long, value_name = "ADDRESS", default_value = "0.0.0.0:2377")]
     pub listen_addr: String,
     #[command(flatten)]
-    pub settings: Settings,
+    pub settings: SwarmSettingsFlags,
 }
 
 #[derive(Debug, Args)]
@@ -193,7 +193,7 @@ pub struct UnlockKeyArgs {
 #[command(after_help = "Example:\n  hoist swarm update --dispatcher-heartbeat 1s")]
 pub struct UpdateArgs {
     #[command(flatten)]
-    pub settings: Settings,
+    pub settings: SwarmSettingsFlags,
 }
 
 #[derive(Debug, Args)]

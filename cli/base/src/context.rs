@@ -37,4 +37,4 @@ impl From<Exit> for ExitCode {
     }
 }
 
-pub type Outcome = Result<Exit, Failure>;
+pub type CommandResult = Result<Exit, Failure>;

@@ -24,21 +24,21 @@ use super::{Context, failure::Failure, printer::Printer};
 pub use file::read as read_config;
 
 /// The key under which Docker Hub's credentials are stored.
-pub const HUB: &str = "https://index.docker.io/v1/";
+pub const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 
 /// The variable with credentials for a single run, in the form of `auths`. They take precedence over all others.
-const VARIABLE: &str = "DOCKER_AUTH_CONFIG";
+const AUTH_CONFIG_ENV: &str = "DOCKER_AUTH_CONFIG";
 
 /// The settings of `config.json` for registries.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Config {
-    auths: BTreeMap<String, Entry>,
+pub struct CredentialsConfig {
+    auths: BTreeMap<String, StoredCredentials>,
     creds_store: Option<String>,
     cred_helpers: BTreeMap<String, String>,
-    /// The credentials from [`VARIABLE`].
+    /// The credentials from [`AUTH_CONFIG_ENV`].
     #[serde(skip)]
-    variable: BTreeMap<String, Entry>,
+    variable: BTreeMap<String, StoredCredentials>,
     /// The whole file, so that its other settings are preserved.
     #[serde(skip)]
     whole: Map<String, Value>,
@@ -47,7 +47,7 @@ pub struct Config {
 /// The credentials of a registry as they are stored.
 #[derive(Debug, Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
-struct Entry {
+struct StoredCredentials {
     /// `NAME:PASSWORD` in base64. It takes precedence over the two fields in plain text, which other programs write.
     #[serde(skip_serializing_if = "String::is_empty")]
     auth: String,
@@ -82,7 +82,7 @@ impl Credentials {
     }
 }
 
-impl Entry {
+impl StoredCredentials {
     fn of(credentials: &Credentials) -> Self {
         Self {
             auth: STANDARD.encode(format!("{}:{}", credentials.username, credentials.password)),
@@ -122,16 +122,16 @@ fn host(key: &str) -> &str {
     key.split('/').next().unwrap_or_default()
 }
 
-fn entry<'e>(entries: &'e BTreeMap<String, Entry>, registry: &str) -> Option<&'e Entry> {
+fn entry<'e>(entries: &'e BTreeMap<String, StoredCredentials>, registry: &str) -> Option<&'e StoredCredentials> {
     let similar = || entries.iter().find(|(key, _)| host(key) == host(registry)).map(|(_, entry)| entry);
     entries.get(registry).or_else(similar)
 }
 
-impl Config {
-    /// Reads `config.json`, which may be missing, and [`VARIABLE`].
+impl CredentialsConfig {
+    /// Reads `config.json`, which may be missing, and [`AUTH_CONFIG_ENV`].
     pub fn load(dir: &Path) -> Result<Self, Failure> {
         let whole: Map<String, Value> = read_config(dir)?;
-        let variable = std::env::var(VARIABLE).unwrap_or_default();
+        let variable = std::env::var(AUTH_CONFIG_ENV).unwrap_or_default();
         Ok(Self { whole, variable: variable_entries(&variable)?, ..read_config(dir)? })
     }
 
@@ -167,9 +167,9 @@ impl Config {
         let entry = match self.helper(registry) {
             Some(helper) => {
                 helper::store(helper, registry, credentials)?;
-                Entry::default()
+                StoredCredentials::default()
             }
-            None => Entry::of(credentials),
+            None => StoredCredentials::of(credentials),
         };
         self.kept().insert(registry.to_owned(), json::to_value(&entry)?);
         self.auths.insert(registry.to_owned(), entry);
@@ -201,18 +201,18 @@ impl Config {
     }
 }
 
-/// Returns the credentials from [`VARIABLE`].
-fn variable_entries(text: &str) -> Result<BTreeMap<String, Entry>, Failure> {
+/// Returns the credentials from [`AUTH_CONFIG_ENV`].
+fn variable_entries(text: &str) -> Result<BTreeMap<String, StoredCredentials>, Failure> {
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Auths {
-        auths: BTreeMap<String, Entry>,
+    struct EnvAuthConfig {
+        auths: BTreeMap<String, StoredCredentials>,
     }
     if text.trim().is_empty() {
         return Ok(BTreeMap::new());
     }
-    let auths: Auths = hoist_docker::json::parse(text.as_bytes()).map_err(|err| {
-        Failure::new(format!("the variable {VARIABLE}: {}", err.message))
+    let auths: EnvAuthConfig = hoist_docker::json::parse(text.as_bytes()).map_err(|err| {
+        Failure::new(format!("the variable {AUTH_CONFIG_ENV}: {}", err.message))
             .hint(r#"expected {"auths": {"REGISTRY": {"auth": "BASE64"}}}"#)
     })?;
     Ok(auths.auths)
@@ -221,19 +221,19 @@ fn variable_entries(text: &str) -> Result<BTreeMap<String, Entry>, Failure> {
 /// Returns the registry of an image's name, in the form under which credentials are stored.
 pub fn registry_of(image: &str) -> &str {
     match image.split_once('/') {
-        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => of_host(host),
-        _ => HUB,
+        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => key_for_host(host),
+        _ => DOCKER_HUB_KEY,
     }
 }
 
 /// Returns a registry's host in the form under which credentials are stored.
-pub fn of_host(host: &str) -> &str {
-    if matches!(host, "docker.io" | "index.docker.io") { HUB } else { host }
+pub fn key_for_host(host: &str) -> &str {
+    if matches!(host, "docker.io" | "index.docker.io") { DOCKER_HUB_KEY } else { host }
 }
 
 /// Returns the credentials for a registry. If they cannot be read, only prints a warning, as public images need none.
 pub fn for_registry(cx: &Context, registry: &str) -> Result<Option<Credentials>, Failure> {
-    Ok(Config::load(&cx.config_dir)?.credentials(registry).unwrap_or_else(|failure| {
+    Ok(CredentialsConfig::load(&cx.config_dir)?.credentials(registry).unwrap_or_else(|failure| {
         warn(cx.printer, registry, &failure);
         None
     }))
@@ -246,22 +246,22 @@ pub fn header_for(cx: &Context, image: &str) -> Result<Option<String>, Failure> 
 
 /// Returns the contents of a `config.json` with the credentials for all registries, for use without their helpers.
 pub fn all(cx: &Context) -> Result<String, Failure> {
-    let config = Config::load(&cx.config_dir)?;
+    let config = CredentialsConfig::load(&cx.config_dir)?;
     let registries: BTreeSet<&String> =
         config.auths.keys().chain(config.cred_helpers.keys()).chain(config.variable.keys()).collect();
     let mut auths = BTreeMap::new();
     for registry in registries {
         let Some(found) = for_registry(cx, registry)? else { continue };
-        auths.insert(registry, Entry::of(&found));
+        auths.insert(registry, StoredCredentials::of(&found));
     }
     Ok(serde_json::json!({ "auths": auths }).to_string())
 }
 
 /// Prints the reason why there is no login for a registry, only once per command.
 fn warn(printer: Printer, registry: &str, failure: &Failure) {
-    static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    static WARNED_REGISTRIES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     let text = without_login(registry, failure);
-    if SAID.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone()) {
+    if WARNED_REGISTRIES.lock().unwrap_or_else(PoisonError::into_inner).insert(text.clone()) {
         printer.warn(text);
     }
 }
@@ -276,23 +276,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registries() {
-        assert_eq!(registry_of("busybox"), HUB);
-        assert_eq!(registry_of("me/app:1"), HUB);
-        assert_eq!(registry_of("docker.io/library/x"), HUB);
+    fn registry_is_derived_from_image_name() {
+        assert_eq!(registry_of("busybox"), DOCKER_HUB_KEY);
+        assert_eq!(registry_of("me/app:1"), DOCKER_HUB_KEY);
+        assert_eq!(registry_of("docker.io/library/x"), DOCKER_HUB_KEY);
         assert_eq!(registry_of("localhost:5000/x"), "localhost:5000");
         assert_eq!(registry_of("ghcr.io/a/b"), "ghcr.io");
     }
 
-    fn config(text: &str) -> (tempfile::TempDir, Config) {
+    fn config(text: &str) -> (tempfile::TempDir, CredentialsConfig) {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("config.json"), text).unwrap();
-        let config = Config::load(dir.path()).unwrap();
+        let config = CredentialsConfig::load(dir.path()).unwrap();
         (dir, config)
     }
 
     #[test]
-    fn credentials_are_kept_and_found_and_other_settings_stay() {
+    fn credentials_round_trip_and_other_settings_are_preserved() {
         let (dir, mut config) =
             config(r#"{"psFormat":"{{.ID}}","detachKeys":null,"auths":{"https://old.example/v2/":{"auth":"YTpi"}}}"#);
         let credentials = Credentials {
@@ -303,7 +303,7 @@ mod tests {
         };
         config.store("r:5000", &credentials).unwrap();
         config.save(dir.path()).unwrap();
-        let mut config = Config::load(dir.path()).unwrap();
+        let mut config = CredentialsConfig::load(dir.path()).unwrap();
         assert_eq!(config.credentials("r:5000").unwrap(), Some(credentials));
         assert_eq!(config.credentials("old.example").unwrap().unwrap().username, "a");
         assert_eq!(config.whole["psFormat"], "{{.ID}}");
@@ -311,11 +311,11 @@ mod tests {
         assert!(matches!(config.erase("old.example"), (true, None)));
         assert!(matches!(config.erase("old.example"), (false, None)));
         config.save(dir.path()).unwrap();
-        assert!(Config::load(dir.path()).unwrap().auths.is_empty());
+        assert!(CredentialsConfig::load(dir.path()).unwrap().auths.is_empty());
     }
 
     #[test]
-    fn files_that_docker_reads() {
+    fn config_files_accepted_by_docker_are_loaded() {
         for text in ["", "\n", "null", "{}", r#"{"auths":null,"credHelpers":null,"credsStore":null}"#] {
             assert!(config(text).1.credentials("r").unwrap().is_none(), "{text:?}");
         }
@@ -327,11 +327,11 @@ mod tests {
         assert!(found.credentials("bad").unwrap_err().message.contains("credentials for bad are damaged"));
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("config.json"), "{} // no").unwrap();
-        assert!(Config::load(dir.path()).is_err());
+        assert!(CredentialsConfig::load(dir.path()).is_err());
     }
 
     #[test]
-    fn a_variable_counts_first() {
+    fn docker_auth_config_overrides_the_config_file() {
         let (_dir, mut config) = config(r#"{"auths":{"r":{"auth":"YTpi"},"s":{"auth":"YTpi"}}}"#);
         config.variable = variable_entries(r#"{"auths":{"https://r/v2/":{"auth":"eDp5"}}}"#).unwrap();
         let name = |registry: &str| config.credentials(registry).unwrap().unwrap().username;

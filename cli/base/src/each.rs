@@ -5,32 +5,32 @@ use std::future::Future;
 use futures_util::{FutureExt, StreamExt, future::LocalBoxFuture, stream};
 
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
     format::{
-        Kind,
-        inspect::{self, Found},
+        ApiObjectKind,
+        inspect::{self, InspectedObject},
     },
 };
 
 /// Maximum number of operations at the same time.
-const AT_ONCE: usize = 50;
+const MAX_CONCURRENT_OPERATIONS: usize = 50;
 
 /// Runs an operation for every name, and prints the results in the order of the names.
-pub async fn each<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str) -> F) -> Outcome
+pub async fn each<'a, F>(cx: &Context, names: &'a [String], act: impl Fn(&'a str) -> F) -> CommandResult
 where
     F: Future<Output = Result<String, Failure>>,
 {
     print_all(cx, &mut names.iter().map(|name| act(name).boxed_local())).await
 }
 
-/// The part of [`each`] that is compiled once.
+/// The non-generic part of [`each`], which is compiled only once.
 async fn print_all<'a>(
     cx: &Context,
     operations: &mut dyn Iterator<Item = LocalBoxFuture<'a, Result<String, Failure>>>,
-) -> Outcome {
+) -> CommandResult {
     let mut exit = Exit::OK;
-    let mut results = stream::iter(operations).buffered(AT_ONCE);
+    let mut results = stream::iter(operations).buffered(MAX_CONCURRENT_OPERATIONS);
     while let Some(result) = results.next().await {
         match result {
             Ok(text) if text.is_empty() => {}
@@ -62,18 +62,23 @@ where
 }
 
 /// Prints inspected objects of one kind, then the failures.
-pub fn inspected(
+pub fn print_inspected(
     cx: &Context,
     format: Option<&str>,
-    kind: Kind,
+    kind: ApiObjectKind,
     found: Vec<serde_json::Value>,
     failures: &[Failure],
-) -> Outcome {
-    inspected_kinds(cx, format, found.into_iter().map(|object| (kind, object)).collect(), failures)
+) -> CommandResult {
+    print_inspected_mixed(cx, format, found.into_iter().map(|object| (kind, object)).collect(), failures)
 }
 
 /// Prints inspected objects, then the failures.
-pub fn inspected_kinds(cx: &Context, format: Option<&str>, found: Vec<Found>, failures: &[Failure]) -> Outcome {
+pub fn print_inspected_mixed(
+    cx: &Context,
+    format: Option<&str>,
+    found: Vec<InspectedObject>,
+    failures: &[Failure],
+) -> CommandResult {
     if !found.is_empty() || format.is_none() {
         cx.printer.text(inspect::render(format, found)?)?;
     }

@@ -59,12 +59,12 @@ pub fn paint(text: &str, code: &str) -> String {
 /// Returns the placeholder for the escape character in trusted text. It is random, so that untrusted text cannot
 /// contain it.
 fn mark() -> char {
-    static MARK: OnceLock<char> = OnceLock::new();
-    *MARK.get_or_init(|| char::from_u32(fastrand::u32(0x10_0000..0x10_fffe)).unwrap_or('\u{10_0000}'))
+    static ESCAPE_PLACEHOLDER: OnceLock<char> = OnceLock::new();
+    *ESCAPE_PLACEHOLDER.get_or_init(|| char::from_u32(fastrand::u32(0x10_0000..0x10_fffe)).unwrap_or('\u{10_0000}'))
 }
 
 /// Removes colours and cursor movements from a program's output.
-pub fn words_of(line: &str) -> String {
+pub fn strip_ansi(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut chars = line.chars().peekable();
     while let Some(c) = chars.next() {
@@ -83,12 +83,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_hidden_is_escaped() {
+    fn only_invisible_characters_are_escaped() {
         assert_eq!(one_line("中文 é 👩‍👩‍👧 a\tb"), "中文 é 👩‍👩‍👧 a\\tb");
         assert_eq!(one_line("\x1b[31mred\u{202e}\u{9b}\n"), "\\x1b[31mred\\u202e\\u009b\\n");
         assert_eq!(quoted("echo \"中文\" c:\\x"), r#""echo \"中文\" c:\\x""#);
         assert_eq!(lines("a\tb\nc\r\x1b[2J"), "a\tb\nc\\r\\x1b[2J");
         assert_eq!(lines(&paint("WARNING:", "33")), "\x1b[33mWARNING:\x1b[0m");
-        assert_eq!(words_of("\x1b[1;32mCompiling\x1b[0m a\x1b"), "Compiling a");
+        assert_eq!(strip_ansi("\x1b[1;32mCompiling\x1b[0m a\x1b"), "Compiling a");
     }
 }

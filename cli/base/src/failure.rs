@@ -68,14 +68,14 @@ impl fmt::Display for Failure {
 impl From<std::io::Error> for Failure {
     fn from(error: std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
-            return Self::quiet(BROKEN_PIPE);
+            return Self::quiet(BROKEN_PIPE_EXIT_CODE);
         }
         Self::from_error(&error)
     }
 }
 
 /// The exit code that a shell reports for a program ended by SIGPIPE.
-const BROKEN_PIPE: u8 = 141;
+const BROKEN_PIPE_EXIT_CODE: u8 = 141;
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {

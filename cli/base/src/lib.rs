@@ -1,6 +1,6 @@
 //! hoist-cli-base: what every command uses.
 //!
-//! - A command gets a [`Context`] and its arguments, and returns an [`Outcome`].
+//! - A command gets a [`Context`] and its arguments, and returns an [`CommandResult`].
 //! - [`client`] talks to the daemon, and starts it if none is running; [`stream`] handles attached terminals.
 //! - [`spec`] converts flags to the JSON bodies of Docker's API, with pure functions.
 //! - [`printer`] writes data to standard output and messages to standard error; [`format`] has tables and Go templates.
@@ -23,4 +23,4 @@ pub mod progress;
 pub mod spec;
 pub mod stream;
 
-pub use context::{Context, Exit, Outcome};
+pub use context::{CommandResult, Context, Exit};

@@ -1,15 +1,15 @@
 //! `hoist checkpoint`
 
-use hoist_args::checkpoint::{CheckpointCommand, CreateArgs, LsArgs, RmArgs};
-use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
-use hoist_docker::dto::container::Checkpoint;
+use hoist_args::checkpoint::{CheckpointCommand, CheckpointCreateArgs, CheckpointLsArgs, CheckpointRmArgs};
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
+use hoist_docker::dto::container::CheckpointListEntry;
 use serde_json::json;
 
 use crate::container::{hints, path};
 
 /// Runs a checkpoint command.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, command: CheckpointCommand) -> Outcome {
+pub async fn run(cx: &Context, command: CheckpointCommand) -> CommandResult {
     match command {
         CheckpointCommand::Create(args) => create(cx, args).await,
         CheckpointCommand::Ls(args) => ls(cx, args).await,
@@ -24,7 +24,7 @@ pub fn directory(dir: Option<String>) -> Result<Option<String>, Failure> {
     Ok(Some(whole.to_string_lossy().into_owned()))
 }
 
-async fn create(cx: &Context, args: CreateArgs) -> Outcome {
+async fn create(cx: &Context, args: CheckpointCreateArgs) -> CommandResult {
     let body = json!({
         "CheckpointID": args.checkpoint,
         "CheckpointDir": directory(args.checkpoint_dir)?.unwrap_or_default(),
@@ -37,9 +37,10 @@ async fn create(cx: &Context, args: CreateArgs) -> Outcome {
     Ok(Exit::OK)
 }
 
-async fn ls(cx: &Context, args: LsArgs) -> Outcome {
+async fn ls(cx: &Context, args: CheckpointLsArgs) -> CommandResult {
     let request = cx.client.get(path(&args.container, "checkpoints"));
-    let found: Vec<Checkpoint> = match request.query_opt("dir", directory(args.checkpoint_dir)?).answer().await {
+    let found: Vec<CheckpointListEntry> = match request.query_opt("dir", directory(args.checkpoint_dir)?).answer().await
+    {
         Ok(found) => found,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     };
@@ -50,7 +51,7 @@ async fn ls(cx: &Context, args: LsArgs) -> Outcome {
     Ok(Exit::OK)
 }
 
-async fn rm(cx: &Context, args: RmArgs) -> Outcome {
+async fn rm(cx: &Context, args: CheckpointRmArgs) -> CommandResult {
     let what = format!("checkpoints/{}", path_segment(&args.checkpoint));
     let request = cx.client.delete(path(&args.container, &what));
     match request.query_opt("dir", directory(args.checkpoint_dir)?).done().await {

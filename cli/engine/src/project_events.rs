@@ -8,7 +8,7 @@ use hoist_cli_base::{
 use jiff::Timestamp;
 
 /// Formats a time for the API: seconds since the epoch with nine decimals.
-pub fn stamp(moment: Timestamp) -> String {
+pub fn api_timestamp(moment: Timestamp) -> String {
     format!("{}.{:09}", moment.as_second(), moment.subsec_nanosecond())
 }
 
@@ -17,7 +17,7 @@ pub fn stamp(moment: Timestamp) -> String {
 pub async fn now(context: &Context) -> Result<String, Failure> {
     let info = context.client.get("/info").read::<serde_json::Value>().await?;
     let time = info["SystemTime"].as_str().and_then(|time| time.parse().ok());
-    time.map(stamp).ok_or_else(|| Failure::new("the daemon did not report its time"))
+    time.map(api_timestamp).ok_or_else(|| Failure::new("the daemon did not report its time"))
 }
 
 /// Opens the stream of events of a project's containers. Without bounds it begins now and never ends.

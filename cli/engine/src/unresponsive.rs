@@ -1,23 +1,23 @@
-//! Reports programs that did not end when requested, so that a stop had to kill them, and suggests a remedy.
+//! Reports containers that did not exit on their stop signal and had to be killed, and suggests a remedy.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use hoist_cli_base::{Context, client::JsonLines, failure::Failure};
-use hoist_docker::dto::system::Event;
+use hoist_docker::dto::system::EventMessage;
 use hoist_proto::signal::Signal;
 use jiff::Timestamp;
 
-use super::project_events::{stamp, subscribe};
+use super::project_events::{api_timestamp, subscribe};
 
-/// A shorter stop has killed nothing, or was not meant to wait.
-const GRACE: Duration = Duration::from_secs(1);
+/// A stop that took less time than this either killed nothing or was not meant to wait.
+const MIN_REPORTED_STOP_TIME: Duration = Duration::from_secs(1);
 
 /// A stop in progress.
-pub struct Stop {
+pub struct StopTimer {
     began: Timestamp,
 }
 
-impl Stop {
+impl StopTimer {
     pub fn begin() -> Self {
         Self { began: Timestamp::now() }
     }
@@ -43,7 +43,7 @@ impl Stop {
     fn span(&self) -> Option<(String, String)> {
         let now = Timestamp::now();
         let took = Duration::try_from(now.duration_since(self.began)).unwrap_or_default();
-        (took >= GRACE).then(|| (stamp(self.began), stamp(now)))
+        (took >= MIN_REPORTED_STOP_TIME).then(|| (api_timestamp(self.began), api_timestamp(now)))
     }
 }
 
@@ -52,7 +52,7 @@ impl Stop {
 async fn explain(context: &Context, lines: Result<JsonLines, Failure>) {
     let Ok(mut lines) = lines else { return };
     let mut events = Vec::new();
-    while let Ok(Some(event)) = lines.next::<Event>().await {
+    while let Ok(Some(event)) = lines.next::<EventMessage>().await {
         events.push(event);
     }
     for sentence in sentences(&events) {
@@ -61,19 +61,19 @@ async fn explain(context: &Context, lines: Result<JsonLines, Failure>) {
 }
 
 /// Returns a sentence for each container that received SIGKILL some time after another signal.
-fn sentences(events: &[Event]) -> Vec<String> {
+fn sentences(events: &[EventMessage]) -> Vec<String> {
     let mut asked: BTreeMap<&str, (i32, Timestamp)> = BTreeMap::new();
     let mut sentences = Vec::new();
     for event in events.iter().filter(|event| event.action == "kill") {
         let signal = event.actor.attributes.get("signal").and_then(|signal| signal.parse::<Signal>().ok());
         let Some(signal) = signal else { continue };
         if signal.number() != 9 {
-            asked.entry(&event.actor.id).or_insert((signal.number(), event.moment()));
+            asked.entry(&event.actor.id).or_insert((signal.number(), event.timestamp()));
             continue;
         }
         let Some((first, when)) = asked.remove(event.actor.id.as_str()) else { continue };
-        let waited = event.moment().duration_since(when).as_secs_f64().round();
-        if waited >= GRACE.as_secs_f64() {
+        let waited = event.timestamp().duration_since(when).as_secs_f64().round();
+        if waited >= MIN_REPORTED_STOP_TIME.as_secs_f64() {
             let name = event.actor.attributes.get("name").map_or(event.actor.id.as_str(), String::as_str);
             let signal = if first == 15 { "SIGTERM".to_owned() } else { format!("signal {first}") };
             sentences.push(format!(
@@ -89,7 +89,7 @@ fn sentences(events: &[Event]) -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn event(id: &str, signal: &str, seconds: i64) -> Event {
+    fn event(id: &str, signal: &str, seconds: i64) -> EventMessage {
         serde_json::from_value(serde_json::json!({
             "Type": "container", "Action": "kill", "timeNano": seconds * 1_000_000_000,
             "Actor": { "ID": id, "Attributes": { "name": format!("{id}-1"), "signal": signal } },
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn only_those_that_were_waited_for_are_named() {
+    fn only_containers_killed_after_a_grace_period_are_reported() {
         let events = [
             event("web", "15", 100),
             event("db", "2", 100),

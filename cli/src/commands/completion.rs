@@ -1,9 +1,9 @@
 //! `hoist completion`
 
-use crate::{Exit, Outcome, args::CompletionArgs, completion, printer::Printer};
+use crate::{CommandResult, Exit, args::CompletionArgs, completion, printer::Printer};
 
 /// Prints the script.
-pub fn run(args: CompletionArgs, printer: Printer) -> Outcome {
+pub fn run(args: CompletionArgs, printer: Printer) -> CommandResult {
     printer.raw(&completion::script(args.shell))?;
     Ok(Exit::OK)
 }

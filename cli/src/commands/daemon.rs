@@ -2,22 +2,22 @@
 
 use std::error::Error;
 
-use crate::{Exit, Outcome, args::daemon::DaemonFlags, failure::Failure, printer::Printer};
+use crate::{CommandResult, Exit, args::daemon::DaemonFlags, failure::Failure, printer::Printer};
 
-/// Remarks about a valid configuration.
-type Remarks = Vec<String>;
+/// Warnings about a valid configuration.
+type ConfigWarnings = Vec<String>;
 
 /// The daemon's functions, which the binary provides so that this crate does not depend on the daemon.
 #[derive(Debug, Clone, Copy)]
-pub struct Daemon {
+pub struct DaemonEntryPoints {
     /// Runs the daemon until it is stopped.
     pub run: fn(DaemonFlags) -> Result<(), Box<dyn Error>>,
     /// Only validates the settings.
-    pub validate: fn(&DaemonFlags) -> Result<Remarks, Box<dyn Error>>,
+    pub validate: fn(&DaemonFlags) -> Result<ConfigWarnings, Box<dyn Error>>,
 }
 
 /// Runs the daemon in this process until it is stopped.
-pub fn run(daemon: Daemon, flags: DaemonFlags, printer: Printer) -> Outcome {
+pub fn run(daemon: DaemonEntryPoints, flags: DaemonFlags, printer: Printer) -> CommandResult {
     if flags.validate {
         for said in (daemon.validate)(&flags).map_err(|error| Failure::from_error(error.as_ref()))? {
             printer.say(said);

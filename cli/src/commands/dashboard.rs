@@ -6,28 +6,28 @@ use std::{
     process::{Command, Stdio},
 };
 
-use hoist_docker::dto::dashboard::{Open, Opened, User};
+use hoist_docker::dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser};
 
 use super::{each::each, registry::login::ask_password};
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::dashboard::{AddUserArgs, DashboardArgs, DashboardCommand, DashboardRole, UserCommand},
-    client::{Host, path_segment},
+    client::{DaemonHost, path_segment},
     failure::Failure,
 };
 
-const PATH: &str = "/hoist/v1/dashboard";
-const USERS: &str = "/hoist/v1/dashboard/users";
+const DASHBOARD_PATH: &str = "/hoist/v1/dashboard";
+const DASHBOARD_USERS_PATH: &str = "/hoist/v1/dashboard/users";
 
 /// Prints a link that signs in one browser, and opens it if there is a desktop.
-pub async fn run(cx: &Context, args: DashboardArgs) -> Outcome {
+pub async fn run(cx: &Context, args: DashboardArgs) -> CommandResult {
     if let Some(DashboardCommand::User { command }) = args.command {
         return match command {
             UserCommand::Add(args) => add(cx, args).await,
             UserCommand::Ls => list(cx).await,
             UserCommand::Rm { names } => {
                 each(cx, &names, |name| async move {
-                    cx.client.delete(format!("{USERS}/{}", path_segment(name))).done().await?;
+                    cx.client.delete(format!("{DASHBOARD_USERS_PATH}/{}", path_segment(name))).done().await?;
                     Ok(name.to_owned())
                 })
                 .await
@@ -35,22 +35,22 @@ pub async fn run(cx: &Context, args: DashboardArgs) -> Outcome {
         };
     }
     if args.stop {
-        cx.client.delete(PATH).done().await?;
+        cx.client.delete(DASHBOARD_PATH).done().await?;
         return Ok(Exit::OK);
     }
-    let open = Open {
+    let open = DashboardOpenRequest {
         port: args.port,
         certificate: absolute(args.cert.as_deref())?,
         key: absolute(args.key.as_deref())?,
         address: args.address,
     };
-    let opened: Opened = cx.client.post(PATH).json(&open)?.answer().await?;
+    let opened: DashboardOpenResponse = cx.client.post(DASHBOARD_PATH).json(&open)?.answer().await?;
     cx.printer.line(&opened.url)?;
     let port = opened.port;
     if open.address.is_some() {
         return Ok(Exit::OK);
     }
-    if !matches!(cx.client.host(), Host::Unix(_)) {
+    if !matches!(cx.client.host(), DaemonHost::Unix(_)) {
         cx.printer.say(format!(
             "The link works only on the daemon's machine. To use it here, first run: ssh -L {port}:127.0.0.1:{port} \
             MACHINE"
@@ -79,7 +79,7 @@ fn has_desktop() -> bool {
     (is_set("WAYLAND_DISPLAY") || is_set("DISPLAY")) && !rustix::process::getuid().is_root()
 }
 
-async fn add(cx: &Context, args: AddUserArgs) -> Outcome {
+async fn add(cx: &Context, args: AddUserArgs) -> CommandResult {
     let password = if args.password_stdin {
         let mut text = String::new();
         std::io::stdin().lock().read_to_string(&mut text)?;
@@ -88,13 +88,13 @@ async fn add(cx: &Context, args: AddUserArgs) -> Outcome {
         ask_password(cx)?
     };
     let role = if args.role == DashboardRole::Act { "act" } else { "look" };
-    let user = User { name: args.name, role: role.to_owned(), password };
-    cx.client.post(USERS).json(&user)?.done().await?;
+    let user = DashboardUser { name: args.name, role: role.to_owned(), password };
+    cx.client.post(DASHBOARD_USERS_PATH).json(&user)?.done().await?;
     Ok(Exit::OK)
 }
 
-async fn list(cx: &Context) -> Outcome {
-    let users: Vec<User> = cx.client.get(USERS).answer().await?;
+async fn list(cx: &Context) -> CommandResult {
+    let users: Vec<DashboardUser> = cx.client.get(DASHBOARD_USERS_PATH).answer().await?;
     let width = users.iter().map(|user| user.name.len()).max().unwrap_or(0).max(4);
     cx.printer.line(format!("{:<width$}  ROLE", "NAME"))?;
     for user in users {

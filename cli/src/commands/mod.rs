@@ -17,7 +17,7 @@ use hoist_cli_engine::prompt;
 pub use hoist_cli_engine::{checkpoint, container, image, manifest, network, registry, volume};
 
 use super::{
-    Context, Outcome,
+    CommandResult, Context,
     args::{
         Command,
         build::{BuilderCommand, BuildxCommand},
@@ -36,7 +36,7 @@ use super::{
     failure::Failure,
 };
 
-/// Returns whether a command is about the job queue, which people without root can use as well.
+/// Returns whether a command is about the job queue, which non-root users can also use.
 pub fn is_for_queue(command: &Command) -> bool {
     use Command as C;
     matches!(
@@ -59,7 +59,7 @@ pub fn is_for_queue(command: &Command) -> bool {
 }
 
 /// Runs a command that needs the daemon.
-pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
+pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
     use Command as C;
     match command {
         C::Up(args) => compose::up(cx, args).await,
@@ -151,7 +151,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_container(cx: &Context, command: ContainerCommand) -> Outcome {
+async fn on_container(cx: &Context, command: ContainerCommand) -> CommandResult {
     use ContainerCommand as C;
     match command {
         C::Attach(args) => container::attach::run(cx, args).await,
@@ -183,7 +183,7 @@ async fn on_container(cx: &Context, command: ContainerCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_image(cx: &Context, command: ImageCommand) -> Outcome {
+async fn on_image(cx: &Context, command: ImageCommand) -> CommandResult {
     use ImageCommand as C;
     match command {
         C::Build(args) => build::run(cx, *args).await,
@@ -202,7 +202,7 @@ async fn on_image(cx: &Context, command: ImageCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_builder(cx: &Context, command: BuilderCommand) -> Outcome {
+async fn on_builder(cx: &Context, command: BuilderCommand) -> CommandResult {
     match command {
         BuilderCommand::Build(args) => build::run(cx, *args).await,
         BuilderCommand::Prune(args) => build::prune(cx, args).await,
@@ -210,27 +210,27 @@ async fn on_builder(cx: &Context, command: BuilderCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_buildx(cx: &Context, command: BuildxCommand) -> Outcome {
+async fn on_buildx(cx: &Context, command: BuildxCommand) -> CommandResult {
     use BuildxCommand as C;
     match command {
         C::Build(args) => build::run(cx, *args).await,
         C::Bake(args) => build::bake(cx, *args).await,
         C::Du(args) => build::du(cx, args).await,
-        C::Create(_) => build::refused("create"),
-        C::History(_) => build::refused("history"),
+        C::Create(_) => build::reject_unsupported("create"),
+        C::History(_) => build::reject_unsupported("history"),
         C::Imagetools { command } => build::imagetools(cx, command).await,
         C::Inspect(args) => build::inspect(cx, args).await,
         C::Ls(args) => build::ls(cx, args),
         C::Prune(args) => build::prune(cx, args).await,
-        C::Rm(_) => build::refused("rm"),
-        C::Stop(_) => build::refused("stop"),
-        C::Use(args) => build::choose(&args),
+        C::Rm(_) => build::reject_unsupported("rm"),
+        C::Stop(_) => build::reject_unsupported("stop"),
+        C::Use(args) => build::use_builder(&args),
         C::Version(_) => build::version(cx),
     }
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_network(cx: &Context, command: NetworkCommand) -> Outcome {
+async fn on_network(cx: &Context, command: NetworkCommand) -> CommandResult {
     use NetworkCommand as C;
     match command {
         C::Connect(args) => network::connect::run(cx, args).await,
@@ -244,7 +244,7 @@ async fn on_network(cx: &Context, command: NetworkCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_volume(cx: &Context, command: VolumeCommand) -> Outcome {
+async fn on_volume(cx: &Context, command: VolumeCommand) -> CommandResult {
     use VolumeCommand as C;
     match command {
         C::Create(args) => volume::create::run(cx, args).await,
@@ -256,7 +256,7 @@ async fn on_volume(cx: &Context, command: VolumeCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_swarm(cx: &Context, command: SwarmCommand) -> Outcome {
+async fn on_swarm(cx: &Context, command: SwarmCommand) -> CommandResult {
     use SwarmCommand as C;
     match command {
         C::Ca(args) => swarm::ca::run(cx, args).await,
@@ -273,7 +273,7 @@ async fn on_swarm(cx: &Context, command: SwarmCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_node(cx: &Context, command: NodeCommand) -> Outcome {
+async fn on_node(cx: &Context, command: NodeCommand) -> CommandResult {
     use NodeCommand as C;
     match command {
         C::Demote(args) => node::role::run(cx, args, "worker").await,
@@ -287,20 +287,20 @@ async fn on_node(cx: &Context, command: NodeCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_device(cx: &Context, command: DeviceCommand) -> Outcome {
+async fn on_device(cx: &Context, command: DeviceCommand) -> CommandResult {
     use DeviceCommand as C;
     match command {
         C::Cdi { command: CdiCommand::Generate(args) } => device::cdi::generate(cx, args).await,
         C::Cdi { command: CdiCommand::List(args) } => device::cdi::ls(cx, args).await,
         C::Inspect(args) => device::inspect::run(cx, args).await,
         C::Ls(args) => device::ls::run(cx, args).await,
-        C::Return(args) => device::aside::take_back(cx, args).await,
+        C::Return(args) => device::aside::return_to_service(cx, args).await,
         C::SetAside(args) => device::aside::set_aside(cx, args).await,
     }
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_system(cx: &Context, command: SystemCommand) -> Outcome {
+async fn on_system(cx: &Context, command: SystemCommand) -> CommandResult {
     use SystemCommand as C;
     match command {
         C::Check => unreachable!("it is run without a daemon"),
@@ -313,7 +313,7 @@ async fn on_system(cx: &Context, command: SystemCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_service(cx: &Context, command: ServiceCommand) -> Outcome {
+async fn on_service(cx: &Context, command: ServiceCommand) -> CommandResult {
     use ServiceCommand as C;
     match command {
         C::Create(args) => service::create::run(cx, *args).await,
@@ -330,7 +330,7 @@ async fn on_service(cx: &Context, command: ServiceCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_stack(cx: &Context, command: StackCommand) -> Outcome {
+async fn on_stack(cx: &Context, command: StackCommand) -> CommandResult {
     use StackCommand as C;
     match command {
         C::Config(args) => stack::config::run(cx, args),
@@ -343,9 +343,9 @@ async fn on_stack(cx: &Context, command: StackCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_secret(cx: &Context, command: SecretCommand) -> Outcome {
+async fn on_secret(cx: &Context, command: SecretCommand) -> CommandResult {
     use SecretCommand as C;
-    use file::Kind::Secret as KIND;
+    use file::ClusterFileKind::Secret as KIND;
     match command {
         C::Create(args) => file::create::run(cx, KIND, args.plain, args.driver).await,
         C::Inspect(args) => file::inspect::run(cx, KIND, args).await,
@@ -356,9 +356,9 @@ async fn on_secret(cx: &Context, command: SecretCommand) -> Outcome {
 }
 
 #[hoist_toolbox::boxed(local)]
-async fn on_config(cx: &Context, command: ConfigCommand) -> Outcome {
+async fn on_config(cx: &Context, command: ConfigCommand) -> CommandResult {
     use ConfigCommand as C;
-    use file::Kind::Config as KIND;
+    use file::ClusterFileKind::Config as KIND;
     match command {
         C::Create(args) => file::create::run(cx, KIND, args, None).await,
         C::Inspect(args) => file::inspect::run(cx, KIND, args).await,

@@ -4,15 +4,15 @@ use hoist_docker::dto::plugin::Plugin;
 use serde_json::{Value, json};
 
 use crate::{
-    Context, Exit, Outcome,
-    args::plugin::{InspectArgs, LsArgs, NamesArgs, PluginCommand},
+    CommandResult, Context, Exit,
+    args::plugin::{InspectArgs, LsArgs, PluginCommand, PluginRmArgs},
     client::{filters, path_segment},
     commands::each,
     failure::Failure,
-    format::{Kind, List, Row},
+    format::{ApiObjectKind, ListLayout, ListRow},
 };
 
-const LIST: List<'_> = List {
+const PLUGIN_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("ID", "ID"), ("Name", "NAME"), ("Description", "DESCRIPTION"), ("Enabled", "ENABLED")],
     columns: "{{.ID}}\t{{.Name}}\t{{.Description}}\t{{.Enabled}}",
     quiet: "{{.ID}}",
@@ -20,7 +20,7 @@ const LIST: List<'_> = List {
 };
 
 /// Runs a subcommand.
-pub async fn run(cx: &Context, command: PluginCommand) -> Outcome {
+pub async fn run(cx: &Context, command: PluginCommand) -> CommandResult {
     use PluginCommand as C;
     let path = |name: &str, verb: &str| format!("/plugins/{}/{verb}", path_segment(name));
     match command {
@@ -37,19 +37,19 @@ pub async fn run(cx: &Context, command: PluginCommand) -> Outcome {
     }
 }
 
-fn refused(verb: &str) -> Outcome {
+fn refused(verb: &str) -> CommandResult {
     Err(Failure::new(format!(
         "plugin {verb} is not supported: all drivers for networks, volumes and logs are built in"
     )))
 }
 
-async fn ls(cx: &Context, args: LsArgs) -> Outcome {
+async fn ls(cx: &Context, args: LsArgs) -> CommandResult {
     let found: Vec<Plugin> = cx.client.get("/plugins").query_opt("filters", filters(&args.filters)?).answer().await?;
     let rows = found
         .into_iter()
         .map(|plugin| {
             let id = if args.no_trunc { plugin.id } else { plugin.id.chars().take(12).collect() };
-            Row::new()
+            ListRow::new()
                 .set("ID", id)
                 .set("Name", plugin.name)
                 .set("Description", plugin.config.description)
@@ -57,19 +57,19 @@ async fn ls(cx: &Context, args: LsArgs) -> Outcome {
                 .set("PluginReference", plugin.plugin_reference)
         })
         .collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
+    PLUGIN_TABLE.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }
 
-async fn inspect(cx: &Context, args: InspectArgs) -> Outcome {
+async fn inspect(cx: &Context, args: InspectArgs) -> CommandResult {
     let ask = async |name: &str| -> Result<Value, Failure> {
         Ok(cx.client.get(format!("/plugins/{}/json", path_segment(name))).read().await?)
     };
     let (found, failures) = each::gather(cx, &args.plugins, ask).await;
-    each::inspected(cx, args.format.as_deref(), Kind::Plugin, found, &failures)
+    each::print_inspected(cx, args.format.as_deref(), ApiObjectKind::Plugin, found, &failures)
 }
 
-async fn rm(cx: &Context, args: NamesArgs) -> Outcome {
+async fn rm(cx: &Context, args: PluginRmArgs) -> CommandResult {
     let remove = async |name: &str| {
         let request = cx.client.delete(format!("/plugins/{}", path_segment(name)));
         request.flag("force", args.force).done().await?;
@@ -88,7 +88,7 @@ async fn rm(cx: &Context, args: NamesArgs) -> Outcome {
     Ok(exit)
 }
 
-async fn done(cx: &Context, name: &str, path: String, body: Value) -> Outcome {
+async fn done(cx: &Context, name: &str, path: String, body: Value) -> CommandResult {
     let request = cx.client.post(path);
     let request = if body.is_null() { request } else { request.json(&body)? };
     request.done().await?;

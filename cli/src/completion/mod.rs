@@ -8,29 +8,33 @@ mod names;
 mod place;
 mod script;
 
-pub use script::of as script;
+pub use script::for_shell as script;
 
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::Parser;
-use place::{Place, Wanted};
+use place::{CompletionPosition, CompletionTarget};
 
-use super::{args::Cli, args::Global, client::Client, printer::Printer};
+use super::{args::Cli, args::GlobalFlags, client::Client, printer::Printer};
 
 /// The hidden command for the scripts.
-pub const COMMAND: &str = "__complete";
+pub const COMPLETE_COMMAND: &str = "__complete";
 
 /// Prints the candidates for a script. `reach` returns the client for the chosen daemon, and the directory of the
 /// client's configuration. Errors are never printed, because the user is typing.
-pub fn answer(words: &[OsString], printer: Printer, reach: impl FnOnce(&Global) -> Option<(Client, PathBuf)>) {
+pub fn print_candidates(
+    words: &[OsString],
+    printer: Printer,
+    reach: impl FnOnce(&GlobalFlags) -> Option<(Client, PathBuf)>,
+) {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let place = Place::of(&words);
+    let place = CompletionPosition::of(&words);
     let mut lines = match &place.wanted {
-        Wanted::Given(list) => list.clone(),
-        Wanted::Nothing => Vec::new(),
-        Wanted::Files => vec![(":files".to_owned(), String::new())],
-        Wanted::Dirs => vec![(":dirs".to_owned(), String::new())],
-        Wanted::Names(kind) => {
+        CompletionTarget::Given(list) => list.clone(),
+        CompletionTarget::Nothing => Vec::new(),
+        CompletionTarget::Files => vec![(":files".to_owned(), String::new())],
+        CompletionTarget::Dirs => vec![(":dirs".to_owned(), String::new())],
+        CompletionTarget::Names(kind) => {
             let reached = global(&place).and_then(|global| reach(&global));
             reached.and_then(|(client, config_dir)| names::all(*kind, &client, &config_dir)).unwrap_or_default()
         }
@@ -48,7 +52,7 @@ pub fn answer(words: &[OsString], printer: Printer, reach: impl FnOnce(&Global) 
 }
 
 /// Parses the flags before the command, which select the daemon.
-fn global(place: &Place) -> Option<Global> {
+fn global(place: &CompletionPosition) -> Option<GlobalFlags> {
     let words = std::iter::once("hoist".to_owned()).chain(place.flags.iter().cloned()).chain(["ps".to_owned()]);
     Cli::try_parse_from(words).ok().map(|cli| cli.global)
 }

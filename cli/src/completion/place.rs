@@ -2,12 +2,12 @@
 
 use clap::{Arg, Command, CommandFactory, ValueHint};
 
-use super::names::Kind;
+use super::names::CandidateKind;
 use crate::args::Cli;
 
 /// The position in a command line.
 #[derive(Debug)]
-pub struct Place {
+pub struct CompletionPosition {
     /// The names of the commands so far: `["network", "rm"]`.
     pub commands: Vec<String>,
     /// The flags before the first command, which select the daemon.
@@ -18,21 +18,21 @@ pub struct Place {
     pub before: String,
     /// The text that is being completed.
     pub typed: String,
-    pub wanted: Wanted,
+    pub wanted: CompletionTarget,
 }
 
 /// What can be completed at a position.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Wanted {
+pub enum CompletionTarget {
     Nothing,
     /// These words, with their descriptions.
     Given(Vec<(String, String)>),
-    Names(Kind),
+    Names(CandidateKind),
     Files,
     Dirs,
 }
 
-impl Place {
+impl CompletionPosition {
     /// Parses the words. The last one is being typed.
     pub fn of(words: &[String]) -> Self {
         let mut root = Cli::command();
@@ -44,7 +44,7 @@ impl Place {
             arguments: Vec::new(),
             before: String::new(),
             typed: typed.to_owned(),
-            wanted: Wanted::Nothing,
+            wanted: CompletionTarget::Nothing,
         };
         let mut command = &root;
         let mut pending: Option<&Arg> = None;
@@ -79,18 +79,18 @@ impl Place {
                 Some((flag, value)) => {
                     let arg = by_name(command, flag);
                     (place.before, place.typed) = (format!("{flag}="), value.to_owned());
-                    arg.map_or(Wanted::Nothing, |arg| place.value(arg))
+                    arg.map_or(CompletionTarget::Nothing, |arg| place.value(arg))
                 }
-                None => Wanted::Given(flags(command)),
+                None => CompletionTarget::Given(flags(command)),
             },
             None => place.argument(command),
         };
         place
     }
 
-    fn argument(&self, command: &Command) -> Wanted {
+    fn argument(&self, command: &Command) -> CompletionTarget {
         if self.arguments.is_empty() && command.has_subcommands() {
-            return Wanted::Given(
+            return CompletionTarget::Given(
                 command
                     .get_subcommands()
                     .filter(|sub| !sub.is_hide_set())
@@ -100,9 +100,9 @@ impl Place {
         }
         match positional(command, self.arguments.len()) {
             // The paths are in the container, but often the same ones exist here.
-            Some(arg) if arg.is_trailing_var_arg_set() && !self.is_first_of(command, arg) => Wanted::Files,
+            Some(arg) if arg.is_trailing_var_arg_set() && !self.is_first_of(command, arg) => CompletionTarget::Files,
             Some(arg) => self.value(arg),
-            None => Wanted::Nothing,
+            None => CompletionTarget::Nothing,
         }
     }
 
@@ -111,20 +111,21 @@ impl Place {
         command.get_positionals().position(|other| other.get_id() == arg.get_id()) == Some(self.arguments.len())
     }
 
-    fn value(&self, arg: &Arg) -> Wanted {
+    fn value(&self, arg: &Arg) -> CompletionTarget {
         let possible = arg.get_possible_values();
         if !possible.is_empty() {
             let shown = possible.iter().filter(|value| !value.is_hide_set());
             let help = |value: &clap::builder::PossibleValue| about(value.get_help().map(ToString::to_string));
-            return Wanted::Given(shown.map(|value| (value.get_name().to_owned(), help(value))).collect());
+            return CompletionTarget::Given(shown.map(|value| (value.get_name().to_owned(), help(value))).collect());
         }
         let name = arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
         match (name, arg.get_value_hint()) {
             ("FILE" | "PATH" | "SRC_PATH" | "COMMAND", _) | (_, ValueHint::FilePath | ValueHint::AnyPath) => {
-                Wanted::Files
+                CompletionTarget::Files
             }
-            ("DIR", _) | (_, ValueHint::DirPath) => Wanted::Dirs,
-            _ => Kind::of(name, arg.get_id().as_str(), &self.commands).map_or(Wanted::Nothing, Wanted::Names),
+            ("DIR", _) | (_, ValueHint::DirPath) => CompletionTarget::Dirs,
+            _ => CandidateKind::of(name, arg.get_id().as_str(), &self.commands)
+                .map_or(CompletionTarget::Nothing, CompletionTarget::Names),
         }
     }
 }
@@ -178,20 +179,20 @@ fn about(text: Option<String>) -> String {
 mod tests {
     use super::*;
 
-    fn place(line: &str) -> Place {
+    fn place(line: &str) -> CompletionPosition {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        Place::of(&words)
+        CompletionPosition::of(&words)
     }
 
     fn given(line: &str) -> Vec<String> {
         match place(line).wanted {
-            Wanted::Given(list) => list.into_iter().map(|(name, _)| name).collect(),
+            CompletionTarget::Given(list) => list.into_iter().map(|(name, _)| name).collect(),
             other => panic!("{line}: {other:?}"),
         }
     }
 
     #[test]
-    fn every_place_has_its_words() {
+    fn candidates_depend_on_command_line_position() {
         assert!(given("").contains(&"run".to_owned()) && !given("").contains(&"plugin".to_owned()));
         assert!(given("network r").contains(&"rm".to_owned()));
         assert!(given("run --n").contains(&"--network".to_owned()));
@@ -200,24 +201,24 @@ mod tests {
         let equals = place("run --pull=al");
         assert_eq!((equals.before.as_str(), equals.typed.as_str()), ("--pull=", "al"));
         for (line, wanted) in [
-            ("rm ", Wanted::Names(Kind::Containers)),
-            ("rm -f web ", Wanted::Names(Kind::Containers)),
-            ("exec -it ", Wanted::Names(Kind::Running)),
-            ("start ", Wanted::Names(Kind::Stopped)),
-            ("run -it --rm ", Wanted::Names(Kind::Images)),
-            ("run --network ", Wanted::Names(Kind::Networks)),
-            ("run -e A=b --network x busybox ", Wanted::Files),
-            ("run busybox ls --", Wanted::Files),
-            ("volume rm ", Wanted::Names(Kind::Volumes)),
-            ("network connect ", Wanted::Names(Kind::Networks)),
-            ("network connect x ", Wanted::Names(Kind::Containers)),
-            ("service rm ", Wanted::Names(Kind::Services)),
-            ("compose logs ", Wanted::Names(Kind::ComposeServices)),
-            ("up ", Wanted::Names(Kind::ComposeServices)),
-            ("load -i ", Wanted::Files),
-            ("--host unix:///x rmi ", Wanted::Names(Kind::Images)),
-            ("pause x", Wanted::Names(Kind::Running)),
-            ("nothing ", Wanted::Nothing),
+            ("rm ", CompletionTarget::Names(CandidateKind::Containers)),
+            ("rm -f web ", CompletionTarget::Names(CandidateKind::Containers)),
+            ("exec -it ", CompletionTarget::Names(CandidateKind::Running)),
+            ("start ", CompletionTarget::Names(CandidateKind::Stopped)),
+            ("run -it --rm ", CompletionTarget::Names(CandidateKind::Images)),
+            ("run --network ", CompletionTarget::Names(CandidateKind::Networks)),
+            ("run -e A=b --network x busybox ", CompletionTarget::Files),
+            ("run busybox ls --", CompletionTarget::Files),
+            ("volume rm ", CompletionTarget::Names(CandidateKind::Volumes)),
+            ("network connect ", CompletionTarget::Names(CandidateKind::Networks)),
+            ("network connect x ", CompletionTarget::Names(CandidateKind::Containers)),
+            ("service rm ", CompletionTarget::Names(CandidateKind::Services)),
+            ("compose logs ", CompletionTarget::Names(CandidateKind::ComposeServices)),
+            ("up ", CompletionTarget::Names(CandidateKind::ComposeServices)),
+            ("load -i ", CompletionTarget::Files),
+            ("--host unix:///x rmi ", CompletionTarget::Names(CandidateKind::Images)),
+            ("pause x", CompletionTarget::Names(CandidateKind::Running)),
+            ("nothing ", CompletionTarget::Nothing),
         ] {
             assert_eq!(place(line).wanted, wanted, "{line}");
         }

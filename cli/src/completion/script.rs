@@ -6,11 +6,11 @@ use clap_complete::Shell;
 use crate::args::Cli;
 
 /// Returns the script for a shell.
-pub fn of(shell: Shell) -> Vec<u8> {
+pub fn for_shell(shell: Shell) -> Vec<u8> {
     match shell {
-        Shell::Bash => BASH.into(),
-        Shell::Zsh => ZSH.into(),
-        Shell::Fish => FISH.into(),
+        Shell::Bash => BASH_SCRIPT.into(),
+        Shell::Zsh => ZSH_SCRIPT.into(),
+        Shell::Fish => FISH_SCRIPT.into(),
         // For other shells, complete only commands and flags.
         other => {
             let mut script = Vec::new();
@@ -20,7 +20,7 @@ pub fn of(shell: Shell) -> Vec<u8> {
     }
 }
 
-const BASH: &str = r#"# bash completion for hoist
+const BASH_SCRIPT: &str = r#"# bash completion for hoist
 _hoist() {
     local typed="${COMP_LINE:0:COMP_POINT}" current reply line own=""
     local -a words
@@ -58,7 +58,7 @@ _hoist() {
 complete -F _hoist hoist
 "#;
 
-const ZSH: &str = r#"#compdef hoist
+const ZSH_SCRIPT: &str = r#"#compdef hoist
 _hoist() {
     local line own=""
     local -a candidates
@@ -82,7 +82,7 @@ else
 fi
 "#;
 
-const FISH: &str = r#"# fish completion for hoist
+const FISH_SCRIPT: &str = r#"# fish completion for hoist
 function __hoist_complete
     set -l words (commandline -opc) (commandline -ct)
     set -l program $words[1]

@@ -6,7 +6,7 @@ use base64::Engine;
 use hoist_toolbox::unit;
 use serde_json::Value as Json;
 
-use crate::value::{Map, Object, Of, Value};
+use crate::value::{MapKind, TemplateMap, TypedObject, Value};
 
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,14 +27,14 @@ impl fmt::Display for Value {
             Self::Time(value) => f.write_str(&time(value)),
             Self::Mode(value) => f.write_str(&mode(*value)),
             Self::Bytes(bytes) => spaced(f, "[", bytes.iter(), |f, byte| write!(f, "{byte}")),
-            Self::List(values) => {
-                spaced(f, "[", values.iter().flat_map(|values| values.iter()), |f, value| write!(f, "{}", Inner(value)))
-            }
+            Self::List(values) => spaced(f, "[", values.iter().flat_map(|values| values.iter()), |f, value| {
+                write!(f, "{}", NestedValue(value))
+            }),
             Self::Map(map) => {
                 // Go prints maps sorted by key.
                 let mut entries: Vec<_> = map.entries.iter().collect();
                 entries.sort_by_key(|(key, _)| *key);
-                spaced(f, "map[", entries.into_iter(), |f, (key, value)| write!(f, "{key}:{}", Inner(value)))
+                spaced(f, "map[", entries.into_iter(), |f, (key, value)| write!(f, "{key}:{}", NestedValue(value)))
             }
             Self::Object(object) => fmt::Display::fmt(object, f),
             Self::Method(_) => f.write_str("<function>"),
@@ -60,9 +60,9 @@ fn spaced<T>(
 }
 
 /// Inside a list, a map or an object, a missing value is `<nil>`.
-struct Inner<'a>(&'a Value);
+struct NestedValue<'a>(&'a Value);
 
-impl fmt::Display for Inner<'_> {
+impl fmt::Display for NestedValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Value::Missing => f.write_str("<nil>"),
@@ -72,7 +72,7 @@ impl fmt::Display for Inner<'_> {
 }
 
 /// Writes `{a b c}`, or the special form of the object's type.
-impl fmt::Display for Object {
+impl fmt::Display for TypedObject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(form) = self.shape.form {
             let mut rest = form;
@@ -88,7 +88,7 @@ impl fmt::Display for Object {
             if index > 0 {
                 f.write_char(' ')?;
             }
-            write!(f, "{}", Inner(value))?;
+            write!(f, "{}", NestedValue(value))?;
         }
         f.write_char('}')
     }
@@ -118,26 +118,26 @@ impl Value {
     }
 }
 
-impl Map {
+impl TemplateMap {
     fn to_json(&self) -> Json {
         let entries = self.entries.iter().filter(|(_, value)| !matches!(value, Value::Method(_)));
         let mut entries: Vec<_> = entries.collect();
         match self.of {
-            Of::Data { unset: true, .. } => return Json::Null,
+            MapKind::Data { unset: true, .. } => return Json::Null,
             // The columns of a row keep their order.
-            Of::Row => {}
+            MapKind::Row => {}
             _ => entries.sort_by_key(|(key, _)| *key),
         }
         entries.into_iter().map(|(key, value)| (key.clone(), value.to_json())).collect()
     }
 }
 
-impl Object {
+impl TypedObject {
     fn write_json(&self, out: &mut serde_json::Map<String, Json>) {
         for (field, value) in self.shape.fields.iter().zip(&self.fields) {
             match value {
                 Value::Object(inner) if field.is_embedded => inner.write_json(out),
-                value if field.is_left_out(value) => {}
+                value if field.is_omitted(value) => {}
                 value => drop(out.insert(field.json.to_owned(), value.to_json())),
             }
         }

@@ -2,21 +2,21 @@
 
 use std::cmp::Ordering;
 
-use crate::{Names, Value, printf::sprintf, value::Of};
+use crate::{FieldMatching, Value, printf::sprintf, value::MapKind};
 
 /// The names of all functions.
-pub const NAMES: [&str; 26] = [
+pub const FUNCTION_NAMES: [&str; 26] = [
     "and", "or", "not", "eq", "ne", "lt", "le", "gt", "ge", "len", "index", "slice", "print", "printf", "println",
     "json", "join", "split", "title", "lower", "upper", "pad", "truncate", "html", "js", "urlquery",
 ];
 
 /// Calls a function. Its result is limited to `longest` bytes of text.
-pub fn call(name: &str, args: &[Value], names: Names, longest: usize) -> Result<Value, String> {
+pub fn call(name: &str, args: &[Value], names: FieldMatching, longest: usize) -> Result<Value, String> {
     let result = match name {
         "not" => Value::Bool(!one(args)?.is_true()),
         "eq" => {
             let (first, rest) =
-                args.split_first().filter(|(_, rest)| !rest.is_empty()).ok_or("two values are needed")?;
+                args.split_first().filter(|(_, rest)| !rest.is_empty()).ok_or("expected at least two arguments")?;
             let mut equal = false;
             for other in rest {
                 equal |= same(first, other)?;
@@ -46,7 +46,7 @@ pub fn call(name: &str, args: &[Value], names: Names, longest: usize) -> Result<
             other => return Err(format!("{} has no length", other.kind())),
         }),
         "index" => {
-            let (first, rest) = args.split_first().ok_or("a value is needed")?;
+            let (first, rest) = args.split_first().ok_or("expected at least one argument")?;
             rest.iter().try_fold(first.clone(), |value, key| index(&value, key, names))?
         }
         "slice" => slice(args)?,
@@ -57,7 +57,7 @@ pub fn call(name: &str, args: &[Value], names: Names, longest: usize) -> Result<
             Value::Str(text)
         }
         "printf" => {
-            let (format, rest) = args.split_first().ok_or("a format is needed")?;
+            let (format, rest) = args.split_first().ok_or("expected a format string")?;
             Value::Str(sprintf(&format.to_string(), rest, longest)?)
         }
         "json" => Value::Str(one(args)?.to_json().to_string()),
@@ -83,7 +83,7 @@ pub fn call(name: &str, args: &[Value], names: Names, longest: usize) -> Result<
         "upper" => Value::Str(text(one(args)?)?.to_uppercase()),
         "title" => Value::Str(title(&text(one(args)?)?)),
         "pad" => {
-            let [value, before, after] = args else { return Err("three values are needed".to_owned()) };
+            let [value, before, after] = args else { return Err("expected three arguments".to_owned()) };
             let spaces = |count: &Value| match count {
                 Value::Int(count) => Ok(" ".repeat(usize::try_from(*count).unwrap_or(0).min(1 << 16))),
                 other => Err(format!("{} is not a number of spaces", other.kind())),
@@ -204,13 +204,13 @@ fn same(a: &Value, b: &Value) -> Result<bool, String> {
     }
 }
 
-fn index(value: &Value, key: &Value, names: Names) -> Result<Value, String> {
+fn index(value: &Value, key: &Value, names: FieldMatching) -> Result<Value, String> {
     match (value, key) {
         (Value::Map(map), Value::Str(key)) => match &map.of {
-            Of::Data { by_port: true, .. } if names == Names::Exact => {
+            MapKind::Data { by_port: true, .. } if names == FieldMatching::Exact => {
                 Err("ports cannot be looked up by text".to_owned())
             }
-            Of::Data { empty, .. } => Ok(map.entries.get(key).unwrap_or(empty).clone()),
+            MapKind::Data { empty, .. } => Ok(map.entries.get(key).unwrap_or(empty).clone()),
             _ => Ok(map.entries.get(key).cloned().unwrap_or_default()),
         },
         (Value::List(values), Value::Int(at)) => {
@@ -230,7 +230,7 @@ fn index(value: &Value, key: &Value, names: Names) -> Result<Value, String> {
 }
 
 fn slice(args: &[Value]) -> Result<Value, String> {
-    let (value, bounds) = args.split_first().ok_or("a value is needed")?;
+    let (value, bounds) = args.split_first().ok_or("expected at least one argument")?;
     let length = match value {
         Value::Str(text) => text.len(),
         Value::List(values) => values.as_ref().map_or(0, |values| values.len()),

@@ -4,7 +4,7 @@ use crate::TemplateError;
 
 /// A word of an action, and its position.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Word {
+pub struct SpannedToken {
     pub at: usize,
     pub token: Token,
     /// Whether white space precedes it: `a .b` is not `a.b`.
@@ -35,13 +35,13 @@ pub enum Token {
 
 /// A piece of a template.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Piece {
+pub enum TemplateSegment {
     Text(String),
-    Action { at: usize, words: Vec<Word> },
+    Action { at: usize, words: Vec<SpannedToken> },
 }
 
 /// Splits a template into text and actions.
-pub fn pieces(text: &str) -> Result<Vec<Piece>, TemplateError> {
+pub fn pieces(text: &str) -> Result<Vec<TemplateSegment>, TemplateError> {
     let mut pieces = Vec::new();
     let mut at = 0;
     let mut trim_next = false;
@@ -55,7 +55,7 @@ pub fn pieces(text: &str) -> Result<Vec<Piece>, TemplateError> {
         let action = at + open;
         if action == text.len() {
             if !plain.is_empty() {
-                pieces.push(Piece::Text(plain.to_owned()));
+                pieces.push(TemplateSegment::Text(plain.to_owned()));
             }
             break;
         }
@@ -65,7 +65,7 @@ pub fn pieces(text: &str) -> Result<Vec<Piece>, TemplateError> {
             inside += 1;
         }
         if !plain.is_empty() {
-            pieces.push(Piece::Text(plain.to_owned()));
+            pieces.push(TemplateSegment::Text(plain.to_owned()));
         }
         let body = text[inside..].trim_start();
         if body.starts_with("/*") {
@@ -82,7 +82,7 @@ pub fn pieces(text: &str) -> Result<Vec<Piece>, TemplateError> {
             continue;
         }
         let (words, end, trim) = words(text, inside, action)?;
-        pieces.push(Piece::Action { at: action, words });
+        pieces.push(TemplateSegment::Action { at: action, words });
         trim_next = trim;
         at = end;
     }
@@ -90,7 +90,7 @@ pub fn pieces(text: &str) -> Result<Vec<Piece>, TemplateError> {
 }
 
 /// Reads words up to `}}`; returns the position after it, and whether the following white space is trimmed.
-fn words(text: &str, from: usize, action: usize) -> Result<(Vec<Word>, usize, bool), TemplateError> {
+fn words(text: &str, from: usize, action: usize) -> Result<(Vec<SpannedToken>, usize, bool), TemplateError> {
     let mut words = Vec::new();
     let mut at = from;
     let mut spaced = true;
@@ -111,7 +111,7 @@ fn words(text: &str, from: usize, action: usize) -> Result<(Vec<Word>, usize, bo
             return Ok((words, at + 3, true));
         }
         let (token, length) = token(rest).map_err(|message| TemplateError::new(at, message))?;
-        words.push(Word { at, token, spaced });
+        words.push(SpannedToken { at, token, spaced });
         spaced = false;
         at += length;
     }
@@ -174,7 +174,7 @@ fn number(text: &str) -> Result<Token, String> {
     plain.parse().map(Token::Float).map_err(|_| format!("{text:?} is not a number"))
 }
 
-/// Reads a text in double quotes, with Go's escapes.
+/// Reads a double-quoted string, with Go's escapes.
 fn quoted(rest: &str) -> Result<(Token, usize), String> {
     let mut out = String::new();
     let mut chars = rest.char_indices().skip(1);

@@ -2,7 +2,7 @@
 //!
 //! [`Template`] parses a template and renders a [`Value`]: `lex` splits the text into actions and words, `parse`
 //! converts them to a flat [program](program), `run` executes it, and `functions` contains the functions that templates
-//! can call. No function here recurses along a user's input, and the resources of a template are [limited](Limits).
+//! can call. No function here recurses along a user's input, and the resources of a template are [limited](RenderLimits).
 //!
 //! [`api`] contains all fields that the API can return, so that unset ones are empty, and only names that the API does
 //! not have are errors.
@@ -22,8 +22,8 @@ mod run;
 mod tests;
 mod value;
 
-pub use run::{Limits, Names};
-pub use value::{Map, Method, Object, Value};
+pub use run::{FieldMatching, RenderLimits};
+pub use value::{RowMethod, TemplateMap, TypedObject, Value};
 
 /// A template that cannot be parsed or rendered.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,12 +32,12 @@ pub struct TemplateError {
     /// The column, counted from one.
     pub column: usize,
     pub message: String,
-    pub unknown: Option<Unknown>,
+    pub unknown: Option<UnknownName>,
 }
 
 /// An unknown name, with suggestions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unknown {
+pub struct UnknownName {
     pub name: String,
     /// The names that exist at this place.
     pub known: Vec<String>,
@@ -50,7 +50,7 @@ impl TemplateError {
         Self { column: at + 1, message: message.into(), unknown: None }
     }
 
-    fn unknown(mut self, unknown: Unknown) -> Self {
+    fn unknown(mut self, unknown: UnknownName) -> Self {
         self.unknown = Some(unknown);
         self
     }
@@ -59,7 +59,7 @@ impl TemplateError {
 /// A parsed template.
 #[derive(Debug, Clone)]
 pub struct Template {
-    program: program::Program,
+    program: program::CompiledTemplate,
 }
 
 impl Template {
@@ -74,17 +74,22 @@ impl Template {
     /// Renders a value. Its fields are found by their names in Go or JSON, ignoring case.
     ///
     /// # Errors
-    /// [`TemplateError`] if a field does not exist, a function does not support its arguments, or [`Limits`] are
+    /// [`TemplateError`] if a field does not exist, a function does not support its arguments, or [`RenderLimits`] are
     /// exceeded.
     pub fn render(&self, data: &Value) -> Result<String, TemplateError> {
-        self.render_within(data, Names::Any, Limits::default())
+        self.render_within(data, FieldMatching::Any, RenderLimits::default())
     }
 
     /// Like [`render`](Self::render), but with explicit names and limits.
     ///
     /// # Errors
     /// As [`render`](Self::render).
-    pub fn render_within(&self, data: &Value, names: Names, limits: Limits) -> Result<String, TemplateError> {
+    pub fn render_within(
+        &self,
+        data: &Value,
+        names: FieldMatching,
+        limits: RenderLimits,
+    ) -> Result<String, TemplateError> {
         run::render(&self.program, data, names, limits)
     }
 
@@ -93,9 +98,9 @@ impl Template {
     ///
     /// # Errors
     /// As [`render`](Self::render).
-    pub fn render_object(&self, kind: api::Kind, object: serde_json::Value) -> Result<String, TemplateError> {
+    pub fn render_object(&self, kind: api::ApiObjectKind, object: serde_json::Value) -> Result<String, TemplateError> {
         let typed = api::value(kind, object.clone());
-        let exact = |value: &Value| self.render_within(value, Names::Exact, Limits::default());
+        let exact = |value: &Value| self.render_within(value, FieldMatching::Exact, RenderLimits::default());
         exact(&typed).or_else(|_| exact(&Value::from(object))).or_else(|_| self.render(&typed))
     }
 }

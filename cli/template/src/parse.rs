@@ -3,17 +3,17 @@
 //! Open blocks and open parentheses are kept in lists, so that deeply nested templates do not cause deep recursion.
 
 use crate::{
-    TemplateError, Unknown, Value, functions,
-    lex::{self, Piece, Token, Word},
-    program::{Act, Program, Routine, Step},
+    TemplateError, UnknownName, Value, functions,
+    lex::{self, SpannedToken, TemplateSegment, Token},
+    program::{CompiledTemplate, TemplateInstruction, TemplateOp, TemplateRoutine},
 };
 
-pub fn parse(text: &str) -> Result<Program, TemplateError> {
-    let mut parser = Parser { body: Body::new(), ..Parser::default() };
+pub fn parse(text: &str) -> Result<CompiledTemplate, TemplateError> {
+    let mut parser = TemplateParser { body: TemplateScope::new(), ..TemplateParser::default() };
     for piece in lex::pieces(text)? {
         match piece {
-            Piece::Text(text) => parser.step(0, Act::Text(text)),
-            Piece::Action { at, words } => parser.action(at, &words)?,
+            TemplateSegment::Text(text) => parser.step(0, TemplateOp::Text(text)),
+            TemplateSegment::Action { at, words } => parser.action(at, &words)?,
         }
     }
     if let Some(block) = parser.blocks.last() {
@@ -22,21 +22,21 @@ pub fn parse(text: &str) -> Result<Program, TemplateError> {
             format!("the {} is not closed: {{{{end}}}} is missing", block.keyword),
         ));
     }
-    parser.step(text.len(), Act::Return);
+    parser.step(text.len(), TemplateOp::Return);
     parser.program.main = parser.body.routine(0);
     Ok(parser.program)
 }
 
 #[derive(Default)]
-struct Parser {
-    program: Program,
-    blocks: Vec<Block>,
-    body: Body,
+struct TemplateParser {
+    program: CompiledTemplate,
+    blocks: Vec<OpenBlock>,
+    body: TemplateScope,
 }
 
 /// The template itself, or one that it defines; each has its own variables.
 #[derive(Default)]
-struct Body {
+struct TemplateScope {
     /// The visible variables with their slots.
     names: Vec<(String, usize)>,
     /// The slot of `.`.
@@ -47,7 +47,7 @@ struct Body {
     open: usize,
 }
 
-impl Body {
+impl TemplateScope {
     fn new() -> Self {
         Self { names: vec![(String::new(), 0)], dot: 0, slots: 1, loops: 0, open: 0 }
     }
@@ -57,13 +57,13 @@ impl Body {
         self.slots - 1
     }
 
-    fn routine(&self, start: usize) -> Routine {
-        Routine { start, slots: self.slots, loops: self.loops }
+    fn routine(&self, start: usize) -> TemplateRoutine {
+        TemplateRoutine { start, slots: self.slots, loops: self.loops }
     }
 }
 
 /// An open block.
-struct Block {
+struct OpenBlock {
     keyword: &'static str,
     /// The jump to the `else` part.
     otherwise: Option<usize>,
@@ -78,18 +78,18 @@ struct Block {
     /// The slot of `.` outside the block.
     dot: usize,
     /// For a `define`: its name, and the surrounding body.
-    defines: Option<(String, Body)>,
+    defines: Option<(String, TemplateScope)>,
 }
 
 /// The variables that an action assigns.
-struct Target {
+struct AssignmentTarget {
     names: Vec<String>,
     declares: bool,
 }
 
-impl Parser {
-    fn step(&mut self, at: usize, act: Act) {
-        self.program.steps.push(Step { at, act });
+impl TemplateParser {
+    fn step(&mut self, at: usize, act: TemplateOp) {
+        self.program.steps.push(TemplateInstruction { at, act });
     }
 
     fn here(&self) -> usize {
@@ -97,18 +97,18 @@ impl Parser {
     }
 
     /// Sets the target of a jump to the next step.
-    fn lands_here(&mut self, step: usize) {
+    fn patch_jump(&mut self, step: usize) {
         let here = self.here();
         match &mut self.program.steps[step].act {
-            Act::Jump { to } | Act::JumpUnless { to } | Act::Decide { to, .. } => *to = here,
-            Act::Range { otherwise: to, .. } | Act::Next { end: to, .. } => *to = here,
+            TemplateOp::Jump { to } | TemplateOp::JumpUnless { to } | TemplateOp::Decide { to, .. } => *to = here,
+            TemplateOp::Range { otherwise: to, .. } | TemplateOp::Next { end: to, .. } => *to = here,
             _ => {}
         }
     }
 
-    fn action(&mut self, at: usize, words: &[Word]) -> Result<(), TemplateError> {
+    fn action(&mut self, at: usize, words: &[SpannedToken]) -> Result<(), TemplateError> {
         let keyword = match words.first() {
-            Some(Word { token: Token::Name(name), .. }) => name.as_str(),
+            Some(SpannedToken { token: Token::Name(name), .. }) => name.as_str(),
             _ => "",
         };
         match keyword {
@@ -119,7 +119,7 @@ impl Parser {
             "end" if words.len() == 1 => self.end(at),
             "break" | "continue" if words.len() == 1 => self.leave(at, keyword),
             "define" => {
-                let [Word { token: Token::Text(name), .. }] = &words[1..] else {
+                let [SpannedToken { token: Token::Text(name), .. }] = &words[1..] else {
                     return Err(TemplateError::new(at, "define takes a name in quotes"));
                 };
                 if !self.blocks.is_empty() {
@@ -129,14 +129,14 @@ impl Parser {
                 Ok(())
             }
             "template" | "block" => {
-                let Some((Word { token: Token::Text(name), .. }, value)) = words[1..].split_first() else {
+                let Some((SpannedToken { token: Token::Text(name), .. }, value)) = words[1..].split_first() else {
                     return Err(TemplateError::new(at, format!("{keyword} takes a name in quotes")));
                 };
                 match value {
-                    [] if keyword == "template" => self.step(at, Act::Push(Value::Missing)),
+                    [] if keyword == "template" => self.step(at, TemplateOp::Push(Value::Missing)),
                     value => self.expression(at, value, false)?,
                 }
-                self.step(at, Act::Template(name.clone()));
+                self.step(at, TemplateOp::Template(name.clone()));
                 if keyword == "block" {
                     self.define(at, "block", name.clone());
                 }
@@ -146,7 +146,7 @@ impl Parser {
                 let (target, words) = target(words);
                 self.expression(at, words, false)?;
                 match target {
-                    None => self.step(at, Act::Print),
+                    None => self.step(at, TemplateOp::Print),
                     Some(target) => self.set(at, &target)?,
                 }
                 Ok(())
@@ -154,8 +154,8 @@ impl Parser {
         }
     }
 
-    fn block(&self, keyword: &'static str) -> Block {
-        Block {
+    fn block(&self, keyword: &'static str) -> OpenBlock {
+        OpenBlock {
             keyword,
             otherwise: None,
             ends: Vec::new(),
@@ -168,7 +168,7 @@ impl Parser {
         }
     }
 
-    fn open(&mut self, at: usize, keyword: &'static str, words: &[Word]) -> Result<(), TemplateError> {
+    fn open(&mut self, at: usize, keyword: &'static str, words: &[SpannedToken]) -> Result<(), TemplateError> {
         let mut block = self.block(keyword);
         self.condition(at, &mut block, words)?;
         self.blocks.push(block);
@@ -176,7 +176,7 @@ impl Parser {
     }
 
     /// Compiles the condition of `if`, `with` or `range`, also after `else`.
-    fn condition(&mut self, at: usize, block: &mut Block, words: &[Word]) -> Result<(), TemplateError> {
+    fn condition(&mut self, at: usize, block: &mut OpenBlock, words: &[SpannedToken]) -> Result<(), TemplateError> {
         let (target, words) = target(words);
         self.expression(at, words, true)?;
         if block.keyword == "range" {
@@ -185,22 +185,27 @@ impl Parser {
             if let Some(target) = target {
                 self.set(at, &target)?;
                 let slot = self.variable(at, &target.names[0])?;
-                self.step(at, Act::Load(slot));
+                self.step(at, TemplateOp::Load(slot));
             }
             if block.keyword == "with" {
                 let slot = self.body.slot();
-                self.step(at, Act::Store(slot));
-                self.step(at, Act::Load(slot));
+                self.step(at, TemplateOp::Store(slot));
+                self.step(at, TemplateOp::Load(slot));
                 self.body.dot = slot;
             }
             block.otherwise = Some(self.here());
-            self.step(at, Act::JumpUnless { to: 0 });
+            self.step(at, TemplateOp::JumpUnless { to: 0 });
         }
         block.known = self.body.names.len();
         Ok(())
     }
 
-    fn range(&mut self, at: usize, block: &mut Block, target: Option<&Target>) -> Result<(), TemplateError> {
+    fn range(
+        &mut self,
+        at: usize,
+        block: &mut OpenBlock,
+        target: Option<&AssignmentTarget>,
+    ) -> Result<(), TemplateError> {
         let mut slots = Vec::new();
         if let Some(target) = target {
             for name in &target.names {
@@ -216,16 +221,16 @@ impl Parser {
         self.body.open += 1;
         self.body.loops = self.body.loops.max(self.body.open);
         block.otherwise = Some(self.here());
-        self.step(at, Act::Range { number, otherwise: 0 });
+        self.step(at, TemplateOp::Range { number, otherwise: 0 });
         block.round = self.here();
         block.ends.push(block.round);
         let dot = self.body.slot();
-        self.step(at, Act::Next { number, dot, key, value, end: 0 });
+        self.step(at, TemplateOp::Next { number, dot, key, value, end: 0 });
         self.body.dot = dot;
         Ok(())
     }
 
-    fn otherwise(&mut self, at: usize, words: &[Word]) -> Result<(), TemplateError> {
+    fn otherwise(&mut self, at: usize, words: &[SpannedToken]) -> Result<(), TemplateError> {
         let Some(mut block) = self.blocks.pop().filter(|block| block.defines.is_none()) else {
             return Err(TemplateError::new(at, "else without an if, with or range before it"));
         };
@@ -234,19 +239,19 @@ impl Parser {
         }
         let jump = self.here();
         if block.keyword == "range" {
-            self.step(at, Act::Jump { to: block.round });
+            self.step(at, TemplateOp::Jump { to: block.round });
         } else {
-            self.step(at, Act::Jump { to: 0 });
+            self.step(at, TemplateOp::Jump { to: 0 });
             block.ends.push(jump);
         }
         if let Some(step) = block.otherwise.take() {
-            self.lands_here(step);
+            self.patch_jump(step);
         }
         self.body.names.truncate(block.known);
         self.body.dot = block.dot;
         match words.split_first() {
             None => block.is_in_else = true,
-            Some((Word { token: Token::Name(next), .. }, rest))
+            Some((SpannedToken { token: Token::Name(next), .. }, rest))
                 if matches!(next.as_str(), "if" | "with") && block.keyword != "range" =>
             {
                 block.keyword = if next == "if" { "if" } else { "with" };
@@ -263,18 +268,18 @@ impl Parser {
             return Err(TemplateError::new(at, "end without an if, with or range before it"));
         };
         if let Some((name, around)) = block.defines {
-            self.step(at, Act::Return);
+            self.step(at, TemplateOp::Return);
             let start = block.round;
             self.program.defined.insert(name, self.body.routine(start));
             self.body = around;
         } else if block.keyword == "range" {
             self.body.open -= 1;
             if !block.is_in_else {
-                self.step(at, Act::Jump { to: block.round });
+                self.step(at, TemplateOp::Jump { to: block.round });
             }
         }
         for step in block.ends.into_iter().chain(block.otherwise) {
-            self.lands_here(step);
+            self.patch_jump(step);
         }
         self.body.names.truncate(block.outside);
         self.body.dot = block.dot;
@@ -292,26 +297,26 @@ impl Parser {
         if keyword == "break" {
             block.ends.push(here);
         }
-        self.step(at, Act::Jump { to });
+        self.step(at, TemplateOp::Jump { to });
         Ok(())
     }
 
     fn define(&mut self, at: usize, keyword: &'static str, name: String) {
         let mut block = self.block(keyword);
         block.ends.push(self.here());
-        self.step(at, Act::Jump { to: 0 });
+        self.step(at, TemplateOp::Jump { to: 0 });
         block.round = self.here();
-        block.defines = Some((name, std::mem::replace(&mut self.body, Body::new())));
+        block.defines = Some((name, std::mem::replace(&mut self.body, TemplateScope::new())));
         self.blocks.push(block);
     }
 
     /// Stores the top value in a variable.
-    fn set(&mut self, at: usize, target: &Target) -> Result<(), TemplateError> {
+    fn set(&mut self, at: usize, target: &AssignmentTarget) -> Result<(), TemplateError> {
         let [name] = target.names.as_slice() else {
             return Err(TemplateError::new(at, "only range can set two variables"));
         };
         let slot = self.slot_of(at, name, target.declares)?;
-        self.step(at, Act::Store(slot));
+        self.step(at, TemplateOp::Store(slot));
         Ok(())
     }
 
@@ -330,7 +335,7 @@ impl Parser {
     }
 
     /// Compiles a pipeline, which leaves its value on top of the stack.
-    fn expression(&mut self, at: usize, words: &[Word], is_condition: bool) -> Result<(), TemplateError> {
+    fn expression(&mut self, at: usize, words: &[SpannedToken], is_condition: bool) -> Result<(), TemplateError> {
         let mut open = vec![Pipeline::new(at, is_condition)];
         for word in words {
             // There always is one, because an unmatched closing parenthesis is refused below.
@@ -338,7 +343,7 @@ impl Parser {
             match &word.token {
                 Token::Field(name) if !word.spaced && pipeline.operands > 0 => {
                     let is_condition = pipeline.is_condition();
-                    self.step(word.at, Act::Field { name: name.clone(), is_condition });
+                    self.step(word.at, TemplateOp::Field { name: name.clone(), is_condition });
                     continue;
                 }
                 Token::Pipe => {
@@ -389,22 +394,22 @@ impl Parser {
         }
     }
 
-    fn operand(&mut self, word: &Word, is_condition: bool) -> Result<(), TemplateError> {
+    fn operand(&mut self, word: &SpannedToken, is_condition: bool) -> Result<(), TemplateError> {
         let act = match &word.token {
-            Token::Dot => Act::Load(self.body.dot),
-            Token::Variable(name) => Act::Load(self.variable(word.at, name)?),
+            Token::Dot => TemplateOp::Load(self.body.dot),
+            Token::Variable(name) => TemplateOp::Load(self.variable(word.at, name)?),
             Token::Field(name) => {
-                self.step(word.at, Act::Load(self.body.dot));
-                Act::Field { name: name.clone(), is_condition }
+                self.step(word.at, TemplateOp::Load(self.body.dot));
+                TemplateOp::Field { name: name.clone(), is_condition }
             }
             Token::Name(name) => match function(name, word.at)? {
-                Some(function) => Act::Call { function, arguments: 0, is_piped: false },
-                None if name == "nil" => Act::Push(Value::Missing),
-                None => Act::Push(Value::Bool(name == "true")),
+                Some(function) => TemplateOp::Call { function, arguments: 0, is_piped: false },
+                None if name == "nil" => TemplateOp::Push(Value::Missing),
+                None => TemplateOp::Push(Value::Bool(name == "true")),
             },
-            Token::Text(text) => Act::Push(Value::Str(text.clone())),
-            Token::Int(value) => Act::Push(Value::Int(*value)),
-            Token::Float(value) => Act::Push(Value::Float(*value)),
+            Token::Text(text) => TemplateOp::Push(Value::Str(text.clone())),
+            Token::Int(value) => TemplateOp::Push(Value::Int(*value)),
+            Token::Float(value) => TemplateOp::Push(Value::Float(*value)),
             _ => return Err(TemplateError::new(word.at, "a value is missing")),
         };
         self.step(word.at, act);
@@ -417,7 +422,7 @@ impl Parser {
             && pipeline.operands > pipeline.decisions.len()
         {
             pipeline.decisions.push(self.here());
-            let act = Act::Decide { on: function == "or", is_piped: pipeline.is_piped, to: 0 };
+            let act = TemplateOp::Decide { on: function == "or", is_piped: pipeline.is_piped, to: 0 };
             self.step(pipeline.first, act);
         }
     }
@@ -431,20 +436,20 @@ impl Parser {
         match pipeline.function {
             Some(function @ ("and" | "or")) => {
                 if operands == 0 && !is_piped {
-                    return Err(TemplateError::new(at, format!("{function}: a value is needed")));
+                    return Err(TemplateError::new(at, format!("{function}: expected at least one argument")));
                 }
                 if is_piped {
                     self.decide(pipeline);
                 }
                 for step in std::mem::take(&mut pipeline.decisions) {
-                    self.lands_here(step);
+                    self.patch_jump(step);
                 }
             }
-            Some(function) => self.step(at, Act::Call { function, arguments: operands, is_piped }),
+            Some(function) => self.step(at, TemplateOp::Call { function, arguments: operands, is_piped }),
             None if pipeline.is_literal && (is_piped || operands > 1) => {
                 return Err(TemplateError::new(at, "this is not a function"));
             }
-            None => self.step(at, Act::Apply { arguments: operands - 1, is_piped }),
+            None => self.step(at, TemplateOp::Apply { arguments: operands - 1, is_piped }),
         }
         Ok(())
     }
@@ -493,23 +498,23 @@ impl Pipeline {
 }
 
 /// Parses the targets of an assignment: `$a := …`, `$a, $b = …`.
-fn target(words: &[Word]) -> (Option<Target>, &[Word]) {
+fn target(words: &[SpannedToken]) -> (Option<AssignmentTarget>, &[SpannedToken]) {
     let (names, token, rest) = match words {
         [
-            Word { token: Token::Variable(name), .. },
-            Word { token: token @ (Token::Declare | Token::Assign), .. },
+            SpannedToken { token: Token::Variable(name), .. },
+            SpannedToken { token: token @ (Token::Declare | Token::Assign), .. },
             rest @ ..,
         ] => (vec![name.clone()], token, rest),
         [
-            Word { token: Token::Variable(first), .. },
-            Word { token: Token::Comma, .. },
-            Word { token: Token::Variable(second), .. },
-            Word { token: token @ (Token::Declare | Token::Assign), .. },
+            SpannedToken { token: Token::Variable(first), .. },
+            SpannedToken { token: Token::Comma, .. },
+            SpannedToken { token: Token::Variable(second), .. },
+            SpannedToken { token: token @ (Token::Declare | Token::Assign), .. },
             rest @ ..,
         ] => (vec![first.clone(), second.clone()], token, rest),
         _ => return (None, words),
     };
-    (Some(Target { names, declares: *token == Token::Declare }), rest)
+    (Some(AssignmentTarget { names, declares: *token == Token::Declare }), rest)
 }
 
 /// Returns the function with this name, or `None` for the constants that look like one.
@@ -517,10 +522,10 @@ fn function(name: &str, at: usize) -> Result<Option<&'static str>, TemplateError
     if matches!(name, "true" | "false" | "nil") {
         return Ok(None);
     }
-    functions::NAMES.into_iter().find(|known| *known == name).map(Some).ok_or_else(|| {
-        TemplateError::new(at, format!("there is no function {name:?}")).unknown(Unknown {
+    functions::FUNCTION_NAMES.into_iter().find(|known| *known == name).map(Some).ok_or_else(|| {
+        TemplateError::new(at, format!("there is no function {name:?}")).unknown(UnknownName {
             name: name.to_owned(),
-            known: functions::NAMES.map(str::to_owned).to_vec(),
+            known: functions::FUNCTION_NAMES.map(str::to_owned).to_vec(),
             otherwise: format!("fields start with a dot: .{name}"),
         })
     })

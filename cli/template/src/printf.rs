@@ -15,7 +15,7 @@ pub fn sprintf(format: &str, args: &[Value], longest: usize) -> Result<String, S
             out.push(c);
             continue;
         }
-        let mut spec = Spec::default();
+        let mut spec = VerbSpec::default();
         while let Some(flag) = chars.next_if(|c| matches!(c, '-' | '0' | '+' | '#' | ' ')) {
             match flag {
                 '-' => spec.left = true,
@@ -56,7 +56,7 @@ pub fn sprintf(format: &str, args: &[Value], longest: usize) -> Result<String, S
 }
 
 #[derive(Default)]
-struct Spec {
+struct VerbSpec {
     left: bool,
     zeros: bool,
     sign: bool,
@@ -64,7 +64,7 @@ struct Spec {
     precision: Option<usize>,
 }
 
-impl Spec {
+impl VerbSpec {
     fn write(&self, verb: char, value: &Value) -> String {
         let sign = |negative: bool| if self.sign && !negative { "+" } else { "" };
         match (verb, value) {

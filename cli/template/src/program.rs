@@ -5,16 +5,16 @@ use std::collections::HashMap;
 use crate::Value;
 
 #[derive(Debug, Clone, Default)]
-pub struct Program {
-    pub steps: Vec<Step>,
-    pub main: Routine,
+pub struct CompiledTemplate {
+    pub steps: Vec<TemplateInstruction>,
+    pub main: TemplateRoutine,
     /// The bodies of `{{define}}` and `{{block}}`.
-    pub defined: HashMap<String, Routine>,
+    pub defined: HashMap<String, TemplateRoutine>,
 }
 
 /// The start of a body, and the resources that it needs.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Routine {
+pub struct TemplateRoutine {
     pub start: usize,
     /// The number of variables, including the values of `.`; the first one is `$`.
     pub slots: usize,
@@ -23,15 +23,15 @@ pub struct Routine {
 }
 
 #[derive(Debug, Clone)]
-pub struct Step {
+pub struct TemplateInstruction {
     /// The position in the template's text.
     pub at: usize,
-    pub act: Act,
+    pub act: TemplateOp,
 }
 
 /// An operation. `to`, `end` and `otherwise` are indices of steps.
 #[derive(Debug, Clone)]
-pub enum Act {
+pub enum TemplateOp {
     /// Writes text.
     Text(String),
     /// Writes the top value.
@@ -51,12 +51,12 @@ pub enum Act {
         arguments: usize,
         is_piped: bool,
     },
-    /// Does the same for a value, which accepts arguments only if it is a method.
+    /// Like `Call`, but for a value, which accepts arguments only if it is a method.
     Apply {
         arguments: usize,
         is_piped: bool,
     },
-    /// Ends an `and` or `or` if the top value decides it.
+    /// Short-circuits an `and` or `or` if the top value determines the result.
     Decide {
         on: bool,
         is_piped: bool,

@@ -3,14 +3,14 @@
 use std::{fmt::Write, ops::Range};
 
 use crate::{
-    TemplateError, Unknown, Value, functions,
-    program::{Act, Program, Routine},
-    value::Of,
+    TemplateError, UnknownName, Value, functions,
+    program::{CompiledTemplate, TemplateOp, TemplateRoutine},
+    value::MapKind,
 };
 
 /// The limits for rendering a template; exceeding one is an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
+pub struct RenderLimits {
     /// The maximum number of steps to execute.
     pub steps: u64,
     /// The maximum size of the result, and of each intermediate text, in bytes.
@@ -19,7 +19,7 @@ pub struct Limits {
     pub depth: usize,
 }
 
-impl Default for Limits {
+impl Default for RenderLimits {
     fn default() -> Self {
         Self { steps: 100_000_000, length: 256 << 20, depth: 100_000 }
     }
@@ -27,16 +27,21 @@ impl Default for Limits {
 
 /// The names by which fields can be found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Names {
+pub enum FieldMatching {
     /// Only those of Go's types, as in Docker's client; a field that a JSON object lacks is an error.
     Exact,
     /// Also those in JSON, ignoring case.
     Any,
 }
 
-pub fn render(program: &Program, data: &Value, names: Names, limits: Limits) -> Result<String, TemplateError> {
-    let mut run = Run { stack: Vec::new(), out: String::new(), names, limits };
-    let mut calls = vec![Call::new(program.main, data.clone(), 0)];
+pub fn render(
+    program: &CompiledTemplate,
+    data: &Value,
+    names: FieldMatching,
+    limits: RenderLimits,
+) -> Result<String, TemplateError> {
+    let mut run = TemplateInterpreter { stack: Vec::new(), out: String::new(), names, limits };
+    let mut calls = vec![CallFrame::new(program.main, data.clone(), 0)];
     let mut next = program.main.start;
     let mut left = limits.steps;
     while let Some(call) = calls.last_mut() {
@@ -47,19 +52,19 @@ pub fn render(program: &Program, data: &Value, names: Names, limits: Limits) -> 
             .checked_sub(1)
             .ok_or_else(|| fail(format!("the template takes more than {} steps: does it end?", limits.steps)))?;
         match &step.act {
-            Act::Jump { to } => next = *to,
-            Act::JumpUnless { to } => {
+            TemplateOp::Jump { to } => next = *to,
+            TemplateOp::JumpUnless { to } => {
                 if !run.pop().is_true() {
                     next = *to;
                 }
             }
-            Act::Load(slot) => run.stack.push(call.slots[*slot].clone()),
-            Act::Store(slot) => call.slots[*slot] = run.pop(),
-            Act::Range { number, otherwise } => match Items::of(run.pop()).map_err(fail)? {
+            TemplateOp::Load(slot) => run.stack.push(call.slots[*slot].clone()),
+            TemplateOp::Store(slot) => call.slots[*slot] = run.pop(),
+            TemplateOp::Range { number, otherwise } => match RangeItems::of(run.pop()).map_err(fail)? {
                 Some(items) => call.loops[*number] = items,
                 None => next = *otherwise,
             },
-            Act::Next { number, dot, key, value, end } => match call.loops[*number].next() {
+            TemplateOp::Next { number, dot, key, value, end } => match call.loops[*number].next() {
                 None => next = *end,
                 Some((index, item)) => {
                     if let Some(slot) = key {
@@ -71,16 +76,16 @@ pub fn render(program: &Program, data: &Value, names: Names, limits: Limits) -> 
                     call.slots[*dot] = item;
                 }
             },
-            Act::Template(name) => {
+            TemplateOp::Template(name) => {
                 let routine =
                     program.defined.get(name).ok_or_else(|| fail(format!("template {name:?} not defined")))?;
                 if calls.len() >= limits.depth {
                     return Err(fail(format!("templates are nested more than {} deep", limits.depth)));
                 }
-                calls.push(Call::new(*routine, run.pop(), next));
+                calls.push(CallFrame::new(*routine, run.pop(), next));
                 next = routine.start;
             }
-            Act::Return => {
+            TemplateOp::Return => {
                 next = call.back;
                 calls.pop();
             }
@@ -95,28 +100,28 @@ pub fn render(program: &Program, data: &Value, names: Names, limits: Limits) -> 
 }
 
 /// A body that is being executed.
-struct Call {
+struct CallFrame {
     slots: Vec<Value>,
-    loops: Vec<Items>,
+    loops: Vec<RangeItems>,
     /// The step to return to.
     back: usize,
 }
 
-impl Call {
-    fn new(routine: Routine, dot: Value, back: usize) -> Self {
+impl CallFrame {
+    fn new(routine: TemplateRoutine, dot: Value, back: usize) -> Self {
         let mut slots = vec![Value::Missing; routine.slots.max(1)];
         slots[0] = dot;
-        Self { slots, loops: (0..routine.loops).map(|_| Items::Numbers(0..0)).collect(), back }
+        Self { slots, loops: (0..routine.loops).map(|_| RangeItems::Numbers(0..0)).collect(), back }
     }
 }
 
 /// The remaining items of a loop.
-enum Items {
+enum RangeItems {
     Pairs(std::vec::IntoIter<(Value, Value)>),
     Numbers(Range<i64>),
 }
 
-impl Items {
+impl RangeItems {
     /// Returns the items of a value, or `None` if there are none.
     fn of(value: Value) -> Result<Option<Self>, String> {
         let pairs: Vec<(Value, Value)> = match value {
@@ -146,9 +151,9 @@ impl Items {
 }
 
 /// An error without its position, which is added later.
-struct Mistake(String, Option<Unknown>);
+struct EvalError(String, Option<UnknownName>);
 
-impl Mistake {
+impl EvalError {
     fn at(self, at: usize) -> TemplateError {
         let error = TemplateError::new(at, self.0);
         match self.1 {
@@ -158,45 +163,45 @@ impl Mistake {
     }
 }
 
-impl From<String> for Mistake {
+impl From<String> for EvalError {
     fn from(message: String) -> Self {
         Self(message, None)
     }
 }
 
-struct Run {
+struct TemplateInterpreter {
     stack: Vec<Value>,
     out: String,
-    names: Names,
-    limits: Limits,
+    names: FieldMatching,
+    limits: RenderLimits,
 }
 
-impl Run {
+impl TemplateInterpreter {
     /// Removes the top value. The parser guarantees that there is one.
     fn pop(&mut self) -> Value {
         self.stack.pop().unwrap_or_default()
     }
 
     /// Executes an operation; returns the step to continue with, unless it is the next one.
-    fn act(&mut self, act: &Act) -> Result<Option<usize>, Mistake> {
+    fn act(&mut self, act: &TemplateOp) -> Result<Option<usize>, EvalError> {
         match act {
-            Act::Text(text) => self.write(format_args!("{text}"))?,
-            Act::Print => {
+            TemplateOp::Text(text) => self.write(format_args!("{text}"))?,
+            TemplateOp::Print => {
                 let value = self.pop();
                 self.write(format_args!("{value}"))?;
             }
-            Act::Push(value) => self.stack.push(value.clone()),
-            Act::Field { name, is_condition } => {
+            TemplateOp::Push(value) => self.stack.push(value.clone()),
+            TemplateOp::Field { name, is_condition } => {
                 let value = self.pop();
                 let field = self.field(&value, name, *is_condition)?;
                 self.stack.push(field);
             }
-            Act::Call { function, arguments, is_piped } => {
+            TemplateOp::Call { function, arguments, is_piped } => {
                 let values = self.arguments(*arguments, *is_piped);
                 let result = functions::call(function, &values, self.names, self.limits.length);
                 self.stack.push(result.map_err(|message| format!("{function}: {message}"))?);
             }
-            Act::Apply { arguments, is_piped } => {
+            TemplateOp::Apply { arguments, is_piped } => {
                 let values = self.stack.split_off(self.stack.len().saturating_sub(*arguments));
                 let result = match self.pop() {
                     Value::Method(method) => {
@@ -210,7 +215,7 @@ impl Run {
                 };
                 self.stack.push(result);
             }
-            Act::Decide { on, is_piped, to } => {
+            TemplateOp::Decide { on, is_piped, to } => {
                 let value = self.pop();
                 if value.is_true() == *on {
                     if *is_piped {
@@ -244,20 +249,20 @@ impl Run {
         Ok(())
     }
 
-    fn field(&self, value: &Value, name: &str, is_condition: bool) -> Result<Value, Mistake> {
+    fn field(&self, value: &Value, name: &str, is_condition: bool) -> Result<Value, EvalError> {
         let found = match value {
             Value::Object(object) => match self.names {
-                Names::Exact => object.field(name),
-                Names::Any => object.field_of_any_name(name),
+                FieldMatching::Exact => object.field(name),
+                FieldMatching::Any => object.field_of_any_name(name),
             },
             Value::Map(map) => {
                 let exact = map.entries.get(name).cloned();
                 match (&map.of, self.names) {
-                    (Of::Data { .. }, _) => Some(exact.unwrap_or_default()),
-                    (_, Names::Exact) => exact,
-                    (of, Names::Any) => {
+                    (MapKind::Data { .. }, _) => Some(exact.unwrap_or_default()),
+                    (_, FieldMatching::Exact) => exact,
+                    (of, FieldMatching::Any) => {
                         let near = || map.entries.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-                        let may_be_missing = is_condition && matches!(of, Of::Json);
+                        let may_be_missing = is_condition && matches!(of, MapKind::Json);
                         let found = exact.or_else(|| near().map(|(_, value)| value.clone()));
                         found.or(may_be_missing.then_some(Value::Missing))
                     }
@@ -276,8 +281,8 @@ impl Run {
             };
             known.sort_unstable();
             let otherwise = format!("available fields: {}", known.join(", "));
-            let unknown = Unknown { name: name.to_owned(), known, otherwise };
-            Mistake(format!("there is no field .{name}"), Some(unknown))
+            let unknown = UnknownName { name: name.to_owned(), known, otherwise };
+            EvalError(format!("there is no field .{name}"), Some(unknown))
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Renders templates and checks the results.
 
-use crate::{Limits, Names, Template, TemplateError, Value, api::Kind};
+use crate::{FieldMatching, RenderLimits, Template, TemplateError, Value, api::ApiObjectKind};
 
 fn data() -> serde_json::Value {
     serde_json::json!({
@@ -23,7 +23,7 @@ fn render(template: &str) -> Result<String, String> {
 }
 
 #[test]
-fn everyday_templates() {
+fn common_templates_render_correctly() {
     for (template, want) in [
         ("{{.Id}}", "0123456789abcdef"),
         ("{{.ID}} {{.State.Pid}}", "0123456789abcdef 4711"),
@@ -75,7 +75,7 @@ fn everyday_templates() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_templates_report_descriptive_errors() {
     for (template, want) in [
         (
             "{{.Nmae}}",
@@ -149,7 +149,7 @@ fn fields_that_are_not_set_are_empty() {
              \"Entrypoint\":null,\"OnBuild\":null,\"Labels\":null}",
         ),
     ] {
-        assert_eq!(render(Kind::Container, container.clone(), template).as_deref(), Ok(want), "{template}");
+        assert_eq!(render(ApiObjectKind::Container, container.clone(), template).as_deref(), Ok(want), "{template}");
     }
     for (template, want) in [
         ("{{.Nope}}", "there is no field .Nope"),
@@ -158,7 +158,7 @@ fn fields_that_are_not_set_are_empty() {
         ("{{.HostConfig.PidsLimit.X}}", "cannot read .X: the value before it is not set"),
         ("{{index .Config.Env 0}}", "0 is out of range: there are 0 entries"),
     ] {
-        let error = render(Kind::Container, container.clone(), template).unwrap_err();
+        let error = render(ApiObjectKind::Container, container.clone(), template).unwrap_err();
         assert!(error.contains(want), "{template}: {error}");
     }
     let config = serde_json::json!({
@@ -172,23 +172,23 @@ fn fields_that_are_not_set_are_empty() {
         ("{{json .Spec.Templating}}", "null"),
         ("{{json .Spec}}", "{\"Name\":\"n\",\"Labels\":null,\"Data\":\"aGVsbG8=\"}"),
     ] {
-        assert_eq!(render(Kind::Config, config.clone(), template).as_deref(), Ok(want), "{template}");
+        assert_eq!(render(ApiObjectKind::Config, config.clone(), template).as_deref(), Ok(want), "{template}");
     }
 }
 
 #[test]
-fn depth_does_not_matter() {
-    const DEEP: usize = 2_000;
-    let expression = format!("{{{{{}.Name{}}}}}", "(".repeat(DEEP), ")".repeat(DEEP));
+fn deeply_nested_templates_do_not_overflow_the_stack() {
+    const NESTING_DEPTH: usize = 2_000;
+    let expression = format!("{{{{{}.Name{}}}}}", "(".repeat(NESTING_DEPTH), ")".repeat(NESTING_DEPTH));
     assert_eq!(render(&expression).as_deref(), Ok("/web"));
     for block in ["{{if .Name}}", "{{with $}}", "{{range 1}}", "{{if .X}}{{else}}"] {
-        let template = format!("{}{{{{$.Name}}}}{}", block.repeat(DEEP), "{{end}}".repeat(DEEP));
+        let template = format!("{}{{{{$.Name}}}}{}", block.repeat(NESTING_DEPTH), "{{end}}".repeat(NESTING_DEPTH));
         assert_eq!(render(&template).as_deref(), Ok("/web"), "{block}");
     }
-    let chain = format!("{{{{if .X}}}}{}{{{{else}}}}last{{{{end}}}}", "{{else if .X}}".repeat(DEEP));
+    let chain = format!("{{{{if .X}}}}{}{{{{else}}}}last{{{{end}}}}", "{{else if .X}}".repeat(NESTING_DEPTH));
     assert_eq!(render(&chain).as_deref(), Ok("last"));
-    assert!(render(&"{{if .Name}}".repeat(DEEP)).unwrap_err().contains("the if is not closed"));
-    assert!(render(&format!("{{{{{}1}}}}", "(".repeat(DEEP))).unwrap_err().contains(") is missing"));
+    assert!(render(&"{{if .Name}}".repeat(NESTING_DEPTH)).unwrap_err().contains("the if is not closed"));
+    assert!(render(&format!("{{{{{}1}}}}", "(".repeat(NESTING_DEPTH))).unwrap_err().contains(") is missing"));
     assert_eq!(
         render("{{define \"a\"}}{{if .}}{{template \"a\" (slice . 1)}}{{end}}.{{end}}{{template \"a\" \"0123\"}}")
             .as_deref(),
@@ -197,8 +197,8 @@ fn depth_does_not_matter() {
 }
 
 #[test]
-fn what_does_not_end_is_ended() {
-    let limits = Limits { steps: 100_000, length: 1_000, depth: 1_000 };
+fn runaway_templates_are_stopped_by_limits() {
+    let limits = RenderLimits { steps: 100_000, length: 1_000, depth: 1_000 };
     for (template, want) in [
         ("{{define \"a\"}}{{template \"a\"}}{{end}}{{template \"a\"}}", "templates are nested more than 1000 deep"),
         ("{{range 1000}}{{range 1000}}{{end}}{{end}}", "the template takes more than 100000 steps"),
@@ -207,7 +207,7 @@ fn what_does_not_end_is_ended() {
         ("{{$x := \"ab\"}}{{range 20}}{{$x = print $x $x}}{{end}}", "longer than 1000 bytes"),
         ("{{$x := \"\\\"\"}}{{range 20}}{{$x = json $x}}{{end}}", "longer than 1000 bytes"),
     ] {
-        let result = Template::parse(template).unwrap().render_within(&Value::Missing, Names::Any, limits);
+        let result = Template::parse(template).unwrap().render_within(&Value::Missing, FieldMatching::Any, limits);
         let error = result.unwrap_err();
         assert!(error.message.contains(want), "{template}: {error}");
     }

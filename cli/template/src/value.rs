@@ -4,10 +4,10 @@ use std::{cmp::Ordering, rc::Rc};
 
 use indexmap::IndexMap;
 
-use crate::api::Shape;
+use crate::api::GoStruct;
 
 /// A method of a row, such as `.Label "key"`.
-pub type Method = Rc<dyn Fn(&[Value]) -> Result<Value, String>>;
+pub type RowMethod = Rc<dyn Fn(&[Value]) -> Result<Value, String>>;
 
 /// A value as templates see it.
 ///
@@ -33,21 +33,21 @@ pub enum Value {
     Bytes(Rc<Vec<u8>>),
     /// A list; `None` is an unset one, which is `null` in JSON and `[]` in text.
     List(Option<Rc<Vec<Value>>>),
-    Map(Rc<Map>),
-    Object(Rc<Object>),
-    Method(Method),
+    Map(Rc<TemplateMap>),
+    Object(Rc<TypedObject>),
+    Method(RowMethod),
 }
 
 /// Values by name.
 #[derive(Clone, Default)]
-pub struct Map {
+pub struct TemplateMap {
     pub entries: IndexMap<String, Value>,
-    pub of: Of,
+    pub of: MapKind,
 }
 
 /// The meaning of a missing key in a map.
 #[derive(Clone, Default)]
-pub enum Of {
+pub enum MapKind {
     /// A JSON object of unknown type.
     #[default]
     Json,
@@ -66,8 +66,8 @@ pub enum Of {
 
 /// An object of a known type.
 #[derive(Clone)]
-pub struct Object {
-    pub(crate) shape: &'static Shape,
+pub struct TypedObject {
+    pub(crate) shape: &'static GoStruct,
     /// The values in the order of the type's fields.
     pub(crate) fields: Vec<Value>,
     /// Additional fields that are not part of the type.
@@ -82,7 +82,7 @@ impl Value {
 
     /// Creates a row of a list from its fields.
     pub fn row(fields: IndexMap<String, Self>) -> Self {
-        Self::Map(Rc::new(Map { entries: fields, of: Of::Row }))
+        Self::Map(Rc::new(TemplateMap { entries: fields, of: MapKind::Row }))
     }
 
     /// Returns whether Go treats the value as true: empty and zero values are false.
@@ -161,9 +161,9 @@ impl From<serde_json::Value> for Value {
             },
             serde_json::Value::String(text) => Self::Str(text),
             serde_json::Value::Array(values) => Self::list(values.into_iter().map(Self::from).collect()),
-            serde_json::Value::Object(values) => Self::Map(Rc::new(Map {
+            serde_json::Value::Object(values) => Self::Map(Rc::new(TemplateMap {
                 entries: values.into_iter().map(|(key, value)| (key, Self::from(value))).collect(),
-                of: Of::Json,
+                of: MapKind::Json,
             })),
         }
     }

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use hoist_compose::model::{self, Project, Service};
-use hoist_proto::spec::{ContainerSpec, Healthcheck, Hook, Logging, PullPolicy, RestartPolicy, Ulimit};
+use hoist_proto::spec::{ContainerSpec, Healthcheck, LifecycleHook, Logging, PullPolicy, RestartPolicy, Ulimit};
 
-use super::{Inputs, Problems, mounts, network, resources, security};
+use super::{ConversionErrors, ConversionInputs, mounts, network, resources, security};
 
 pub(super) fn container(
     project: &Project,
     service: &Service,
-    inputs: &Inputs,
-    problems: &mut Problems,
+    inputs: &ConversionInputs,
+    problems: &mut ConversionErrors,
 ) -> ContainerSpec {
     let namespaces = security::namespaces(project, service, problems);
     ContainerSpec {
@@ -97,7 +97,7 @@ fn pull(service: &Service) -> PullPolicy {
     match service.pull_policy() {
         None | Some(model::PullPolicy::Missing | model::PullPolicy::Build) => PullPolicy::Missing,
         Some(model::PullPolicy::Never) => PullPolicy::Never,
-        // Asking the registry every time is at least as fresh as asking it at intervals.
+        // Checking the registry on every start satisfies any refresh interval.
         Some(model::PullPolicy::Always | model::PullPolicy::Refresh(_)) => PullPolicy::Always,
     }
 }
@@ -117,7 +117,7 @@ fn healthcheck(check: &model::Healthcheck) -> Healthcheck {
 }
 
 /// Reads `restart:`, which the engine handles; `deploy.restart_policy` is handled by the orchestrator.
-fn restart(service: &Service, problems: &mut Problems) -> RestartPolicy {
+fn restart(service: &Service, problems: &mut ConversionErrors) -> RestartPolicy {
     let Some(text) = service.restart.as_deref() else { return RestartPolicy::No };
     let (name, count) = text.split_once(':').map_or((text, None), |(name, count)| (name, Some(count)));
     match (name, count) {
@@ -143,8 +143,8 @@ fn restart(service: &Service, problems: &mut Problems) -> RestartPolicy {
     }
 }
 
-fn hook(hook: &model::Hook) -> Hook {
-    Hook {
+fn hook(hook: &model::Hook) -> LifecycleHook {
+    LifecycleHook {
         command: hook.command.clone().unwrap_or_default(),
         user: hook.user.clone(),
         privileged: hook.privileged,

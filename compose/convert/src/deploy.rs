@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use hoist_compose::model::{self, Deploy, Service};
 use hoist_proto::spec::{
-    Constraint, EndpointMode, Exclusive, FailureAction, Placement, PlacementStrategy, Rebalance, RestartCondition,
-    ServiceMode, ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
+    Constraint, EndpointMode, ExclusiveTasks, FailureAction, Placement, PlacementStrategy, RebalancePolicy,
+    RestartCondition, ServiceMode, ServiceRestart, UpdateConfig, UpdateOrder, VolumePolicy,
 };
 
-use super::Problems;
+use super::ConversionErrors;
 
 /// Returns the labels of the service itself, not of its containers. Docker's clients recognise a stack by the last one.
 pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, String> {
@@ -18,7 +18,7 @@ pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, Strin
     labels
 }
 
-pub(super) fn mode(service: &Service, replicas: u32, problems: &mut Problems) -> ServiceMode {
+pub(super) fn mode(service: &Service, replicas: u32, problems: &mut ConversionErrors) -> ServiceMode {
     match service.deploy.as_ref().and_then(|deploy| deploy.mode.as_deref()) {
         None | Some("replicated") => ServiceMode::Replicated { replicas },
         Some("global") => ServiceMode::Global,
@@ -34,7 +34,7 @@ pub(super) fn mode(service: &Service, replicas: u32, problems: &mut Problems) ->
     }
 }
 
-pub(super) fn endpoint_mode(service: &Service, problems: &mut Problems) -> EndpointMode {
+pub(super) fn endpoint_mode(service: &Service, problems: &mut ConversionErrors) -> EndpointMode {
     match service.deploy.as_ref().and_then(|deploy| deploy.endpoint_mode.as_deref()) {
         None | Some("vip") => EndpointMode::Vip,
         Some("dnsrr") => EndpointMode::Dnsrr,
@@ -45,7 +45,7 @@ pub(super) fn endpoint_mode(service: &Service, problems: &mut Problems) -> Endpo
     }
 }
 
-pub(super) fn restart(service: &Service, problems: &mut Problems) -> Option<ServiceRestart> {
+pub(super) fn restart(service: &Service, problems: &mut ConversionErrors) -> Option<ServiceRestart> {
     let policy = service.deploy.as_ref()?.restart_policy.as_ref()?;
     let condition = match policy.condition.as_deref() {
         None | Some("any") => RestartCondition::Any,
@@ -68,7 +68,7 @@ pub(super) fn restart(service: &Service, problems: &mut Problems) -> Option<Serv
     })
 }
 
-pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement {
+pub(super) fn placement(service: &Service, problems: &mut ConversionErrors) -> Placement {
     let Some(deploy) = &service.deploy else { return Placement::default() };
     let placement = &deploy.placement;
     for text in &placement.constraints {
@@ -77,13 +77,13 @@ pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement
         }
     }
     let labels = super::container::pairs(&deploy.labels);
-    if let Err(why) = Rebalance::of_labels(&labels) {
+    if let Err(why) = RebalancePolicy::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }
     if let Err(why) = VolumePolicy::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }
-    if let Err(why) = Exclusive::of_labels(&labels) {
+    if let Err(why) = ExclusiveTasks::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }
     Placement {
@@ -102,7 +102,7 @@ pub(super) fn placement(service: &Service, problems: &mut Problems) -> Placement
 pub(super) fn update(
     service: &Service,
     part: impl Fn(&Deploy) -> Option<&model::UpdateConfig>,
-    problems: &mut Problems,
+    problems: &mut ConversionErrors,
 ) -> Option<UpdateConfig> {
     let config = part(service.deploy.as_ref()?)?;
     let default = UpdateConfig::default();

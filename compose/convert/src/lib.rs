@@ -1,6 +1,6 @@
 //! hoist-convert: converts a compose project to the records that it describes, for the manager and for one-off containers.
 //!
-//! [`convert`] is pure: files and other data from outside are passed in as [`Inputs`]. It reports all errors before
+//! [`convert`] is pure: files and other data from outside are passed in as [`ConversionInputs`]. It reports all errors before
 //! anything is changed. [`read_files`] and [`own_paths`] collect that data on the client's machine.
 
 #![forbid(unsafe_code)]
@@ -21,16 +21,16 @@ use std::collections::BTreeMap;
 use hoist_compose::model::{Project, Service};
 use hoist_proto::{
     label::{CONFIG_HASH, DEPENDS_ON, ONE_OFF, PROJECT, SERVICE},
-    spec::{ComposeOrigin, Dependency, DependencyCondition, NetworkSpec, ServiceSpec, TaskSpec, VolumeSpec},
+    spec::{ComposeOrigin, DependencyCondition, NetworkSpec, ServiceDependency, ServiceSpec, TaskSpec, VolumeSpec},
 };
 use hoist_toolbox::json::digest;
 
 pub use local_files::{own_paths, project_inputs, read_files, read_secret_file};
-pub use one_off::{OneOff, one_off};
+pub use one_off::{OneOffContainer, one_off};
 
 /// The records that a project describes, not yet compared with the existing ones.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Desired {
+pub struct DesiredProject {
     pub project: String,
     /// Dependencies come first.
     pub services: Vec<DesiredService>,
@@ -62,7 +62,7 @@ pub struct DesiredResource<S> {
     pub external: bool,
 }
 
-/// A secret or config that the store contains.
+/// A secret or config that is kept in the store.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DesiredFile {
     /// `secret:KEY` or `config:KEY`.
@@ -76,7 +76,7 @@ pub struct DesiredFile {
 
 /// Data that the conversion cannot determine itself.
 #[derive(Debug, Clone, Default)]
-pub struct Inputs {
+pub struct ConversionInputs {
     /// The contents of the files that the project names, or the reasons why they cannot be read.
     pub files: BTreeMap<String, Result<Vec<u8>, String>>,
     /// The images that services would build and that already exist.
@@ -85,9 +85,9 @@ pub struct Inputs {
 
 /// Collects all errors.
 #[derive(Debug, Default)]
-struct Problems(Vec<String>);
+struct ConversionErrors(Vec<String>);
 
-impl Problems {
+impl ConversionErrors {
     fn add(&mut self, service: &str, what: impl std::fmt::Display) {
         self.0.push(format!("service {service:?}: {what}"));
     }
@@ -97,17 +97,17 @@ impl Problems {
     }
 }
 
-const VERSION: &str = "com.docker.compose.version";
+const COMPOSE_VERSION_LABEL: &str = "com.docker.compose.version";
 
 /// Returns the records that the project describes, or all errors in it.
-pub fn convert(project: &Project, chosen: &[String], inputs: &Inputs) -> Result<Desired, Vec<String>> {
-    let mut problems = Problems::default();
+pub fn convert(project: &Project, chosen: &[String], inputs: &ConversionInputs) -> Result<DesiredProject, Vec<String>> {
+    let mut problems = ConversionErrors::default();
     let order = match project.dependency_order() {
         Ok(order) => order,
         Err(cycle) => return Err(vec![cycle.to_string()]),
     };
     unsupported::check(project, inputs, &mut problems);
-    let mut desired = Desired { project: project.name.clone(), ..Desired::default() };
+    let mut desired = DesiredProject { project: project.name.clone(), ..DesiredProject::default() };
     desired.known = project.services.keys().chain(project.disabled_services.keys()).cloned().collect();
     for name in order.names() {
         let Some(service) = project.services.get(name) else { continue };
@@ -132,8 +132,8 @@ fn one_service(
     project: &Project,
     service: &Service,
     chosen: bool,
-    inputs: &Inputs,
-    problems: &mut Problems,
+    inputs: &ConversionInputs,
+    problems: &mut ConversionErrors,
 ) -> DesiredService {
     let mut container = container::container(project, service, inputs, problems);
     let replicas = u32::try_from(service.replicas()).unwrap_or(u32::MAX);
@@ -152,7 +152,7 @@ fn one_service(
     labels.insert("com.docker.compose.project.working_dir".into(), working_dir.clone());
     labels.insert("com.docker.compose.project.config_files".into(), config_files.join(","));
     labels.insert(ONE_OFF.into(), "False".into());
-    labels.insert(VERSION.into(), env!("CARGO_PKG_VERSION").into());
+    labels.insert(COMPOSE_VERSION_LABEL.into(), env!("CARGO_PKG_VERSION").into());
     labels.insert(DEPENDS_ON.into(), depends_on_label(service));
     let task = TaskSpec {
         container,
@@ -207,14 +207,14 @@ pub fn service_name(project: &str, service: &str) -> String {
     format!("{project}_{service}")
 }
 
-fn dependencies(project: &Project, service: &Service) -> Vec<Dependency> {
+fn dependencies(project: &Project, service: &Service) -> Vec<ServiceDependency> {
     use hoist_compose::model::DependencyCondition as Compose;
     service
         .depends_on
         .iter()
         // Do not wait for an optional service that is disabled by its profile.
         .filter(|(name, dependency)| dependency.required || project.services.contains_key(*name))
-        .map(|(name, dependency)| Dependency {
+        .map(|(name, dependency)| ServiceDependency {
             service: service_name(&project.name, name),
             condition: match dependency.condition {
                 Compose::ServiceStarted => DependencyCondition::ServiceStarted,
@@ -267,7 +267,7 @@ fn resource_labels(
     let mut labels: BTreeMap<String, String> = own.collect();
     labels.insert(PROJECT.into(), project.to_owned());
     labels.insert(format!("com.docker.compose.{kind}"), key.to_owned());
-    labels.insert(VERSION.into(), env!("CARGO_PKG_VERSION").into());
+    labels.insert(COMPOSE_VERSION_LABEL.into(), env!("CARGO_PKG_VERSION").into());
     labels.insert(CONFIG_HASH.into(), digest(definition));
     labels
 }

@@ -3,19 +3,19 @@
 use std::{collections::BTreeMap, path::Path};
 
 use hoist_compose::model::{MountKind, Project};
-use hoist_proto::spec::{GivenFile, ProjectInputs};
+use hoist_proto::spec::{ClientFile, ProjectInputs};
 
 use crate::needed_files;
 
 /// Maximum size of a secret or config, in bytes.
-const MAX_FILE: u64 = 1 << 20;
+const MAX_SECRET_BYTES: u64 = 1 << 20;
 
 /// Reads the files whose bytes a project needs, for `UpRequest::files`.
 #[hoist_toolbox::boxed]
-pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
+pub async fn read_files(project: &Project) -> BTreeMap<String, ClientFile> {
     let mut files = BTreeMap::new();
     for path in needed_files(project) {
-        let given = read_secret_file(&path).await.map_or_else(GivenFile::Unreadable, GivenFile::Bytes);
+        let given = read_secret_file(&path).await.map_or_else(ClientFile::Unreadable, ClientFile::Bytes);
         files.insert(path, given);
     }
     files
@@ -25,7 +25,7 @@ pub async fn read_files(project: &Project) -> BTreeMap<String, GivenFile> {
 /// directory is on a file system that machines share.
 pub fn own_paths(project: &Project) -> Vec<String> {
     /// NFS, SMB, CIFS, Ceph, Lustre, GPFS, BeeGFS, 9P, and FUSE, which includes GlusterFS and SSHFS.
-    const SHARED: [i64; 9] = [
+    const SHARED_FILE_SYSTEMS: [i64; 9] = [
         0x6969,
         0xfe53_4d42,
         0xff53_4d42,
@@ -37,13 +37,13 @@ pub fn own_paths(project: &Project) -> Vec<String> {
         0x6573_5546,
     ];
     let directory = &project.working_dir;
-    let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED.contains(&found.f_type));
+    let is_shared = rustix::fs::statfs(directory).is_ok_and(|found| SHARED_FILE_SYSTEMS.contains(&found.f_type));
     let mounts = project.services.values().flat_map(|service| &service.volumes);
     let binds = mounts.filter(|mount| mount.kind == MountKind::Bind).filter_map(|mount| mount.source.clone());
     binds.filter(|source| !is_shared && Path::new(source).starts_with(directory)).collect()
 }
 
-/// Returns what the project's files were read with, for `UpRequest::inputs`.
+/// Returns the settings with which the project's files were loaded, for `UpRequest::inputs`.
 pub fn project_inputs(project: &Project) -> ProjectInputs {
     ProjectInputs {
         env_files: project.variables.env_files.iter().map(|path| path.display().to_string()).collect(),
@@ -64,9 +64,9 @@ pub async fn read_secret_file(path: &str) -> Result<Vec<u8>, String> {
     if metadata.is_dir() {
         return Err(format!("{path} is a directory, but secrets and configs must be files"));
     }
-    if metadata.len() > MAX_FILE {
+    if metadata.len() > MAX_SECRET_BYTES {
         return Err(format!(
-            "{path} has {} bytes, but secrets and configs can have at most {MAX_FILE}",
+            "{path} has {} bytes, but secrets and configs can have at most {MAX_SECRET_BYTES}",
             metadata.len()
         ));
     }

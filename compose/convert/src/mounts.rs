@@ -7,8 +7,8 @@ use hoist_proto::{
 };
 
 use super::{
-    Desired, DesiredFile, DesiredResource, Inputs, Problems, container::pairs, resource_labels, resources::bytes,
-    security::first_container,
+    ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, container::pairs,
+    resource_labels, resources::bytes, security::first_container,
 };
 
 /// Returns the named volumes that a service mounts.
@@ -31,14 +31,19 @@ pub(super) fn volume(project: &Project, key: &str, volume: &model::Volume) -> De
     DesiredResource { key: key.to_owned(), spec, external: volume.external }
 }
 
-pub(super) fn mounts(project: &Project, service: &Service, problems: &mut Problems) -> Vec<Mount> {
+pub(super) fn mounts(project: &Project, service: &Service, problems: &mut ConversionErrors) -> Vec<Mount> {
     let mut mounts: Vec<Mount> =
         service.volumes.iter().filter_map(|mount| one_mount(project, service, mount, problems)).collect();
     mounts.extend(service.tmpfs.iter().filter_map(|text| tmpfs(service, text, problems)));
     mounts
 }
 
-fn one_mount(project: &Project, service: &Service, mount: &model::Mount, problems: &mut Problems) -> Option<Mount> {
+fn one_mount(
+    project: &Project,
+    service: &Service,
+    mount: &model::Mount,
+    problems: &mut ConversionErrors,
+) -> Option<Mount> {
     let mut spec = Mount {
         target: mount.target.clone(),
         read_only: mount.read_only,
@@ -88,7 +93,7 @@ fn one_mount(project: &Project, service: &Service, mount: &model::Mount, problem
 }
 
 /// Parses `PATH` or `PATH:OPTIONS`.
-fn tmpfs(service: &Service, text: &str, problems: &mut Problems) -> Option<Mount> {
+fn tmpfs(service: &Service, text: &str, problems: &mut ConversionErrors) -> Option<Mount> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut mount = Mount { kind: MountKind::Tmpfs, target: target.to_owned(), ..Mount::default() };
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -122,7 +127,7 @@ pub(super) fn volumes_from(project: &Project, service: &Service) -> Vec<String> 
 }
 
 /// Returns the secrets and configs of a service. Their contents are only references until the records are known.
-pub(super) fn files(project: &Project, service: &Service, problems: &mut Problems) -> Vec<FileMount> {
+pub(super) fn files(project: &Project, service: &Service, problems: &mut ConversionErrors) -> Vec<FileMount> {
     let mut files = Vec::new();
     for (secret, mounts) in [(true, &service.secrets), (false, &service.configs)] {
         let kind = if secret { "secret" } else { "config" };
@@ -170,7 +175,12 @@ fn target(mount: &model::FileMount, secret: bool) -> String {
 }
 
 /// Adds the secrets and configs that any service uses, with their contents.
-pub(super) fn stored_files(project: &Project, inputs: &Inputs, desired: &mut Desired, problems: &mut Problems) {
+pub(super) fn stored_files(
+    project: &Project,
+    inputs: &ConversionInputs,
+    desired: &mut DesiredProject,
+    problems: &mut ConversionErrors,
+) {
     let mut used: Vec<(bool, String)> = desired
         .services
         .iter()

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, PublishMode};
 
-use super::{DesiredResource, Problems, container::pairs, resource_labels, security::first_container};
+use super::{ConversionErrors, DesiredResource, container::pairs, resource_labels, security::first_container};
 
 /// The networks that a service is on, the most important first.
 pub(super) fn keys(service: &Service) -> Vec<String> {
@@ -19,7 +19,7 @@ pub(super) fn network(
     project: &Project,
     key: &str,
     network: &model::Network,
-    problems: &mut Problems,
+    problems: &mut ConversionErrors,
 ) -> DesiredResource<NetworkSpec> {
     let mut address = |text: &Option<String>, what: &str| {
         let text = text.as_deref()?;
@@ -61,7 +61,7 @@ pub(super) fn network(
     DesiredResource { key: key.to_owned(), spec, external: network.external }
 }
 
-pub(super) fn mode(project: &Project, service: &Service, problems: &mut Problems) -> NetworkMode {
+pub(super) fn mode(project: &Project, service: &Service, problems: &mut ConversionErrors) -> NetworkMode {
     match service.network_mode.as_deref() {
         None | Some("" | "bridge" | "default") => NetworkMode::Networks,
         Some("none") => NetworkMode::None,
@@ -82,7 +82,11 @@ pub(super) fn mode(project: &Project, service: &Service, problems: &mut Problems
     }
 }
 
-pub(super) fn attachments(project: &Project, service: &Service, problems: &mut Problems) -> Vec<NetworkAttachment> {
+pub(super) fn attachments(
+    project: &Project,
+    service: &Service,
+    problems: &mut ConversionErrors,
+) -> Vec<NetworkAttachment> {
     let mut attachments = Vec::new();
     for (position, key) in keys(service).into_iter().enumerate() {
         let options = service.networks.get(&key).and_then(Option::as_ref).cloned().unwrap_or_default();
@@ -137,7 +141,7 @@ fn to_services(project: &Project, service: &Service) -> Vec<String> {
     service.links.iter().map(link).collect()
 }
 
-pub(super) fn ports(service: &Service, problems: &mut Problems) -> Vec<PortSpec> {
+pub(super) fn ports(service: &Service, problems: &mut ConversionErrors) -> Vec<PortSpec> {
     let mut ports = Vec::new();
     for port in &service.ports {
         let mut fail = |what: String| problems.add(&service.name, format!("port {}: {what}", port.target));

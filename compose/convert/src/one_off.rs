@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use hoist_compose::model::{Dependents, Project};
+use hoist_compose::model::{DependencySelection, Project};
 use hoist_proto::{
     label,
     spec::{ContainerSpec, FileContent, NetworkSpec, RestartPolicy, VolumeSpec},
 };
 
-use super::{Inputs, convert, needed_files};
+use super::{ConversionInputs, convert, needed_files};
 
 /// A container for a single command that is based on a service, and the resources that must exist for it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct OneOff {
+pub struct OneOffContainer {
     /// The service's container with the name and labels of a one-off one. Its ports are unchanged.
     pub container: ContainerSpec,
     /// The project's own networks that it joins.
@@ -31,13 +31,14 @@ pub fn one_off(
     service: &str,
     slug: &str,
     read: impl Fn(&str) -> Result<Vec<u8>, String>,
-) -> Result<OneOff, Vec<String>> {
+) -> Result<OneOffContainer, Vec<String>> {
     let names = [service.to_owned()];
-    let project = project.clone().with_services(&names, Dependents::Alone).map_err(|error| vec![error.to_string()])?;
+    let project =
+        project.clone().with_services(&names, DependencySelection::Alone).map_err(|error| vec![error.to_string()])?;
     let files = needed_files(&project).into_iter().map(|path| (path.clone(), read(&path))).collect::<BTreeMap<_, _>>();
     // Assume that all built images exist; the engine reports those that do not.
     let built = project.services.values().map(|service| project.image_of(service)).collect();
-    let desired = convert(&project, &names, &Inputs { files, built })?;
+    let desired = convert(&project, &names, &ConversionInputs { files, built })?;
     let bytes: BTreeMap<&str, (&[u8], bool)> =
         desired.files.iter().map(|file| (file.reference.as_str(), (file.data.as_slice(), file.external))).collect();
     let Some(found) = desired.services.iter().find(|one| one.key == service) else {
@@ -64,7 +65,7 @@ pub fn one_off(
     container.labels.insert(label::ONE_OFF.into(), "True".into());
     container.labels.insert("com.docker.compose.slug".into(), slug.to_owned());
     container.labels.insert(label::NUMBER.into(), "1".into());
-    Ok(OneOff {
+    Ok(OneOffContainer {
         container,
         networks: desired
             .networks
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_one_off_is_named_and_labelled_and_has_its_secrets() {
+    fn one_off_container_has_name_labels_and_secrets() {
         let text = "name: demo\nservices:\n  web:\n    image: x\n    restart: always\n    secrets: [key]\nsecrets:\n  key:\n    file: /run/k\n";
         let options = hoist_compose::LoadOptions::new("/");
         let project = hoist_compose::load_str(text, &options).unwrap().project;

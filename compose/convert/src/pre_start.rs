@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use hoist_compose::model::{
-    Dependency, DependencyCondition, Deploy, Extensions, Healthcheck, PreStart, Project, RestartPolicy, Service,
+    Dependency, DependencyCondition, Deploy, ExtensionFields, Healthcheck, PreStart, Project, RestartPolicy, Service,
 };
 use hoist_proto::label::PRE_START_OF;
 
 /// Label on a step's containers: the hash of the prepared service's definition, so that the steps run again when it
 /// changes.
-const DEFINITION: &str = "hoist.pre_start.definition";
+const DEFINITION_HASH_LABEL: &str = "hoist.pre_start.definition";
 
 /// Returns the service that this one prepares, if it is a step.
 pub fn owner(step: &hoist_proto::spec::Service) -> Option<&String> {
@@ -47,7 +47,7 @@ pub fn expand(project: &mut Project) -> Result<BTreeMap<String, Vec<String>>, Ve
             }
             let mut made = as_service(&service, step, &name, &image);
             made.labels.insert(PRE_START_OF.into(), service.name.clone());
-            made.labels.insert(DEFINITION.into(), definition.clone());
+            made.labels.insert(DEFINITION_HASH_LABEL.into(), definition.clone());
             if let Some(before) = names.last() {
                 made.depends_on.insert(before.clone(), completed());
             }
@@ -67,7 +67,7 @@ fn completed() -> Dependency {
         condition: DependencyCondition::ServiceCompletedSuccessfully,
         restart: false,
         required: true,
-        extensions: Extensions::default(),
+        extensions: ExtensionFields::default(),
     }
 }
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_run_one_after_the_other_and_before_their_service() {
+    fn pre_start_steps_run_in_order_before_their_service() {
         let mut project = load(
             "name: demo\nservices:\n  db:\n    image: pg\n  web:\n    image: app\n    user: www\n    ports: ['80:80']\n    \
              depends_on: [db]\n    environment: {A: '1'}\n    pre_start:\n      - command: [migrate]\n        \
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_changes_with_its_service() {
+    fn pre_start_step_changes_when_its_service_changes() {
         let text = |command: &str| {
             format!(
                 "name: d\nservices:\n  web:\n    image: app\n    command: {command}\n    pre_start:\n      - command: x\n"
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_is_told() {
+    fn step_name_conflict_with_a_service_is_an_error() {
         let mut project = load(
             "name: d\nservices:\n  web-pre_start-1:\n    image: x\n  web:\n    image: app\n    pre_start:\n      - command: x\n",
         );

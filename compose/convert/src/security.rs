@@ -3,9 +3,9 @@
 use hoist_compose::model::{Project, Service};
 use hoist_proto::spec::{NamespaceMode, Namespaces, SeccompChoice, Security};
 
-use super::{Inputs, Problems};
+use super::{ConversionErrors, ConversionInputs};
 
-pub(super) fn security(service: &Service, inputs: &Inputs, problems: &mut Problems) -> Security {
+pub(super) fn security(service: &Service, inputs: &ConversionInputs, problems: &mut ConversionErrors) -> Security {
     let mut security = Security {
         privileged: service.privileged,
         cap_add: service.cap_add.clone(),
@@ -18,7 +18,13 @@ pub(super) fn security(service: &Service, inputs: &Inputs, problems: &mut Proble
     security
 }
 
-fn apply(security: &mut Security, service: &Service, option: &str, inputs: &Inputs, problems: &mut Problems) {
+fn apply(
+    security: &mut Security,
+    service: &Service,
+    option: &str,
+    inputs: &ConversionInputs,
+    problems: &mut ConversionErrors,
+) {
     let (key, value) = match option.split_once(['=', ':']) {
         Some((key, value)) => (key, Some(value)),
         None => (option, None),
@@ -45,7 +51,7 @@ fn apply(security: &mut Security, service: &Service, option: &str, inputs: &Inpu
     }
 }
 
-pub(super) fn namespaces(project: &Project, service: &Service, problems: &mut Problems) -> Namespaces {
+pub(super) fn namespaces(project: &Project, service: &Service, problems: &mut ConversionErrors) -> Namespaces {
     let mut one = |key: &str, value: &Option<String>, words: &[&str]| {
         let Some(text) = value.as_deref().filter(|text| !text.is_empty()) else { return NamespaceMode::Default };
         if let Some(other) = text.strip_prefix("service:") {

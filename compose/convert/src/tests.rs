@@ -4,22 +4,22 @@ use hoist_proto::{
     spec::{FileContent, MountKind, NamespaceMode, NetworkMode, ServiceMode},
 };
 
-use super::{Desired, Inputs, convert};
+use super::{ConversionInputs, DesiredProject, convert};
 
 /// Loads a compose file's text and converts it to records.
-fn desired(yaml: &str, inputs: &Inputs) -> Result<Desired, Vec<String>> {
+fn desired(yaml: &str, inputs: &ConversionInputs) -> Result<DesiredProject, Vec<String>> {
     let mut options = LoadOptions::new("/work");
     options.project_name = Some("demo".into());
     let loaded = hoist_compose::load_str(yaml, &options).unwrap_or_else(|error| panic!("{error}"));
     convert(&loaded.project, &[], inputs)
 }
 
-fn good(yaml: &str) -> Desired {
-    desired(yaml, &Inputs::default()).unwrap_or_else(|problems| panic!("{}", problems.join("\n")))
+fn good(yaml: &str) -> DesiredProject {
+    desired(yaml, &ConversionInputs::default()).unwrap_or_else(|problems| panic!("{}", problems.join("\n")))
 }
 
 #[test]
-fn everything_that_is_not_supported_is_named_at_once() {
+fn all_unsupported_keys_are_reported_at_once() {
     let problems = desired(
         "
 services:
@@ -35,7 +35,7 @@ services:
     secrets: [s]
 secrets: {s: {file: ./missing}}
 ",
-        &Inputs::default(),
+        &ConversionInputs::default(),
     )
     .unwrap_err();
     insta::assert_snapshot!(problems.join("\n"), @r#"
@@ -50,7 +50,7 @@ secrets: {s: {file: ./missing}}
 }
 
 #[test]
-fn devices_are_requests() {
+fn devices_are_converted_to_device_requests() {
     let desired = good(
         "
 services:
@@ -81,14 +81,14 @@ services:
 }
 
 #[test]
-fn a_built_image_that_is_here_is_used() {
-    let inputs = Inputs { built: vec!["demo-a".into()], ..Inputs::default() };
+fn locally_built_image_is_used() {
+    let inputs = ConversionInputs { built: vec!["demo-a".into()], ..ConversionInputs::default() };
     let desired = desired("services: {a: {build: .}}", &inputs).unwrap();
     assert_eq!(desired.services[0].spec.task.container.image, "demo-a");
 }
 
 #[test]
-fn a_service_becomes_a_container() {
+fn service_is_converted_to_container_spec() {
     let desired = good(
         "
 services:
@@ -149,7 +149,7 @@ volumes: {data: {driver_opts: {type: tmpfs}}}
 }
 
 #[test]
-fn secrets_and_configs_are_files() {
+fn secrets_and_configs_become_file_mounts() {
     let desired = good(
         "
 services:
@@ -171,11 +171,11 @@ configs: {site: {content: hello}}
 }
 
 #[test]
-fn a_project_that_came_as_json_is_on_its_networks() {
+fn project_deserialized_from_json_keeps_its_networks() {
     let json = r#"{"name":"hello","services":{"store":{"image":"x","networks":{"default":null}}},
         "networks":{"default":{"name":"hello_default"}}}"#;
     let project: hoist_compose::model::Project = serde_json::from_str(json).unwrap();
-    let desired = super::convert(&project, &[], &Inputs::default()).unwrap();
+    let desired = super::convert(&project, &[], &ConversionInputs::default()).unwrap();
     assert_eq!(desired.services[0].networks, ["default"]);
     assert_eq!(desired.networks[0].spec.name, "hello_default");
 }

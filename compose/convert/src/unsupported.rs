@@ -2,9 +2,9 @@
 
 use hoist_compose::model::{MountKind, Project, Service};
 
-use super::{Inputs, Problems};
+use super::{ConversionErrors, ConversionInputs};
 
-pub(super) fn check(project: &Project, inputs: &Inputs, problems: &mut Problems) {
+pub(super) fn check(project: &Project, inputs: &ConversionInputs, problems: &mut ConversionErrors) {
     for service in project.services.values() {
         for (key, used) in keys(service) {
             if used {

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use super::node::{Entries, Mark, Node};
-use super::report::Report;
+use super::node::{Node, NodeEntries, SourceMark};
+use super::report::LoadReport;
 use crate::diagnostic::nearest;
-use crate::model::{ByteSize, Dependents, Project};
+use crate::model::{ByteSize, DependencySelection, Project};
 
-pub(super) fn check(tree: &Node, report: &mut Report) {
-    let empty = Entries::new();
+pub(super) fn check(tree: &Node, report: &mut LoadReport) {
+    let empty = NodeEntries::new();
     let section = |name: &str| tree.get(name).and_then(Node::as_map).unwrap_or(&empty);
-    let all = Sections {
+    let all = ProjectSections {
         services: section("services"),
         networks: section("networks"),
         volumes: section("volumes"),
@@ -22,8 +22,8 @@ pub(super) fn check(tree: &Node, report: &mut Report) {
         report.warn(None, "the project has no services");
     }
     for (name, service) in all.services {
-        report.about(Some(name));
-        let mut checker = Checker { name, node: service, all: &all, report };
+        report.set_service(Some(name));
+        let mut checker = ServiceChecker { name, node: service, all: &all, report };
         checker.source();
         checker.references();
         checker.network_mode();
@@ -33,7 +33,7 @@ pub(super) fn check(tree: &Node, report: &mut Report) {
         checker.labels();
         checker.build_and_watch();
     }
-    report.about(None);
+    report.set_service(None);
     for (kind, resources) in
         [("network", all.networks), ("volume", all.volumes), ("secret", all.secrets), ("config", all.configs)]
     {
@@ -70,7 +70,7 @@ pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> 
             texts(service.get("links")).iter().chain(&texts(service.get("volumes_from"))).map(|text| first(text)),
         );
         let contexts = service.at(["build", "additional_contexts"]).and_then(Node::as_map).into_iter().flatten();
-        let modes = NAMESPACES.iter().filter_map(|key| service.get(key));
+        let modes = NAMESPACE_KEYS.iter().filter_map(|key| service.get(key));
         let others = contexts.map(|(_, place)| place).chain(modes).filter_map(Node::as_str);
         queue.extend(others.filter_map(|text| text.strip_prefix("service:")).map(str::to_owned));
     }
@@ -87,17 +87,17 @@ pub(super) fn reduce(tree: &mut Node, service: &str) {
 }
 
 /// Checks that the dependencies have no cycle and are enabled; if names are given, only for those services.
-pub(super) fn check_order(project: &Project, names: &[String], tree: &Node, report: &mut Report) {
+pub(super) fn check_order(project: &Project, names: &[String], tree: &Node, report: &mut LoadReport) {
     let mark = |service: &str, dependency: &str| {
         let at = |path: [&str; 4]| tree.at(path).map(|node| node.key);
         at(["services", service, "depends_on", dependency])
             .or_else(|| tree.at(["services", service]).map(|node| node.key))
     };
-    let mut fail = |at: Option<Mark>, message: String| match at {
+    let mut fail = |at: Option<SourceMark>, message: String| match at {
         Some(mark) => report.error(mark, message),
         None => report.plain_error(message),
     };
-    let chosen = project.clone().with_services(names, Dependents::WithDependencies);
+    let chosen = project.clone().with_services(names, DependencySelection::WithDependencies);
     if let Err(cycle) = chosen.as_ref().unwrap_or(project).dependency_order() {
         let at = cycle.path.first().zip(cycle.path.get(1)).and_then(|(from, to)| mark(from, to));
         fail(at, cycle.to_string());
@@ -112,42 +112,42 @@ pub(super) fn check_order(project: &Project, names: &[String], tree: &Node, repo
 }
 
 /// A memory limit below this many bytes most likely lacks its unit.
-const FEW_BYTES: i64 = 1 << 16;
+const MIN_PLAUSIBLE_MEMORY_BYTES: i64 = 1 << 16;
 
 /// Keys whose value may name another service, to share its namespace.
-const NAMESPACES: [&str; 5] = ["network_mode", "ipc", "pid", "uts", "cgroup"];
+const NAMESPACE_KEYS: [&str; 5] = ["network_mode", "ipc", "pid", "uts", "cgroup"];
 
-struct Sections<'a> {
-    services: &'a Entries,
-    networks: &'a Entries,
-    volumes: &'a Entries,
-    secrets: &'a Entries,
-    configs: &'a Entries,
-    models: &'a Entries,
+struct ProjectSections<'a> {
+    services: &'a NodeEntries,
+    networks: &'a NodeEntries,
+    volumes: &'a NodeEntries,
+    secrets: &'a NodeEntries,
+    configs: &'a NodeEntries,
+    models: &'a NodeEntries,
 }
 
-struct Checker<'a> {
+struct ServiceChecker<'a> {
     name: &'a str,
     node: &'a Node,
-    all: &'a Sections<'a>,
-    report: &'a mut Report,
+    all: &'a ProjectSections<'a>,
+    report: &'a mut LoadReport,
 }
 
-impl Checker<'_> {
-    fn error(&mut self, mark: Mark, message: impl std::fmt::Display) {
+impl ServiceChecker<'_> {
+    fn error(&mut self, mark: SourceMark, message: impl std::fmt::Display) {
         self.report.error(mark, format!("service \"{}\": {message}", self.name));
     }
 
     /// Reports an error that would only occur when the service is started.
-    fn late_error(&mut self, mark: Mark, message: impl std::fmt::Display) {
+    fn late_error(&mut self, mark: SourceMark, message: impl std::fmt::Display) {
         self.report.late_error(mark, format!("service \"{}\": {message}", self.name));
     }
 
-    fn warn(&mut self, mark: Mark, message: impl std::fmt::Display) {
+    fn warn(&mut self, mark: SourceMark, message: impl std::fmt::Display) {
         self.report.warn(Some(mark), format!("service \"{}\": {message}", self.name));
     }
 
-    fn defined(&mut self, kind: &str, name: &str, among: &Entries, mark: Mark) {
+    fn defined(&mut self, kind: &str, name: &str, among: &NodeEntries, mark: SourceMark) {
         if !among.contains_key(name) {
             let hint = match nearest(name, among.keys().map(String::as_str)) {
                 Some(near) => format!(", did you mean \"{near}\"?"),
@@ -201,7 +201,7 @@ impl Checker<'_> {
             let target = link.as_str().unwrap_or_default().split(':').next().unwrap_or_default();
             self.defined("service", target, all.services, link.mark);
         }
-        for key in NAMESPACES {
+        for key in NAMESPACE_KEYS {
             if let Some(mode) = node.get(key)
                 && let Some(target) = mode.as_str().and_then(|mode| mode.strip_prefix("service:"))
             {
@@ -221,7 +221,7 @@ impl Checker<'_> {
         }
     }
 
-    fn sources_of(&mut self, mounts: Option<&Node>, kind: &str, among: &Entries) {
+    fn sources_of(&mut self, mounts: Option<&Node>, kind: &str, among: &NodeEntries) {
         for mount in mounts.and_then(Node::as_seq).unwrap_or_default() {
             match mount.get("source") {
                 Some(source) => self.defined(kind, source.as_str().unwrap_or_default(), among, source.mark),
@@ -344,7 +344,8 @@ impl Checker<'_> {
             ["mem_limit", "mem_reservation", "deploy.resources.limits.memory", "deploy.resources.reservations.memory"];
         for key in limits {
             let Some(node) = self.node.at(key.split('.')) else { continue };
-            if let Some(ByteSize(few @ 1..FEW_BYTES)) = node.text().and_then(|text| text.parse().ok()) {
+            if let Some(ByteSize(few @ 1..MIN_PLAUSIBLE_MEMORY_BYTES)) = node.text().and_then(|text| text.parse().ok())
+            {
                 self.late_error(node.mark, format_args!("{key}: {few} means {few} bytes; did you mean {few}m?"));
             }
         }
@@ -435,7 +436,7 @@ fn contains(subnet: &str, ip: IpAddr) -> bool {
 }
 
 /// Rejects settings of an external resource: it is defined elsewhere, and only its name is used here.
-fn external(kind: &str, name: &str, resource: &Node, report: &mut Report) {
+fn external(kind: &str, name: &str, resource: &Node, report: &mut LoadReport) {
     if resource.get("external").and_then(Node::text).is_none_or(|text| text != "true") {
         return;
     }
@@ -447,7 +448,7 @@ fn external(kind: &str, name: &str, resource: &Node, report: &mut Report) {
 }
 
 /// Checks that exactly one of the keys provides the content.
-fn sources(kind: &str, name: &str, resource: &Node, keys: &[&str], report: &mut Report) {
+fn sources(kind: &str, name: &str, resource: &Node, keys: &[&str], report: &mut LoadReport) {
     if resource.get("external").and_then(Node::text).is_some_and(|text| text == "true") {
         return;
     }

@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 use indexmap::IndexMap;
 
 use super::dotenv;
-use super::files::{Disk, Files};
-use super::node::Mark;
+use super::files::{DiskFiles, FileAccess};
+use super::node::SourceMark;
 use super::options::{ConfigFile, LoadOptions};
 use super::paths::clean;
-use super::report::Report;
+use super::report::LoadReport;
 use crate::diagnostic::LoadError;
 use crate::model::{Project, UsedVariables};
 
 /// The names of compose files, the preferred one first.
-const NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
+const COMPOSE_FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 /// The names of override files, which are merged over the file that was found.
-const OVERRIDES: [&str; 4] =
+const OVERRIDE_FILE_NAMES: [&str; 4] =
     ["compose.override.yaml", "compose.override.yml", "docker-compose.override.yaml", "docker-compose.override.yml"];
 
 /// The files and settings that are known before any compose file is read.
-pub(super) struct Found {
+pub(super) struct DiscoveredProject {
     pub files: Vec<ConfigFile>,
     /// The project's directory, absolute.
     pub working_dir: PathBuf,
@@ -34,20 +34,24 @@ pub(super) struct Found {
 /// Returns the compose file of a directory, or of the nearest one above it, and its override file if there is one.
 /// Empty if there is no compose file.
 pub fn find_files(start: &Path) -> Vec<PathBuf> {
-    find(start, &Disk)
+    find(start, &DiskFiles)
 }
 
-fn find(start: &Path, files: &dyn Files) -> Vec<PathBuf> {
+fn find(start: &Path, files: &dyn FileAccess) -> Vec<PathBuf> {
     for directory in start.ancestors() {
         let first = |names: &[&str]| names.iter().map(|name| directory.join(name)).find(|path| files.is_file(path));
-        if let Some(found) = first(&NAMES) {
-            return std::iter::once(found).chain(first(&OVERRIDES)).collect();
+        if let Some(found) = first(&COMPOSE_FILE_NAMES) {
+            return std::iter::once(found).chain(first(&OVERRIDE_FILE_NAMES)).collect();
         }
     }
     Vec::new()
 }
 
-pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Report) -> Result<Found, LoadError> {
+pub(super) fn discover(
+    options: &LoadOptions,
+    files: &dyn FileAccess,
+    report: &mut LoadReport,
+) -> Result<DiscoveredProject, LoadError> {
     let absolute = |path: &Path| clean(&options.current_directory.join(path));
     let project_directory = options.project_directory.as_deref().map(absolute);
     // Variables may name the compose files, so the `.env` file of this directory is read first.
@@ -84,7 +88,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
     if found.is_empty() {
         report.plain_error(format!(
             "no compose file found: expected one of {} in {} or above it; specify one with -f",
-            NAMES.join(", "),
+            COMPOSE_FILE_NAMES.join(", "),
             first.display()
         ));
         return Err(report.fail());
@@ -102,7 +106,7 @@ pub(super) fn discover(options: &LoadOptions, files: &dyn Files, report: &mut Re
         let named = environment.get("COMPOSE_PROFILES").map_or("", |p| p.as_str());
         profiles = named.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect();
     }
-    Ok(Found { files: found, working_dir, environment, profiles })
+    Ok(DiscoveredProject { files: found, working_dir, environment, profiles })
 }
 
 /// Returns whether the text refers to a file that is not on this machine: in a Git repository or an OCI artifact.
@@ -110,7 +114,7 @@ pub(super) fn is_remote(text: &str) -> bool {
     text.contains("://") || text.starts_with("git@")
 }
 
-/// Returns the error for such a file.
+/// Returns the error message for a remote compose file.
 pub(super) fn remote(text: &str) -> String {
     format!("remote compose files are not supported yet: {text}; download it and use the local file")
 }
@@ -133,14 +137,14 @@ fn env_files(options: &LoadOptions) -> Vec<PathBuf> {
 /// Finds out where the variables with these names got their values.
 pub(super) fn used_variables(
     options: &LoadOptions,
-    files: &dyn Files,
+    files: &dyn FileAccess,
     project: &Project,
     mut names: BTreeSet<String>,
 ) -> UsedVariables {
     // It is set from the project's name.
     names.remove("COMPOSE_PROJECT_NAME");
     let without_shell = LoadOptions { env: BTreeMap::new(), env_files: env_files(options), ..options.clone() };
-    let mut ignored = Report::new(options.current_directory.clone());
+    let mut ignored = LoadReport::new(options.current_directory.clone());
     let from_files = surroundings(&without_shell, &project.working_dir, files, &mut ignored);
     let from_shell =
         names.iter().filter(|name| project.environment.get(*name) != from_files.get(*name)).cloned().collect();
@@ -152,8 +156,8 @@ pub(super) fn used_variables(
 fn surroundings(
     options: &LoadOptions,
     directory: &Path,
-    files: &dyn Files,
-    report: &mut Report,
+    files: &dyn FileAccess,
+    report: &mut LoadReport,
 ) -> IndexMap<String, String> {
     let mut environment: IndexMap<String, String> = options.env.iter().map(|(k, v)| (k.clone(), v.clone())).collect();
     let disabled = options.env.get("COMPOSE_DISABLE_ENV_FILE").is_some_and(|v| matches!(v.as_str(), "1" | "true"));
@@ -175,9 +179,9 @@ fn surroundings(
 /// Adds the variables from a file. Later files override earlier ones.
 pub(super) fn read_env(
     path: &Path,
-    files: &dyn Files,
+    files: &dyn FileAccess,
     environment: &mut IndexMap<String, String>,
-    report: &mut Report,
+    report: &mut LoadReport,
 ) {
     let text = match files.read(path) {
         Ok(text) => text,
@@ -188,7 +192,7 @@ pub(super) fn read_env(
         Ok(entries) => environment.extend(entries.into_iter().filter_map(|(name, value)| Some((name, value?)))),
         Err(error) => {
             let file = report.file(path.to_owned());
-            report.error(Mark { file, line: error.line, column: error.column }, error.message);
+            report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
         }
     }
 }

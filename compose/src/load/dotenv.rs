@@ -3,7 +3,7 @@
 
 use indexmap::IndexMap;
 
-use super::template::{self, Variables};
+use super::template::{self, VariableSource};
 
 /// An error in a file, with its line and column (from 1).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ pub type EnvEntries = IndexMap<String, Option<String>>;
 /// Parses a file. Values may use variables from the file's earlier lines and from `lookup`, which takes precedence.
 pub fn parse(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<EnvEntries, EnvFileError> {
     let mut entries = EnvEntries::new();
-    let mut reader = Reader { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 };
+    let mut reader = EnvFileReader { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 };
     while reader.next_statement() {
         let start = reader.at;
         let Some((name, assigned)) = reader.name().map_err(|message| reader.error(start, message))? else {
@@ -34,7 +34,7 @@ pub fn parse(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<EnvE
         let start = reader.at;
         let (value, expands) = reader.value().map_err(|message| reader.error(start, message))?;
         let value = if expands {
-            let mut scope = Scope { entries: &entries, lookup };
+            let mut scope = EnvFileScope { entries: &entries, lookup };
             template::expand(&value, &mut scope).map_err(|error| reader.error(start, error.to_string()))?
         } else {
             value
@@ -65,23 +65,23 @@ pub fn parse_raw(text: &str) -> Result<EnvEntries, EnvFileError> {
     Ok(entries)
 }
 
-struct Scope<'a> {
+struct EnvFileScope<'a> {
     entries: &'a EnvEntries,
     lookup: &'a dyn Fn(&str) -> Option<String>,
 }
 
-impl Variables for Scope<'_> {
+impl VariableSource for EnvFileScope<'_> {
     fn get(&self, name: &str) -> Option<String> {
         (self.lookup)(name).or_else(|| self.entries.get(name).cloned().flatten())
     }
 }
 
-struct Reader<'a> {
+struct EnvFileReader<'a> {
     text: &'a str,
     at: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> EnvFileReader<'a> {
     fn rest(&self) -> &'a str {
         &self.text[self.at..]
     }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn values() {
+    fn env_file_values_are_parsed() {
         for (text, value) in [
             ("VAR=VAL", "VAL"),
             ("VAR=\"VAL\"", "VAL"),
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_places() {
+    fn env_file_errors_report_line_and_column() {
         let error = parse("A=1\n  B!=2", &|_| None).unwrap_err();
         assert_eq!((error.line, error.column), (2, 3));
         let error = parse("A=1\nB=\"x", &|_| None).unwrap_err();

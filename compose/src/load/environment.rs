@@ -7,27 +7,27 @@ use std::path::Path as FsPath;
 use indexmap::IndexMap;
 
 use super::dotenv::{self, EnvEntries};
-use super::files::Files;
-use super::node::{Entries, Mark, Node, Value};
-use super::report::Report;
+use super::files::FileAccess;
+use super::node::{Node, NodeEntries, SourceMark, Value};
+use super::report::LoadReport;
 
 /// Returns the names of the variables that it looked up.
 pub(super) fn resolve(
     tree: &mut Node,
     environment: &IndexMap<String, String>,
     directory: &FsPath,
-    files: &dyn Files,
-    report: &mut Report,
+    files: &dyn FileAccess,
+    report: &mut LoadReport,
 ) -> BTreeSet<String> {
     let used = RefCell::default();
-    let environment = Environment { variables: environment, used: &used };
-    let mut resolver = Resolver { environment, directory, files, report };
+    let environment = TrackedEnvironment { variables: environment, used: &used };
+    let mut resolver = EnvironmentResolver { environment, directory, files, report };
     let Some(services) = tree.as_map_mut().and_then(|map| map.get_mut("services")).and_then(Node::as_map_mut) else {
         return BTreeSet::new();
     };
     for (name, service) in services.iter_mut() {
         let Some(service) = service.as_map_mut() else { continue };
-        resolver.report.about(Some(name.as_str()));
+        resolver.report.set_service(Some(name.as_str()));
         resolver.environment_of(name, service);
         resolver.labels_of(name, service);
         if let Some(build) = service.get_mut("build").and_then(Node::as_map_mut)
@@ -45,7 +45,7 @@ pub(super) fn resolve(
             }
         }
     }
-    resolver.report.about(None);
+    resolver.report.set_service(None);
     for section in ["secrets", "configs"] {
         if let Some(resources) = tree.as_map_mut().and_then(|map| map.get_mut(section)).and_then(Node::as_map_mut) {
             for (name, resource) in resources.iter_mut() {
@@ -56,28 +56,28 @@ pub(super) fn resolve(
     used.into_inner()
 }
 
-/// The project's variables, and the names of those that were asked for.
+/// The project's variables, and the names of those that were looked up.
 #[derive(Clone, Copy)]
-struct Environment<'a> {
+struct TrackedEnvironment<'a> {
     variables: &'a IndexMap<String, String>,
     used: &'a RefCell<BTreeSet<String>>,
 }
 
-impl<'a> Environment<'a> {
+impl<'a> TrackedEnvironment<'a> {
     fn get(self, name: &str) -> Option<&'a String> {
         self.used.borrow_mut().insert(name.to_owned());
         self.variables.get(name)
     }
 }
 
-struct Resolver<'a> {
-    environment: Environment<'a>,
+struct EnvironmentResolver<'a> {
+    environment: TrackedEnvironment<'a>,
     directory: &'a FsPath,
-    files: &'a dyn Files,
-    report: &'a mut Report,
+    files: &'a dyn FileAccess,
+    report: &'a mut LoadReport,
 }
 
-impl Resolver<'_> {
+impl EnvironmentResolver<'_> {
     /// Fills in missing values from the project's environment. A variable that has no value there either is removed if
     /// `remove` is set; otherwise it stays without a value, which means that the container must not have it.
     fn surroundings(&self, variables: &mut Node, remove: bool) {
@@ -92,9 +92,9 @@ impl Resolver<'_> {
         }
     }
 
-    fn environment_of(&mut self, name: &str, service: &mut Entries) {
+    fn environment_of(&mut self, name: &str, service: &mut NodeEntries) {
         let files = service.shift_remove("env_file");
-        let mut variables = Entries::new();
+        let mut variables = NodeEntries::new();
         for entry in files.as_ref().and_then(Node::as_seq).unwrap_or_default() {
             for (key, value) in self.env_file(name, entry, &variables) {
                 let value = match value.or_else(|| self.environment.get(&key).cloned()) {
@@ -107,8 +107,9 @@ impl Resolver<'_> {
         if variables.is_empty() && !service.contains_key("environment") {
             return;
         }
-        let at = files.as_ref().map_or(Mark::default(), |node| node.mark);
-        let mut own = service.shift_remove("environment").unwrap_or_else(|| Node::new(Value::Map(Entries::new()), at));
+        let at = files.as_ref().map_or(SourceMark::default(), |node| node.mark);
+        let mut own =
+            service.shift_remove("environment").unwrap_or_else(|| Node::new(Value::Map(NodeEntries::new()), at));
         // A variable that `environment` names takes precedence even if it ends up unset.
         if let Some(own) = own.as_map() {
             variables.extend(own.clone());
@@ -118,7 +119,7 @@ impl Resolver<'_> {
         service.insert("environment".to_owned(), own);
     }
 
-    fn env_file(&mut self, service: &str, entry: &Node, before: &Entries) -> EnvEntries {
+    fn env_file(&mut self, service: &str, entry: &Node, before: &NodeEntries) -> EnvEntries {
         let Some(path) = entry.get("path").and_then(Node::as_str) else { return EnvEntries::new() };
         let mark = entry.get("path").map_or(entry.mark, |node| node.mark);
         let path = self.directory.join(path);
@@ -149,14 +150,14 @@ impl Resolver<'_> {
         };
         parsed.unwrap_or_else(|error| {
             let file = self.report.file(path);
-            self.report.error(Mark { file, line: error.line, column: error.column }, error.message);
+            self.report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
             EnvEntries::new()
         })
     }
 
-    fn labels_of(&mut self, name: &str, service: &mut Entries) {
+    fn labels_of(&mut self, name: &str, service: &mut NodeEntries) {
         let Some(files) = service.shift_remove("label_file") else { return };
-        let mut labels = Entries::new();
+        let mut labels = NodeEntries::new();
         for entry in files.as_seq().unwrap_or_default() {
             let Some(path) = entry.as_str() else { continue };
             let path = self.directory.join(path);
@@ -177,7 +178,7 @@ impl Resolver<'_> {
                 ),
                 Err(error) => {
                     let file = self.report.file(path);
-                    self.report.error(Mark { file, line: error.line, column: error.column }, error.message);
+                    self.report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
                 }
             }
         }

@@ -2,7 +2,7 @@ use std::io;
 use std::path::Path;
 
 /// The loader's access to files. It is a trait, so that untrusted text can be loaded without access to any file.
-pub trait Files {
+pub trait FileAccess {
     /// Returns the text of a file.
     ///
     /// # Errors
@@ -15,9 +15,9 @@ pub trait Files {
 
 /// The real file system.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Disk;
+pub struct DiskFiles;
 
-impl Files for Disk {
+impl FileAccess for DiskFiles {
     fn read(&self, path: &Path) -> io::Result<String> {
         hoist_toolbox::text_file::read_at(path)
     }
@@ -31,7 +31,7 @@ impl Files for Disk {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoFiles;
 
-impl Files for NoFiles {
+impl FileAccess for NoFiles {
     fn read(&self, path: &Path) -> io::Result<String> {
         Err(io::Error::new(io::ErrorKind::NotFound, format!("{}: reading files is not allowed here", path.display())))
     }

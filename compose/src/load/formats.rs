@@ -1,19 +1,19 @@
-//! Parses scalars that have a special format. This happens once, where the place of the value is known, and later
-//! stages find each in a single form.
+//! Parses scalars that have a special format. This happens once, while the value's location is known, so that later
+//! stages see a single form of each.
 
 use std::sync::LazyLock;
 
 use super::node::{Node, Value};
-use super::pattern::{Path, Table};
-use super::report::Report;
+use super::pattern::{KeyPath, PatternTable};
+use super::report::LoadReport;
 use super::short;
 use crate::diagnostic::nearest;
 use crate::model::{ByteSize, Duration, FileMode, PullPolicy};
 
-type Read = fn(&str, &Value) -> Result<Value, String>;
+type ScalarParser = fn(&str, &Value) -> Result<Value, String>;
 
-static FORMATS: LazyLock<Table<Read>> = LazyLock::new(|| {
-    Table::new(&[
+static SCALAR_FORMATS: LazyLock<PatternTable<ScalarParser>> = LazyLock::new(|| {
+    PatternTable::new(&[
         ("services.*.attach", boolean),
         ("services.*.blkio_config.weight", weight),
         ("services.*.blkio_config.*.*.weight", weight),
@@ -136,11 +136,11 @@ static FORMATS: LazyLock<Table<Read>> = LazyLock::new(|| {
 });
 
 /// Parses every scalar in the table, and reports those that are invalid.
-pub(super) fn read(node: &mut Node, report: &mut Report) {
-    walk(node, &mut Path::default(), report);
+pub(super) fn read(node: &mut Node, report: &mut LoadReport) {
+    walk(node, &mut KeyPath::default(), report);
 }
 
-fn walk(node: &mut Node, path: &mut Path, report: &mut Report) {
+fn walk(node: &mut Node, path: &mut KeyPath, report: &mut LoadReport) {
     match &mut node.value {
         Value::Map(map) => {
             for (key, value) in map.iter_mut() {
@@ -162,7 +162,7 @@ fn walk(node: &mut Node, path: &mut Path, report: &mut Report) {
         Value::Null => {}
         _ if node.waiting => {}
         value => {
-            let Some(read) = FORMATS.get(path) else { return };
+            let Some(read) = SCALAR_FORMATS.get(path) else { return };
             let text = Node::new(value.clone(), node.mark).text().unwrap_or_default();
             match read(&text, value) {
                 Ok(read) => *value = read,

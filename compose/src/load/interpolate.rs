@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use indexmap::IndexMap;
 
 use super::node::{Node, Value};
-use super::pattern::Path;
-use super::report::Report;
-use super::template::{self, Variable, Variables};
+use super::pattern::KeyPath;
+use super::report::LoadReport;
+use super::template::{self, VariableReference, VariableSource};
 
-/// The variables that files mention, by name, each as in its first occurrence.
-pub(super) type Mentioned = BTreeMap<String, Variable>;
+/// The variables that the files reference, by name, each as in its first occurrence.
+pub(super) type ReferencedVariables = BTreeMap<String, VariableReference>;
 
 /// The maximum total size in bytes of all texts with variables, after expansion, in all files.
-const MAX_EXPANDED: usize = 64 << 20;
+const MAX_EXPANDED_BYTES: usize = 64 << 20;
 
-struct Scope<'a> {
+struct InterpolationScope<'a> {
     environment: &'a IndexMap<String, String>,
-    mentioned: &'a mut Mentioned,
+    mentioned: &'a mut ReferencedVariables,
     unset: Vec<String>,
 }
 
-impl Variables for Scope<'_> {
+impl VariableSource for InterpolationScope<'_> {
     fn get(&self, name: &str) -> Option<String> {
         self.environment.get(name).cloned()
     }
@@ -31,7 +31,7 @@ impl Variables for Scope<'_> {
         self.unset.push(name.to_owned());
     }
 
-    fn mentioned(&mut self, variable: Variable) {
+    fn mentioned(&mut self, variable: VariableReference) {
         self.mentioned.entry(variable.name.clone()).or_insert(variable);
     }
 }
@@ -40,24 +40,30 @@ impl Variables for Scope<'_> {
 pub(super) fn interpolate(
     node: &mut Node,
     environment: &IndexMap<String, String>,
-    mentioned: &mut Mentioned,
+    mentioned: &mut ReferencedVariables,
     total: &mut usize,
-    report: &mut Report,
+    report: &mut LoadReport,
 ) {
-    let mut scope = Scope { environment, mentioned, unset: Vec::new() };
-    walk(node, &mut Path::default(), &mut scope, total, report);
+    let mut scope = InterpolationScope { environment, mentioned, unset: Vec::new() };
+    walk(node, &mut KeyPath::default(), &mut scope, total, report);
 }
 
-fn walk(node: &mut Node, path: &mut Path, scope: &mut Scope<'_>, total: &mut usize, report: &mut Report) {
+fn walk(
+    node: &mut Node,
+    path: &mut KeyPath,
+    scope: &mut InterpolationScope<'_>,
+    total: &mut usize,
+    report: &mut LoadReport,
+) {
     match &mut node.value {
         // The error was already reported when the limit was exceeded.
-        Value::String(text) if text.contains('$') && *total > MAX_EXPANDED => text.clear(),
+        Value::String(text) if text.contains('$') && *total > MAX_EXPANDED_BYTES => text.clear(),
         Value::String(text) if text.contains('$') => {
             match template::expand(text, scope) {
                 Ok(expanded) => {
                     *total += expanded.len();
-                    if *total > MAX_EXPANDED {
-                        let most = MAX_EXPANDED >> 20;
+                    if *total > MAX_EXPANDED_BYTES {
+                        let most = MAX_EXPANDED_BYTES >> 20;
                         let message = format!("the variables of all texts expand to more than {most} MiB together");
                         report.error_at(node.mark, path, message);
                     }
@@ -89,13 +95,13 @@ fn walk(node: &mut Node, path: &mut Path, scope: &mut Scope<'_>, total: &mut usi
 }
 
 /// Records the variables in a tree, and marks the texts that contain them.
-pub(super) fn mentions(node: &mut Node, mentioned: &mut Mentioned) {
+pub(super) fn collect_variables(node: &mut Node, mentioned: &mut ReferencedVariables) {
     let environment = IndexMap::new();
-    let mut scope = Scope { environment: &environment, mentioned, unset: Vec::new() };
+    let mut scope = InterpolationScope { environment: &environment, mentioned, unset: Vec::new() };
     look(node, &mut scope);
 }
 
-fn look(node: &mut Node, scope: &mut Scope<'_>) {
+fn look(node: &mut Node, scope: &mut InterpolationScope<'_>) {
     match &mut node.value {
         // Missing or malformed variables do not matter here.
         Value::String(text) if text.contains('$') => {

@@ -3,13 +3,13 @@
 
 use std::sync::LazyLock;
 
-use super::node::{Directive, Entries, Node, Value};
-use super::pattern::{Path, Table};
-use super::report::Report;
+use super::node::{MergeDirective, Node, NodeEntries, Value};
+use super::pattern::{KeyPath, PatternTable};
+use super::report::LoadReport;
 
-/// The rule for a place at which both trees have a value.
+/// The rule for a path at which both trees have a value.
 #[derive(Debug, Clone, Copy)]
-enum Rule {
+enum MergeRule {
     /// The later value replaces the earlier one.
     Replace,
     /// For lists: a later entry replaces an earlier one with the same identity.
@@ -20,63 +20,63 @@ enum Rule {
     JoinValues,
 }
 
-static RULES: LazyLock<Table<Rule>> = LazyLock::new(|| {
-    Table::new(&[
-        ("services.*.command", Rule::Replace),
-        ("services.*.entrypoint", Rule::Replace),
-        ("services.*.healthcheck.test", Rule::Replace),
-        ("services.*.pre_start.*.command", Rule::Replace),
-        ("services.*.ulimits.*", Rule::Replace),
-        ("services.*.build.ulimits.*", Rule::Replace),
-        ("services.*.logging", Rule::SameDriver),
-        ("services.*.ports", Rule::Unique(port_identity)),
-        ("services.*.volumes", Rule::Unique(target_identity)),
-        ("services.*.devices", Rule::Unique(target_identity)),
-        ("services.*.secrets", Rule::Unique(secret_identity)),
-        ("services.*.configs", Rule::Unique(config_identity)),
-        ("services.*.build.secrets", Rule::Unique(target_identity)),
-        ("services.*.blkio_config.*", Rule::Unique(path_identity)),
-        ("services.*.extra_hosts", Rule::JoinValues),
-        ("services.*.build.extra_hosts", Rule::JoinValues),
-        ("services.*.cap_add", Rule::Unique(content_identity)),
-        ("services.*.cap_drop", Rule::Unique(content_identity)),
-        ("services.*.deploy.placement.constraints", Rule::Unique(content_identity)),
-        ("services.*.deploy.placement.preferences", Rule::Unique(content_identity)),
-        ("services.*.device_cgroup_rules", Rule::Unique(content_identity)),
-        ("services.*.dns_opt", Rule::Unique(content_identity)),
-        ("services.*.expose", Rule::Unique(content_identity)),
-        ("services.*.external_links", Rule::Unique(content_identity)),
-        ("services.*.group_add", Rule::Unique(content_identity)),
-        ("services.*.links", Rule::Unique(content_identity)),
-        ("services.*.profiles", Rule::Unique(content_identity)),
-        ("services.*.security_opt", Rule::Unique(content_identity)),
-        ("services.*.volumes_from", Rule::Unique(content_identity)),
-        ("services.*.networks.*.aliases", Rule::Unique(content_identity)),
-        ("services.*.build.tags", Rule::Unique(content_identity)),
-        ("services.*.build.platforms", Rule::Unique(content_identity)),
-        ("networks.*.ipam.config", Rule::Unique(subnet_identity)),
+static MERGE_RULES: LazyLock<PatternTable<MergeRule>> = LazyLock::new(|| {
+    PatternTable::new(&[
+        ("services.*.command", MergeRule::Replace),
+        ("services.*.entrypoint", MergeRule::Replace),
+        ("services.*.healthcheck.test", MergeRule::Replace),
+        ("services.*.pre_start.*.command", MergeRule::Replace),
+        ("services.*.ulimits.*", MergeRule::Replace),
+        ("services.*.build.ulimits.*", MergeRule::Replace),
+        ("services.*.logging", MergeRule::SameDriver),
+        ("services.*.ports", MergeRule::Unique(port_identity)),
+        ("services.*.volumes", MergeRule::Unique(target_identity)),
+        ("services.*.devices", MergeRule::Unique(target_identity)),
+        ("services.*.secrets", MergeRule::Unique(secret_identity)),
+        ("services.*.configs", MergeRule::Unique(config_identity)),
+        ("services.*.build.secrets", MergeRule::Unique(target_identity)),
+        ("services.*.blkio_config.*", MergeRule::Unique(path_identity)),
+        ("services.*.extra_hosts", MergeRule::JoinValues),
+        ("services.*.build.extra_hosts", MergeRule::JoinValues),
+        ("services.*.cap_add", MergeRule::Unique(content_identity)),
+        ("services.*.cap_drop", MergeRule::Unique(content_identity)),
+        ("services.*.deploy.placement.constraints", MergeRule::Unique(content_identity)),
+        ("services.*.deploy.placement.preferences", MergeRule::Unique(content_identity)),
+        ("services.*.device_cgroup_rules", MergeRule::Unique(content_identity)),
+        ("services.*.dns_opt", MergeRule::Unique(content_identity)),
+        ("services.*.expose", MergeRule::Unique(content_identity)),
+        ("services.*.external_links", MergeRule::Unique(content_identity)),
+        ("services.*.group_add", MergeRule::Unique(content_identity)),
+        ("services.*.links", MergeRule::Unique(content_identity)),
+        ("services.*.profiles", MergeRule::Unique(content_identity)),
+        ("services.*.security_opt", MergeRule::Unique(content_identity)),
+        ("services.*.volumes_from", MergeRule::Unique(content_identity)),
+        ("services.*.networks.*.aliases", MergeRule::Unique(content_identity)),
+        ("services.*.build.tags", MergeRule::Unique(content_identity)),
+        ("services.*.build.platforms", MergeRule::Unique(content_identity)),
+        ("networks.*.ipam.config", MergeRule::Unique(subnet_identity)),
     ])
 });
 
 /// Merges `over` over `base`. If two values cannot be merged, reports this and uses that of `over`.
-pub(super) fn merge(base: Node, over: Node, report: &mut Report) -> Node {
-    merge_at(base, over, &mut Path::default(), report)
+pub(super) fn merge(base: Node, over: Node, report: &mut LoadReport) -> Node {
+    merge_at(base, over, &mut KeyPath::default(), report)
 }
 
-/// Does the same for one service, whose path the rules need.
-pub(super) fn merge_service(name: &str, base: Node, over: Node, report: &mut Report) -> Node {
-    let mut path = Path::default();
+/// Merges one service over another. The rules need its name to build its path.
+pub(super) fn merge_service(name: &str, base: Node, over: Node, report: &mut LoadReport) -> Node {
+    let mut path = KeyPath::default();
     path.push("services");
     path.push(name);
     merge_at(base, over, &mut path, report)
 }
 
 /// Returns the items of a list; if they have an identity, only the last one with each identity.
-pub(super) fn without_duplicates(items: Vec<Node>, path: &Path) -> Vec<Node> {
-    match RULES.get(path) {
-        Some(Rule::Unique(identity)) => {
+pub(super) fn without_duplicates(items: Vec<Node>, path: &KeyPath) -> Vec<Node> {
+    match MERGE_RULES.get(path) {
+        Some(MergeRule::Unique(identity)) => {
             let (reset, items): (Vec<Node>, Vec<Node>) =
-                items.into_iter().partition(|item| item.directive == Directive::Reset);
+                items.into_iter().partition(|item| item.directive == MergeDirective::Reset);
             let mut items = unique(items.into_iter(), identity);
             items.extend(reset);
             items
@@ -87,26 +87,26 @@ pub(super) fn without_duplicates(items: Vec<Node>, path: &Path) -> Vec<Node> {
 
 /// Removes the values marked with `!reset` from a tree that is not merged over another one.
 pub(super) fn strip_resets(node: &mut Node) {
-    node.directive = Directive::None;
+    node.directive = MergeDirective::None;
     match &mut node.value {
         Value::Map(map) => {
-            map.retain(|_, value| value.directive != Directive::Reset);
+            map.retain(|_, value| value.directive != MergeDirective::Reset);
             map.values_mut().for_each(strip_resets);
         }
         Value::Seq(items) => {
-            items.retain(|item| item.directive != Directive::Reset);
+            items.retain(|item| item.directive != MergeDirective::Reset);
             items.iter_mut().for_each(strip_resets);
         }
         _ => {}
     }
 }
 
-fn merge_at(base: Node, over: Node, path: &mut Path, report: &mut Report) -> Node {
-    if over.directive == Directive::Override {
-        return Node { directive: Directive::None, ..over };
+fn merge_at(base: Node, over: Node, path: &mut KeyPath, report: &mut LoadReport) -> Node {
+    if over.directive == MergeDirective::Override {
+        return Node { directive: MergeDirective::None, ..over };
     }
-    let rule = RULES.get(path);
-    if matches!(rule, Some(Rule::Replace)) {
+    let rule = MERGE_RULES.get(path);
+    if matches!(rule, Some(MergeRule::Replace)) {
         return over;
     }
     if over.is_null() && matches!(base.value, Value::Map(_) | Value::Seq(_)) {
@@ -115,19 +115,19 @@ fn merge_at(base: Node, over: Node, path: &mut Path, report: &mut Report) -> Nod
     let (mark, key) = (over.mark, over.key);
     match (base.value, over.value) {
         (Value::Map(base), Value::Map(over)) => {
-            let other_driver = matches!(rule, Some(Rule::SameDriver))
+            let other_driver = matches!(rule, Some(MergeRule::SameDriver))
                 && matches!((base.get("driver"), over.get("driver")), (Some(a), Some(b)) if a != b);
             let merged = match (other_driver, rule) {
                 (true, _) => over,
-                (_, Some(Rule::JoinValues)) => join_values(base, over),
+                (_, Some(MergeRule::JoinValues)) => join_values(base, over),
                 _ => merge_mappings(base, over, path, report),
             };
             Node { key, ..Node::new(Value::Map(merged), mark) }
         }
         (Value::Seq(base), Value::Seq(over)) => {
             let merged = match rule {
-                Some(Rule::Unique(identity)) => unique(base.into_iter().chain(over), identity),
-                _ => base.into_iter().chain(over).filter(|item| item.directive != Directive::Reset).collect(),
+                Some(MergeRule::Unique(identity)) => unique(base.into_iter().chain(over), identity),
+                _ => base.into_iter().chain(over).filter(|item| item.directive != MergeDirective::Reset).collect(),
             };
             Node { key, ..Node::new(Value::Seq(merged), mark) }
         }
@@ -141,16 +141,21 @@ fn merge_at(base: Node, over: Node, path: &mut Path, report: &mut Report) -> Nod
             value,
             mark,
             key,
-            directive: Directive::None,
+            directive: MergeDirective::None,
             interpolated: over.interpolated,
             waiting: over.waiting,
         },
     }
 }
 
-fn merge_mappings(mut base: Entries, over: Entries, path: &mut Path, report: &mut Report) -> Entries {
+fn merge_mappings(
+    mut base: NodeEntries,
+    over: NodeEntries,
+    path: &mut KeyPath,
+    report: &mut LoadReport,
+) -> NodeEntries {
     for (key, value) in over {
-        if value.directive == Directive::Reset {
+        if value.directive == MergeDirective::Reset {
             base.shift_remove(&key);
             continue;
         }
@@ -168,9 +173,9 @@ fn merge_mappings(mut base: Entries, over: Entries, path: &mut Path, report: &mu
     base
 }
 
-fn join_values(mut base: Entries, over: Entries) -> Entries {
+fn join_values(mut base: NodeEntries, over: NodeEntries) -> NodeEntries {
     for (key, value) in over {
-        if value.directive == Directive::Reset {
+        if value.directive == MergeDirective::Reset {
             base.shift_remove(&key);
             continue;
         }
@@ -189,10 +194,10 @@ fn join_values(mut base: Entries, over: Entries) -> Entries {
 
 /// Returns the items in order; a later one replaces an earlier one with the same identity.
 fn unique(items: impl Iterator<Item = Node>, identity: fn(&Node) -> String) -> Vec<Node> {
-    let mut unique = Entries::new();
+    let mut unique = NodeEntries::new();
     for item in items {
         let identity = identity(&item);
-        if item.directive == Directive::Reset {
+        if item.directive == MergeDirective::Reset {
             unique.shift_remove(&identity);
         } else {
             unique.insert(identity, item);

@@ -32,28 +32,28 @@ mod yaml;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use hoist_toolbox::json::{self, Document};
+use hoist_toolbox::json::{self, JsonDocument};
 use serde_json::Value as Json;
 
 use crate::diagnostic::{Diagnostic, LoadError};
 use crate::model::Project;
-use layers::Layers;
+use layers::LayerLoader;
 use node::Node;
-use report::Report;
+use report::LoadReport;
 
-pub use files::{Disk, Files, NoFiles};
-pub use options::{ConfigFile, Faults, LoadOptions};
+pub use files::{DiskFiles, FileAccess, NoFiles};
+pub use options::{ConfigFile, LoadOptions, ServiceErrorPolicy};
 
 /// A project, and other results of loading it.
 #[derive(Debug, Clone)]
-pub struct Loaded {
+pub struct LoadedProject {
     pub project: Project,
     /// Problems that do not prevent loading.
     pub warnings: Vec<Diagnostic>,
     /// Every file that was read, including included and extended ones.
     pub files: Vec<PathBuf>,
     /// The variables that the files mention, by name.
-    pub variables: Vec<template::Variable>,
+    pub variables: Vec<template::VariableReference>,
 }
 
 /// The merged files before they become a project, for `config --no-interpolate` and `--no-normalize`.
@@ -64,38 +64,38 @@ pub struct LoadedModel {
     /// Problems that do not prevent loading.
     pub warnings: Vec<Diagnostic>,
     /// The variables that the files mention, by name.
-    pub variables: Vec<template::Variable>,
+    pub variables: Vec<template::VariableReference>,
 }
 
 /// Loads a project from disk.
 ///
 /// # Errors
-/// All errors in the files, each with its place.
-pub fn load(options: &LoadOptions) -> Result<Loaded, LoadError> {
-    load_with(options, &Disk)
+/// All errors in the files, each with its location.
+pub fn load(options: &LoadOptions) -> Result<LoadedProject, LoadError> {
+    load_with(options, &DiskFiles)
 }
 
 /// Loads a project from files that `files` provides.
 ///
 /// # Errors
-/// All errors in the files, each with its place.
-pub fn load_with(options: &LoadOptions, files: &dyn Files) -> Result<Loaded, LoadError> {
-    let mut report = Report::new(options.current_directory.clone());
+/// All errors in the files, each with its location.
+pub fn load_with(options: &LoadOptions, files: &dyn FileAccess) -> Result<LoadedProject, LoadError> {
+    let mut report = LoadReport::new(options.current_directory.clone());
     let merged = merged(options, files, &mut report)?;
     let variables = merged.mentioned.values().cloned().collect();
     let project = finish(options, files, merged, &mut report)?;
-    Ok(Loaded { project, warnings: report.take_warnings(), files: report.files().to_vec(), variables })
+    Ok(LoadedProject { project, warnings: report.take_warnings(), files: report.files().to_vec(), variables })
 }
 
 /// Merges the files without filling in defaults or checking references.
 ///
 /// # Errors
-/// All errors in the files, each with its place.
+/// All errors in the files, each with its location.
 pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
-    let mut report = Report::new(options.current_directory.clone());
-    let mut merged = merged(options, &Disk, &mut report)?;
+    let mut report = LoadReport::new(options.current_directory.clone());
+    let mut merged = merged(options, &DiskFiles, &mut report)?;
     if options.interpolate {
-        schema::check(&merged.tree, schema::Strictness::Whole, &mut report);
+        schema::check(&merged.tree, schema::SchemaCheckMode::Whole, &mut report);
         formats::read(&mut merged.tree, &mut report);
     }
     report.checkpoint()?;
@@ -111,26 +111,26 @@ pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
 /// Loads one file's text without reading anything from disk.
 ///
 /// # Errors
-/// All errors in the text, each with its place.
-pub fn load_str(text: &str, options: &LoadOptions) -> Result<Loaded, LoadError> {
+/// All errors in the text, each with its location.
+pub fn load_str(text: &str, options: &LoadOptions) -> Result<LoadedProject, LoadError> {
     let file = ConfigFile::Text { name: PathBuf::from("compose.yaml"), text: text.to_owned() };
     load_with(&LoadOptions { files: vec![file], ..options.clone() }, &NoFiles)
 }
 
 /// The merged files, with the settings that apply to them.
-struct Merged {
+struct MergedFiles {
     tree: Node,
     name: String,
     working_dir: PathBuf,
     compose_files: Vec<PathBuf>,
     environment: indexmap::IndexMap<String, String>,
     profiles: Vec<String>,
-    mentioned: interpolate::Mentioned,
+    mentioned: interpolate::ReferencedVariables,
 }
 
-fn merged(options: &LoadOptions, files: &dyn Files, report: &mut Report) -> Result<Merged, LoadError> {
+fn merged(options: &LoadOptions, files: &dyn FileAccess, report: &mut LoadReport) -> Result<MergedFiles, LoadError> {
     let mut found = discover::discover(options, files, report)?;
-    let mut layers = Layers::new(options, files, report);
+    let mut layers = LayerLoader::new(options, files, report);
     let documents = layers.parse_all(&found.files);
     let name = name::project_name(options, &found, &documents, layers.report);
     layers.report.checkpoint()?;
@@ -149,7 +149,7 @@ fn merged(options: &LoadOptions, files: &dyn Files, report: &mut Report) -> Resu
         let mark = version.key;
         report.warn(Some(mark), "the key \"version\" is obsolete and has no effect; remove it");
     }
-    Ok(Merged {
+    Ok(MergedFiles {
         tree,
         name,
         working_dir: found.working_dir,
@@ -162,11 +162,11 @@ fn merged(options: &LoadOptions, files: &dyn Files, report: &mut Report) -> Resu
 
 fn finish(
     options: &LoadOptions,
-    files: &dyn Files,
-    mut merged: Merged,
-    report: &mut Report,
+    files: &dyn FileAccess,
+    mut merged: MergedFiles,
+    report: &mut LoadReport,
 ) -> Result<Project, LoadError> {
-    schema::check(&merged.tree, schema::Strictness::Whole, report);
+    schema::check(&merged.tree, schema::SchemaCheckMode::Whole, report);
     let mut used: BTreeSet<String> = merged.mentioned.into_keys().collect();
     if options.resolve_environment {
         used.extend(environment::resolve(&mut merged.tree, &merged.environment, &merged.working_dir, files, report));
@@ -176,7 +176,9 @@ fn finish(
         check::check(&merged.tree, report);
     }
     let needed = check::needed(&merged.tree, &options.services);
-    for service in report.pass_over(options.faults, |service| needed.as_ref().is_none_or(|all| all.contains(service))) {
+    for service in report
+        .ignore_unneeded_services(options.faults, |service| needed.as_ref().is_none_or(|all| all.contains(service)))
+    {
         check::reduce(&mut merged.tree, &service);
     }
     report.checkpoint()?;
@@ -217,7 +219,7 @@ fn finish(
         report.plain_error(error.to_string());
         report.fail()
     })?;
-    if options.check_consistency && options.faults != Faults::PassOver {
+    if options.check_consistency && options.faults != ServiceErrorPolicy::PassOver {
         check::check_order(&project, &targets, &merged.tree, report);
     }
     report.checkpoint()?;
@@ -226,12 +228,12 @@ fn finish(
 
 /// Finds a value that the model cannot represent. The schema and the table of scalars report the usual mistakes; this
 /// is for values that they do not check.
-fn blame(tree: &Node, error: &serde_json::Error, report: &mut Report) {
+fn blame(tree: &Node, error: &serde_json::Error, report: &mut LoadReport) {
     for section in ["services", "networks", "volumes", "secrets", "configs", "models"] {
         for (name, resource) in tree.get(section).and_then(Node::as_map).into_iter().flatten() {
             for (key, value) in resource.as_map().into_iter().flatten() {
                 let alone = serde_json::json!({ "name": "", section: { name: { key: value.to_json() } } });
-                if let Err(error) = Document::of(&alone).and_then(|document| document.read_bare::<Project>())
+                if let Err(error) = JsonDocument::of(&alone).and_then(|document| document.read_bare::<Project>())
                     && !error.to_string().starts_with("missing field")
                 {
                     let subject = pattern::subject([section, name, key]);

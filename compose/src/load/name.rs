@@ -1,19 +1,19 @@
 //! The project's name (04-version-and-name.md): `-p`, `COMPOSE_PROJECT_NAME`,
 //! the last `name:` of the files, the directory.
 
-use super::discover::Found;
-use super::layers::Document;
-use super::node::Mark;
+use super::discover::DiscoveredProject;
+use super::layers::ParsedFile;
+use super::node::SourceMark;
 use super::options::LoadOptions;
-use super::report::Report;
+use super::report::LoadReport;
 use super::template;
 
 /// Returns the project's name; `None` after an error was reported.
 pub(super) fn project_name(
     options: &LoadOptions,
-    found: &Found,
-    documents: &[Document],
-    report: &mut Report,
+    found: &DiscoveredProject,
+    documents: &[ParsedFile],
+    report: &mut LoadReport,
 ) -> Option<String> {
     let named = options.project_name.as_deref().filter(|name| !name.is_empty());
     let variable = || found.environment.get("COMPOSE_PROJECT_NAME").map(String::as_str).filter(|name| !name.is_empty());
@@ -28,13 +28,13 @@ pub(super) fn project_name(
         if !options.interpolate {
             return Some(text);
         }
-        struct Environment<'a>(&'a Found);
-        impl template::Variables for Environment<'_> {
+        struct NameVariables<'a>(&'a DiscoveredProject);
+        impl template::VariableSource for NameVariables<'_> {
             fn get(&self, name: &str) -> Option<String> {
                 self.0.environment.get(name).cloned()
             }
         }
-        return match template::expand(&text, &mut Environment(found)) {
+        return match template::expand(&text, &mut NameVariables(found)) {
             Ok(name) => valid(&name, Some(mark), report),
             Err(error) => {
                 report.error(mark, format!("name: {error}"));
@@ -54,7 +54,7 @@ pub(super) fn project_name(
     Some(name)
 }
 
-fn valid(name: &str, mark: Option<Mark>, report: &mut Report) -> Option<String> {
+fn valid(name: &str, mark: Option<SourceMark>, report: &mut LoadReport) -> Option<String> {
     if is_valid(name) {
         return Some(name.to_owned());
     }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn project_names_are_normalized() {
         assert_eq!(normalize("My App.v2"), "myappv2");
         assert_eq!(normalize("_x-1"), "x-1");
         assert!(is_valid("a_b-1"));

@@ -1,10 +1,10 @@
-//! The tree between YAML and the model, in which every value has a place.
+//! The intermediate tree between YAML and the model, in which every value has a source location.
 
 use indexmap::IndexMap;
 
-/// A place, with the file as an index into the loader's table.
+/// A source location, with the file as an index into the loader's table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct SourceMark {
     pub file: u32,
     pub line: u32,
     pub column: u32,
@@ -12,7 +12,7 @@ pub(super) struct Mark {
 
 /// The effect of a tag on merging (13-merge.md).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Directive {
+pub(super) enum MergeDirective {
     #[default]
     None,
     /// `!reset`: the key is removed.
@@ -21,7 +21,7 @@ pub(super) enum Directive {
     Override,
 }
 
-pub(super) type Entries = IndexMap<String, Node>;
+pub(super) type NodeEntries = IndexMap<String, Node>;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
@@ -32,24 +32,24 @@ pub(super) enum Value {
     Float(f64),
     String(String),
     Seq(Vec<Node>),
-    Map(Entries),
+    Map(NodeEntries),
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Node {
     pub value: Value,
     /// Where the value begins.
-    pub mark: Mark,
+    pub mark: SourceMark,
     /// Where the value's key begins; equal to `mark` for items of lists and for roots.
-    pub key: Mark,
-    pub directive: Directive,
+    pub key: SourceMark,
+    pub directive: MergeDirective,
     /// Whether a variable was replaced in the text. It is then accepted where the schema expects a number or a boolean.
     pub interpolated: bool,
     /// Whether the text still contains variables, so that its type is unknown.
     pub waiting: bool,
 }
 
-/// Compares only the contents, not the places.
+/// Compares only the contents, not the locations.
 impl PartialEq for Node {
     fn eq(&self, other: &Node) -> bool {
         self.value == other.value
@@ -57,8 +57,8 @@ impl PartialEq for Node {
 }
 
 impl Node {
-    pub fn new(value: Value, mark: Mark) -> Node {
-        Node { value, mark, key: mark, directive: Directive::None, interpolated: false, waiting: false }
+    pub fn new(value: Value, mark: SourceMark) -> Node {
+        Node { value, mark, key: mark, directive: MergeDirective::None, interpolated: false, waiting: false }
     }
 
     fn without_value(&self) -> Node {
@@ -72,23 +72,23 @@ impl Node {
         }
     }
 
-    /// Returns a value that replaces `self`, at the same place.
+    /// Returns a value that replaces `self`, at the same location.
     pub fn derived(&self, value: Value) -> Node {
         Node { value, ..self.without_value() }
     }
 
     pub fn string(&self, text: impl Into<String>) -> Node {
-        Node { directive: Directive::None, ..self.derived(Value::String(text.into())) }
+        Node { directive: MergeDirective::None, ..self.derived(Value::String(text.into())) }
     }
 
-    pub fn as_map(&self) -> Option<&Entries> {
+    pub fn as_map(&self) -> Option<&NodeEntries> {
         match &self.value {
             Value::Map(map) => Some(map),
             _ => None,
         }
     }
 
-    pub fn as_map_mut(&mut self) -> Option<&mut Entries> {
+    pub fn as_map_mut(&mut self) -> Option<&mut NodeEntries> {
         match &mut self.value {
             Value::Map(map) => Some(map),
             _ => None,

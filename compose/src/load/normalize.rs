@@ -1,6 +1,6 @@
 //! Fills in the defaults that the specification defines for missing keys.
 
-use crate::model::{Dependency, DependencyCondition, Extensions, Project, Service};
+use crate::model::{Dependency, DependencyCondition, ExtensionFields, Project, Service};
 
 pub(super) fn normalize(project: &mut Project) {
     let name = project.name.clone();
@@ -64,7 +64,7 @@ fn depend_implicitly(service: &mut Service) {
             condition: DependencyCondition::ServiceStarted,
             restart,
             required: true,
-            extensions: Extensions::default(),
+            extensions: ExtensionFields::default(),
         });
     };
     for link in &service.links {

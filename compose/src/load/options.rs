@@ -28,12 +28,12 @@ impl ConfigFile {
 
 /// How to treat services that cannot be started because of their definition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Faults {
+pub enum ServiceErrorPolicy {
     /// The project does not load, unless [`LoadOptions::services`] does not need that service.
     #[default]
     Refuse,
-    /// The same, but errors that would only occur when the service is started are warnings: the files are checked, and
-    /// nothing is started.
+    /// Like `Refuse`, but errors that would only occur when the service is started are warnings: the files are checked,
+    /// and nothing is started.
     Check,
     /// They are ignored, because the command only concerns existing containers.
     PassOver,
@@ -56,7 +56,7 @@ pub struct LoadOptions {
     /// Services that a command names: their profiles are activated. The caller has to reject unknown names.
     pub services: Vec<String>,
     /// How to treat services that cannot be started.
-    pub faults: Faults,
+    pub faults: ServiceErrorPolicy,
     /// The process's environment. It overrides all files.
     pub env: BTreeMap<String, String>,
     /// Files with variables (`--env-file`). If empty, those in `COMPOSE_ENV_FILES`, or otherwise `.env` in the
@@ -84,7 +84,7 @@ impl LoadOptions {
             project_name: None,
             profiles: Vec::new(),
             services: Vec::new(),
-            faults: Faults::Refuse,
+            faults: ServiceErrorPolicy::Refuse,
             env: BTreeMap::new(),
             env_files: Vec::new(),
             interpolate: true,

@@ -1,15 +1,15 @@
-//! Resolves relative paths. They start in the directory of their project, or of the file that another one extends; `~`
-//! is the user's home directory.
+//! Resolves relative paths against the directory of their project, or of the file that another one extends; `~` is the
+//! user's home directory.
 
 use std::path::{Component, Path as FsPath, PathBuf};
 use std::sync::LazyLock;
 
 use super::node::{Node, Value};
-use super::pattern::{Path, Table};
+use super::pattern::{KeyPath, PatternTable};
 
 /// The kinds of values that may contain a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum PathValueKind {
     /// Always a path.
     Local,
     /// A path, a URL, or another builder's source.
@@ -22,32 +22,32 @@ enum Kind {
     Volume,
 }
 
-static PATHS: LazyLock<Table<Kind>> = LazyLock::new(|| {
-    Table::new(&[
-        ("services.*.build.context", Kind::Context),
-        ("services.*.build.additional_contexts.*", Kind::Context),
-        ("services.*.build.ssh.*", Kind::Ssh),
-        ("services.*.credential_spec.file", Kind::Local),
-        ("services.*.develop.watch.*.path", Kind::Local),
-        ("services.*.env_file.*.path", Kind::Local),
-        ("services.*.label_file.*", Kind::Local),
-        ("services.*.volumes.*", Kind::Mount),
-        ("volumes.*", Kind::Volume),
-        ("configs.*.file", Kind::Local),
-        ("secrets.*.file", Kind::Local),
+static PATH_RULES: LazyLock<PatternTable<PathValueKind>> = LazyLock::new(|| {
+    PatternTable::new(&[
+        ("services.*.build.context", PathValueKind::Context),
+        ("services.*.build.additional_contexts.*", PathValueKind::Context),
+        ("services.*.build.ssh.*", PathValueKind::Ssh),
+        ("services.*.credential_spec.file", PathValueKind::Local),
+        ("services.*.develop.watch.*.path", PathValueKind::Local),
+        ("services.*.env_file.*.path", PathValueKind::Local),
+        ("services.*.label_file.*", PathValueKind::Local),
+        ("services.*.volumes.*", PathValueKind::Mount),
+        ("volumes.*", PathValueKind::Volume),
+        ("configs.*.file", PathValueKind::Local),
+        ("secrets.*.file", PathValueKind::Local),
     ])
 });
 
-/// The directory in which relative paths start.
+/// The base directory for relative paths.
 #[derive(Debug, Clone)]
-pub(super) struct Base {
+pub(super) struct PathBase {
     /// The directory. It is itself relative if paths are not resolved.
     pub directory: PathBuf,
     /// The directory that `~` stands for.
     pub home: Option<PathBuf>,
 }
 
-impl Base {
+impl PathBase {
     /// Returns the path that a text stands for.
     pub fn resolve(&self, text: &str) -> String {
         let path = match (text.strip_prefix('~'), &self.home) {
@@ -82,14 +82,14 @@ pub(crate) fn clean(path: &FsPath) -> PathBuf {
     clean
 }
 
-pub(super) fn resolve(node: &mut Node, base: &Base) {
-    walk(node, &mut Path::default(), base);
+pub(super) fn resolve(node: &mut Node, base: &PathBase) {
+    walk(node, &mut KeyPath::default(), base);
 }
 
-fn walk(node: &mut Node, path: &mut Path, base: &Base) {
-    match PATHS.get(path) {
-        Some(Kind::Mount) if is_bind(node) => return resolve_field(node, "source", base),
-        Some(Kind::Volume) => {
+fn walk(node: &mut Node, path: &mut KeyPath, base: &PathBase) {
+    match PATH_RULES.get(path) {
+        Some(PathValueKind::Mount) if is_bind(node) => return resolve_field(node, "source", base),
+        Some(PathValueKind::Volume) => {
             if let Some(options) = node.as_map_mut().and_then(|map| map.get_mut("driver_opts"))
                 && options
                     .get("o")
@@ -132,7 +132,7 @@ fn is_bind(node: &Node) -> bool {
     node.get("type").and_then(Node::as_str) == Some("bind")
 }
 
-fn resolve_field(node: &mut Node, field: &str, base: &Base) {
+fn resolve_field(node: &mut Node, field: &str, base: &PathBase) {
     if let Some(Value::String(text)) = node.as_map_mut().and_then(|map| map.get_mut(field)).map(|n| &mut n.value)
         && !text.is_empty()
     {
@@ -140,20 +140,20 @@ fn resolve_field(node: &mut Node, field: &str, base: &Base) {
     }
 }
 
-fn is_local(text: &str, kind: Kind) -> bool {
+fn is_local(text: &str, kind: PathValueKind) -> bool {
     // If a path begins with a variable that has not been replaced, it is still unknown.
     if text.starts_with('$') {
         return false;
     }
     match kind {
-        Kind::Context => {
+        PathValueKind::Context => {
             !(text.contains("://")
                 || text.starts_with("git@")
                 || text.starts_with("github.com/")
                 || text.starts_with("service:")
                 || text.starts_with("target:"))
         }
-        Kind::Ssh => !text.is_empty(),
+        PathValueKind::Ssh => !text.is_empty(),
         _ => !text.is_empty(),
     }
 }
@@ -163,8 +163,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resolution() {
-        let base = Base { directory: "/p/dir".into(), home: Some("/home/u".into()) };
+    fn relative_and_home_paths_are_resolved() {
+        let base = PathBase { directory: "/p/dir".into(), home: Some("/home/u".into()) };
         for (text, path) in [
             (".", "/p/dir"),
             ("./a", "/p/dir/a"),
@@ -178,7 +178,7 @@ mod tests {
             assert_eq!(base.resolve(text), path, "{text}");
         }
         assert_eq!(clean(FsPath::new("../a/..")), PathBuf::from(".."));
-        assert!(!is_local("https://github.com/a/b.git#x:y", Kind::Context));
-        assert!(is_local("./dir", Kind::Context));
+        assert!(!is_local("https://github.com/a/b.git#x:y", PathValueKind::Context));
+        assert!(is_local("./dir", PathValueKind::Context));
     }
 }

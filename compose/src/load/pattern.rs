@@ -3,21 +3,21 @@
 use std::collections::HashMap;
 
 /// Rules by pattern. They are looked up by the pattern's number of steps and its last step.
-pub(super) struct Table<T: 'static>(HashMap<(usize, &'static str), Vec<&'static (&'static str, T)>>);
+pub(super) struct PatternTable<T: 'static>(HashMap<(usize, &'static str), Vec<&'static (&'static str, T)>>);
 
-impl<T: Copy> Table<T> {
-    pub fn new(rules: &'static [(&'static str, T)]) -> Table<T> {
+impl<T: Copy> PatternTable<T> {
+    pub fn new(rules: &'static [(&'static str, T)]) -> PatternTable<T> {
         let mut table: HashMap<_, Vec<_>> = HashMap::new();
         for rule in rules {
             let steps = rule.0.split('.').count();
             let last = rule.0.rsplit('.').next().unwrap_or_default();
             table.entry((steps, last)).or_default().push(rule);
         }
-        Table(table)
+        PatternTable(table)
     }
 
     /// Returns the rule whose pattern matches the path.
-    pub fn get(&self, path: &Path) -> Option<T> {
+    pub fn get(&self, path: &KeyPath) -> Option<T> {
         let last = path.0.last()?;
         [last.as_str(), "*"]
             .into_iter()
@@ -30,9 +30,9 @@ impl<T: Copy> Table<T> {
 
 /// The steps from the root of a file to a value.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Path(Vec<String>);
+pub(super) struct KeyPath(Vec<String>);
 
-impl Path {
+impl KeyPath {
     pub fn push(&mut self, step: impl Into<String>) {
         self.0.push(step.into());
     }
@@ -53,9 +53,9 @@ impl Path {
 
     /// Returns whether a key of the mapping at this path is an extension, rather than a name chosen by the user.
     pub fn is_extension(&self, key: &str) -> bool {
-        const NAMES: [&str; 4] =
+        const USER_NAMED_MAPPINGS: [&str; 4] =
             ["services.*.depends_on", "services.*.models", "services.*.networks", "services.*.ulimits"];
-        key.starts_with("x-") && self.0.len() != 1 && !NAMES.iter().any(|pattern| self.matches(pattern))
+        key.starts_with("x-") && self.0.len() != 1 && !USER_NAMED_MAPPINGS.iter().any(|pattern| self.matches(pattern))
     }
 
     /// Returns the subject with which an error at this path begins: `service "web": ports[0].target`.
@@ -99,8 +99,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_and_subjects() {
-        let mut path = Path::default();
+    fn key_paths_match_patterns_and_format_error_subjects() {
+        let mut path = KeyPath::default();
         for step in ["services", "web", "ports", "0", "target"] {
             path.push(step);
         }

@@ -5,30 +5,29 @@ use std::{
     path::{Path as FsPath, PathBuf},
 };
 
-use super::node::Mark;
-use super::options::Faults;
-use super::pattern::Path;
-use crate::diagnostic::{Diagnostic, LoadError, Place};
+use super::node::SourceMark;
+use super::options::ServiceErrorPolicy;
+use super::pattern::KeyPath;
+use crate::diagnostic::{Diagnostic, LoadError, SourceLocation};
 
 /// The maximum number of errors that a single load reports.
 const MAX_ERRORS: usize = 100;
 
 #[derive(Debug, Default)]
-pub(super) struct Report {
+pub(super) struct LoadReport {
     /// The user's current directory; messages name files below it by their relative paths.
     directory: PathBuf,
     /// The table of files that marks refer to.
     files: Vec<PathBuf>,
-    errors: Vec<Found>,
+    errors: Vec<RecordedError>,
     warnings: Vec<Diagnostic>,
     /// The service that is being checked.
     service: Option<String>,
 }
 
-/// An error that was found.
 #[derive(Debug)]
-struct Found {
-    mark: Option<Mark>,
+struct RecordedError {
+    mark: Option<SourceMark>,
     diagnostic: Diagnostic,
     /// The service that cannot be started because of it; `None` if the project cannot be loaded.
     service: Option<String>,
@@ -36,9 +35,9 @@ struct Found {
     late: bool,
 }
 
-impl Report {
-    pub fn new(directory: PathBuf) -> Report {
-        Report { directory, ..Report::default() }
+impl LoadReport {
+    pub fn new(directory: PathBuf) -> LoadReport {
+        LoadReport { directory, ..LoadReport::default() }
     }
 
     /// Returns a file's name for messages.
@@ -55,9 +54,9 @@ impl Report {
         u32::try_from(index).unwrap_or(u32::MAX)
     }
 
-    pub fn place(&self, mark: Mark) -> Option<Place> {
+    pub fn place(&self, mark: SourceMark) -> Option<SourceLocation> {
         let file = self.display_name(self.files.get(mark.file as usize)?);
-        (mark.line > 0).then_some(Place { file, line: mark.line as usize, column: mark.column as usize })
+        (mark.line > 0).then_some(SourceLocation { file, line: mark.line as usize, column: mark.column as usize })
     }
 
     /// Returns every file that was read.
@@ -66,20 +65,20 @@ impl Report {
     }
 
     /// Sets the service to which the following errors belong, or none.
-    pub fn about(&mut self, service: Option<&str>) {
+    pub fn set_service(&mut self, service: Option<&str>) {
         self.service = service.map(str::to_owned);
     }
 
-    pub fn error(&mut self, mark: Mark, message: impl Into<String>) {
+    pub fn error(&mut self, mark: SourceMark, message: impl Into<String>) {
         self.push(Some(mark), message.into(), self.service.clone(), false);
     }
 
     /// Reports an error that would only occur when the service is started.
-    pub fn late_error(&mut self, mark: Mark, message: impl Into<String>) {
+    pub fn late_error(&mut self, mark: SourceMark, message: impl Into<String>) {
         self.push(Some(mark), message.into(), self.service.clone(), true);
     }
 
-    pub fn error_at(&mut self, mark: Mark, path: &Path, message: impl std::fmt::Display) {
+    pub fn error_at(&mut self, mark: SourceMark, path: &KeyPath, message: impl std::fmt::Display) {
         let subject = path.subject();
         let message = if subject.is_empty() { message.to_string() } else { format!("{subject}: {message}") };
         let service = match path.steps() {
@@ -93,30 +92,34 @@ impl Report {
         self.push(None, message.into(), None, false);
     }
 
-    fn push(&mut self, mark: Option<Mark>, message: String, service: Option<String>, late: bool) {
+    fn push(&mut self, mark: Option<SourceMark>, message: String, service: Option<String>, late: bool) {
         let diagnostic = Diagnostic { place: mark.and_then(|mark| self.place(mark)), message };
         let known = self.errors.iter().any(|found| found.diagnostic == diagnostic);
         if !known && self.errors.len() < MAX_ERRORS {
-            self.errors.push(Found { mark, diagnostic, service, late });
+            self.errors.push(RecordedError { mark, diagnostic, service, late });
         }
     }
 
     /// Ignores errors in services that will not be started, and returns those services.
-    pub fn pass_over(&mut self, faults: Faults, is_needed: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    pub fn ignore_unneeded_services(
+        &mut self,
+        faults: ServiceErrorPolicy,
+        is_needed: impl Fn(&str) -> bool,
+    ) -> BTreeSet<String> {
         let mut passed = BTreeSet::new();
         for found in std::mem::take(&mut self.errors) {
             match &found.service {
-                Some(service) if faults == Faults::PassOver || !is_needed(service) => {
+                Some(service) if faults == ServiceErrorPolicy::PassOver || !is_needed(service) => {
                     passed.insert(service.clone());
                 }
-                Some(_) if faults == Faults::Check && found.late => self.warnings.push(found.diagnostic),
+                Some(_) if faults == ServiceErrorPolicy::Check && found.late => self.warnings.push(found.diagnostic),
                 _ => self.errors.push(found),
             }
         }
         passed
     }
 
-    pub fn warn(&mut self, mark: Option<Mark>, message: impl Into<String>) {
+    pub fn warn(&mut self, mark: Option<SourceMark>, message: impl Into<String>) {
         let diagnostic = Diagnostic { place: mark.and_then(|m| self.place(m)), message: message.into() };
         if !self.warnings.contains(&diagnostic) && self.warnings.len() < MAX_ERRORS {
             self.warnings.push(diagnostic);

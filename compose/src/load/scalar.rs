@@ -27,7 +27,7 @@ pub(super) fn resolve(text: &str) -> Value {
     Value::String(text.to_owned())
 }
 
-/// Returns whether a plain scalar with this content is a text.
+/// Returns whether a plain scalar with this content is a string.
 pub(crate) fn is_text(text: &str) -> bool {
     matches!(resolve(text), Value::String(_))
 }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_compose_reads_them() {
+    fn plain_scalars_are_typed_like_compose() {
         for (text, value) in [
             ("0755", Value::Int(0o755)),
             ("0o440", Value::Int(0o440)),

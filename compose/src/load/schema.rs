@@ -12,28 +12,29 @@ use hoist_toolbox::json;
 use regex::Regex;
 use serde_json::Value as Json;
 
-use super::node::{Directive, Node, Value};
-use super::pattern::Path;
-use super::report::Report;
+use super::node::{MergeDirective, Node, Value};
+use super::pattern::KeyPath;
+use super::report::LoadReport;
 use crate::diagnostic::nearest;
 
 /// The parts of the schema that apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Strictness {
+pub(super) enum SchemaCheckMode {
     /// One of several files: another file may provide the required keys.
     Part,
     /// The merged result: only required keys are checked.
     Whole,
 }
 
-pub(super) fn check(node: &Node, strictness: Strictness, report: &mut Report) {
-    let mut validator = Validator { strictness, path: Path::default(), report, wrong: Vec::new() };
+pub(super) fn check(node: &Node, strictness: SchemaCheckMode, report: &mut LoadReport) {
+    let mut validator = SchemaValidator { strictness, path: KeyPath::default(), report, wrong: Vec::new() };
     validator.check(schema(), node);
 }
 
 /// Checks one file and removes invalid values, so that the following stages can find more errors in the rest.
-pub(super) fn check_and_prune(node: &mut Node, report: &mut Report) {
-    let mut validator = Validator { strictness: Strictness::Part, path: Path::default(), report, wrong: Vec::new() };
+pub(super) fn check_and_prune(node: &mut Node, report: &mut LoadReport) {
+    let mut validator =
+        SchemaValidator { strictness: SchemaCheckMode::Part, path: KeyPath::default(), report, wrong: Vec::new() };
     validator.check(schema(), node);
     // Remove the last ones first, so that list indices stay valid.
     for path in validator.wrong.into_iter().rev() {
@@ -42,8 +43,8 @@ pub(super) fn check_and_prune(node: &mut Node, report: &mut Report) {
 }
 
 fn schema() -> &'static Json {
-    static SCHEMA: OnceLock<Json> = OnceLock::new();
-    SCHEMA.get_or_init(|| {
+    static COMPOSE_SCHEMA: OnceLock<Json> = OnceLock::new();
+    COMPOSE_SCHEMA.get_or_init(|| {
         let mut schema: Json =
             json::from_str(include_str!("schema/compose-spec.json")).expect("the embedded schema is valid JSON");
         let additions: Json =
@@ -71,7 +72,7 @@ fn add(to: &mut Json, from: &Json) {
 
 /// Returns one of the schema's patterns, which are compiled only once.
 fn pattern(text: &str) -> Option<&'static Regex> {
-    static PATTERNS: OnceLock<HashMap<String, Regex>> = OnceLock::new();
+    static COMPILED_PATTERNS: OnceLock<HashMap<String, Regex>> = OnceLock::new();
     fn collect(schema: &Json, into: &mut HashMap<String, Regex>) {
         match schema {
             Json::Object(map) => {
@@ -87,7 +88,7 @@ fn pattern(text: &str) -> Option<&'static Regex> {
             _ => {}
         }
     }
-    let patterns = PATTERNS.get_or_init(|| {
+    let patterns = COMPILED_PATTERNS.get_or_init(|| {
         let mut patterns = HashMap::new();
         collect(schema(), &mut patterns);
         patterns
@@ -143,15 +144,15 @@ fn is_a(node: &Node, name: &str) -> bool {
     }
 }
 
-struct Validator<'a> {
-    strictness: Strictness,
-    path: Path,
-    report: &'a mut Report,
+struct SchemaValidator<'a> {
+    strictness: SchemaCheckMode,
+    path: KeyPath,
+    report: &'a mut LoadReport,
     /// Values that must be removed, because they are invalid or duplicates.
-    wrong: Vec<Path>,
+    wrong: Vec<KeyPath>,
 }
 
-impl Validator<'_> {
+impl SchemaValidator<'_> {
     fn error(&mut self, node: &Node, message: impl std::fmt::Display) {
         self.report.error_at(node.mark, &self.path, message);
         self.wrong.push(self.path.clone());
@@ -159,7 +160,7 @@ impl Validator<'_> {
 
     fn check(&mut self, schema: &'static Json, node: &Node) {
         let schema = resolve(schema);
-        if node.directive == Directive::Reset || node.waiting {
+        if node.directive == MergeDirective::Reset || node.waiting {
             return;
         }
         if let Some(forms) = schema.get("oneOf").and_then(Json::as_array) {
@@ -171,7 +172,7 @@ impl Validator<'_> {
         if !allows(schema, node) {
             return self.wrong_type(schema, node);
         }
-        if self.strictness == Strictness::Part {
+        if self.strictness == SchemaCheckMode::Part {
             self.check_scalar(schema, node);
         }
         match &node.value {
@@ -183,7 +184,7 @@ impl Validator<'_> {
 
     fn wrong_type(&mut self, schema: &'static Json, node: &Node) {
         // The merged tree is in canonical form, whose types the loader defines.
-        if self.strictness == Strictness::Whole {
+        if self.strictness == SchemaCheckMode::Whole {
             return;
         }
         let mut types = types(schema);
@@ -241,12 +242,14 @@ impl Validator<'_> {
             };
             match by_name.or_else(by_pattern) {
                 Some(schema) => self.check(schema, value),
-                None if closed && self.strictness == Strictness::Part => self.unknown_key(key, value, known, patterns),
+                None if closed && self.strictness == SchemaCheckMode::Part => {
+                    self.unknown_key(key, value, known, patterns)
+                }
                 None => {}
             }
             self.path.pop();
         }
-        if self.strictness == Strictness::Whole
+        if self.strictness == SchemaCheckMode::Whole
             && let Some(required) = schema.get("required").and_then(Json::as_array)
         {
             for key in required.iter().filter_map(Json::as_str).filter(|key| !map.contains_key(*key)) {
@@ -276,7 +279,7 @@ impl Validator<'_> {
     }
 
     fn check_list(&mut self, schema: &'static Json, items: &[Node]) {
-        let unique = self.strictness == Strictness::Part && schema.get("uniqueItems") == Some(&Json::Bool(true));
+        let unique = self.strictness == SchemaCheckMode::Part && schema.get("uniqueItems") == Some(&Json::Bool(true));
         let mut seen: HashMap<String, u32> = HashMap::new();
         for (index, item) in items.iter().enumerate() {
             let first = unique.then(|| item.to_json().to_string()).and_then(|text| {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-use super::node::{Entries, Node, Value};
+use super::node::{Node, NodeEntries, Value};
 
 /// A port from the short syntax.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -149,7 +149,7 @@ pub(super) fn mount(text: &str) -> Result<ShortMount, String> {
 impl ShortMount {
     /// Returns the long syntax, at the position of the short one.
     pub fn into_value(self, at: &Node) -> Value {
-        let mut map = Entries::new();
+        let mut map = NodeEntries::new();
         let text = |text: String| Value::String(text);
         let mut set = |key: &str, value: Option<Value>| {
             if let Some(value) = value {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn port_syntaxes() {
+    fn short_port_syntax_is_parsed() {
         for (text, ports) in [
             ("3000", "||3000/tcp"),
             ("3000-3002", "||3000/tcp ||3001/tcp ||3002/tcp"),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_and_devices() {
+    fn short_mount_and_device_syntax_is_parsed() {
         assert!(mount("./a:/b:ro,z").is_ok_and(|m| m.bind && m.read_only && m.selinux.as_deref() == Some("z")));
         assert!(mount("data:/b:nocopy").is_ok_and(|m| !m.bind && m.nocopy));
         assert!(mount("/only").is_ok_and(|m| m.source.is_none() && !m.bind));

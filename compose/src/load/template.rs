@@ -2,9 +2,9 @@
 //! (12-interpolation.md): `$V`, `${V}`, `${V:-default}`, `${V-default}`,
 //! `${V:?error}`, `${V?error}`, `${V:+other}`, `${V+other}`, nested, and `$$`.
 
-/// A variable that a text mentions.
+/// A variable that a string references.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Variable {
+pub struct VariableReference {
     pub name: String,
     /// Whether loading fails without it (`:?`, `?`).
     pub required: bool,
@@ -28,33 +28,33 @@ pub enum TemplateError {
         message: String,
     },
     /// Defaults within defaults are nested too deeply.
-    #[error("variables nest deeper than {MAX_DEPTH}")]
+    #[error("variables nest deeper than {MAX_VARIABLE_DEPTH}")]
     TooDeep,
     /// The expanded text has become too long.
-    #[error("the expanded text is longer than {} MiB", MAX_LENGTH >> 20)]
+    #[error("the expanded text is longer than {} MiB", MAX_EXPANDED_LENGTH >> 20)]
     TooLong,
 }
 
-const MAX_DEPTH: usize = 32;
-const MAX_LENGTH: usize = 8 << 20;
+const MAX_VARIABLE_DEPTH: usize = 32;
+const MAX_EXPANDED_LENGTH: usize = 8 << 20;
 
 /// Provides the values of variables, and is notified of the variables that a text mentions.
-pub trait Variables {
+pub trait VariableSource {
     /// Returns the value of a variable, if it is set.
     fn get(&self, name: &str) -> Option<String>;
     /// Called for a variable that is unset and has no default.
     fn unset(&mut self, _name: &str) {}
     /// Called for every variable that a text mentions.
-    fn mentioned(&mut self, _variable: Variable) {}
+    fn mentioned(&mut self, _variable: VariableReference) {}
 }
 
 /// Replaces every variable of a text.
-pub fn expand(text: &str, variables: &mut dyn Variables) -> Result<String, TemplateError> {
+pub fn expand(text: &str, variables: &mut dyn VariableSource) -> Result<String, TemplateError> {
     expand_at(text, variables, 0)
 }
 
-fn expand_at(text: &str, variables: &mut dyn Variables, depth: usize) -> Result<String, TemplateError> {
-    if depth > MAX_DEPTH {
+fn expand_at(text: &str, variables: &mut dyn VariableSource, depth: usize) -> Result<String, TemplateError> {
+    if depth > MAX_VARIABLE_DEPTH {
         return Err(TemplateError::TooDeep);
     }
     let mut out = String::with_capacity(text.len());
@@ -67,7 +67,7 @@ fn expand_at(text: &str, variables: &mut dyn Variables, depth: usize) -> Result<
             tail
         } else if let Some(body) = after.strip_prefix('{') {
             let end = closing_brace(body).ok_or_else(|| TemplateError::Invalid(rest[dollar..].to_owned()))?;
-            let braced = Braced::parse(&body[..end])
+            let braced = BracedExpression::parse(&body[..end])
                 .ok_or_else(|| TemplateError::Invalid(rest[dollar..dollar + end + 3].to_owned()))?;
             out.push_str(&braced.evaluate(variables, depth)?);
             &body[end + 1..]
@@ -76,12 +76,12 @@ fn expand_at(text: &str, variables: &mut dyn Variables, depth: usize) -> Result<
             if length == 0 {
                 out.push('$');
             } else {
-                let plain = Braced { name: &after[..length], operator: None };
+                let plain = BracedExpression { name: &after[..length], operator: None };
                 out.push_str(&plain.evaluate(variables, depth)?);
             }
             &after[length..]
         };
-        if out.len() > MAX_LENGTH {
+        if out.len() > MAX_EXPANDED_LENGTH {
             return Err(TemplateError::TooLong);
         }
     }
@@ -118,21 +118,21 @@ fn closing_brace(body: &str) -> Option<usize> {
 }
 
 /// The contents of the braces.
-struct Braced<'a> {
+struct BracedExpression<'a> {
     name: &'a str,
     /// The operator's character, whether a colon precedes it, and the text after it.
     operator: Option<(u8, bool, &'a str)>,
 }
 
-impl<'a> Braced<'a> {
-    fn parse(body: &'a str) -> Option<Braced<'a>> {
+impl<'a> BracedExpression<'a> {
+    fn parse(body: &'a str) -> Option<BracedExpression<'a>> {
         let length = name_length(body);
         let (name, rest) = body.split_at(length);
         if name.is_empty() {
             return None;
         }
         if rest.is_empty() {
-            return Some(Braced { name, operator: None });
+            return Some(BracedExpression { name, operator: None });
         }
         let (colon, rest) = match rest.strip_prefix(':') {
             Some(rest) => (true, rest),
@@ -140,15 +140,15 @@ impl<'a> Braced<'a> {
         };
         match rest.as_bytes().first() {
             Some(operator @ (b'-' | b'?' | b'+')) => {
-                Some(Braced { name, operator: Some((*operator, colon, &rest[1..])) })
+                Some(BracedExpression { name, operator: Some((*operator, colon, &rest[1..])) })
             }
             _ => None,
         }
     }
 
-    fn evaluate(&self, variables: &mut dyn Variables, depth: usize) -> Result<String, TemplateError> {
+    fn evaluate(&self, variables: &mut dyn VariableSource, depth: usize) -> Result<String, TemplateError> {
         let word = |wanted: u8| self.operator.and_then(|(op, _, word)| (op == wanted).then(|| word.to_owned()));
-        variables.mentioned(Variable {
+        variables.mentioned(VariableReference {
             name: self.name.to_owned(),
             required: word(b'?').is_some(),
             default: word(b'-'),
@@ -166,7 +166,7 @@ impl<'a> Braced<'a> {
         // Expand texts that are not used as well, to find the variables in them.
         let expanded = match used {
             true => expand_at(word, variables, depth + 1)?,
-            false => expand_at(word, &mut Quiet(variables), depth + 1).unwrap_or_default(),
+            false => expand_at(word, &mut IgnoreUnset(variables), depth + 1).unwrap_or_default(),
         };
         match (operator, present) {
             (b'+', Some(_)) | (b'-', None) => Ok(expanded),
@@ -178,14 +178,14 @@ impl<'a> Braced<'a> {
 }
 
 /// Reports which variables are mentioned, but not which are unset.
-struct Quiet<'a>(&'a mut dyn Variables);
+struct IgnoreUnset<'a>(&'a mut dyn VariableSource);
 
-impl Variables for Quiet<'_> {
+impl VariableSource for IgnoreUnset<'_> {
     fn get(&self, name: &str) -> Option<String> {
         self.0.get(name)
     }
 
-    fn mentioned(&mut self, variable: Variable) {
+    fn mentioned(&mut self, variable: VariableReference) {
         self.0.mentioned(variable);
     }
 }
@@ -195,8 +195,8 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Env(Vec<String>);
-    impl Variables for Env {
+    struct TestVariables(Vec<String>);
+    impl VariableSource for TestVariables {
         fn get(&self, name: &str) -> Option<String> {
             match name {
                 "SET" => Some("value".into()),
@@ -210,11 +210,11 @@ mod tests {
     }
 
     fn of(text: &str) -> Result<String, TemplateError> {
-        expand(text, &mut Env::default())
+        expand(text, &mut TestVariables::default())
     }
 
     #[test]
-    fn forms() {
+    fn all_interpolation_forms_are_expanded() {
         for (text, expanded) in [
             ("$SET", "value"),
             ("a-${SET}-b", "a-value-b"),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn errors() {
+    fn invalid_interpolations_are_rejected() {
         assert_eq!(of("${NONE:?say so}").unwrap_err().to_string(), "required variable NONE is missing a value: say so");
         assert_eq!(of("${EMPTY:?}").unwrap_err().to_string(), "required variable EMPTY is missing a value");
         assert_eq!(of("${NONE?$SET}").unwrap_err().to_string(), "required variable NONE is missing a value: value");

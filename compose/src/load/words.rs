@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_a_shell_splits() {
+    fn words_are_split_like_a_posix_shell() {
         for (text, words) in [
             ("bundle exec thin -p 3000", vec!["bundle", "exec", "thin", "-p", "3000"]),
             ("sh -c 'echo \"hello $HOSTNAME\"'", vec!["sh", "-c", "echo \"hello $HOSTNAME\""]),

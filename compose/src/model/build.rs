@@ -1,7 +1,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::container::{ExtraHosts, Ulimit};
-use super::{ByteSize, Extensions, FileMount, Map, is_default};
+use super::{ByteSize, ExtensionFields, FileMount, Map, is_default};
 
 /// How to build an image (build.md).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -40,13 +40,13 @@ pub struct Build {
     /// Where to write cached steps.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cache_to: Vec<String>,
-    /// Whether no cached step is used.
+    /// Whether the build cache is disabled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_cache: bool,
     /// Further contexts by name: paths, URLs, `docker-image://…`, `service:NAME`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub additional_contexts: Map<String>,
-    /// Whether base images are pulled even if they are here.
+    /// Whether base images are pulled even if they exist locally.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull: bool,
     /// Lines for `/etc/hosts` during the build.
@@ -80,7 +80,7 @@ pub struct Build {
     #[serde(default, skip_serializing_if = "is_default")]
     pub privileged: bool,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Reads and prints a mapping as `id` and `id=path` items.
@@ -99,13 +99,13 @@ mod id_list {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Map<String>, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum Form {
+        enum ListOrMapping {
             List(Vec<String>),
             Mapping(Map<String>),
         }
-        Ok(match Form::deserialize(deserializer)? {
-            Form::Mapping(keys) => keys,
-            Form::List(items) => items
+        Ok(match ListOrMapping::deserialize(deserializer)? {
+            ListOrMapping::Mapping(keys) => keys,
+            ListOrMapping::List(items) => items
                 .iter()
                 .map(|item| item.split_once('=').unwrap_or((item, "")))
                 .map(|(id, path)| (id.to_owned(), path.to_owned()))

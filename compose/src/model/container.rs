@@ -6,7 +6,7 @@ use serde::de::{self, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
-use super::{ByteSize, Duration, Extensions, Map, is_default};
+use super::{ByteSize, Duration, ExtensionFields, Map, is_default};
 
 /// Block IO limits (05-services.md, "blkio_config").
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -17,16 +17,16 @@ pub struct BlkioConfig {
     /// Relative weight by device.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub weight_device: Vec<WeightDevice>,
-    /// Bytes read a second, by device.
+    /// Bytes read per second, by device.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_read_bps: Vec<ThrottleDevice>,
-    /// Reads a second, by device.
+    /// Read operations per second, by device.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_read_iops: Vec<ThrottleDevice>,
-    /// Bytes written a second, by device.
+    /// Bytes written per second, by device.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_write_bps: Vec<ThrottleDevice>,
-    /// Writes a second, by device.
+    /// Write operations per second, by device.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub device_write_iops: Vec<ThrottleDevice>,
 }
@@ -48,7 +48,7 @@ pub struct ThrottleDevice {
     /// The device's path on the host.
     #[serde(default)]
     pub path: String,
-    /// Bytes or operations a second.
+    /// Bytes or operations per second.
     #[serde(default)]
     pub rate: ByteSize,
 }
@@ -66,7 +66,7 @@ pub struct CredentialSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The condition for starting a service that depends on another one.
@@ -78,7 +78,7 @@ pub enum DependencyCondition {
     ServiceStarted,
     /// The healthcheck passes.
     ServiceHealthy,
-    /// The containers ended with exit code 0.
+    /// The containers exited with code 0.
     ServiceCompletedSuccessfully,
 }
 
@@ -95,7 +95,7 @@ pub struct Dependency {
     #[serde(default = "yes")]
     pub required: bool,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 fn yes() -> bool {
@@ -114,7 +114,7 @@ pub struct DeviceMapping {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// One file of environment variables. Printed as its path alone if the other fields have their defaults.
@@ -134,13 +134,14 @@ impl Serialize for EnvFile {
             return serializer.serialize_str(&self.path);
         }
         #[derive(Serialize)]
-        struct Long<'a> {
+        struct EnvFileLongSyntax<'a> {
             path: &'a str,
             required: bool,
             #[serde(skip_serializing_if = "Option::is_none")]
             format: Option<&'a str>,
         }
-        Long { path: &self.path, required: self.required, format: self.format.as_deref() }.serialize(serializer)
+        EnvFileLongSyntax { path: &self.path, required: self.required, format: self.format.as_deref() }
+            .serialize(serializer)
     }
 }
 
@@ -148,7 +149,7 @@ impl<'de> Deserialize<'de> for EnvFile {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum Form {
+        enum EnvFileSyntax {
             Short(String),
             Long {
                 path: String,
@@ -158,9 +159,9 @@ impl<'de> Deserialize<'de> for EnvFile {
                 format: Option<String>,
             },
         }
-        Ok(match Form::deserialize(deserializer)? {
-            Form::Short(path) => EnvFile { path, required: true, format: None },
-            Form::Long { path, required, format } => EnvFile { path, required, format },
+        Ok(match EnvFileSyntax::deserialize(deserializer)? {
+            EnvFileSyntax::Short(path) => EnvFile { path, required: true, format: None },
+            EnvFileSyntax::Long { path, required, format } => EnvFile { path, required, format },
         })
     }
 }
@@ -174,10 +175,10 @@ pub struct Healthcheck {
     /// How long one test may take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Duration>,
-    /// From the end of one test to the next.
+    /// The time from the end of one test to the start of the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<Duration>,
-    /// Failures in a row until unhealthy.
+    /// The number of consecutive failures after which the container is unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<u64>,
     /// Time from the start in which failures do not count.
@@ -190,7 +191,7 @@ pub struct Healthcheck {
     #[serde(default, skip_serializing_if = "is_default")]
     pub disable: bool,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A command run in a running container (`post_start`, `pre_stop`, `exec` of a watch rule).
@@ -212,7 +213,7 @@ pub struct Hook {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub environment: Map<Option<String>>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A container that runs to completion before the service starts (`pre_start`).
@@ -238,7 +239,7 @@ pub struct PreStart {
     #[serde(default, skip_serializing_if = "is_default")]
     pub per_replica: bool,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Log driver and its options.
@@ -251,7 +252,7 @@ pub struct Logging {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub options: Map<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// An external program that manages a service.
@@ -264,7 +265,7 @@ pub struct Provider {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub options: Map<Value>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The names of the variables that describe a model to a service.
@@ -277,7 +278,7 @@ pub struct ServiceModel {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_var: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A resource limit; -1 is unlimited. Printed as one number when both are equal.
@@ -297,11 +298,11 @@ impl Serialize for Ulimit {
             return serializer.serialize_i64(self.soft);
         }
         #[derive(Serialize)]
-        struct Both {
+        struct SoftAndHardLimit {
             soft: i64,
             hard: i64,
         }
-        Both { soft: self.soft, hard: self.hard }.serialize(serializer)
+        SoftAndHardLimit { soft: self.soft, hard: self.hard }.serialize(serializer)
     }
 }
 
@@ -309,13 +310,13 @@ impl<'de> Deserialize<'de> for Ulimit {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum Form {
+        enum UlimitSyntax {
             One(i64),
             Both { soft: i64, hard: i64 },
         }
-        Ok(match Form::deserialize(deserializer)? {
-            Form::One(limit) => Ulimit { soft: limit, hard: limit, single: true },
-            Form::Both { soft, hard } => Ulimit { soft, hard, single: false },
+        Ok(match UlimitSyntax::deserialize(deserializer)? {
+            UlimitSyntax::One(limit) => Ulimit { soft: limit, hard: limit, single: true },
+            UlimitSyntax::Both { soft, hard } => Ulimit { soft, hard, single: false },
         })
     }
 }
@@ -351,8 +352,8 @@ impl Serialize for ExtraHosts {
 
 impl<'de> Deserialize<'de> for ExtraHosts {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Hosts;
-        impl<'de> Visitor<'de> for Hosts {
+        struct ExtraHostsVisitor;
+        impl<'de> Visitor<'de> for ExtraHostsVisitor {
             type Value = ExtraHosts;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -372,21 +373,21 @@ impl<'de> Deserialize<'de> for ExtraHosts {
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ExtraHosts, A::Error> {
                 #[derive(Deserialize)]
                 #[serde(untagged)]
-                enum Addresses {
+                enum HostAddresses {
                     One(String),
                     Many(Vec<String>),
                 }
                 let mut hosts = ExtraHosts::default();
-                while let Some((host, addresses)) = map.next_entry::<String, Addresses>()? {
+                while let Some((host, addresses)) = map.next_entry::<String, HostAddresses>()? {
                     let addresses = match addresses {
-                        Addresses::One(ip) => vec![ip],
-                        Addresses::Many(ips) => ips,
+                        HostAddresses::One(ip) => vec![ip],
+                        HostAddresses::Many(ips) => ips,
                     };
                     hosts.0.insert(host, addresses);
                 }
                 Ok(hosts)
             }
         }
-        deserializer.deserialize_any(Hosts)
+        deserializer.deserialize_any(ExtraHostsVisitor)
     }
 }

@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use super::{ByteSize, Duration, Extensions, Map, is_default};
+use super::{ByteSize, Duration, ExtensionFields, Map, is_default};
 
 /// Replicas, resources, placement and updates (deploy.md).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ pub struct Deploy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_mode: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// How an update or a rollback proceeds.
@@ -58,23 +58,23 @@ pub struct UpdateConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Limits and reservations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
-    /// The most that a task may use.
+    /// The maximum resources that a task may use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<Limits>,
     /// The resources that a node must have free for a task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reservations: Option<Reservations>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
-/// The most that a task may use.
+/// The maximum resources that a task may use.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Limits {
     /// Number of CPUs, fractional.
@@ -87,7 +87,7 @@ pub struct Limits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pids: Option<i64>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The resources that a node must have free for a task.
@@ -106,7 +106,7 @@ pub struct Reservations {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub generic_resources: Vec<GenericResource>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A request for devices by capability; all capabilities must be met.
@@ -127,17 +127,17 @@ pub struct DeviceRequest {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub options: Map<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
-/// A number of a user-defined resource.
+/// A quantity of a user-defined resource.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct GenericResource {
-    /// The resource and how many.
+    /// The resource and its quantity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub discrete_resource_spec: Option<DiscreteResource>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A countable resource.
@@ -146,11 +146,11 @@ pub struct DiscreteResource {
     /// The name of the resource: `SSD`, `FPGA`.
     #[serde(default)]
     pub kind: String,
-    /// How many.
+    /// The number of units.
     #[serde(default)]
     pub value: i64,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// When tasks are restarted.
@@ -169,7 +169,7 @@ pub struct RestartPolicy {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Duration>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The nodes that may run tasks.
@@ -181,11 +181,11 @@ pub struct Placement {
     /// How to spread tasks over nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preferences: Vec<PlacementPreference>,
-    /// The most tasks of the service on one node; 0 means no limit.
+    /// The maximum number of the service's tasks on one node; 0 means no limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub max_replicas_per_node: u64,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A preference for spreading tasks evenly over the values of a node's attribute.
@@ -195,5 +195,5 @@ pub struct PlacementPreference {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spread: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }

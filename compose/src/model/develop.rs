@@ -1,16 +1,16 @@
 use serde::{Deserialize, Serialize};
 
 use super::container::Hook;
-use super::{Extensions, is_default};
+use super::{ExtensionFields, is_default};
 
 /// Rules for `watch` (develop.md).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Develop {
     /// The rules: which files to watch, and what to do when they change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub watch: Vec<Watch>,
+    pub watch: Vec<DevelopWatchRule>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The action when a watched file changes.
@@ -36,7 +36,7 @@ pub enum WatchAction {
 
 /// A rule: what to watch, and what to do on changes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Watch {
+pub struct DevelopWatchRule {
     /// The file or directory that is watched.
     pub path: String,
     /// The action when a file changes.
@@ -57,5 +57,5 @@ pub struct Watch {
     #[serde(default, skip_serializing_if = "is_default")]
     pub initial_sync: bool,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }

@@ -7,9 +7,9 @@ use super::Map;
 /// read, so that a model in JSON cannot contain keys that would be ignored.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[serde(transparent)]
-pub struct Extensions(pub Map<Value>);
+pub struct ExtensionFields(pub Map<Value>);
 
-impl Extensions {
+impl ExtensionFields {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -21,12 +21,12 @@ impl Extensions {
     }
 }
 
-impl<'de> Deserialize<'de> for Extensions {
+impl<'de> Deserialize<'de> for ExtensionFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let map = Map::<Value>::deserialize(deserializer)?;
         match map.keys().find(|key| !key.starts_with("x-")) {
             Some(key) => Err(serde::de::Error::custom(format_args!("unknown key \"{key}\""))),
-            None => Ok(Extensions(map)),
+            None => Ok(ExtensionFields(map)),
         }
     }
 }

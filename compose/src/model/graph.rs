@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Project;
-use crate::diagnostic::circle;
+use crate::diagnostic::format_cycle;
 
 /// Services that depend on each other in a cycle.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("dependency cycle: {}", circle(path))]
+#[error("dependency cycle: {}", format_cycle(path))]
 pub struct CycleError {
     /// The cycle; the first name is also the last.
     pub path: Vec<String>,
@@ -61,13 +61,13 @@ impl Project {
             ready = next.into_iter().collect();
         }
         if let Some(start) = waits_for.keys().next() {
-            return Err(self.circle_from(start, &waits_for));
+            return Err(self.cycle_from(start, &waits_for));
         }
         Ok(DependencyOrder { layers })
     }
 
     /// Returns a cycle among services that all wait for another one of them.
-    fn circle_from<'a>(&'a self, start: &'a str, waiting: &BTreeMap<&str, usize>) -> CycleError {
+    fn cycle_from<'a>(&'a self, start: &'a str, waiting: &BTreeMap<&str, usize>) -> CycleError {
         let mut path: Vec<&str> = Vec::new();
         let mut next = Some(start);
         while let Some(name) = next {

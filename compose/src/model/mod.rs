@@ -30,8 +30,8 @@ pub use deploy::{
     Deploy, DeviceRequest, DiscreteResource, GenericResource, Limits, Placement, PlacementPreference, Reservations,
     Resources, RestartPolicy, UpdateConfig,
 };
-pub use develop::{Develop, Watch, WatchAction};
-pub use extensions::Extensions;
+pub use develop::{Develop, DevelopWatchRule, WatchAction};
+pub use extensions::ExtensionFields;
 pub use graph::{CycleError, DependencyOrder};
 pub use mounts::{BindOptions, FileMount, ImageOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
 pub use network::{Ipam, IpamPool, Network, Port, ServiceNetwork};
@@ -39,7 +39,7 @@ pub use print::to_yaml;
 pub use project::{Project, UsedVariables};
 pub use resources::{Config, Model, Secret, Volume};
 pub use scalar::{ByteSize, Duration, FileMode, ScalarError};
-pub use select::{Dependents, SelectError};
+pub use select::{DependencySelection, SelectError};
 pub use service::{PullPolicy, Service};
 
 /// A map that is sorted by name once a project is loaded.

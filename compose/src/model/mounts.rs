@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use super::{ByteSize, Extensions, FileMode, Map, is_default};
+use super::{ByteSize, ExtensionFields, FileMode, Map, is_default};
 
 /// A secret or a config mounted as a file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct FileMount {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<FileMode>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 impl FileMount {
@@ -53,7 +53,7 @@ pub enum MountKind {
     /// A volume, which is anonymous without a source.
     #[default]
     Volume,
-    /// Memory.
+    /// An in-memory file system.
     Tmpfs,
     /// A cluster (CSI) volume.
     Cluster,
@@ -93,7 +93,7 @@ pub struct Mount {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageOptions>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 impl Mount {
@@ -119,7 +119,7 @@ pub struct BindOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recursive: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 fn yes() -> bool {
@@ -137,7 +137,7 @@ impl Default for BindOptions {
             propagation: None,
             create_host_path: true,
             recursive: None,
-            extensions: Extensions::default(),
+            extensions: ExtensionFields::default(),
         }
     }
 }
@@ -155,20 +155,20 @@ pub struct VolumeOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subpath: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Options of a tmpfs mount.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct TmpfsOptions {
-    /// The largest size.
+    /// The maximum size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<ByteSize>,
     /// Permissions of its root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<FileMode>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Options of an image mount.
@@ -178,5 +178,5 @@ pub struct ImageOptions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subpath: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }

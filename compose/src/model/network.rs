@@ -1,6 +1,6 @@
 use serde::{Deserialize, Serialize};
 
-use super::{Extensions, Map, is_default};
+use super::{ExtensionFields, Map, is_default};
 
 /// A network of the project (06-networks.md).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub struct Network {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enable_ipv6: Option<bool>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Address management of a network.
@@ -51,7 +51,7 @@ pub struct Ipam {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub options: Map<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// One address range of a network.
@@ -70,7 +70,7 @@ pub struct IpamPool {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub aux_addresses: Map<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A service's connection to a network.
@@ -103,7 +103,7 @@ pub struct ServiceNetwork {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub priority: Option<f64>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A published port, in the long syntax.
@@ -130,7 +130,7 @@ pub struct Port {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_protocol: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 impl Port {

@@ -7,7 +7,7 @@ use crate::load::scalar;
 
 /// A key longer than this has to be marked as a key (YAML 1.2.2, 7.4.2: "limited to a single line and … 1024
 /// characters").
-const LONGEST_SIMPLE_KEY: usize = 1000;
+const MAX_SIMPLE_KEY_LENGTH: usize = 1000;
 
 /// Prints a value as a YAML document.
 pub fn to_yaml(value: &Value) -> String {
@@ -35,7 +35,7 @@ fn mapping(out: &mut String, map: &serde_json::Map<String, Value>, level: usize,
         }
         let start = out.len();
         string(out, key, None);
-        if out.len() - start > LONGEST_SIMPLE_KEY {
+        if out.len() - start > MAX_SIMPLE_KEY_LENGTH {
             out.insert_str(start, "? ");
             out.push('\n');
             indent(out, level);
@@ -145,14 +145,14 @@ fn block(out: &mut String, text: &str, level: usize) {
 }
 
 fn needs_quotes(text: &str) -> bool {
-    const RESERVED: [&str; 22] = [
+    const RESERVED_YAML_WORDS: [&str; 22] = [
         "", "~", "null", "Null", "NULL", "true", "True", "TRUE", "false", "False", "FALSE", "y", "Y", "n", "N", "yes",
         "Yes", "YES", "no", "No", "NO", "<<",
     ];
-    const SWITCHES: [&str; 7] = ["on", "On", "ON", "off", "Off", "OFF", "="];
+    const YAML_1_1_KEYWORDS: [&str; 7] = ["on", "On", "ON", "off", "Off", "OFF", "="];
     let Some(first) = text.chars().next() else { return true };
-    RESERVED.contains(&text)
-        || SWITCHES.contains(&text)
+    RESERVED_YAML_WORDS.contains(&text)
+        || YAML_1_1_KEYWORDS.contains(&text)
         || text.starts_with(['-', '?', ':']) && text[1..].starts_with([' ', '\t'])
         || matches!(text, "-" | "?" | ":" | "---" | "...")
         || "!&*|>'\"%@`#,[]{}".contains(first)
@@ -213,7 +213,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn shapes() {
+    fn nested_values_are_printed_in_compose_layout() {
         let value = json!({
             "name": "p",
             "services": {"web": {
@@ -252,7 +252,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn strings_read_back(text in "\\PC*|[ -~\n\t]*") {
+        fn printed_strings_round_trip(text in "\\PC*|[ -~\n\t]*") {
             let printed = to_yaml(&json!({"k": text, "l": [text]}));
             let read: Value = serde_yaml::from_str(&printed).unwrap();
             proptest::prop_assert_eq!(&read["k"], &json!(text), "{}", printed);

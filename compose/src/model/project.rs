@@ -6,7 +6,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::print;
-use super::{Config, Extensions, Map, Model, Network, Secret, Service, Volume};
+use super::{Config, ExtensionFields, Map, Model, Network, Secret, Service, Volume};
 
 /// The services of a compose file and the resources that they use, loaded and checked.
 ///
@@ -48,14 +48,14 @@ pub struct Project {
     /// The profiles that are active.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub active_profiles: Vec<String>,
-    /// Whether names are joined by underscores, as the first Compose did.
+    /// Whether names are joined by underscores, as in Compose v1.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub compatibility: bool,
     /// Services that no active profile enables.
     #[serde(default, deserialize_with = "named", skip_serializing_if = "Map::is_empty")]
     pub disabled_services: Map<Service>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// The names of the variables that a project's files use.
@@ -65,7 +65,7 @@ pub struct UsedVariables {
     pub env_files: Vec<PathBuf>,
     pub set: Vec<String>,
     pub unset: Vec<String>,
-    /// Those that would have another value, or none, without the process's environment.
+    /// The variables that would have a different value, or none, without the process's environment.
     pub from_shell: Vec<String>,
 }
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Extensions, Map, is_default};
+use super::{ExtensionFields, Map, is_default};
 
 /// A volume of the project (07-volumes.md).
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Volume {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub labels: Map<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A secret of the project (09-secrets.md).
@@ -55,7 +55,7 @@ pub struct Secret {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template_driver: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// A config of the project (08-configs.md).
@@ -82,7 +82,7 @@ pub struct Config {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template_driver: Option<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// An AI model of the project (models.md).
@@ -101,5 +101,5 @@ pub struct Model {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub runtime_flags: Vec<String>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }

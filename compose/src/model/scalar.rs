@@ -121,8 +121,8 @@ macro_rules! text_or_number {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                struct Text;
-                impl Visitor<'_> for Text {
+                struct TextOrNumberVisitor;
+                impl Visitor<'_> for TextOrNumberVisitor {
                     type Value = $name;
                     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                         f.write_str($expected)
@@ -141,7 +141,7 @@ macro_rules! text_or_number {
                         }
                     }
                 }
-                deserializer.deserialize_any(Text)
+                deserializer.deserialize_any(TextOrNumberVisitor)
             }
         }
     };
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn byte_sizes() {
+    fn byte_sizes_are_parsed_with_units() {
         for (text, bytes) in [
             ("2b", 2),
             ("1024kb", 1 << 20),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn durations() {
+    fn durations_are_parsed_and_formatted() {
         for (text, printed) in [
             ("10ms", "10ms"),
             ("40s", "40s"),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn modes() {
+    fn file_modes_are_parsed_as_octal() {
         assert_eq!("0440".parse(), Ok(FileMode(0o440)));
         assert_eq!("0o440".parse(), Ok(FileMode(0o440)));
         assert_eq!(FileMode(0o440).to_string(), "0440");

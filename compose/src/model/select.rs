@@ -6,7 +6,7 @@ use super::{MountKind, Project, Service};
 
 /// The services that are included with the chosen ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dependents {
+pub enum DependencySelection {
     /// Everything that they depend on, directly or indirectly.
     WithDependencies,
     /// Only the chosen ones (`--no-deps`).
@@ -130,7 +130,7 @@ impl Project {
 
     /// Keeps the named services and, if asked, what they depend on. The others become disabled services. Without names,
     /// all services are kept.
-    pub fn with_services(self, names: &[String], dependents: Dependents) -> Result<Project, SelectError> {
+    pub fn with_services(self, names: &[String], dependents: DependencySelection) -> Result<Project, SelectError> {
         if names.is_empty() {
             self.check_enabled()?;
             return Ok(self);
@@ -141,7 +141,7 @@ impl Project {
         while let Some(name) = queue.pop() {
             if let Some(service) = project.services.get(&name)
                 && keep.insert(name.clone())
-                && dependents == Dependents::WithDependencies
+                && dependents == DependencySelection::WithDependencies
             {
                 for (dependency, how) in &service.depends_on {
                     if let Some(disabled) = project.disabled_services.get(dependency)

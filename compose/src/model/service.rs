@@ -5,8 +5,8 @@ use super::container::{
     Provider, ServiceModel, Ulimit,
 };
 use super::{
-    Build, ByteSize, Deploy, Develop, DeviceRequest, Duration, Extensions, FileMount, Map, Mount, Port, ScalarError,
-    ServiceNetwork, is_default,
+    Build, ByteSize, Deploy, Develop, DeviceRequest, Duration, ExtensionFields, FileMount, Map, Mount, Port,
+    ScalarError, ServiceNetwork, is_default,
 };
 
 /// A service: the definition of its containers (05-services.md).
@@ -215,7 +215,7 @@ pub struct Service {
     /// When to pull; see [`Service::pull_policy`] for its parsed form.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_policy: Option<String>,
-    /// The age after which the registry is asked for an image again; a duration.
+    /// The age after which an image is checked against the registry again, as a duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pull_refresh_after: Option<String>,
     /// A read-only root file system.
@@ -294,7 +294,7 @@ pub struct Service {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pre_stop: Vec<Hook>,
     #[serde(flatten)]
-    pub extensions: Extensions,
+    pub extensions: ExtensionFields,
 }
 
 /// Reads and prints a number that Compose prints as text.
@@ -311,14 +311,14 @@ mod number_as_text {
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<i64>, D::Error> {
         #[derive(Deserialize)]
         #[serde(untagged)]
-        enum Form {
+        enum NumberOrText {
             Number(i64),
             Text(String),
         }
-        Ok(match Option::<Form>::deserialize(deserializer)? {
+        Ok(match Option::<NumberOrText>::deserialize(deserializer)? {
             None => None,
-            Some(Form::Number(number)) => Some(number),
-            Some(Form::Text(text)) => Some(text.parse().map_err(D::Error::custom)?),
+            Some(NumberOrText::Number(number)) => Some(number),
+            Some(NumberOrText::Text(text)) => Some(text.parse().map_err(D::Error::custom)?),
         })
     }
 }
@@ -326,30 +326,30 @@ mod number_as_text {
 /// The parsed form of `pull_policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Ask the registry every time.
+    /// Always pull from the registry.
     Always,
-    /// Use only images that are here.
+    /// Use only local images.
     Never,
-    /// Pull images that are not here.
+    /// Pull images that do not exist locally.
     Missing,
-    /// Build, even if the image is here.
+    /// Build, even if the image exists locally.
     Build,
-    /// Ask the registry if the last pull is older than this.
+    /// Pull again if the last pull is older than this.
     Refresh(Duration),
 }
 
 impl PullPolicy {
     /// Reads the text form (05-services.md, "pull_policy").
     pub fn parse(text: &str) -> Result<PullPolicy, ScalarError> {
-        const DAY: u64 = 86_400;
+        const SECONDS_PER_DAY: u64 = 86_400;
         Ok(match text {
             "always" => PullPolicy::Always,
             "never" => PullPolicy::Never,
             "missing" | "if_not_present" => PullPolicy::Missing,
             "build" => PullPolicy::Build,
             "refresh" => PullPolicy::Refresh(Duration(0)),
-            "daily" => PullPolicy::Refresh(Duration::from_secs(DAY)),
-            "weekly" => PullPolicy::Refresh(Duration::from_secs(7 * DAY)),
+            "daily" => PullPolicy::Refresh(Duration::from_secs(SECONDS_PER_DAY)),
+            "weekly" => PullPolicy::Refresh(Duration::from_secs(7 * SECONDS_PER_DAY)),
             _ => match text.strip_prefix("every_") {
                 Some(period) => PullPolicy::Refresh(period.parse()?),
                 None => return Err(ScalarError::Duration(text.to_owned())),

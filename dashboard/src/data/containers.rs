@@ -6,28 +6,28 @@ use std::{
 };
 
 use hoist_api::translate::inspect;
-use hoist_engine::{Container, HealthStatus, State, Status};
+use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
     label,
-    spec::{Health, Protocol, Task, TaskState},
+    spec::{HealthState, Protocol, Task, TaskState},
 };
 
 use crate::{
-    app::App,
-    samples::Use,
-    table::{Button, Cell, Column, Row, Tone, column},
+    app::DashboardApp,
+    samples::UsageSample,
+    table::{ActionButton, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, plain},
 };
 
 /// A container, or a task that has none yet.
 #[derive(Debug, Clone, Default)]
-pub struct One {
+pub struct ContainerRow {
     pub name: String,
     /// The path of its page.
     pub path: String,
-    pub tone: Tone,
+    pub tone: StatusTone,
     /// `running`, `exited (1)`.
     pub state: String,
     /// `Up 3 minutes`, or what a task waits for.
@@ -39,15 +39,15 @@ pub struct One {
     pub task: String,
     pub node: String,
     pub ports: String,
-    pub used: Option<Use>,
+    pub used: Option<UsageSample>,
     pub is_up: bool,
     /// Whether it waits for its next restart; stopping it ends the restarts.
     pub restarts: bool,
     /// Whether it has a container, which can be started and stopped.
     pub is_made: bool,
-    /// Jobs are ended and repeated as a whole.
+    /// Jobs are cancelled and requeued as a whole.
     pub is_job: bool,
-    /// Its id, as far as it exists, that of its image, and that of its service.
+    /// The IDs of the container (if it exists), of its image and of its service.
     pub id: String,
     pub image_id: String,
     pub service: String,
@@ -55,14 +55,14 @@ pub struct One {
     pub networks: Vec<String>,
     /// When it was started last, if it is on this machine.
     pub started: Option<Timestamp>,
-    /// Whether another one has taken its place: it is kept for its log.
+    /// Whether it has been replaced and is only kept for its log.
     pub is_past: bool,
-    /// Why it needs a person, if it does.
+    /// Why it needs attention, if it does.
     pub trouble: Option<String>,
 }
 
-/// The columns of [`One::row`].
-pub const COLUMNS: &[Column] = &[
+/// The columns of [`ContainerRow::row`].
+pub const CONTAINER_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
     column("Project", "wide short"),
@@ -73,28 +73,29 @@ pub const COLUMNS: &[Column] = &[
     column("Node", "wider short"),
 ];
 
-/// A container that ended longer ago is history.
-const RECENT: jiff::SignedDuration = jiff::SignedDuration::from_hours(24);
+/// A container that exited longer ago than this no longer counts as recent.
+const RECENT_EXIT_WINDOW: jiff::SignedDuration = jiff::SignedDuration::from_hours(24);
 /// Names of images up to this length are shown in one line.
-const LONG: usize = 28;
+const MAX_INLINE_IMAGE_NAME: usize = 28;
 
-/// The place of the project in [`COLUMNS`].
-pub const PROJECT: usize = 2;
+/// The index of the project column in [`CONTAINER_COLUMNS`].
+pub const PROJECT_COLUMN: usize = 2;
 
-impl One {
-    pub fn row(&self) -> Row {
-        let cpu = self
-            .used
-            .map_or_else(Cell::default, |used| Cell::number(format!("{:.1} %", used.cpu * 100.0), f64::from(used.cpu)));
-        let memory = self.used.map_or_else(Cell::default, |used| Cell::number(bytes(used.memory), used.memory as f64));
+impl ContainerRow {
+    pub fn row(&self) -> TableRow {
+        let cpu = self.used.map_or_else(TableCell::default, |used| {
+            TableCell::number(format!("{:.1} %", used.cpu * 100.0), f64::from(used.cpu))
+        });
+        let memory =
+            self.used.map_or_else(TableCell::default, |used| TableCell::number(bytes(used.memory), used.memory as f64));
         let project = match self.project.as_str() {
-            "" => Cell::default(),
-            project => Cell::link(project, format!("/projects/{project}")),
+            "" => TableCell::default(),
+            project => TableCell::link(project, format!("/projects/{project}")),
         };
-        Row {
+        TableRow {
             cells: vec![
-                Cell::state(self.tone, &self.state),
-                Cell::link(&self.name, &self.path).below(&self.detail),
+                TableCell::state(self.tone, &self.state),
+                TableCell::link(&self.name, &self.path).below(&self.detail),
                 project,
                 cpu,
                 memory,
@@ -106,9 +107,9 @@ impl One {
         }
     }
 
-    /// Returns the usual next step.
-    pub fn buttons(&self) -> Vec<Button> {
-        let button = |text, verb| Button { text, to: self.name.clone(), path: format!("{}/{verb}", self.path) };
+    /// Returns the buttons for the usual next action.
+    pub fn buttons(&self) -> Vec<ActionButton> {
+        let button = |text, verb| ActionButton { text, to: self.name.clone(), path: format!("{}/{verb}", self.path) };
         match (self.is_made && !self.is_job, self.is_up || self.restarts) {
             (false, _) => Vec::new(),
             (true, true) => vec![button("Restart", "restart"), button("Stop", "stop")],
@@ -117,16 +118,17 @@ impl One {
     }
 }
 
-/// Returns the cell with an image's name. Its registry and its folders are below, as the end tells images apart.
-pub fn image(name: &str) -> Cell {
+/// Returns the cell with an image's name. The registry and path go on a second line, because the last component
+/// identifies the image.
+pub fn image(name: &str) -> TableCell {
     match name.rsplit_once('/') {
-        Some((place, last)) if name.len() > LONG => Cell::from(last).below(place),
+        Some((place, last)) if name.len() > MAX_INLINE_IMAGE_NAME => TableCell::from(last).below(place),
         _ => name.into(),
     }
 }
 
 /// Returns all containers, by name.
-pub async fn all(app: &App) -> Vec<One> {
+pub async fn all(app: &DashboardApp) -> Vec<ContainerRow> {
     let containers = app.containers().await;
     let now = app.state.now();
     let used = app.samples.containers();
@@ -134,9 +136,9 @@ pub async fn all(app: &App) -> Vec<One> {
     let control = app.state.member.control();
     let tasks = control.map(|control| control.tasks()).unwrap_or_default();
     let replaced = replaced(&tasks);
-    let mut all: Vec<One> = containers
+    let mut all: Vec<ContainerRow> = containers
         .iter()
-        .map(|one| One {
+        .map(|one| ContainerRow {
             used: used.get(&one.id).copied(),
             node: own.as_ref().map(|(_, name)| name.clone()).unwrap_or_default(),
             is_past: !one.is_up && !one.is_job && replaced.contains(one.task.as_str()),
@@ -147,7 +149,7 @@ pub async fn all(app: &App) -> Vec<One> {
     if !tasks.is_empty() {
         let names = node_names(app);
         let is_shown = |task: &Task| match &task.status.container_id {
-            // A container that is not here any more was removed.
+            // A container that no longer exists on this machine was removed.
             Some(id) => {
                 !known.contains(id.as_str())
                     && task.node.as_ref() != own.as_ref().map(|(id, _)| id)
@@ -156,16 +158,16 @@ pub async fn all(app: &App) -> Vec<One> {
             }
             None => task.desired <= TaskState::Running && task.status.state < TaskState::Complete,
         };
-        all.extend(tasks.iter().filter(|task| is_shown(task)).map(|task| One {
+        all.extend(tasks.iter().filter(|task| is_shown(task)).map(|task| ContainerRow {
             is_past: replaced.contains(task.id.as_str()) && task.status.state > TaskState::Running,
-            ..elsewhere(task, &names, now)
+            ..remote_task_row(task, &names, now)
         }));
     }
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
-/// Returns the ids of tasks in whose place there is a later one. What was only stopped is not among them.
+/// Returns the IDs of tasks that a later task has replaced. Tasks that were only stopped are not included.
 fn replaced(tasks: &[Arc<Task>]) -> HashSet<&str> {
     // Global services have a task on each node instead of numbered ones.
     let place = |task: &Task| (task.service.to_string(), task.slot, task.node.clone().filter(|_| task.slot == 0));
@@ -181,21 +183,22 @@ fn replaced(tasks: &[Arc<Task>]) -> HashSet<&str> {
 }
 
 /// Returns this node's id and name if it is part of a cluster.
-fn own_node(app: &App) -> Option<(NodeId, String)> {
+fn own_node(app: &DashboardApp) -> Option<(NodeId, String)> {
     let id = app.state.member.node().filter(|_| app.state.member.is_active())?;
-    let name = app.state.member.control().and_then(|control| Some(control.node(id.as_str()).ok()?.called().to_owned()));
+    let name =
+        app.state.member.control().and_then(|control| Some(control.node(id.as_str()).ok()?.display_name().to_owned()));
     Some((id, name.unwrap_or_else(|| app.state.facts().host_name.clone())))
 }
 
-/// Returns the names of the cluster's nodes; none while this machine is alone.
-pub fn node_names(app: &App) -> BTreeMap<NodeId, String> {
+/// Returns the names of the cluster's nodes; none if this machine is not in a cluster.
+pub fn node_names(app: &DashboardApp) -> BTreeMap<NodeId, String> {
     let control = app.state.member.control().filter(|_| app.state.member.is_active());
     let nodes = control.map(|control| control.nodes()).unwrap_or_default();
-    nodes.into_iter().map(|node| (node.id.clone(), node.called().to_owned())).collect()
+    nodes.into_iter().map(|node| (node.id.clone(), node.display_name().to_owned())).collect()
 }
 
 /// Describes a container of this machine.
-pub fn here(container: &Container, now: Timestamp) -> One {
+pub fn local_row(container: &Container, now: Timestamp) -> ContainerRow {
     let (tone, state) = state(&container.state);
     let label = |name: &str| container.effective.labels.get(name).cloned().unwrap_or_default();
     let port = |port: (u16, u16, &str)| match port {
@@ -207,12 +210,12 @@ pub fn here(container: &Container, now: Timestamp) -> One {
     let task = label(label::TASK);
     let state_now = &container.state;
     let detail = match (state_now.status, state_now.started_at, state_now.finished_at) {
-        (Status::Running, Some(since), _) => format!("Up {}", age(since, now)),
-        (Status::Paused, Some(since), _) => format!("Started {} ago", age(since, now)),
-        (Status::Exited, _, Some(ended)) => format!("{} ago", age(ended, now)),
+        (ContainerStatus::Running, Some(since), _) => format!("Up {}", age(since, now)),
+        (ContainerStatus::Paused, Some(since), _) => format!("Started {} ago", age(since, now)),
+        (ContainerStatus::Exited, _, Some(ended)) => format!("{} ago", age(ended, now)),
         _ => inspect::status(state_now, now),
     };
-    One {
+    ContainerRow {
         name: short_name(&container.name, &task).to_owned(),
         path: format!("/containers/{}", container.id.short()),
         tone,
@@ -223,7 +226,7 @@ pub fn here(container: &Container, now: Timestamp) -> One {
         task,
         ports: joined(ports),
         is_up: container.state.status.is_up(),
-        restarts: container.state.status == Status::Restarting,
+        restarts: container.state.status == ContainerStatus::Restarting,
         is_made: true,
         is_job: container.effective.labels.contains_key(label::JOB),
         id: container.id.to_string(),
@@ -231,22 +234,24 @@ pub fn here(container: &Container, now: Timestamp) -> One {
         service: label(label::TASK_SERVICE),
         networks: container.endpoints.iter().map(|end| end.network_name.clone()).collect(),
         started: state_now.started_at,
-        trouble: trouble(state_now, now).filter(|_| tone == Tone::Bad),
-        ..One::default()
+        trouble: trouble(state_now, now).filter(|_| tone == StatusTone::Bad),
+        ..ContainerRow::default()
     }
 }
 
-/// Says why a container of this machine needs a person, unless that is long ago.
-fn trouble(state: &State, now: Timestamp) -> Option<String> {
-    let is_recent = state.finished_at.is_none_or(|ended| now.duration_since(ended) < RECENT);
-    if !state.status.is_up() && state.status != Status::Restarting && !is_recent {
+/// Returns why a local container needs attention, unless the problem is old.
+fn trouble(state: &ContainerRunState, now: Timestamp) -> Option<String> {
+    let is_recent = state.finished_at.is_none_or(|ended| now.duration_since(ended) < RECENT_EXIT_WINDOW);
+    if !state.status.is_up() && state.status != ContainerStatus::Restarting && !is_recent {
         return None;
     }
     let check = state.health.as_ref().filter(|health| health.status == HealthStatus::Unhealthy);
     Some(match check.and_then(|health| health.log.last()) {
         Some(check) => format!("health check: {}", first_line(&check.output, "failed without a message")),
         None if !state.error.is_empty() => plain(&state.error),
-        None if state.status == Status::Restarting => format!("restarted {}", times(state.restart_count as usize)),
+        None if state.status == ContainerStatus::Restarting => {
+            format!("restarted {}", times(state.restart_count as usize))
+        }
         None => state.finished_at.map(|ended| format!("{} ago", age(ended, now))).unwrap_or_default(),
     })
 }
@@ -265,7 +270,7 @@ pub fn short_name<'a>(name: &'a str, task: &str) -> &'a str {
     name.strip_suffix(task).and_then(|name| name.strip_suffix('.')).filter(|_| !task.is_empty()).unwrap_or(name)
 }
 
-/// Joins texts, each of them once: a port is published for IPv4 and IPv6.
+/// Joins strings without duplicates, which occur when a port is published for both IPv4 and IPv6.
 fn joined(texts: impl Iterator<Item = String>) -> String {
     let mut all: Vec<String> = Vec::new();
     for text in texts {
@@ -277,51 +282,51 @@ fn joined(texts: impl Iterator<Item = String>) -> String {
 }
 
 /// Returns a container's state in a few words.
-pub fn state(state: &State) -> (Tone, String) {
+pub fn state(state: &ContainerRunState) -> (StatusTone, String) {
     let code = state.exit_code.unwrap_or(0);
     let health = state.health.as_ref().map(|health| health.status);
     match state.status {
-        Status::Running => match health {
-            Some(HealthStatus::Unhealthy) => (Tone::Bad, "unhealthy".into()),
-            Some(HealthStatus::Starting) => (Tone::Busy, "starting".into()),
-            _ => (Tone::Good, "running".into()),
+        ContainerStatus::Running => match health {
+            Some(HealthStatus::Unhealthy) => (StatusTone::Bad, "unhealthy".into()),
+            Some(HealthStatus::Starting) => (StatusTone::Busy, "starting".into()),
+            _ => (StatusTone::Good, "running".into()),
         },
-        Status::Paused => (Tone::Warn, "paused".into()),
-        Status::Restarting => (Tone::Bad, format!("restarting ({code})")),
-        Status::Removing => (Tone::Busy, "removing".into()),
-        Status::Dead => (Tone::Bad, "dead".into()),
-        Status::Created if !state.error.is_empty() => (Tone::Bad, "cannot start".into()),
-        Status::Created => (Tone::Idle, "created".into()),
-        Status::Exited if state.oom_killed => (Tone::Bad, "out of memory".into()),
-        Status::Exited if code == 0 || state.stopped_by_hand => (Tone::Idle, "stopped".into()),
-        Status::Exited => (Tone::Bad, format!("exited ({code})")),
+        ContainerStatus::Paused => (StatusTone::Warn, "paused".into()),
+        ContainerStatus::Restarting => (StatusTone::Bad, format!("restarting ({code})")),
+        ContainerStatus::Removing => (StatusTone::Busy, "removing".into()),
+        ContainerStatus::Dead => (StatusTone::Bad, "dead".into()),
+        ContainerStatus::Created if !state.error.is_empty() => (StatusTone::Bad, "cannot start".into()),
+        ContainerStatus::Created => (StatusTone::Idle, "created".into()),
+        ContainerStatus::Exited if state.oom_killed => (StatusTone::Bad, "out of memory".into()),
+        ContainerStatus::Exited if code == 0 || state.stopped_by_hand => (StatusTone::Idle, "stopped".into()),
+        ContainerStatus::Exited => (StatusTone::Bad, format!("exited ({code})")),
     }
 }
 
 /// Returns a task's state in a few words.
-pub fn task_state(task: &Task) -> (Tone, String) {
+pub fn task_state(task: &Task) -> (StatusTone, String) {
     let status = &task.status;
     match (status.state, status.health) {
-        // It has ended, and is about to be started again.
+        // It has exited and is about to be restarted.
         (TaskState::Running, _) if status.exit_code.is_some() => {
-            (Tone::Bad, format!("restarting ({})", status.exit_code.unwrap_or(0)))
+            (StatusTone::Bad, format!("restarting ({})", status.exit_code.unwrap_or(0)))
         }
-        (TaskState::Running, Health::Unhealthy) => (Tone::Bad, "unhealthy".into()),
-        (TaskState::Running, Health::Starting) => (Tone::Busy, "starting".into()),
-        (TaskState::Running, _) => (Tone::Good, "running".into()),
-        (TaskState::New | TaskState::Pending, _) => (Tone::Warn, "waiting".into()),
-        (state, _) if state < TaskState::Running => (Tone::Busy, state.to_string()),
-        (TaskState::Complete | TaskState::Shutdown, _) => (Tone::Idle, "stopped".into()),
+        (TaskState::Running, HealthState::Unhealthy) => (StatusTone::Bad, "unhealthy".into()),
+        (TaskState::Running, HealthState::Starting) => (StatusTone::Busy, "starting".into()),
+        (TaskState::Running, _) => (StatusTone::Good, "running".into()),
+        (TaskState::New | TaskState::Pending, _) => (StatusTone::Warn, "waiting".into()),
+        (state, _) if state < TaskState::Running => (StatusTone::Busy, state.to_string()),
+        (TaskState::Complete | TaskState::Shutdown, _) => (StatusTone::Idle, "stopped".into()),
         (TaskState::Failed, _) => {
-            (Tone::Bad, status.exit_code.map_or_else(|| "failed".into(), |code| format!("exited ({code})")))
+            (StatusTone::Bad, status.exit_code.map_or_else(|| "failed".into(), |code| format!("exited ({code})")))
         }
-        (TaskState::Rejected | TaskState::Orphaned, _) => (Tone::Bad, status.state.to_string()),
-        (state, _) => (Tone::Idle, state.to_string()),
+        (TaskState::Rejected | TaskState::Orphaned, _) => (StatusTone::Bad, status.state.to_string()),
+        (state, _) => (StatusTone::Idle, state.to_string()),
     }
 }
 
 /// Describes a task whose container is on another node, or does not exist yet.
-pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) -> One {
+pub fn remote_task_row(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) -> ContainerRow {
     let (tone, state) = task_state(task);
     let container = task.status.container_id.as_deref();
     let project = task.project.as_deref().unwrap_or_default();
@@ -334,16 +339,16 @@ pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) 
     let ended = || format!("{} ago", age(task.status.at, now));
     let detail = match (&task.status.error, task.status.running_since) {
         _ if restarts => format!("restarted {}", times(task.status.restart_count as usize)),
-        // The state says it already.
+        // The state already shows this error.
         (Some(error), _) if *error == state => ended(),
         (Some(error), _) => plain(error),
         (None, Some(since)) if task.status.state == TaskState::Running => format!("Up {}", age(since, now)),
-        _ if tone == Tone::Bad => ended(),
+        _ if tone == StatusTone::Bad => ended(),
         _ => task.status.message.to_string(),
     };
-    let is_recent = task.status.state <= TaskState::Running || now.duration_since(task.status.at) < RECENT;
+    let is_recent = task.status.state <= TaskState::Running || now.duration_since(task.status.at) < RECENT_EXIT_WINDOW;
     let place = if node.is_empty() { String::new() } else { format!(", on {node}") };
-    One {
+    ContainerRow {
         name: short_name(&task.name, task.id.as_str()).to_owned(),
         path: match container {
             Some(id) => format!("/containers/{}", &id[..id.len().min(12)]),
@@ -351,7 +356,7 @@ pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) 
         },
         tone,
         state,
-        trouble: (tone == Tone::Bad && is_recent).then(|| format!("{detail}{place}")),
+        trouble: (tone == StatusTone::Bad && is_recent).then(|| format!("{detail}{place}")),
         detail,
         image: task.spec.container.image.clone(),
         project: project.to_owned(),
@@ -364,7 +369,7 @@ pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) 
         service: task.service.to_string(),
         is_made: container.is_some(),
         is_job: task.spec.container.labels.contains_key(label::JOB),
-        ..One::default()
+        ..ContainerRow::default()
     }
 }
 
@@ -372,7 +377,7 @@ pub fn elsewhere(task: &Task, nodes: &BTreeMap<NodeId, String>, now: Timestamp) 
 mod tests {
     use hoist_proto::{
         id::{ServiceId, TaskId},
-        spec::{Meta, TaskStatus},
+        spec::{RecordMeta, TaskStatus},
     };
 
     use super::*;
@@ -380,7 +385,7 @@ mod tests {
     fn task(service: &ServiceId, second: i64, desired: TaskState) -> Task {
         Task {
             id: TaskId::random(),
-            meta: Meta { created: Timestamp::from_second(second).unwrap(), ..Meta::default() },
+            meta: RecordMeta { created: Timestamp::from_second(second).unwrap(), ..RecordMeta::default() },
             service: service.clone(),
             service_name: "web".into(),
             project: None,
@@ -404,44 +409,48 @@ mod tests {
     }
 
     #[test]
-    fn states_say_whether_somebody_is_needed() {
+    fn container_state_shows_whether_attention_is_needed() {
         let ended = |code, by_hand| {
-            let ended =
-                State { status: Status::Exited, exit_code: Some(code), stopped_by_hand: by_hand, ..State::default() };
+            let ended = ContainerRunState {
+                status: ContainerStatus::Exited,
+                exit_code: Some(code),
+                stopped_by_hand: by_hand,
+                ..ContainerRunState::default()
+            };
             state(&ended)
         };
-        assert_eq!(ended(0, false), (Tone::Idle, "stopped".into()));
-        assert_eq!(ended(137, true), (Tone::Idle, "stopped".into()));
-        assert_eq!(ended(3, false), (Tone::Bad, "exited (3)".into()));
+        assert_eq!(ended(0, false), (StatusTone::Idle, "stopped".into()));
+        assert_eq!(ended(137, true), (StatusTone::Idle, "stopped".into()));
+        assert_eq!(ended(3, false), (StatusTone::Bad, "exited (3)".into()));
     }
 
     #[test]
-    fn tasks_that_start_again_and_again_are_in_trouble() {
+    fn restarting_task_needs_attention() {
         let mut task = task(&ServiceId::random(), 0, TaskState::Running);
         task.status.state = TaskState::Running;
-        assert_eq!(task_state(&task), (Tone::Good, "running".into()));
+        assert_eq!(task_state(&task), (StatusTone::Good, "running".into()));
         (task.status.exit_code, task.status.restart_count) = (Some(1), 3);
-        let one = elsewhere(&task, &BTreeMap::new(), Timestamp::UNIX_EPOCH);
+        let one = remote_task_row(&task, &BTreeMap::new(), Timestamp::UNIX_EPOCH);
         assert_eq!((one.state.as_str(), one.trouble.as_deref()), ("restarting (1)", Some("restarted 3 times")));
         assert!(one.restarts && !one.is_up);
     }
 
     #[test]
-    fn what_was_stopped_is_not_replaced() {
+    fn stopped_task_does_not_count_as_replaced() {
         let service = ServiceId::random();
         let tasks = [1, 2].map(|second| Arc::new(task(&service, second, TaskState::Shutdown)));
         assert_eq!(replaced(&tasks), HashSet::from([tasks[0].id.as_str()]));
     }
 
     #[test]
-    fn long_names_of_images_are_divided() {
+    fn long_image_names_are_split_over_two_lines() {
         let cell = image("registry.example.com:5000/data/nightly:2026");
         assert_eq!((cell.text.as_str(), cell.below.as_str()), ("nightly:2026", "registry.example.com:5000/data"));
         assert_eq!(image("library/nginx").text, "library/nginx");
     }
 
     #[test]
-    fn names_are_shown_without_ids() {
+    fn container_names_omit_the_task_id() {
         assert_eq!(short_name("web.1.ip4hpyr4qj8gfk8m3ism31j4b", "ip4hpyr4qj8gfk8m3ism31j4b"), "web.1");
         assert_eq!(short_name("shop-web-1", "ip4hpyr4qj8gfk8m3ism31j4b"), "shop-web-1");
         assert_eq!(short_name("web.", ""), "web.");

@@ -1,5 +1,5 @@
-//! What fills this machine's disk. Measuring walks through many files, so it happens in the background, and only when
-//! somebody looks at the page.
+//! This machine's disk usage. Measuring walks many files, so it runs in the background, and only when the page is
+//! viewed.
 
 use std::{
     path::{Path, PathBuf},
@@ -7,21 +7,21 @@ use std::{
     time::Duration,
 };
 
-use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::Peer};
-use hoist_engine::ListOptions;
+use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::ClientIdentity};
+use hoist_engine::ContainerListOptions;
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
 use tokio::time::Instant;
 
 use super::containers::short_name;
-use crate::{api::part, app::App};
+use crate::{api::url_encode, app::DashboardApp};
 
-/// How long a measurement is good.
-const FRESH: Duration = Duration::from_secs(600);
+/// How long a measurement is cached.
+const DISK_USAGE_TTL: Duration = Duration::from_secs(600);
 
-/// A kind of things that need space.
+/// A category of disk usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum DiskUsageKind {
     Images,
     Containers,
     Logs,
@@ -29,10 +29,10 @@ pub enum Kind {
     Cache,
 }
 
-impl Kind {
+impl DiskUsageKind {
     pub const ALL: [Self; 5] = [Self::Images, Self::Containers, Self::Logs, Self::Volumes, Self::Cache];
 
-    /// Returns the word for all of them.
+    /// Returns the category's display name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Images => "Images",
@@ -44,10 +44,10 @@ impl Kind {
     }
 }
 
-/// Something that needs space.
+/// An object that uses disk space.
 #[derive(Debug, Clone)]
-pub struct Item {
-    pub kind: Kind,
+pub struct DiskUsageItem {
+    pub kind: DiskUsageKind,
     pub name: String,
     pub path: String,
     pub size: u64,
@@ -56,41 +56,41 @@ pub struct Item {
 
 /// The result of a measurement.
 #[derive(Debug)]
-pub struct Measured {
+pub struct DiskUsageReport {
     pub at: Timestamp,
     /// The largest first.
-    pub items: Vec<Item>,
+    pub items: Vec<DiskUsageItem>,
 }
 
 /// The last measurement.
 #[derive(Default)]
-pub struct Disk(Mutex<Known>);
+pub struct DiskUsageCache(Mutex<DiskUsageCacheState>);
 
 #[derive(Default)]
-struct Known {
-    last: Option<Arc<Measured>>,
-    /// When it began, or the one that is on its way.
+struct DiskUsageCacheState {
+    last: Option<Arc<DiskUsageReport>>,
+    /// When the last measurement, or the one in progress, began.
     began: Option<Instant>,
 }
 
-impl Disk {
-    fn known(&self) -> MutexGuard<'_, Known> {
+impl DiskUsageCache {
+    fn known(&self) -> MutexGuard<'_, DiskUsageCacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the last measurement; `None` until there is one.
-    pub fn last(&self) -> Option<Arc<Measured>> {
+    pub fn last(&self) -> Option<Arc<DiskUsageReport>> {
         self.known().last.clone()
     }
 
-    /// Makes the next look measure again.
-    pub fn forget(&self) {
+    /// Invalidates the cache, so that the next page view measures again.
+    pub fn invalidate(&self) {
         self.known().began = None;
     }
 
     fn begin(&self) -> bool {
         let mut known = self.known();
-        let is_due = known.began.is_none_or(|began| began.elapsed() >= FRESH);
+        let is_due = known.began.is_none_or(|began| began.elapsed() >= DISK_USAGE_TTL);
         if is_due {
             known.began = Some(Instant::now());
         }
@@ -98,34 +98,34 @@ impl Disk {
     }
 }
 
-impl App {
+impl DashboardApp {
     /// Measures in the background if the last measurement is old. The page does not wait.
-    pub fn measure_disk(&self, peer: &Peer) {
+    pub fn measure_disk(&self, peer: &ClientIdentity) {
         if !self.disk.begin() {
             return;
         }
         let (app, peer) = (self.clone(), peer.clone());
         self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
             match measure(&app, peer).await {
-                Ok(items) => app.disk.known().last = Some(Arc::new(Measured { at: app.state.now(), items })),
-                Err(error) => tracing::warn!(%error, "cannot measure what fills the disk"),
+                Ok(items) => app.disk.known().last = Some(Arc::new(DiskUsageReport { at: app.state.now(), items })),
+                Err(error) => tracing::warn!(%error, "cannot measure disk usage"),
             }
-            app.changes.tell();
+            app.changes.notify();
         }));
     }
 }
 
-async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
+async fn measure(app: &DashboardApp, peer: ClientIdentity) -> Result<Vec<DiskUsageItem>, ApiError> {
     let used: DiskUsage = app.api.get(peer, "/system/df?verbose=1").await?;
     let size = |size: i64| u64::try_from(size).unwrap_or(0);
     let mut items = Vec::new();
     for image in used.image_usage.iter().flat_map(|all| all.items.iter().flatten()) {
         let id = image.id.strip_prefix("sha256:").unwrap_or(&image.id);
-        items.push(Item {
-            kind: Kind::Images,
+        items.push(DiskUsageItem {
+            kind: DiskUsageKind::Images,
             name: image.repo_tags.first().cloned().unwrap_or_else(|| id.chars().take(12).collect()),
             path: String::new(),
-            // Layers that other images have, too, would not be freed with it.
+            // Layers shared with other images would not be freed by removing it.
             size: size(image.size - image.shared_size.max(0)),
             is_used: image.containers > 0,
         });
@@ -133,8 +133,8 @@ async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
     for container in used.container_usage.iter().flat_map(|all| all.items.iter().flatten()) {
         let task = container.labels.get(hoist_proto::label::TASK).map_or("", String::as_str);
         let name = container.names.first().map_or("", |name| name.trim_start_matches('/'));
-        items.push(Item {
-            kind: Kind::Containers,
+        items.push(DiskUsageItem {
+            kind: DiskUsageKind::Containers,
             name: short_name(name, task).to_owned(),
             path: format!("/containers/{}", container.id.get(..12).unwrap_or(&container.id)),
             size: size(container.size_rw.unwrap_or(0)),
@@ -143,17 +143,17 @@ async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
     }
     for volume in used.volume_usage.iter().flat_map(|all| all.items.iter().flatten()) {
         let usage = volume.usage_data.clone().unwrap_or_default();
-        items.push(Item {
-            kind: Kind::Volumes,
+        items.push(DiskUsageItem {
+            kind: DiskUsageKind::Volumes,
             name: volume.name.clone(),
-            path: format!("/volumes/{}", part(&volume.name)),
+            path: format!("/volumes/{}", url_encode(&volume.name)),
             size: size(usage.size),
             is_used: usage.ref_count > 0,
         });
     }
     if let Some(cache) = &used.build_cache_usage {
-        items.push(Item {
-            kind: Kind::Cache,
+        items.push(DiskUsageItem {
+            kind: DiskUsageKind::Cache,
             name: "results of builds".into(),
             path: String::new(),
             size: size(cache.total_size),
@@ -166,12 +166,12 @@ async fn measure(app: &App, peer: Peer) -> Result<Vec<Item>, ApiError> {
     Ok(items)
 }
 
-async fn logs(app: &App) -> Vec<Item> {
-    let all = ListOptions { all: true, ..ListOptions::default() };
+async fn logs(app: &DashboardApp) -> Vec<DiskUsageItem> {
+    let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
     let log = |container: hoist_engine::Container| {
         let task = container.effective.labels.get(hoist_proto::label::TASK).map_or("", String::as_str);
-        let item = Item {
-            kind: Kind::Logs,
+        let item = DiskUsageItem {
+            kind: DiskUsageKind::Logs,
             name: short_name(&container.name, task).to_owned(),
             path: format!("/containers/{}", container.id.short()),
             size: 0,
@@ -179,12 +179,13 @@ async fn logs(app: &App) -> Vec<Item> {
         };
         (container.paths.log, item)
     };
-    let logs: Vec<(PathBuf, Item)> = app.state.engine.summaries(all, log).await;
-    let measured = move || logs.into_iter().map(|(path, item)| Item { size: with_rotated(&path), ..item }).collect();
+    let logs: Vec<(PathBuf, DiskUsageItem)> = app.state.engine.summaries(all, log).await;
+    let measured =
+        move || logs.into_iter().map(|(path, item)| DiskUsageItem { size: with_rotated(&path), ..item }).collect();
     blocking(measured).await
 }
 
-/// Returns the size of a log with the files that were rotated away.
+/// Returns the size of a log, including its rotated files.
 fn with_rotated(log: &Path) -> u64 {
     let (Some(folder), Some(name)) = (log.parent(), log.file_name()) else { return 0 };
     let files = fs_err::read_dir(folder).into_iter().flatten().flatten();
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn logs_count_with_what_was_rotated() {
+    fn log_size_includes_rotated_files() {
         let folder = tempfile::tempdir().unwrap();
         for (name, size) in [("x.log", 10), ("x.log.1", 20), ("x.log.2.gz", 5), ("other", 100)] {
             fs_err::write(folder.path().join(name), vec![0; size]).unwrap();
@@ -207,12 +208,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn disks_are_measured_seldom() {
-        let disk = Disk::default();
+    async fn disk_measurements_are_rate_limited() {
+        let disk = DiskUsageCache::default();
         assert!(disk.begin() && !disk.begin());
-        disk.forget();
+        disk.invalidate();
         assert!(disk.begin());
-        tokio::time::advance(FRESH).await;
+        tokio::time::advance(DISK_USAGE_TTL).await;
         assert!(disk.begin());
     }
 }

@@ -1,44 +1,44 @@
-//! This machine's containers as pages read them. Open tabs ask for their pages at the same moment, when something has
-//! changed: the engine makes one list for all of them.
+//! A cached list of this machine's containers. After a change, all open tabs reload at the same moment, so the engine
+//! builds one list for all of them.
 
 use std::{sync::Arc, time::Duration};
 
-use hoist_engine::ListOptions;
+use hoist_engine::ContainerListOptions;
 use tokio::{sync::Mutex, time::Instant};
 
-use super::containers::{One, here};
-use crate::app::App;
+use super::containers::{ContainerRow, local_row};
+use crate::app::DashboardApp;
 
-/// How long a list is good if nothing changes. Changes are noticed a moment after they have happened.
-const FRESH: Duration = Duration::from_millis(250);
+/// How long a list is cached if nothing changes. Changes are detected with a short delay.
+const CONTAINER_LIST_TTL: Duration = Duration::from_millis(250);
 
 /// The last list.
 #[derive(Default)]
-pub struct Listed(Mutex<Option<Last>>);
+pub struct ContainerListCache(Mutex<Option<CachedContainerList>>);
 
-struct Last {
+struct CachedContainerList {
     at: Instant,
-    /// The number of changes before it.
+    /// The change counter when the list was built.
     changes: u64,
-    list: Arc<Vec<One>>,
+    list: Arc<Vec<ContainerRow>>,
 }
 
-impl App {
+impl DashboardApp {
     /// Returns all containers of this machine, the stopped ones too, with what the engine knows of them.
-    pub async fn containers(&self) -> Arc<Vec<One>> {
+    pub async fn containers(&self) -> Arc<Vec<ContainerRow>> {
         let mut last = self.listed.0.lock().await;
         let changes = self.changes.count();
         if let Some(known) = &*last
             && known.changes == changes
-            && known.at.elapsed() < FRESH
+            && known.at.elapsed() < CONTAINER_LIST_TTL
         {
             return known.list.clone();
         }
         let now = self.state.now();
-        let all = ListOptions { all: true, ..ListOptions::default() };
+        let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
         // The engine's own descriptions are ten times larger.
-        let list = Arc::new(self.state.engine.summaries(all, |container| here(&container, now)).await);
-        *last = Some(Last { at: Instant::now(), changes, list: list.clone() });
+        let list = Arc::new(self.state.engine.summaries(all, |container| local_row(&container, now)).await);
+        *last = Some(CachedContainerList { at: Instant::now(), changes, list: list.clone() });
         list
     }
 }

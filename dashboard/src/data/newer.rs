@@ -1,5 +1,5 @@
-//! Whether registries have newer images than those in use. They are asked in the background, seldom, and only while
-//! somebody looks at a page that shows it.
+//! Checks registries for newer versions of the images in use. Checks run in the background, infrequently, and only
+//! while a page that shows the result is viewed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -9,60 +9,61 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use hoist_api::error::ApiError;
-use hoist_image::{ListFilter, Reference};
+use hoist_image::{ImageListFilter, Reference};
 use tokio::time::Instant;
 
-use crate::app::App;
+use crate::app::DashboardApp;
 
-/// Registries limit how often they can be asked.
-const MOST: usize = 100;
-const AT_ONCE: usize = 4;
-/// How long an answer is good, and how long a registry has for it.
-const FRESH: Duration = Duration::from_secs(6 * 3600);
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Registries have rate limits.
+const MAX_IMAGES_CHECKED: usize = 100;
+const MAX_CONCURRENT_CHECKS: usize = 4;
+/// How long a result is cached, and the timeout for a registry's response.
+const UPDATE_CHECK_TTL: Duration = Duration::from_secs(6 * 3600);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a registry says about an image.
+/// The result of checking a registry for a newer image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Newer {
-    /// The image here is the registry's newest of that name.
+pub enum ImageUpdateStatus {
+    /// The local image is the registry's latest one with that name.
     No,
     Yes,
-    /// It could not be asked.
+    /// The registry could not be queried.
     Unknown(String),
 }
 
-/// What registries have said, by the name of the image as containers have it.
+/// Cached check results, by the image name that containers use.
 #[derive(Default)]
-pub struct Answers(Mutex<Known>);
+pub struct ImageUpdateCache(Mutex<ImageUpdateCacheState>);
 
 #[derive(Default)]
-struct Known {
-    /// When they were asked last.
+struct ImageUpdateCacheState {
+    /// When the registries were last checked.
     asked: Option<Instant>,
-    answers: BTreeMap<String, Newer>,
+    answers: BTreeMap<String, ImageUpdateStatus>,
 }
 
-impl Answers {
-    fn known(&self) -> MutexGuard<'_, Known> {
+impl ImageUpdateCache {
+    fn known(&self) -> MutexGuard<'_, ImageUpdateCacheState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns what was last heard about an image, whose tag containers may have left out.
-    pub fn of(&self, image: &str) -> Option<Newer> {
+    /// Returns the last result for an image. The name may omit the tag.
+    pub fn of(&self, image: &str) -> Option<ImageUpdateStatus> {
         let answers = &self.known().answers;
         answers.get(image).or_else(|| answers.get(image.strip_suffix(":latest")?)).cloned()
     }
 
     /// Returns the images in use that have a newer version.
     pub fn newer(&self) -> Vec<String> {
-        let is_newer = |(image, newer): (&String, &Newer)| (*newer == Newer::Yes).then(|| image.clone());
+        let is_newer =
+            |(image, newer): (&String, &ImageUpdateStatus)| (*newer == ImageUpdateStatus::Yes).then(|| image.clone());
         self.known().answers.iter().filter_map(is_newer).collect()
     }
 
-    /// Returns whether it is time to ask again, and notes that somebody does.
+    /// Returns whether a new check is due, and if so records that one has started.
     fn begin(&self) -> bool {
         let mut known = self.known();
-        let is_due = known.asked.is_none_or(|asked| asked.elapsed() >= FRESH);
+        let is_due = known.asked.is_none_or(|asked| asked.elapsed() >= UPDATE_CHECK_TTL);
         if is_due {
             known.asked = Some(Instant::now());
         }
@@ -70,33 +71,33 @@ impl Answers {
     }
 }
 
-impl App {
-    /// Asks the registries in the background if their answers are old. The page does not wait.
-    pub fn look_for_newer(&self) {
+impl DashboardApp {
+    /// Checks the registries in the background if the cached results are stale. The page does not wait.
+    pub fn refresh_image_updates(&self) {
         if self.newer.begin() {
             let app = self.clone();
             self.state.tasks.spawn(self.closed.clone().run_until_cancelled_owned(async move {
-                match ask(&app).await {
-                    Ok(_) => app.changes.tell(),
-                    Err(error) => tracing::debug!(%error, "cannot ask registries about newer images"),
+                match check_registries(&app).await {
+                    Ok(_) => app.changes.notify(),
+                    Err(error) => tracing::debug!(%error, "cannot check registries for newer images"),
                 }
             }));
         }
     }
 }
 
-/// Asks the registries about the images that containers use; returns how many are newer there.
+/// Checks the registries for the images that containers use; returns how many have a newer version.
 ///
 /// # Errors
-/// Those of the engine.
-pub async fn ask(app: &App) -> Result<usize, ApiError> {
+/// Returns the engine's errors.
+pub async fn check_registries(app: &DashboardApp) -> Result<usize, ApiError> {
     app.newer.known().asked = Some(Instant::now());
     let containers = app.containers().await;
     let mut used: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for container in containers.iter() {
         used.entry(container.image.clone()).or_default().insert(container.image_id.clone());
     }
-    let images = app.state.engine.images().list(&ListFilter::default()).await?;
+    let images = app.state.engine.images().list(&ImageListFilter::default()).await?;
     let digests: HashMap<String, &Vec<String>> =
         images.iter().map(|image| (image.id.to_string(), &image.repo_digests)).collect();
     let mut questions = Vec::new();
@@ -106,34 +107,34 @@ pub async fn ask(app: &App) -> Result<usize, ApiError> {
             continue;
         };
         let prefix = format!("{}@", reference.familiar_name());
-        // The digests that the name had when each of its containers was made.
+        // The digests that the name referred to when each of its containers was created.
         let of_image = |id: &String| {
             let all = digests.get(id)?.iter().filter_map(|digest| digest.strip_prefix(&prefix));
             Some(all.map(str::to_owned).collect::<Vec<String>>()).filter(|all| !all.is_empty())
         };
         let known: Vec<Vec<String>> = ids.iter().filter_map(of_image).collect();
-        if known.is_empty() || questions.len() == MOST {
+        if known.is_empty() || questions.len() == MAX_IMAGES_CHECKED {
             continue;
         }
         let images = app.state.engine.images().clone();
         questions.push(async move {
-            let answer = tokio::time::timeout(PATIENCE, images.remote_digest(&reference)).await;
+            let answer = tokio::time::timeout(REGISTRY_TIMEOUT, images.remote_digest(&reference)).await;
             (name, known, answer)
         });
     }
-    let mut answers = stream::iter(questions).buffer_unordered(AT_ONCE);
+    let mut answers = stream::iter(questions).buffer_unordered(MAX_CONCURRENT_CHECKS);
     let mut heard = BTreeMap::new();
     while let Some((name, known, answer)) = answers.next().await {
         let newer = match answer {
-            Ok(Ok(digest)) if known.iter().all(|known| known.contains(&digest.to_string())) => Newer::No,
-            Ok(Ok(_)) => Newer::Yes,
-            Ok(Err(error)) => Newer::Unknown(hoist_toolbox::chain(&error)),
-            Err(_) => Newer::Unknown("the registry did not answer in time".into()),
+            Ok(Ok(digest)) if known.iter().all(|known| known.contains(&digest.to_string())) => ImageUpdateStatus::No,
+            Ok(Ok(_)) => ImageUpdateStatus::Yes,
+            Ok(Err(error)) => ImageUpdateStatus::Unknown(hoist_toolbox::chain(&error)),
+            Err(_) => ImageUpdateStatus::Unknown("the registry did not answer in time".into()),
         };
         heard.insert(name, newer);
     }
-    let count = heard.values().filter(|newer| **newer == Newer::Yes).count();
-    // What is not in use any more is forgotten.
+    let count = heard.values().filter(|newer| **newer == ImageUpdateStatus::Yes).count();
+    // Drop the results for images that are no longer in use.
     app.newer.known().answers = heard;
     Ok(count)
 }
@@ -143,12 +144,12 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn registries_are_asked_seldom() {
-        let answers = Answers::default();
+    async fn registry_checks_are_rate_limited() {
+        let answers = ImageUpdateCache::default();
         assert!(answers.begin() && !answers.begin());
-        tokio::time::advance(FRESH).await;
+        tokio::time::advance(UPDATE_CHECK_TTL).await;
         assert!(answers.begin());
-        answers.known().answers.insert("nginx".into(), Newer::Yes);
-        assert_eq!((answers.of("nginx:latest"), answers.of("nginx:1")), (Some(Newer::Yes), None));
+        answers.known().answers.insert("nginx".into(), ImageUpdateStatus::Yes);
+        assert_eq!((answers.of("nginx:latest"), answers.of("nginx:1")), (Some(ImageUpdateStatus::Yes), None));
     }
 }

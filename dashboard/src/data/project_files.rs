@@ -11,18 +11,21 @@ use hoist_proto::spec::{ProjectInputs, PullPolicy, ServiceMode, UpOptions, UpReq
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 
-use crate::{app::App, work::Origin};
+use crate::{app::DashboardApp, work::ProjectSource};
 
-/// The key by which a project asks to run as the person who brings it up.
-const AS_ME: &str = "x-hoist-as-me";
+/// The key that makes a project run as the user who brings it up.
+const AS_ME_EXTENSION_KEY: &str = "x-hoist-as-me";
 
-impl App {
+impl DashboardApp {
     /// Returns where a project's files are, even if it was taken down here.
-    pub fn origin(&self, project: &str) -> Option<Origin> {
+    pub fn origin(&self, project: &str) -> Option<ProjectSource> {
         let control = self.state.member.control()?;
         let known = control.project(project).ok().filter(|known| !known.services.is_empty()).map(|known| {
-            let mut origin =
-                Origin { directory: known.summary.working_dir, files: known.summary.config_files, ..Origin::default() };
+            let mut origin = ProjectSource {
+                directory: known.summary.working_dir,
+                files: known.summary.config_files,
+                ..ProjectSource::default()
+            };
             for service in known.services {
                 let Some(compose) = service.spec.compose else { continue };
                 if let ServiceMode::Replicated { replicas } = service.spec.mode
@@ -43,8 +46,8 @@ impl App {
 /// Returns the request that brings a project up as its files now describe it.
 ///
 /// # Errors
-/// Names what is wrong with the files, or why only a person at a terminal can bring the project up.
-pub async fn request(project: &str, origin: &Origin, pull: bool) -> Result<UpRequest, ApiError> {
+/// Returns an error if the files are invalid, or if the project can only be brought up from a terminal.
+pub async fn request(project: &str, origin: &ProjectSource, pull: bool) -> Result<UpRequest, ApiError> {
     if let Some(missing) = origin.files.iter().find(|file| !Path::new(file).is_file()) {
         return Err(ApiError::conflict(format!(
             "{missing} is not on this machine: run \"hoist up\" where the project's files are"
@@ -74,8 +77,10 @@ pub async fn request(project: &str, origin: &Origin, pull: bool) -> Result<UpReq
     let loaded = blocking(move || load(&options)).await;
     let project = loaded.map_err(|error| ApiError::bad_request(error.to_string()))?.project.without_unused_resources();
     let mut wishes = std::iter::once(&project.extensions).chain(project.services.values().map(|one| &one.extensions));
-    if wishes.any(|extensions| extensions.get(AS_ME).is_some()) {
-        return Err(refuse(format!("the project has {AS_ME}, so its containers depend on who brings it up")));
+    if wishes.any(|extensions| extensions.get(AS_ME_EXTENSION_KEY).is_some()) {
+        return Err(refuse(format!(
+            "the project has {AS_ME_EXTENSION_KEY}, so its containers depend on who brings it up"
+        )));
     }
     if let Some(why) = origin.inputs.iter().find_map(|inputs| lost_variable(inputs.as_ref(), &project.variables)) {
         return Err(refuse(why));
@@ -98,7 +103,7 @@ pub async fn request(project: &str, origin: &Origin, pull: bool) -> Result<UpReq
     })
 }
 
-/// Names a variable that had a value when a service was brought up, and that the files would now be read without.
+/// Returns a message about a variable that was set when a service was brought up, and would be missing now.
 fn lost_variable(then: Option<&ProjectInputs>, now: &UsedVariables) -> Option<String> {
     let mut used = now.set.iter().chain(&now.unset);
     let Some(then) = then else {

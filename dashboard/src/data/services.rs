@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use hoist_api::service_status;
-use hoist_proto::spec::{Lifecycle, Service, Task, TaskState, UpdateState};
+use hoist_proto::spec::{Service, ServiceLifecycle, Task, TaskState, UpdateState};
 
 use super::containers::{image, task_state};
 use crate::{
-    app::App,
-    table::{Cell, Column, Row, Tone, column},
+    app::DashboardApp,
+    table::{StatusTone, TableCell, TableColumn, TableRow, column},
     text,
 };
 
 /// The columns of [`row`].
-pub const COLUMNS: &[Column] = &[
+pub const SERVICE_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
     column("Project", "wide short"),
@@ -22,12 +22,12 @@ pub const COLUMNS: &[Column] = &[
     column("Ports", "wider"),
 ];
 
-/// Places in [`COLUMNS`].
-pub const NAME: usize = 1;
-pub const PROJECT: usize = 2;
+/// Indices into [`SERVICE_COLUMNS`].
+pub const NAME_COLUMN: usize = 1;
+pub const PROJECT_COLUMN: usize = 2;
 
 /// Returns all services but those that jobs run in.
-pub fn all(app: &App) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
+pub fn all(app: &DashboardApp) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
     let Some(control) = app.state.member.control() else { return Vec::new() };
     let is_job = |service: &Service| service.spec.task.container.labels.contains_key(hoist_proto::label::JOB);
     let services = control.services().into_iter().filter(|service| !is_job(service));
@@ -41,7 +41,7 @@ pub fn all(app: &App) -> Vec<(Arc<Service>, Vec<Arc<Task>>)> {
     all
 }
 
-/// Returns in a few words that an update has failed, and why.
+/// Returns a short state and the reason if the service's update has failed.
 pub fn failed_update(service: &Service) -> Option<(&'static str, String)> {
     let update = service.update.as_ref()?;
     let word = match update.state {
@@ -52,47 +52,47 @@ pub fn failed_update(service: &Service) -> Option<(&'static str, String)> {
     Some((word, update.message.clone()))
 }
 
-/// Returns the state of a service in a few words, and an explanation if somebody is needed.
-pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (Tone, String, String) {
+/// Returns a service's short state, and an explanation if it needs attention.
+pub fn state(service: &Service, tasks: &[Arc<Task>]) -> (StatusTone, String, String) {
     if let Some((word, why)) = failed_update(service) {
-        return (Tone::Bad, word.into(), why);
+        return (StatusTone::Bad, word.into(), why);
     }
     let plain = |tone, word: &str| (tone, word.to_owned(), String::new());
     match service.update.as_ref().map(|update| (update.state, &update.message)) {
-        Some((UpdateState::Updating, why)) => return (Tone::Busy, "updating".into(), why.clone()),
-        Some((UpdateState::RollbackStarted, why)) => return (Tone::Busy, "rolling back".into(), why.clone()),
+        Some((UpdateState::Updating, why)) => return (StatusTone::Busy, "updating".into(), why.clone()),
+        Some((UpdateState::RollbackStarted, why)) => return (StatusTone::Busy, "rolling back".into(), why.clone()),
         _ => {}
     }
     match service.spec.lifecycle {
-        Lifecycle::Stopped => return plain(Tone::Idle, "stopped"),
-        Lifecycle::Created => return plain(Tone::Idle, "created"),
-        Lifecycle::Removed => return plain(Tone::Busy, "removing"),
-        Lifecycle::Running => {}
+        ServiceLifecycle::Stopped => return plain(StatusTone::Idle, "stopped"),
+        ServiceLifecycle::Created => return plain(StatusTone::Idle, "created"),
+        ServiceLifecycle::Removed => return plain(StatusTone::Busy, "removing"),
+        ServiceLifecycle::Running => {}
     }
     let current = || tasks.iter().filter(|task| task.desired <= TaskState::Running);
     if let Some((task, state)) = current().find_map(|task| match task_state(task) {
-        (Tone::Bad, state) => Some((task, state)),
+        (StatusTone::Bad, state) => Some((task, state)),
         _ => None,
     }) {
         let why = task.status.error.as_deref().filter(|error| *error != state).map(text::plain);
-        return (Tone::Bad, state, why.unwrap_or_default());
+        return (StatusTone::Bad, state, why.unwrap_or_default());
     }
     let status = service_status(service, tasks);
     if status.running_tasks < status.desired_tasks {
         let waits = current().find(|task| task.status.state < TaskState::Running);
         return (
-            Tone::Warn,
+            StatusTone::Warn,
             "incomplete".into(),
             waits.map(|task| task.status.message.to_string()).unwrap_or_default(),
         );
     }
     match service.spec.mode.is_job() && status.running_tasks == 0 {
-        true => plain(Tone::Idle, "complete"),
-        false => plain(Tone::Good, "running"),
+        true => plain(StatusTone::Idle, "complete"),
+        false => plain(StatusTone::Good, "running"),
     }
 }
 
-pub fn row(service: &Service, tasks: &[Arc<Task>]) -> Row {
+pub fn row(service: &Service, tasks: &[Arc<Task>]) -> TableRow {
     let (tone, word, why) = state(service, tasks);
     let status = service_status(service, tasks);
     let origin = service.spec.compose.as_ref();
@@ -105,14 +105,14 @@ pub fn row(service: &Service, tasks: &[Arc<Task>]) -> Row {
             ports.push(text);
         }
     }
-    Row {
+    TableRow {
         cells: vec![
-            Cell::state(tone, word),
-            Cell::link(&service.spec.name, format!("/services/{}", service.id)).below(why),
-            origin.map_or_else(Cell::default, |origin| {
-                Cell::link(&origin.project, format!("/projects/{}", origin.project))
+            TableCell::state(tone, word),
+            TableCell::link(&service.spec.name, format!("/services/{}", service.id)).below(why),
+            origin.map_or_else(TableCell::default, |origin| {
+                TableCell::link(&origin.project, format!("/projects/{}", origin.project))
             }),
-            Cell::number(
+            TableCell::number(
                 format!("{} of {}", status.running_tasks, status.desired_tasks),
                 status.running_tasks as f64 - status.desired_tasks as f64,
             ),

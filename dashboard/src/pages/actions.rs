@@ -7,18 +7,18 @@ use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, Method, header},
 };
-use hoist_api::{dto::container::Inspect, error::ApiError};
+use hoist_api::{dto::container::ContainerInspectResponse, error::ApiError};
 
 use crate::{
-    api::part,
-    app::App,
-    frame::{Shown, go},
-    session::Session,
-    work::Words,
+    api::url_encode,
+    app::DashboardApp,
+    frame::{PageResult, redirect_to},
+    session::BrowserSession,
+    work::OperationLabels,
 };
 
 /// The verb in the path, and its forms in sentences.
-const VERBS: [(&str, &str, &str); 7] = [
+const CONTAINER_ACTIONS: [(&str, &str, &str); 7] = [
     ("start", "Starting", "Started"),
     ("stop", "Stopping", "Stopped"),
     ("restart", "Restarting", "Restarted"),
@@ -28,7 +28,7 @@ const VERBS: [(&str, &str, &str); 7] = [
     ("remove", "Removing", "Removed"),
 ];
 
-/// Returns the page from which a form was sent, without its address' host.
+/// Returns the path of the page from which a form was sent.
 pub fn origin_page<'a>(headers: &'a HeaderMap, otherwise: &'a str) -> &'a str {
     let referer = headers.get(header::REFERER).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let path = referer.split_once("://").and_then(|(_, rest)| Some(&rest[rest.find('/')?..]));
@@ -36,27 +36,32 @@ pub fn origin_page<'a>(headers: &'a HeaderMap, otherwise: &'a str) -> &'a str {
 }
 
 pub async fn container(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path((id, verb)): Path<(String, String)>,
     headers: HeaderMap,
-) -> Shown {
-    let Some((verb, doing, done)) = VERBS.iter().find(|(known, _, _)| *known == verb) else {
+) -> PageResult {
+    let Some((verb, doing, done)) = CONTAINER_ACTIONS.iter().find(|(known, _, _)| *known == verb) else {
         return Err(ApiError::not_found(format!("unknown action {verb:?}")).into());
     };
-    let found: Inspect = app.api.get(session.peer.clone(), &format!("/containers/{}/json", part(&id))).await?;
+    let found: ContainerInspectResponse =
+        app.api.get(session.peer.clone(), &format!("/containers/{}/json", url_encode(&id))).await?;
     let name = found.name.trim_start_matches('/');
     let (method, path) = match *verb {
         "remove" => (Method::DELETE, format!("/containers/{}?force=1&v=1", found.id)),
         verb => (Method::POST, format!("/containers/{}/{verb}", found.id)),
     };
-    let words = Words {
+    let words = OperationLabels {
         doing: format!("{doing} {name}"),
         done: format!("{done} {name}"),
         to_do: format!("{} {name}", if *verb == "unpause" { "resume" } else { verb }),
     };
     let (api, peer) = (app.clone(), session.peer.clone());
     app.change(&session, words, async move { api.api.call(peer, method, &path, None).await.map(drop) }).await;
-    // The page of a container that is removed is gone.
-    if *verb == "remove" { go("/containers") } else { go(origin_page(&headers, &format!("/containers/{id}"))) }
+    // A removed container no longer has a page.
+    if *verb == "remove" {
+        redirect_to("/containers")
+    } else {
+        redirect_to(origin_page(&headers, &format!("/containers/{id}")))
+    }
 }

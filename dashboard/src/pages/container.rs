@@ -11,41 +11,41 @@ use axum::{
 };
 use futures_util::StreamExt;
 use hoist_api::{
-    dto::container::{Inspect, State},
+    dto::container::{ContainerInspectResponse, ContainerInspectState},
     error::ApiError,
-    history::Change,
+    history::AuditEntry,
 };
 use hoist_proto::{clock::Timestamp, label};
 
-use super::logs::Shown as LogLine;
+use super::logs::LogLineView as LogLine;
 use crate::{
-    api::part,
-    app::App,
+    api::url_encode,
+    app::DashboardApp,
     chart::Chart,
     data::containers,
-    frame::{Page, Shown, attachment, render},
-    log_lines::{Line, lines, moment, read},
-    samples::HOUR,
-    session::Session,
-    table::{Button, Tone},
+    frame::{PageContent, PageResult, attachment, render},
+    log_lines::{DisplayLogLine, api_timestamp, lines, read},
+    samples::HOUR_CHART_RANGES,
+    session::BrowserSession,
+    table::{ActionButton, StatusTone},
     text::{age, bytes, plain},
-    wish::Wish,
+    wish::PageQuery,
 };
 
-/// Lines of the log that a page shows, and the most that it can show.
-const LINES: usize = 300;
-const MOST: usize = 5000;
-/// Around one line, this many others on each side are shown, as far as they are not older than this.
-const AROUND: usize = 150;
-const BEFORE: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
+/// The default and the maximum number of log lines on a page.
+const DEFAULT_LOG_LINES: usize = 300;
+const MAX_LOG_LINES: usize = 5000;
+/// The number of context lines on each side of a line, and the maximum age of the earlier ones.
+const CONTEXT_LINES: usize = 150;
+const CONTEXT_MAX_AGE: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
 
-/// The head of the pages about one container.
+/// The header of a container's pages.
 #[derive(Template)]
 #[template(path = "container_head.html")]
-struct Head {
+struct ContainerHeader {
     name: String,
     path: String,
-    tone: Tone,
+    tone: StatusTone,
     state: String,
     detail: String,
     image: String,
@@ -55,16 +55,16 @@ struct Head {
     /// The task that it runs, and why it failed.
     task: String,
     trouble: Vec<String>,
-    buttons: Vec<Button>,
+    buttons: Vec<ActionButton>,
     is_up: bool,
-    /// It can be removed by hand.
+    /// Whether it can be removed manually.
     is_free: bool,
     here: &'static str,
 }
 
 #[derive(Template)]
 #[template(path = "container.html")]
-struct Log {
+struct ContainerLogPage {
     head: String,
     charts: Vec<String>,
     id: String,
@@ -73,50 +73,50 @@ struct Log {
     /// The time of the last line, after which new ones follow.
     last: String,
     more: String,
-    /// Whether these are the lines around one of them, and not the newest.
+    /// Whether the page shows the context of one line instead of the newest lines.
     is_past: bool,
     note: String,
 }
 
 #[derive(Template)]
 #[template(path = "settings.html")]
-struct Settings {
+struct ContainerSettingsPage {
     head: String,
     groups: Vec<(&'static str, Vec<(String, String)>)>,
 }
 
-async fn inspect(app: &App, session: &Session, id: &str) -> Result<Inspect, ApiError> {
-    app.api.get(session.peer.clone(), &format!("/containers/{}/json", part(id))).await
+async fn inspect(app: &DashboardApp, session: &BrowserSession, id: &str) -> Result<ContainerInspectResponse, ApiError> {
+    app.api.get(session.peer.clone(), &format!("/containers/{}/json", url_encode(id))).await
 }
 
 pub async fn show(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
-    wish: Wish,
-) -> Shown {
+    wish: PageQuery,
+) -> PageResult {
     let found = inspect(&app, &session, &id).await?;
     let head = head(&app, &found, "log").await;
-    let count = wish.number("lines").unwrap_or(LINES).clamp(1, MOST);
+    let count = wish.number("lines").unwrap_or(DEFAULT_LOG_LINES).clamp(1, MAX_LOG_LINES);
     let now = app.state.now();
     let at = wish.text("at").parse::<Timestamp>().ok();
     let read = match at {
         Some(at) => around(&app, &session, &found.id, at).await,
         None => read(&app, &session, &found.id, &format!("tail={count}")).await.map(|lines| (lines, None)),
     };
-    // Some logging drivers keep nothing here.
+    // Some logging drivers store nothing locally.
     let (shown, here, note) = match read {
         Ok((lines, here)) => (lines, here, String::new()),
         Err(error) => (Vec::new(), None, error.message),
     };
     let charts = app.samples.container(&found.id, charts).unwrap_or_default();
-    let more = if at.is_none() && shown.len() == count && count < MOST {
-        wish.with("lines", &MOST.to_string())
+    let more = if at.is_none() && shown.len() == count && count < MAX_LOG_LINES {
+        wish.with("lines", &MAX_LOG_LINES.to_string())
     } else {
         String::new()
     };
     let name = head.name.clone();
-    let body = render(&Log {
+    let body = render(&ContainerLogPage {
         head: render(&head),
         charts,
         id: found.id.clone(),
@@ -131,22 +131,27 @@ pub async fn show(
         is_past: at.is_some(),
         note,
     });
-    app.page(&session, &Page { title: name, menu: "/containers", body, log: found.id, is_still: at.is_some() })
+    app.page(&session, &PageContent { title: name, menu: "/containers", body, log: found.id, is_still: at.is_some() })
 }
 
-/// Returns the lines around a time, and the place of its own.
-async fn around(app: &App, session: &Session, id: &str, at: Timestamp) -> Result<(Vec<Line>, Option<usize>), ApiError> {
-    let from = at.checked_sub(BEFORE).unwrap_or(at);
-    let path = format!("/containers/{id}/logs?stdout=1&stderr=1&timestamps=1&since={}", moment(from));
+/// Returns the lines around a time, and the index of the line with that time.
+async fn around(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    id: &str,
+    at: Timestamp,
+) -> Result<(Vec<DisplayLogLine>, Option<usize>), ApiError> {
+    let from = at.checked_sub(CONTEXT_MAX_AGE).unwrap_or(at);
+    let path = format!("/containers/{id}/logs?stdout=1&stderr=1&timestamps=1&since={}", api_timestamp(from));
     let mut log = lines(app.api.send(session.peer.clone(), Method::GET, &path, None).await?);
     let mut shown = std::collections::VecDeque::new();
     let mut after = 0;
     while let Some(line) = log.next().await {
         after += usize::from(line.time > at);
-        if after > AROUND {
+        if after > CONTEXT_LINES {
             break;
         }
-        if shown.len() > 2 * AROUND {
+        if shown.len() > 2 * CONTEXT_LINES {
             shown.pop_front();
         }
         shown.push_back(line);
@@ -157,10 +162,10 @@ async fn around(app: &App, session: &Session, id: &str, at: Timestamp) -> Result
 
 /// `GET /containers/{id}/log.txt`: the whole log, as far as it is kept.
 pub async fn download(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
-) -> Shown {
+) -> PageResult {
     let found = inspect(&app, &session, &id).await?;
     let path = format!("/containers/{}/logs?stdout=1&stderr=1&timestamps=1", found.id);
     let log = lines(app.api.send(session.peer.clone(), Method::GET, &path, None).await?);
@@ -175,22 +180,22 @@ pub async fn download(
 }
 
 pub async fn settings(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
-) -> Shown {
+) -> PageResult {
     let found = inspect(&app, &session, &id).await?;
     let head = head(&app, &found, "settings").await;
     let title = format!("{}: settings", head.name);
-    let body = render(&Settings { head: render(&head), groups: groups(&found, session.may_act()) });
-    app.page(&session, &Page { title, menu: "/containers", body, ..Page::default() })
+    let body = render(&ContainerSettingsPage { head: render(&head), groups: groups(&found, session.may_act()) });
+    app.page(&session, &PageContent { title, menu: "/containers", body, ..PageContent::default() })
 }
 
-async fn head(app: &App, found: &Inspect, here: &'static str) -> Head {
+async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'static str) -> ContainerHeader {
     let name = found.name.trim_start_matches('/').to_owned();
     let path = format!("/containers/{}", found.id.get(..12).unwrap_or(&found.id));
     let label = |name: &str| found.config.labels.get(name).cloned().unwrap_or_default();
-    // This machine's engine also knows whether somebody has stopped it.
+    // The local engine also knows whether it was stopped manually.
     let own = app.state.engine.inspect(&found.id).await;
     let (tone, state) = own.map_or_else(|_| state(&found.state), |own| containers::state(&own.state));
     let now = app.state.now();
@@ -201,7 +206,7 @@ async fn head(app: &App, found: &Inspect, here: &'static str) -> Head {
         (false, _, Some(age)) => format!("{age} ago"),
         _ => String::new(),
     };
-    let is_it = |change: &&Arc<Change>| {
+    let is_it = |change: &&Arc<AuditEntry>| {
         let what = &change.what;
         what.kind == "container" && (what.name == name || what.name.len() >= 12 && found.id.starts_with(&what.name))
     };
@@ -214,26 +219,26 @@ async fn head(app: &App, found: &Inspect, here: &'static str) -> Head {
         trouble.push(plain(&found.state.error));
     }
     if found.state.oom_killed {
-        trouble.push("It was killed because the memory ran out.".to_owned());
+        trouble.push("It was killed because it ran out of memory.".to_owned());
     }
     if let Some(check) = found.state.health.as_ref().filter(|health| health.status == "unhealthy") {
         let output = check.log.last().map(|result| plain(result.output.trim_end())).unwrap_or_default();
         trouble.push(format!("Its health check has failed {} times in a row. {output}", check.failing_streak));
     }
-    // Alone, a machine has no choice.
+    // Without a cluster there is no placement to explain.
     let has_nodes = app.state.member.is_active();
     let status = app.state.member.control().filter(|_| !task.is_empty()).and_then(|control| control.task(&task).ok());
     trouble.extend(status.and_then(|task| task.status.error.as_deref().map(plain)));
     trouble.dedup();
-    let button = |text, verb: &str| Button { text, to: name.clone(), path: format!("{path}/{verb}") };
+    let button = |text, verb: &str| ActionButton { text, to: name.clone(), path: format!("{path}/{verb}") };
     let buttons = match (found.state.running, found.state.paused) {
-        // A job is ended as a whole, on its own page.
+        // A job is cancelled as a whole, on its own page.
         _ if !label(label::JOB).is_empty() => Vec::new(),
         (_, true) => vec![button("Resume", "unpause"), button("Stop", "stop")],
         (true, false) => vec![button("Restart", "restart"), button("Stop", "stop"), button("Pause", "pause")],
         (false, false) => vec![button("Start", "start")],
     };
-    Head {
+    ContainerHeader {
         tone,
         state,
         detail,
@@ -251,26 +256,27 @@ async fn head(app: &App, found: &Inspect, here: &'static str) -> Head {
     }
 }
 
-fn state(state: &State) -> (Tone, String) {
+fn state(state: &ContainerInspectState) -> (StatusTone, String) {
     let health = state.health.as_ref().map(|health| health.status.as_str());
     match (state.status.as_str(), health) {
-        ("running", Some("unhealthy")) => (Tone::Bad, "unhealthy".into()),
-        ("running", Some("starting")) => (Tone::Busy, "starting".into()),
-        ("running", _) => (Tone::Good, "running".into()),
-        ("paused", _) => (Tone::Warn, "paused".into()),
-        ("restarting", _) => (Tone::Bad, format!("restarting ({})", state.exit_code)),
-        ("exited", _) if state.exit_code != 0 => (Tone::Bad, format!("exited ({})", state.exit_code)),
-        ("exited", _) => (Tone::Idle, "stopped".into()),
-        ("dead", _) => (Tone::Bad, "dead".into()),
-        (other, _) => (Tone::Idle, other.to_owned()),
+        ("running", Some("unhealthy")) => (StatusTone::Bad, "unhealthy".into()),
+        ("running", Some("starting")) => (StatusTone::Busy, "starting".into()),
+        ("running", _) => (StatusTone::Good, "running".into()),
+        ("paused", _) => (StatusTone::Warn, "paused".into()),
+        ("restarting", _) => (StatusTone::Bad, format!("restarting ({})", state.exit_code)),
+        ("exited", _) if state.exit_code != 0 => (StatusTone::Bad, format!("exited ({})", state.exit_code)),
+        ("exited", _) => (StatusTone::Idle, "stopped".into()),
+        ("dead", _) => (StatusTone::Bad, "dead".into()),
+        (other, _) => (StatusTone::Idle, other.to_owned()),
     }
 }
 
-fn charts(track: &crate::samples::Track<crate::samples::Use>) -> Vec<String> {
+fn charts(track: &crate::samples::SampleHistory<crate::samples::UsageSample>) -> Vec<String> {
     let chart = |title: &str, now: String, points: Vec<Option<f32>>, say: &dyn Fn(f32) -> String| {
         let top = points.iter().flatten().copied().fold(0.0_f32, f32::max);
         let scaled = points.iter().map(|point| point.map(|point| if top > 0.0 { point / top } else { 0.0 })).collect();
-        Chart { title: title.into(), now, of: String::new(), spans: HOUR, most: say(top), points: scaled }.show()
+        Chart { title: title.into(), now, of: String::new(), spans: HOUR_CHART_RANGES, most: say(top), points: scaled }
+            .show()
     };
     let percent = |cpu: f32| format!("{:.1} %", cpu * 100.0);
     let size = |size: f32| bytes(size as u64);
@@ -283,7 +289,7 @@ fn charts(track: &crate::samples::Track<crate::samples::Use>) -> Vec<String> {
     ]
 }
 
-fn groups(found: &Inspect, with_values: bool) -> Vec<(&'static str, Vec<(String, String)>)> {
+fn groups(found: &ContainerInspectResponse, with_values: bool) -> Vec<(&'static str, Vec<(String, String)>)> {
     let line = |name: &str, value: &str| (name.to_owned(), plain(value));
     let host = &found.host_config;
     let command: Vec<&str> = std::iter::once(&found.path).chain(&found.args).map(String::as_str).collect();
@@ -316,7 +322,7 @@ fn groups(found: &Inspect, with_values: bool) -> Vec<(&'static str, Vec<(String,
         line(&mount.destination, &format!("{} {source}{}", mount.kind, if mount.rw { "" } else { ", read-only" }))
     });
     let pair = |text: &String| text.split_once('=').map_or_else(|| line(text, ""), |(name, value)| line(name, value));
-    // Variables often have passwords.
+    // Environment variables often contain passwords.
     let secret = |(name, value): (String, String)| (name, if with_values { value } else { "hidden".to_owned() });
     let groups = [
         ("General", general),

@@ -6,62 +6,66 @@ use askama::Template;
 use axum::{Extension, extract::State as With};
 
 use crate::{
-    app::App,
-    data::containers::{self, COLUMNS, One},
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Table, Tone},
-    wish::Wish,
+    app::DashboardApp,
+    data::containers::{self, CONTAINER_COLUMNS, ContainerRow},
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone},
+    wish::PageQuery,
 };
 
-/// A part of a list that a link selects.
-pub struct Choice {
+/// A link that filters a list.
+pub struct FilterLink {
     pub name: &'static str,
     pub count: usize,
     pub link: String,
     pub is_chosen: bool,
 }
 
-/// A list with its heading and its choices.
+/// A list with its heading and its filter links.
 #[derive(Template)]
 #[template(path = "list.html")]
-pub struct List<'a> {
+pub struct FilteredListPage<'a> {
     pub title: &'a str,
     pub about: &'a str,
-    pub choices: Vec<Choice>,
+    pub choices: Vec<FilterLink>,
     pub table: String,
 }
 
-type Fits = fn(&One) -> bool;
+type ContainerPredicate = fn(&ContainerRow) -> bool;
 
-const CHOICES: [(&str, &str, Fits); 5] = [
+const CONTAINER_FILTERS: [(&str, &str, ContainerPredicate); 5] = [
     ("All", "", |one| !one.is_past),
     ("Running", "running", |one| one.is_up),
     ("Stopped", "stopped", |one| !one.is_up && !one.is_past),
-    ("In trouble", "trouble", |one| !one.is_past && matches!(one.tone, Tone::Bad | Tone::Warn)),
+    ("In trouble", "trouble", |one| !one.is_past && matches!(one.tone, StatusTone::Bad | StatusTone::Warn)),
     ("Replaced", "replaced", |one| one.is_past),
 ];
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let mut all = containers::all(&app).await;
     let chosen = wish.text("show");
-    let choice = |&(name, key, fits): &(&'static str, &str, Fits)| Choice {
+    let choice = |&(name, key, fits): &(&'static str, &str, ContainerPredicate)| FilterLink {
         name,
         count: all.iter().filter(|one| fits(one)).count(),
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };
-    let mut choices: Vec<Choice> = CHOICES.iter().map(choice).collect();
+    let mut choices: Vec<FilterLink> = CONTAINER_FILTERS.iter().map(choice).collect();
     choices.retain(|choice| choice.name != "Replaced" || choice.count > 0 || choice.is_chosen);
-    if let Some((_, _, fits)) = CHOICES.iter().find(|(_, key, _)| *key == chosen) {
+    if let Some((_, _, fits)) = CONTAINER_FILTERS.iter().find(|(_, key, _)| *key == chosen) {
         all.retain(fits);
     }
-    let table = Table {
+    let table = DataTable {
         noun: "container",
-        columns: COLUMNS,
-        rows: all.iter().map(One::row).collect(),
+        columns: CONTAINER_COLUMNS,
+        rows: all.iter().map(ContainerRow::row).collect(),
         empty: "There are no containers here. \"hoist up\" runs a compose file, \"hoist run\" one container.",
     };
-    let body = render(&List { title: "Containers", about: "", choices, table: table.show(&wish) });
-    app.page(&session, &Page { title: "Containers".into(), menu: "/containers", body, ..Page::default() })
+    let body = render(&FilteredListPage { title: "Containers", about: "", choices, table: table.show(&wish) });
+    app.page(&session, &PageContent { title: "Containers".into(), menu: "/containers", body, ..PageContent::default() })
 }

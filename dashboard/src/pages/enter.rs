@@ -1,4 +1,4 @@
-//! Signing in, with a link or a password, and out.
+//! Signing in, with a link or a password, and signing out.
 
 use std::sync::Arc;
 
@@ -10,47 +10,47 @@ use axum::{
 };
 
 use crate::{
-    door::Door,
-    frame::{bare, onward, render},
-    session::{SESSION, Session},
-    wish::Wish,
+    door::DashboardEndpoint,
+    frame::{forwarding_page, message_page, render},
+    session::{BrowserSession, SESSION_TTL},
+    wish::PageQuery,
 };
 
 #[derive(Template)]
 #[template(path = "enter.html")]
-struct Enter<'a> {
+struct SignInPage<'a> {
     problem: &'a str,
 }
 
 /// Returns the page that asks for a password.
 pub fn ask(problem: &str) -> (StatusCode, Html<String>) {
-    (StatusCode::UNAUTHORIZED, Html(render(&Enter { problem })))
+    (StatusCode::UNAUTHORIZED, Html(render(&SignInPage { problem })))
 }
 
-fn welcome(door: &Door, secret: &str) -> Response {
-    let cookie = door.cookie(secret, SESSION.as_secs());
-    ([(header::SET_COOKIE, cookie)], onward("Signed in", "The overview opens.", "/")).into_response()
+fn welcome(door: &DashboardEndpoint, secret: &str) -> Response {
+    let cookie = door.cookie(secret, SESSION_TTL.as_secs());
+    ([(header::SET_COOKIE, cookie)], forwarding_page("Signed in", "Opening the overview.", "/")).into_response()
 }
 
 /// `GET /enter?token=…`: the link that `hoist dashboard` prints.
-pub async fn by_link(Extension(door): Extension<Door>, wish: Wish) -> Response {
+pub async fn by_link(Extension(door): Extension<DashboardEndpoint>, wish: PageQuery) -> Response {
     if door.is_public {
         return ask("").into_response();
     }
-    match door.app.sessions.enter(wish.text("token")) {
+    match door.app.sessions.redeem_token(wish.text("token")) {
         Some(secret) => welcome(&door, &secret),
         None => {
             let text = "A link signs in one browser, once and within a minute. Run \"hoist dashboard\" for a new one.";
-            (StatusCode::FORBIDDEN, bare("This link is no longer valid", text)).into_response()
+            (StatusCode::FORBIDDEN, message_page("This link is no longer valid", text)).into_response()
         }
     }
 }
 
 /// `POST /enter`: a name and a password, from another machine.
-pub async fn by_password(Extension(door): Extension<Door>, form: String) -> Response {
-    let form = Wish::of_form(&form);
+pub async fn by_password(Extension(door): Extension<DashboardEndpoint>, form: String) -> Response {
+    let form = PageQuery::from_form(&form);
     let name = form.text("name");
-    // On this machine, people use links.
+    // On this machine, users sign in with links.
     if !door.is_public {
         return StatusCode::METHOD_NOT_ALLOWED.into_response();
     }
@@ -61,12 +61,15 @@ pub async fn by_password(Extension(door): Extension<Door>, form: String) -> Resp
 }
 
 /// `POST /leave`
-pub async fn leave(Extension(door): Extension<Door>, Extension(session): Extension<Arc<Session>>) -> Response {
-    door.app.sessions.leave(&session);
+pub async fn leave(
+    Extension(door): Extension<DashboardEndpoint>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+) -> Response {
+    door.app.sessions.end_session(&session);
     let text = if door.is_public { "" } else { "Run \"hoist dashboard\" to sign in again." };
-    ([(header::SET_COOKIE, door.cookie("", 0))], bare("Signed out", text)).into_response()
+    ([(header::SET_COOKIE, door.cookie("", 0))], message_page("Signed out", text)).into_response()
 }
 
 pub async fn missing() -> Response {
-    (StatusCode::NOT_FOUND, bare("Not found", "The dashboard has no such page.")).into_response()
+    (StatusCode::NOT_FOUND, message_page("Not found", "The dashboard has no such page.")).into_response()
 }

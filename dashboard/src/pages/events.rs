@@ -1,4 +1,4 @@
-//! `GET /events`: what has happened on this machine, and who has changed what, as far as it is remembered.
+//! `GET /events`: the retained events of this machine, and who has changed what.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -6,21 +6,21 @@ use std::{
 };
 
 use axum::{Extension, extract::State as With};
-use hoist_api::history::Change;
+use hoist_api::history::AuditEntry;
 use hoist_engine::Event;
 use hoist_proto::clock::Timestamp;
 
-use super::containers::{Choice, List};
+use super::containers::{FilterLink, FilteredListPage};
 use crate::{
-    app::App,
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, Tone, column},
-    text::{clock, exact, first_large, plain},
-    wish::Wish,
+    app::DashboardApp,
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
+    text::{capitalize, exact, plain, short_time},
+    wish::PageQuery,
 };
 
-const COLUMNS: &[Column] = &[
+const EVENT_COLUMNS: &[TableColumn] = &[
     column("Time", "short"),
     column("Event", ""),
     column("Object", ""),
@@ -28,8 +28,8 @@ const COLUMNS: &[Column] = &[
     column("Details", "wide"),
 ];
 
-/// Docker's words for events, where people would use others.
-const WORDS: [(&str, &str); 14] = [
+/// Display labels for those of Docker's event names that are hard to understand.
+const EVENT_LABELS: [(&str, &str); 14] = [
     ("create", "created"),
     ("start", "started"),
     ("restart", "restarted"),
@@ -46,24 +46,24 @@ const WORDS: [(&str, &str); 14] = [
     ("health_status: unhealthy", "unhealthy"),
 ];
 
-/// Parts of every start and end, which say nothing new.
-const DETAILS: [&str; 6] = ["connect", "disconnect", "mount", "unmount", "attach", "resize"];
+/// Events that accompany every start and exit, and add no information.
+const ROUTINE_EVENTS: [&str; 6] = ["connect", "disconnect", "mount", "unmount", "attach", "resize"];
 
 /// A line of the list.
-struct Line {
+struct EventRow {
     time: Timestamp,
     event: String,
     is_bad: bool,
     is_detail: bool,
-    object: Cell,
-    /// The person who did it; empty for what happened by itself.
+    object: TableCell,
+    /// The user who caused it; empty for automatic events.
     by: String,
     details: String,
 }
 
-type Fits = fn(&Line) -> bool;
+type EventPredicate = fn(&EventRow) -> bool;
 
-const CHOICES: [(&str, &str, Fits); 4] = [
+const EVENT_FILTERS: [(&str, &str, EventPredicate); 4] = [
     ("Most", "", |line| !line.is_detail),
     ("By people", "people", |line| !line.by.is_empty()),
     ("Trouble", "trouble", |line| line.is_bad),
@@ -71,15 +71,15 @@ const CHOICES: [(&str, &str, Fits); 4] = [
 ];
 
 fn said(kind: &str, action: &str) -> String {
-    let action = WORDS.iter().find(|(docker, _)| *docker == action).map_or(action, |(_, ours)| ours);
+    let action = EVENT_LABELS.iter().find(|(docker, _)| *docker == action).map_or(action, |(_, ours)| ours);
     format!("{kind} {action}")
 }
 
 /// Returns the events of the engine, and the names of their containers by id.
-fn happened(app: &App) -> (Vec<Line>, HashMap<String, String>) {
+fn happened(app: &DashboardApp) -> (Vec<EventRow>, HashMap<String, String>) {
     let mut past = app.state.engine.events().subscribe(Some(Timestamp::UNIX_EPOCH));
     let (mut lines, mut names) = (Vec::new(), HashMap::new());
-    // What ends after a signal was ended on purpose.
+    // An exit that follows a signal was intentional.
     let mut signalled = HashSet::new();
     while let Some(event) = past.next_past() {
         // Health checks run processes all the time.
@@ -99,22 +99,22 @@ fn happened(app: &App) -> (Vec<Line>, HashMap<String, String>) {
     (lines, names)
 }
 
-fn line(event: &Event, is_wanted: bool) -> Line {
+fn line(event: &Event, is_wanted: bool) -> EventRow {
     let detail = |key: &str| event.actor.attributes.get(key).map(String::as_str).unwrap_or_default();
     let name = match detail("name") {
         "" => event.actor.id.as_str(),
         name => name,
     };
     let code = detail("exitCode");
-    Line {
+    EventRow {
         time: event.time,
         event: said(event.kind, &event.action),
         is_bad: (event.action == "die" && code != "0" && !is_wanted)
             || event.action == "oom"
             || event.action.ends_with("unhealthy"),
-        is_detail: DETAILS.contains(&event.action.as_str()),
+        is_detail: ROUTINE_EVENTS.contains(&event.action.as_str()),
         object: match event.kind {
-            "container" => Cell::link(plain(name), format!("/containers/{}", event.actor.id)),
+            "container" => TableCell::link(plain(name), format!("/containers/{}", event.actor.id)),
             _ => plain(name).into(),
         },
         by: detail("hoist.dashboard").trim_start_matches("by ").to_owned(),
@@ -126,8 +126,8 @@ fn line(event: &Event, is_wanted: bool) -> Line {
     }
 }
 
-/// Describes what a person has changed.
-fn changed(change: &Change, names: &HashMap<String, String>) -> Line {
+/// Describes a change made by a user.
+fn changed(change: &AuditEntry, names: &HashMap<String, String>) -> EventRow {
     let what = &change.what;
     let name = names.get(&what.name).unwrap_or(&what.name);
     let path = match what.kind {
@@ -137,37 +137,41 @@ fn changed(change: &Change, names: &HashMap<String, String>) -> Line {
         _ => String::new(),
     };
     let is_named = !name.is_empty();
-    Line {
+    EventRow {
         time: change.time,
-        event: first_large(&format!("{} {}", what.done, what.kind)),
+        event: capitalize(&format!("{} {}", what.done, what.kind)),
         is_bad: false,
         is_detail: false,
-        object: Cell::link(plain(name), if is_named { path } else { String::new() }),
+        object: TableCell::link(plain(name), if is_named { path } else { String::new() }),
         by: change.peer.name(),
         details: String::new(),
     }
 }
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let now = app.state.now();
     let (mut lines, names) = happened(&app);
     lines.extend(app.state.history.changes().iter().map(|change| changed(change, &names)));
     lines.sort_by_key(|line| std::cmp::Reverse(line.time));
     let chosen = wish.text("show");
-    let choice = |&(name, key, fits): &(&'static str, &str, Fits)| Choice {
+    let choice = |&(name, key, fits): &(&'static str, &str, EventPredicate)| FilterLink {
         name,
         count: lines.iter().filter(|line| fits(line)).count(),
         link: wish.with("show", key),
         is_chosen: key == chosen,
     };
-    let choices = CHOICES.iter().map(choice).collect();
-    if let Some((_, _, fits)) = CHOICES.iter().find(|(_, key, _)| *key == chosen) {
+    let choices = EVENT_FILTERS.iter().map(choice).collect();
+    if let Some((_, _, fits)) = EVENT_FILTERS.iter().find(|(_, key, _)| *key == chosen) {
         lines.retain(fits);
     }
-    let row = |line: Line| Row {
+    let row = |line: EventRow| TableRow {
         cells: vec![
-            Cell::number(clock(line.time, now), line.time.as_millisecond() as f64).titled(exact(line.time)),
-            if line.is_bad { Cell::state(Tone::Bad, line.event) } else { line.event.into() },
+            TableCell::number(short_time(line.time, now), line.time.as_millisecond() as f64).titled(exact(line.time)),
+            if line.is_bad { TableCell::state(StatusTone::Bad, line.event) } else { line.event.into() },
             line.object,
             line.by.into(),
             line.details.into(),
@@ -176,8 +180,8 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     };
     let rows = lines.into_iter().map(row).collect();
     let empty = "Nothing has happened since the daemon started.";
-    let table = Table { noun: "event", columns: COLUMNS, rows, empty }.show(&wish);
+    let table = DataTable { noun: "event", columns: EVENT_COLUMNS, rows, empty }.show(&wish);
     let about = "What has happened on this machine since the daemon started, and who has changed what.";
-    let body = render(&List { title: "Events", about, choices, table });
-    app.page(&session, &Page { title: "Events".into(), menu: "/events", body, ..Page::default() })
+    let body = render(&FilteredListPage { title: "Events", about, choices, table });
+    app.page(&session, &PageContent { title: "Events".into(), menu: "/events", body, ..PageContent::default() })
 }

@@ -1,34 +1,38 @@
-//! `GET /find?q=…`: one field for names, images and ids of everything.
+//! `GET /find?q=…`: searches all objects by name, image and ID.
 
 use std::sync::Arc;
 
 use axum::{Extension, extract::State as With};
-use hoist_proto::spec::Caller;
+use hoist_proto::spec::QueueCaller;
 
-use super::containers::List;
+use super::containers::FilteredListPage;
 use crate::{
-    app::App,
+    app::DashboardApp,
     data::{containers, services},
-    frame::{Page, Shown, go, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, column},
+    frame::{PageContent, PageResult, redirect_to, render},
+    session::BrowserSession,
+    table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::count,
-    wish::Wish,
+    wish::PageQuery,
 };
 
-const COLUMNS: &[Column] = &[column("Kind", ""), column("Name", ""), column("Details", "wide")];
-/// Shorter beginnings of ids would match too much.
-const ID: usize = 4;
+const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[column("Kind", ""), column("Name", ""), column("Details", "wide")];
+/// Shorter ID prefixes would match too many objects.
+const MIN_ID_PREFIX_LENGTH: usize = 4;
 
-pub async fn find(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn find(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let words = wish.text("q").to_lowercase();
     if words.is_empty() {
-        return go("/containers");
+        return redirect_to("/containers");
     }
     // The kind, the name, its page, details, and other words that find it.
     let mut all: Vec<(&str, String, String, String, String)> = Vec::new();
     for one in containers::all(&app).await {
-        if one.is_past && !(words.len() >= ID && one.id.starts_with(&words)) {
+        if one.is_past && !(words.len() >= MIN_ID_PREFIX_LENGTH && one.id.starts_with(&words)) {
             continue;
         }
         all.push(("container", one.name, one.path, one.image, one.task));
@@ -48,13 +52,13 @@ pub async fn find(With(app): With<App>, Extension(session): Extension<Arc<Sessio
             let path = format!("/projects/{}", project.name);
             all.push(("project", project.name, path, project.working_dir, String::new()));
         }
-        for job in control.jobs(&Caller::default()) {
+        for job in control.jobs(&QueueCaller::default()) {
             let label = job.label();
             all.push(("job", format!("{label} {}", job.spec.name), format!("/jobs/{label}"), job.user.clone(), label));
         }
     }
-    // A complete name or the beginning of an id leads there at once.
-    let is_id = words.len() >= ID && words.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    // An exact name or an ID prefix redirects straight to the object.
+    let is_id = words.len() >= MIN_ID_PREFIX_LENGTH && words.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let is_it = |(_, name, path, _, other): &&(&str, String, String, String, String)| {
         let id = path.rsplit('/').next().unwrap_or_default();
         let named = |id: &str| !id.is_empty() && (id.starts_with(&words) || words.starts_with(id) && id.len() >= 12);
@@ -62,21 +66,21 @@ pub async fn find(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     };
     let exact: Vec<_> = all.iter().filter(is_it).collect();
     if let [(_, _, path, _, _)] = exact.as_slice() {
-        return go(path);
+        return redirect_to(path);
     }
     let fits = |text: &str| text.to_lowercase().contains(&words);
     let found = all
         .iter()
         .filter(|(_, name, path, details, other)| fits(name) || fits(details) || path.ends_with(&words) || fits(other));
-    let rows: Vec<Row> = found
-        .map(|(kind, name, path, details, _)| Row {
-            cells: vec![(*kind).into(), Cell::link(name, path), details.as_str().into()],
+    let rows: Vec<TableRow> = found
+        .map(|(kind, name, path, details, _)| TableRow {
+            cells: vec![(*kind).into(), TableCell::link(name, path), details.as_str().into()],
             buttons: Vec::new(),
         })
         .collect();
     let about = format!("{} for “{}”", count(rows.len(), "result"), wish.text("q"));
-    let empty = "Nothing has this name, image or id. Texts in logs are found on the page Logs.";
-    let table = Table { noun: "result", columns: COLUMNS, rows, empty }.plain();
-    let body = render(&List { title: "Find", about: &about, choices: Vec::new(), table });
-    app.page(&session, &Page { title: "Find".into(), menu: "", body, ..Page::default() })
+    let empty = "No object matches this name, image or ID. To search logs, use the Logs page.";
+    let table = DataTable { noun: "result", columns: SEARCH_RESULT_COLUMNS, rows, empty }.plain();
+    let body = render(&FilteredListPage { title: "Find", about: &about, choices: Vec::new(), table });
+    app.page(&session, &PageContent { title: "Find".into(), menu: "", body, ..PageContent::default() })
 }

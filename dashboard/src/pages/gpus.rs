@@ -1,23 +1,23 @@
-//! `GET /gpus`: the GPUs of all nodes, who holds them and what they do.
+//! `GET /gpus`: the GPUs of all nodes, who holds them, and their utilisation.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
-use hoist_api::dto::device::Devices;
+use hoist_api::dto::device::DeviceListResponse;
 use serde_json::Value;
 
 use crate::{
-    app::App,
-    data::gpu_day::{self, Day, Holders},
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, Tone, column},
+    app::DashboardApp,
+    data::gpu_day::{self, GpuHolders, GpuTimeline},
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::bytes,
-    wish::Wish,
+    wish::PageQuery,
 };
 
-const COLUMNS: &[Column] = &[
+const GPU_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("GPU", ""),
     column("Held by", ""),
@@ -27,13 +27,13 @@ const COLUMNS: &[Column] = &[
     column("Node", "wide short"),
 ];
 
-/// GPUs whose day is drawn.
-const MOST: usize = 64;
-const EMPTY: &str = "No node has a GPU that Hoist can see. \"hoist system check\" says why.";
+/// The maximum number of GPUs whose timeline is drawn.
+const MAX_GPU_TIMELINES: usize = 64;
+const NO_GPUS_MESSAGE: &str = "No node has a GPU that Hoist can see. \"hoist system check\" says why.";
 
 #[derive(Template)]
 #[template(path = "gpus.html")]
-struct Gpus {
+struct GpusPage {
     warnings: Vec<String>,
     days: Vec<String>,
     /// The colour and the hours of each holder.
@@ -43,18 +43,23 @@ struct Gpus {
     table: String,
 }
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
-    const PATH: &str = "/hoist/v1/devices";
-    let listed = match app.api.get::<Devices>(session.peer.clone(), &format!("{PATH}?nodes=all")).await {
-        Ok(listed) => listed,
-        // A worker knows its own devices only.
-        Err(_) => app.api.get::<Devices>(session.peer.clone(), PATH).await?,
-    };
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
+    const DEVICES_PATH: &str = "/hoist/v1/devices";
+    let listed =
+        match app.api.get::<DeviceListResponse>(session.peer.clone(), &format!("{DEVICES_PATH}?nodes=all")).await {
+            Ok(listed) => listed,
+            // A worker knows its own devices only.
+            Err(_) => app.api.get::<DeviceListResponse>(session.peer.clone(), DEVICES_PATH).await?,
+        };
     let is_gpu = |device: &&Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
     let gpus: Vec<&Value> = listed.devices.iter().filter(is_gpu).collect();
     let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).collect::<BTreeSet<_>>().len();
     let holds = gpu_day::holds(&app);
-    let holders = Holders::of(&holds);
+    let holders = GpuHolders::of(&holds);
     let days = app.samples.gpus(|tracks| {
         let day = |gpu: &&Value| {
             let [node, kind, id] = ["Node", "Kind", "Name"].map(|key| text(gpu, key).to_owned());
@@ -62,9 +67,9 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
             let track = tracks.get(&format!("{kind}={id}")).filter(|_| node == app.state.facts().host_name);
             let shown = if nodes > 1 { format!("{}, {node}", name(gpu)) } else { name(gpu) };
             let held = holds.get(&(node, kind, id)).map_or(&[][..], Vec::as_slice);
-            render(&Day::new(shown, held, &holders, track))
+            render(&GpuTimeline::new(shown, held, &holders, track))
         };
-        gpus.iter().take(MOST).map(day).collect()
+        gpus.iter().take(MAX_GPU_TIMELINES).map(day).collect()
     });
     let now = app.state.now();
     let times = [18, 12, 6].map(|hours| {
@@ -72,16 +77,16 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         time.strftime("%H:%M").to_string()
     });
     let rows = gpus.iter().map(|gpu| row(gpu)).collect();
-    let table = Table { noun: "GPU", columns: COLUMNS, rows, empty: EMPTY }.show(&wish);
-    let body = render(&Gpus { warnings: listed.warnings, days, holders: holders.legend(), times, table });
-    app.page(&session, &Page { title: "GPUs".into(), menu: "/gpus", body, ..Page::default() })
+    let table = DataTable { noun: "GPU", columns: GPU_COLUMNS, rows, empty: NO_GPUS_MESSAGE }.show(&wish);
+    let body = render(&GpusPage { warnings: listed.warnings, days, holders: holders.legend(), times, table });
+    app.page(&session, &PageContent { title: "GPUs".into(), menu: "/gpus", body, ..PageContent::default() })
 }
 
 fn text<'a>(value: &'a Value, key: &str) -> &'a str {
     value[key].as_str().unwrap_or_default()
 }
 
-/// Returns the short name by which people know a GPU, or a part of one: `GPU 0`, `GPU 2:1`.
+/// Returns the short display name of a GPU, or of a partition of one: `GPU 0`, `GPU 2:1`.
 fn name(gpu: &Value) -> String {
     match gpu["Aliases"][0].as_str() {
         Some(short) if short.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') => format!("GPU {short}"),
@@ -89,7 +94,7 @@ fn name(gpu: &Value) -> String {
     }
 }
 
-fn row(gpu: &Value) -> Row {
+fn row(gpu: &Value) -> TableRow {
     let holders: Vec<String> = gpu["Holders"]
         .as_array()
         .into_iter()
@@ -102,24 +107,25 @@ fn row(gpu: &Value) -> Row {
     let figures = &gpu["Figures"];
     let busy = figures["Utilisation"].as_u64();
     let (tone, state) = match (text(gpu, "SetAside"), holders.is_empty()) {
-        ("", true) => (Tone::Good, "free"),
-        ("", false) if busy == Some(0) => (Tone::Warn, "held, idle"),
-        ("", false) => (Tone::Busy, "held"),
-        _ if gpu["Faulty"] == true => (Tone::Bad, "faulty"),
-        _ => (Tone::Idle, "set aside"),
+        ("", true) => (StatusTone::Good, "free"),
+        ("", false) if busy == Some(0) => (StatusTone::Warn, "held, idle"),
+        ("", false) => (StatusTone::Busy, "held"),
+        _ if gpu["Faulty"] == true => (StatusTone::Bad, "faulty"),
+        _ => (StatusTone::Idle, "set aside"),
     };
     let memory = match (figures["MemoryUsed"].as_u64(), figures["MemoryTotal"].as_u64().or(gpu["Memory"].as_u64())) {
-        (Some(used), Some(total)) => Cell::number(format!("{} of {}", bytes(used), bytes(total)), used as f64),
-        (None, Some(total)) => Cell::number(bytes(total), total as f64),
-        _ => Cell::default(),
+        (Some(used), Some(total)) => TableCell::number(format!("{} of {}", bytes(used), bytes(total)), used as f64),
+        (None, Some(total)) => TableCell::number(bytes(total), total as f64),
+        _ => TableCell::default(),
     };
     let number = |value: Option<u64>, unit: &str| {
-        value.map_or_else(Cell::default, |value| Cell::number(format!("{value} {unit}"), value as f64))
+        value.map_or_else(TableCell::default, |value| TableCell::number(format!("{value} {unit}"), value as f64))
     };
-    Row {
+    TableRow {
         cells: vec![
-            Cell::state(tone, state),
-            Cell::from(name(gpu)).below(format!("{} {}", text(gpu, "Model"), text(gpu, "SetAside")).trim().to_owned()),
+            TableCell::state(tone, state),
+            TableCell::from(name(gpu))
+                .below(format!("{} {}", text(gpu, "Model"), text(gpu, "SetAside")).trim().to_owned()),
             holders.join("; ").into(),
             number(busy, "%"),
             memory,

@@ -7,23 +7,23 @@ use std::{
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
-use hoist_image::{ListFilter, Reference};
+use hoist_image::{ImageListFilter, Reference};
 
 use crate::{
-    app::App,
+    app::DashboardApp,
     data::{
-        containers::One,
-        newer::{self, Newer},
+        containers::ContainerRow,
+        newer::{self, ImageUpdateStatus},
     },
-    frame::{Page, Shown, go, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, Tone, column},
+    frame::{PageContent, PageResult, redirect_to, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, count},
-    wish::Wish,
-    work::Words,
+    wish::PageQuery,
+    work::OperationLabels,
 };
 
-const COLUMNS: &[Column] = &[
+const IMAGE_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Image", ""),
     column("Containers", "number"),
@@ -34,7 +34,7 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Template)]
 #[template(path = "images.html")]
-struct Images {
+struct ImagesPage {
     table: String,
 }
 
@@ -44,8 +44,8 @@ fn with_tag(name: &str) -> String {
 }
 
 /// Says which projects use an image that has a newer version.
-fn projects(containers: &[One], image: &str) -> String {
-    let uses = |one: &&One| !one.project.is_empty() && with_tag(&one.image) == image;
+fn projects(containers: &[ContainerRow], image: &str) -> String {
+    let uses = |one: &&ContainerRow| !one.project.is_empty() && with_tag(&one.image) == image;
     let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
     match projects.into_iter().collect::<Vec<_>>().as_slice() {
         [] => String::new(),
@@ -54,9 +54,13 @@ fn projects(containers: &[One], image: &str) -> String {
     }
 }
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
-    app.look_for_newer();
-    let images = app.state.engine.images().list(&ListFilter::default()).await?;
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
+    app.refresh_image_updates();
+    let images = app.state.engine.images().list(&ImageListFilter::default()).await?;
     let containers = app.containers().await;
     // By id, and by name: several names may have one id.
     let mut users = HashMap::<String, usize>::new();
@@ -74,22 +78,27 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         for name in names {
             let number = users.get(name.as_str()).copied().unwrap_or(if names.len() == 1 { number } else { 0 });
             let (state, why) = match app.newer.of(name) {
-                Some(Newer::Yes) => (Cell::state(Tone::Warn, "newer version"), projects(&containers, name)),
-                Some(Newer::No) => (Cell::state(Tone::Good, "up to date"), String::new()),
-                Some(Newer::Unknown(why)) => (Cell::state(Tone::Idle, "unknown"), why),
-                None if number > 0 => (Cell::state(Tone::Good, "in use"), String::new()),
-                None => (Cell::state(Tone::Idle, "unused"), String::new()),
+                Some(ImageUpdateStatus::Yes) => {
+                    (TableCell::state(StatusTone::Warn, "newer version"), projects(&containers, name))
+                }
+                Some(ImageUpdateStatus::No) => (TableCell::state(StatusTone::Good, "up to date"), String::new()),
+                Some(ImageUpdateStatus::Unknown(why)) => (TableCell::state(StatusTone::Idle, "unknown"), why),
+                None if number > 0 => (TableCell::state(StatusTone::Good, "in use"), String::new()),
+                None => (TableCell::state(StatusTone::Idle, "unused"), String::new()),
             };
-            rows.push(Row {
+            rows.push(TableRow {
                 cells: vec![
                     state,
-                    Cell::from(name.as_str()).below(why),
-                    Cell::number(number.to_string(), number as f64),
-                    Cell::number(bytes(image.size), image.size as f64),
-                    // The built-in image and reproducible builds are dated 1970, which is no age.
-                    image.created.filter(|created| created.as_second() > 0).map_or_else(Cell::default, |created| {
-                        Cell::number(format!("{} ago", age(created, now)), -(created.as_second() as f64))
-                    }),
+                    TableCell::from(name.as_str()).below(why),
+                    TableCell::number(number.to_string(), number as f64),
+                    TableCell::number(bytes(image.size), image.size as f64),
+                    // The built-in image and reproducible builds are dated 1970, so their age is meaningless.
+                    image.created.filter(|created| created.as_second() > 0).map_or_else(
+                        TableCell::default,
+                        |created| {
+                            TableCell::number(format!("{} ago", age(created, now)), -(created.as_second() as f64))
+                        },
+                    ),
                     id.strip_prefix("sha256:").unwrap_or(&id).chars().take(12).collect::<String>().into(),
                 ],
                 buttons: Vec::new(),
@@ -97,23 +106,24 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         }
     }
     let empty = "There are no images. \"hoist pull\" fetches one.";
-    let body = render(&Images { table: Table { noun: "image", columns: COLUMNS, rows, empty }.show(&wish) });
-    app.page(&session, &Page { title: "Images".into(), menu: "/images", body, ..Page::default() })
+    let body =
+        render(&ImagesPage { table: DataTable { noun: "image", columns: IMAGE_COLUMNS, rows, empty }.show(&wish) });
+    app.page(&session, &PageContent { title: "Images".into(), menu: "/images", body, ..PageContent::default() })
 }
 
-/// `POST /images/check`: asks the registries.
-pub async fn check(With(app): With<App>, Extension(session): Extension<Arc<Session>>) -> Shown {
-    let words = Words {
-        doing: "Asking the registries".into(),
-        done: "The registries have answered".into(),
-        to_do: "ask the registries".into(),
+/// `POST /images/check`: checks the registries for newer images.
+pub async fn check(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
+    let words = OperationLabels {
+        doing: "Checking for newer images".into(),
+        done: "Checked for newer images".into(),
+        to_do: "check for newer images".into(),
     };
     let (here, owner) = (app.clone(), session.clone());
     let ask = async move {
-        let newer = newer::ask(&here).await?;
-        owner.tell(format!("{} in use with a newer version", count(newer, "image")), false);
+        let newer = newer::check_registries(&here).await?;
+        owner.add_notice(format!("{} in use with a newer version", count(newer, "image")), false);
         Ok(())
     };
     app.change(&session, words, ask).await;
-    go("/images")
+    redirect_to("/images")
 }

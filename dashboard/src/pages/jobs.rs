@@ -11,24 +11,24 @@ use axum::{
 use hoist_api::error::ApiError;
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Caller, Job, JobState, UsageRow},
+    spec::{Job, JobState, QueueCaller, UsageRow},
 };
 
 use super::services;
 use crate::{
-    api::part,
-    app::App,
-    chart::{Bar, Bars, Chart},
-    data::gpu_day::hours_in_words,
-    frame::{Page, Shown, go, render},
-    session::Session,
-    table::{Button, Cell, Column, Row, Table, Tone, column},
-    text::{age, bytes, clock, count, first_large},
-    wish::Wish,
-    work::Words,
+    api::url_encode,
+    app::DashboardApp,
+    chart::{BarChart, Chart, ChartBar},
+    data::gpu_day::format_hours,
+    frame::{PageContent, PageResult, redirect_to, render},
+    session::BrowserSession,
+    table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
+    text::{age, bytes, capitalize, count, short_time},
+    wish::PageQuery,
+    work::OperationLabels,
 };
 
-const COLUMNS: &[Column] = &[
+const JOB_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Job", ""),
     column("Number", "wide number"),
@@ -38,15 +38,15 @@ const COLUMNS: &[Column] = &[
     column("Time", "wider number"),
 ];
 
-/// The place of what a job wants in [`COLUMNS`].
-const WANTS: usize = 4;
+/// The index of the requested resources in [`JOB_COLUMNS`].
+const RESOURCES_COLUMN: usize = 4;
 
 /// The chart of waiting jobs has a point for each quarter of an hour.
-const QUARTER: i64 = 15 * 60;
-const DAY: usize = 96;
+const CHART_STEP_SECONDS: i64 = 15 * 60;
+const CHART_POINTS_PER_DAY: usize = 96;
 
-/// Waits up to so many minutes, in words.
-const WAITS: [(i64, &str); 5] = [
+/// Histogram buckets for waiting times: the upper bound in minutes, and the label.
+const WAIT_TIME_BUCKETS: [(i64, &str); 5] = [
     (1, "under a minute"),
     (10, "up to 10 minutes"),
     (60, "up to an hour"),
@@ -56,15 +56,19 @@ const WAITS: [(i64, &str); 5] = [
 
 #[derive(Template)]
 #[template(path = "jobs.html")]
-struct Jobs {
+struct JobsPage {
     said: String,
     charts: Vec<String>,
     table: String,
 }
 
-pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn list(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let control = app.state.control()?;
-    let (mut jobs, now) = (control.jobs(&Caller::default()), app.state.now());
+    let (mut jobs, now) = (control.jobs(&QueueCaller::default()), app.state.now());
     // Running jobs first, then waiting ones in their order, then those that have ended last.
     jobs.sort_by_key(|job| {
         let number = i64::try_from(job.number).unwrap_or(i64::MAX);
@@ -76,16 +80,16 @@ pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let said = format!("{} running, {} waiting", count(number(JobState::Running), "job"), number(JobState::Pending));
     let rows = jobs.iter().map(|job| row(job, now)).collect();
     let empty = "The queue is empty. \"hoist job submit\" adds a job.";
-    let bars = [waits(&jobs), usage(&control.usage(&Caller::default()), now)];
+    let bars = [waits(&jobs), usage(&control.usage(&QueueCaller::default()), now)];
     let bars = bars.iter().filter(|bars| !bars.bars.is_empty()).map(render);
     let wait = |job: &Job| (job.meta.created, job.status.started.or(job.status.ended));
     let queue = (!jobs.is_empty()).then(|| queue(&jobs.iter().map(wait).collect::<Vec<_>>(), now).show());
-    let body = render(&Jobs {
+    let body = render(&JobsPage {
         said,
         charts: queue.into_iter().chain(bars).collect(),
-        table: Table { noun: "job", columns: COLUMNS, rows, empty }.show(&wish),
+        table: DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty }.show(&wish),
     });
-    app.page(&session, &Page { title: "Jobs".into(), menu: "/jobs", body, ..Page::default() })
+    app.page(&session, &PageContent { title: "Jobs".into(), menu: "/jobs", body, ..PageContent::default() })
 }
 
 fn state_word(job: &Job) -> String {
@@ -99,22 +103,22 @@ fn state_word(job: &Job) -> String {
 /// Says why a job waits, or why it failed, and when it is expected to start.
 fn why(job: &Job, now: Timestamp) -> String {
     let status = &job.status;
-    // The state says it already.
+    // The state already shows that the job is held.
     let mut why = if status.reason == "held" { String::new() } else { status.reason.clone() };
     if let Some(expected) = status.expected.filter(|_| status.state == JobState::Pending) {
-        why = format!("{why}; expected to start at {}", clock(expected, now)).trim_start_matches("; ").to_owned();
+        why = format!("{why}; expected to start at {}", short_time(expected, now)).trim_start_matches("; ").to_owned();
     }
     why
 }
 
-fn row(job: &Job, now: Timestamp) -> Row {
+fn row(job: &Job, now: Timestamp) -> TableRow {
     let status = &job.status;
     let tone = match status.state {
-        JobState::Pending if status.held => Tone::Idle,
-        JobState::Pending => Tone::Warn,
-        JobState::Running => Tone::Good,
-        JobState::Failed | JobState::TimedOut => Tone::Bad,
-        JobState::Completed | JobState::Cancelled => Tone::Idle,
+        JobState::Pending if status.held => StatusTone::Idle,
+        JobState::Pending => StatusTone::Warn,
+        JobState::Running => StatusTone::Good,
+        JobState::Failed | JobState::TimedOut => StatusTone::Bad,
+        JobState::Completed | JobState::Cancelled => StatusTone::Idle,
     };
     let each = &job.spec.each;
     let named = |(kind, number): (&String, &u32)| match kind.as_str() {
@@ -142,19 +146,20 @@ fn row(job: &Job, now: Timestamp) -> Row {
         _ => age(job.meta.created, now),
     };
     let label = job.label();
-    let button = |text, verb: &str| Button { text, to: format!("job {label}"), path: format!("/jobs/{label}/{verb}") };
+    let button =
+        |text, verb: &str| ActionButton { text, to: format!("job {label}"), path: format!("/jobs/{label}/{verb}") };
     let buttons = match status.state {
         JobState::Pending if status.held => vec![button("Release", "release"), button("Cancel", "cancel")],
         JobState::Pending => vec![button("Hold", "hold"), button("Cancel", "cancel")],
         JobState::Running => vec![button("Cancel", "cancel")],
         _ => vec![button("Run again", "requeue")],
     };
-    Row {
+    TableRow {
         cells: vec![
-            Cell::state(tone, state_word(job)),
-            Cell::link(if job.spec.name.is_empty() { &label } else { &job.spec.name }, format!("/jobs/{label}"))
+            TableCell::state(tone, state_word(job)),
+            TableCell::link(if job.spec.name.is_empty() { &label } else { &job.spec.name }, format!("/jobs/{label}"))
                 .below(why(job, now)),
-            Cell::number(&label, job.number as f64),
+            TableCell::number(&label, job.number as f64),
             job.user.as_str().into(),
             wants.join(", ").into(),
             status.node_names.join(", ").into(),
@@ -169,43 +174,43 @@ fn row(job: &Job, now: Timestamp) -> Row {
 /// `waits` has the time from which each job has waited, and until when.
 fn queue(waits: &[(Timestamp, Option<Timestamp>)], now: Timestamp) -> Chart {
     let number = |place: usize| {
-        let at = now - jiff::SignedDuration::from_secs((DAY - 1 - place) as i64 * QUARTER);
+        let at = now - jiff::SignedDuration::from_secs((CHART_POINTS_PER_DAY - 1 - place) as i64 * CHART_STEP_SECONDS);
         waits.iter().filter(|(from, until)| *from <= at && until.is_none_or(|until| until > at)).count()
     };
-    let numbers: Vec<usize> = (0..DAY).map(number).collect();
+    let numbers: Vec<usize> = (0..CHART_POINTS_PER_DAY).map(number).collect();
     let most = numbers.iter().copied().max().unwrap_or(0);
     let longest = waits.iter().filter(|(_, until)| until.is_none()).map(|(from, _)| *from).min();
     Chart {
         title: "Waiting jobs".into(),
         now: numbers.last().copied().unwrap_or(0).to_string(),
         of: longest.map(|since| format!("the longest for {}", age(since, now))).unwrap_or_default(),
-        spans: &[(DAY, "last day")],
+        spans: &[(CHART_POINTS_PER_DAY, "last day")],
         most: count(most, "job"),
         points: numbers.iter().map(|number| Some(*number as f32 / most.max(1) as f32)).collect(),
     }
 }
 
 /// Draws how long jobs have waited for their start.
-fn waits(jobs: &[Job]) -> Bars {
-    let mut numbers = [0_usize; WAITS.len()];
+fn waits(jobs: &[Job]) -> BarChart {
+    let mut numbers = [0_usize; WAIT_TIME_BUCKETS.len()];
     for (job, started) in jobs.iter().filter_map(|job| Some((job, job.status.started?))) {
         let minutes = started.duration_since(job.meta.created).as_mins();
-        if let Some(place) = WAITS.iter().position(|(most, _)| minutes < *most) {
+        if let Some(place) = WAIT_TIME_BUCKETS.iter().position(|(most, _)| minutes < *most) {
             numbers[place] += 1;
         }
     }
     let all: usize = numbers.iter().sum();
-    let bar = |(number, (_, name)): (&usize, &(i64, &str))| Bar {
+    let bar = |(number, (_, name)): (&usize, &(i64, &str))| ChartBar {
         name: (*name).to_owned(),
         value: number.to_string(),
         percent: u8::try_from(number * 100 / all.max(1)).unwrap_or(100),
     };
-    let bars = if all == 0 { Vec::new() } else { numbers.iter().zip(&WAITS).map(bar).collect() };
-    Bars { title: "How long jobs have waited", bars }
+    let bars = if all == 0 { Vec::new() } else { numbers.iter().zip(&WAIT_TIME_BUCKETS).map(bar).collect() };
+    BarChart { title: "How long jobs have waited", bars }
 }
 
 /// Draws the device hours of each user in the last seven days.
-fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
+fn usage(rows: &[UsageRow], now: Timestamp) -> BarChart {
     let first =
         now.checked_sub(jiff::SignedDuration::from_hours(7 * 24)).unwrap_or(now).strftime("%Y-%m-%d").to_string();
     let mut users = BTreeMap::<&str, u64>::new();
@@ -216,71 +221,73 @@ fn usage(rows: &[UsageRow], now: Timestamp) -> Bars {
     users.sort_by_key(|(_, millis)| std::cmp::Reverse(*millis));
     users.truncate(8);
     let most = users.first().map_or(1, |(_, millis)| *millis);
-    let bar = |(user, millis): &(&str, u64)| Bar {
+    let bar = |(user, millis): &(&str, u64)| ChartBar {
         name: (*user).to_owned(),
-        value: hours_in_words(*millis as f64 / 3.6e6),
+        value: format_hours(*millis as f64 / 3.6e6),
         percent: u8::try_from(millis * 100 / most).unwrap_or(100),
     };
-    Bars { title: "GPU hours in the last 7 days", bars: users.iter().map(bar).collect() }
+    BarChart { title: "GPU hours in the last 7 days", bars: users.iter().map(bar).collect() }
 }
 
 #[derive(Template)]
 #[template(path = "job.html")]
-struct One {
+struct JobDetailPage {
     title: String,
-    tone: Tone,
+    tone: StatusTone,
     state: String,
-    /// Who submitted it and what it wants.
+    /// Who submitted it and what it requests.
     about: String,
     why: String,
     before: String,
-    buttons: Vec<Button>,
+    buttons: Vec<ActionButton>,
     tasks: String,
 }
 
 /// `GET /jobs/{name}`: one job and its containers, or all of an array.
 pub async fn show(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
-    wish: Wish,
-) -> Shown {
+    wish: PageQuery,
+) -> PageResult {
     let control = app.state.control()?;
-    let (jobs, now) = (control.jobs_called(&Caller::default(), &name)?, app.state.now());
+    let (jobs, now) = (control.jobs_named(&QueueCaller::default(), &name)?, app.state.now());
     if let [job] = jobs.as_slice() {
-        let tasks: Vec<_> = control.job_tasks(&Caller::default(), &name)?.into_iter().map(Arc::new).collect();
+        let tasks: Vec<_> = control.job_tasks(&QueueCaller::default(), &name)?.into_iter().map(Arc::new).collect();
         let shown = row(job, now);
         let mut about = format!("Submitted by {} {} ago", job.user, age(job.meta.created, now));
-        if !shown.cells[WANTS].text.is_empty() {
-            about.push_str(&format!(", wants {}", shown.cells[WANTS].text));
+        if !shown.cells[RESOURCES_COLUMN].text.is_empty() {
+            about.push_str(&format!(", wants {}", shown.cells[RESOURCES_COLUMN].text));
         }
         let empty = "It has not started yet.";
-        let tasks = Table { noun: "task", columns: services::TASKS, rows: services::rows(&app, &tasks), empty }.plain();
+        let tasks =
+            DataTable { noun: "task", columns: services::TASK_COLUMNS, rows: services::rows(&app, &tasks), empty }
+                .plain();
         let title = format!("Job {} {}", job.label(), job.spec.name).trim_end().to_owned();
-        let body = render(&One {
+        let body = render(&JobDetailPage {
             title: title.clone(),
             tone: shown.cells[0].tone.unwrap_or_default(),
             state: state_word(job),
             about,
-            why: first_large(&why(job, now)),
+            why: capitalize(&why(job, now)),
             before: job.status.before.clone(),
             buttons: shown.buttons,
             tasks,
         });
-        return app.page(&session, &Page { title, menu: "/jobs", body, ..Page::default() });
+        return app.page(&session, &PageContent { title, menu: "/jobs", body, ..PageContent::default() });
     }
     let rows = jobs.iter().map(|job| row(job, now)).collect();
-    let table = Table { noun: "job", columns: COLUMNS, rows, empty: "There are none." }.show(&wish);
-    let body = render(&Jobs { said: format!("Array {name}"), charts: Vec::new(), table });
-    app.page(&session, &Page { title: format!("Jobs {name}"), menu: "/jobs", body, ..Page::default() })
+    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty: "There are none." }.show(&wish);
+    let body = render(&JobsPage { said: format!("Array {name}"), charts: Vec::new(), table });
+    app.page(&session, &PageContent { title: format!("Jobs {name}"), menu: "/jobs", body, ..PageContent::default() })
 }
 
 /// `POST /jobs/{name}/{verb}`
 pub async fn change(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
-) -> Shown {
+) -> PageResult {
     let (doing, done) = match verb.as_str() {
         "cancel" => ("Cancelling", "Cancelled"),
         "hold" => ("Holding", "Held"),
@@ -288,14 +295,15 @@ pub async fn change(
         "requeue" => ("Requeueing", "Requeued"),
         _ => return Err(ApiError::not_found(format!("unknown action {verb:?}")).into()),
     };
-    let words = Words {
+    let words = OperationLabels {
         doing: format!("{doing} job {name}"),
         done: format!("{done} job {name}"),
         to_do: format!("{verb} job {name}"),
     };
-    let (here, peer, path) = (app.clone(), session.peer.clone(), format!("/hoist/v1/jobs/{}/{verb}", part(&name)));
+    let (here, peer, path) =
+        (app.clone(), session.peer.clone(), format!("/hoist/v1/jobs/{}/{verb}", url_encode(&name)));
     app.change(&session, words, async move { here.api.call(peer, Method::POST, &path, None).await.map(drop) }).await;
-    go("/jobs")
+    redirect_to("/jobs")
 }
 
 #[cfg(test)]
@@ -303,13 +311,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_queue_has_those_that_waited_then() {
+    fn queue_chart_counts_jobs_waiting_at_each_time() {
         let now = Timestamp::from_second(1_000_000).unwrap();
         let ago = |hours: i64| now - jiff::SignedDuration::from_hours(hours);
         let chart = queue(&[(ago(6), Some(ago(3))), (ago(2), None), (ago(12), Some(ago(5)))], now);
         assert_eq!((chart.now.as_str(), chart.most.as_str()), ("1", "2 jobs"));
         assert_eq!(chart.of, "the longest for 2 hours");
-        let at = |hours: usize| chart.points[DAY - 1 - hours * 4];
+        let at = |hours: usize| chart.points[CHART_POINTS_PER_DAY - 1 - hours * 4];
         let expected = [Some(0.0), Some(0.5), Some(0.5), Some(0.0), Some(0.5), Some(0.5)];
         assert_eq!([23, 11, 5, 3, 2, 0].map(at), expected);
     }

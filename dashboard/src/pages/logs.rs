@@ -5,23 +5,23 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
-use hoist_api::dto::log::Found;
+use hoist_api::dto::log::LogSearchResponse;
 use hoist_proto::clock::Timestamp;
 use regex::{Regex, RegexBuilder};
 
 use crate::{
-    api::part,
-    app::App,
-    data::containers::{self, One},
-    frame::{Page, Shown as Answer, render},
+    api::url_encode,
+    app::DashboardApp,
+    data::containers::{self, ContainerRow},
+    frame::{PageContent, PageResult as Answer, render},
     log_lines,
-    session::Session,
-    text::{Piece, bytes, clock, count, exact, plain},
-    wish::Wish,
+    session::BrowserSession,
+    text::{StyledSpan, bytes, count, exact, plain, short_time},
+    wish::PageQuery,
 };
 
-/// Times to choose from, as the API reads them.
-const SPANS: [(&str, &str); 6] = [
+/// The selectable time ranges, in the API's format.
+const TIME_RANGES: [(&str, &str); 6] = [
     ("", "any time"),
     ("15m", "last 15 minutes"),
     ("1h", "last hour"),
@@ -29,21 +29,21 @@ const SPANS: [(&str, &str); 6] = [
     ("168h", "last week"),
     ("720h", "last 30 days"),
 ];
-const LIMIT: usize = 200;
-/// Without a text, this many lines of this many containers are read.
-const EACH: usize = 100;
-const TOGETHER: usize = 30;
-const SOME: usize = 10;
+const MAX_RESULT_LINES: usize = 200;
+/// Without a search text: the lines read per container, and the maximum number of containers with and without a filter.
+const LINES_PER_CONTAINER: usize = 100;
+const MAX_MERGED_CONTAINERS: usize = 30;
+const MAX_UNFILTERED_CONTAINERS: usize = 10;
 /// A node that does not answer must not hold up the page.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A line as pages show it.
-pub struct Shown {
+pub struct LogLineView {
     pub time: String,
     pub exact: String,
     pub is_error: bool,
-    pub pieces: Vec<Piece>,
-    /// The container's name, its page, and this line among its neighbours, where lines of several are shown.
+    pub pieces: Vec<StyledSpan>,
+    /// The container's name, its page, and the link to this line in context, for lists with several containers.
     pub name: String,
     pub path: String,
     pub context: String,
@@ -51,10 +51,10 @@ pub struct Shown {
     pub is_here: bool,
 }
 
-impl Shown {
-    pub fn of(line: &log_lines::Line, now: Timestamp) -> Self {
+impl LogLineView {
+    pub fn of(line: &log_lines::DisplayLogLine, now: Timestamp) -> Self {
         Self {
-            time: clock(line.time, now),
+            time: short_time(line.time, now),
             exact: exact(line.time),
             is_error: line.is_error,
             pieces: line.pieces.clone(),
@@ -68,24 +68,24 @@ impl Shown {
     /// Adds which container the line is from.
     fn in_container(self, name: &str, id: &str, time: Timestamp) -> Self {
         let path = format!("/containers/{}", id.get(..12).unwrap_or(id));
-        let context = format!("{path}?at={}#here", part(&time.to_string()));
+        let context = format!("{path}?at={}#here", url_encode(&time.to_string()));
         Self { name: name.to_owned(), path, context, ..self }
     }
 }
 
-/// Returns the pattern by which the engine has searched: capital letters matter only if there are some.
+/// Returns the pattern that the engine searched with: it is case-sensitive only if it contains capital letters.
 fn pattern(words: &str, is_regex: bool) -> Option<Regex> {
     let any_case = !is_regex && !words.chars().any(char::is_uppercase);
     let pattern = if is_regex { words.to_owned() } else { regex::escape(words) };
     RegexBuilder::new(&pattern).case_insensitive(any_case).build().ok()
 }
 
-/// Divides a line at the places that were searched for.
-fn marked(text: &str, pattern: Option<&Regex>) -> Vec<Piece> {
+/// Splits a line at the search matches.
+fn marked(text: &str, pattern: Option<&Regex>) -> Vec<StyledSpan> {
     let mut pieces = Vec::new();
     let mut add = |class: &str, text: &str| {
         if !text.is_empty() {
-            pieces.push(Piece { class: class.to_owned(), text: text.to_owned() });
+            pieces.push(StyledSpan { class: class.to_owned(), text: text.to_owned() });
         }
     };
     let mut from = 0;
@@ -102,23 +102,28 @@ fn marked(text: &str, pattern: Option<&Regex>) -> Vec<Piece> {
 }
 
 /// Returns the newest lines of some containers, the newest first.
-async fn newest(app: &App, session: &Session, containers: &[&One], since: &str) -> Vec<Shown> {
+async fn newest(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    containers: &[&ContainerRow],
+    since: &str,
+) -> Vec<LogLineView> {
     let now = app.state.now();
-    let what = format!("tail={EACH}&since={}", part(since));
+    let what = format!("tail={LINES_PER_CONTAINER}&since={}", url_encode(since));
     let what = what.as_str();
-    let reads = containers.iter().take(TOGETHER).map(|&one| async move {
-        // Some logging drivers keep nothing here, and a node may be down.
-        let read = tokio::time::timeout(PATIENCE, log_lines::read(app, session, &one.id, what)).await;
+    let reads = containers.iter().take(MAX_MERGED_CONTAINERS).map(|&one| async move {
+        // Some logging drivers store nothing locally, and a node may be down.
+        let read = tokio::time::timeout(LOG_READ_TIMEOUT, log_lines::read(app, session, &one.id, what)).await;
         let lines = read.ok().and_then(Result::ok).unwrap_or_default();
         lines.into_iter().map(|line| (line, one)).collect::<Vec<_>>()
     });
     let mut lines: Vec<_> = futures_util::future::join_all(reads).await.into_iter().flatten().collect();
     lines.sort_by_key(|(line, _)| std::cmp::Reverse(line.time));
-    lines.truncate(LIMIT);
-    lines.iter().map(|(line, one)| Shown::of(line, now).in_container(&one.name, &one.id, line.time)).collect()
+    lines.truncate(MAX_RESULT_LINES);
+    lines.iter().map(|(line, one)| LogLineView::of(line, now).in_container(&one.name, &one.id, line.time)).collect()
 }
 
-struct Choice {
+struct SelectOption {
     value: String,
     name: String,
     is_chosen: bool,
@@ -126,28 +131,32 @@ struct Choice {
 
 #[derive(Template)]
 #[template(path = "logs.html")]
-struct Logs<'a> {
+struct LogSearchPage<'a> {
     words: &'a str,
     is_regex: bool,
-    projects: Vec<Choice>,
-    containers: Vec<Choice>,
-    spans: Vec<Choice>,
-    lines: Vec<Shown>,
-    /// What was searched, and whether that was all.
+    projects: Vec<SelectOption>,
+    containers: Vec<SelectOption>,
+    spans: Vec<SelectOption>,
+    lines: Vec<LogLineView>,
+    /// A summary of what was searched, and whether the search was complete.
     said: String,
     warnings: Vec<String>,
     problem: String,
 }
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Answer {
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> Answer {
     let words = wish.text("q");
     let is_regex = !wish.text("regex").is_empty();
     let mut all = containers::all(&app).await;
-    // A link may have a whole id.
+    // A link may contain a full ID.
     let container = wish.text("container");
-    let is_chosen = |one: &One| !one.id.is_empty() && !container.is_empty() && one.id.starts_with(container);
+    let is_chosen = |one: &ContainerRow| !one.id.is_empty() && !container.is_empty() && one.id.starts_with(container);
     all.retain(|one| !one.is_past || is_chosen(one));
-    let choice = |value: &str, name: &str, chosen: &str| Choice {
+    let choice = |value: &str, name: &str, chosen: &str| SelectOption {
         value: value.to_owned(),
         name: name.to_owned(),
         is_chosen: value == chosen,
@@ -158,39 +167,39 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
     let mut containers = vec![choice("", "all containers", container)];
     containers.extend(all.iter().filter(|one| one.is_made).map(|one| {
         let id = one.id.get(..12).unwrap_or(&one.id);
-        Choice { value: id.to_owned(), name: one.name.clone(), is_chosen: is_chosen(one) }
+        SelectOption { value: id.to_owned(), name: one.name.clone(), is_chosen: is_chosen(one) }
     }));
     let (found, problem) = if words.is_empty() {
-        (Found::default(), String::new())
+        (LogSearchResponse::default(), String::new())
     } else {
         let kind = if is_regex { "regex" } else { "text" };
-        let mut path = format!("/hoist/v1/logs?nodes=all&limit={LIMIT}&{kind}={}", part(words));
+        let mut path = format!("/hoist/v1/logs?nodes=all&limit={MAX_RESULT_LINES}&{kind}={}", url_encode(words));
         for key in ["project", "container", "since"] {
-            path.push_str(&format!("&{key}={}", part(wish.text(key))));
+            path.push_str(&format!("&{key}={}", url_encode(wish.text(key))));
         }
-        match app.api.get::<Found>(session.peer.clone(), &path).await {
+        match app.api.get::<LogSearchResponse>(session.peer.clone(), &path).await {
             Ok(found) => (found, String::new()),
-            Err(error) => (Found::default(), error.message),
+            Err(error) => (LogSearchResponse::default(), error.message),
         }
     };
     let now = app.state.now();
     let mut said = String::new();
     let mut lines = Vec::new();
     if words.is_empty() {
-        let is_wanted = |one: &&One| {
+        let is_wanted = |one: &&ContainerRow| {
             one.is_made
                 && (wish.text("project").is_empty() || one.project == wish.text("project"))
                 && (container.is_empty() || is_chosen(one))
         };
-        let mut wanted: Vec<&One> = all.iter().filter(is_wanted).collect();
+        let mut wanted: Vec<&ContainerRow> = all.iter().filter(is_wanted).collect();
         if wish.text("project").is_empty() && container.is_empty() {
-            // All logs would take too long: some of those that grow are a beginning.
+            // Reading all logs would take too long, so start with a few running containers.
             wanted.retain(|one| one.is_up);
-            wanted.truncate(SOME);
+            wanted.truncate(MAX_UNFILTERED_CONTAINERS);
         }
         lines = newest(&app, &session, &wanted, wish.text("since")).await;
         if !lines.is_empty() {
-            let logs = count(wanted.len().min(TOGETHER), "log");
+            let logs = count(wanted.len().min(MAX_MERGED_CONTAINERS), "log");
             said = format!("The newest {} of {logs}, the newest first.", count(lines.len(), "line"));
         }
     } else if problem.is_empty() {
@@ -205,22 +214,22 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         lines.extend(found.lines.iter().map(|line| {
             let time = line.time.parse().unwrap_or(now);
             let pieces = marked(&plain(&line.text), pattern.as_ref());
-            let read = log_lines::Line { time, is_error: line.stderr, pieces };
-            Shown::of(&read, now).in_container(&line.container, &line.id, time)
+            let read = log_lines::DisplayLogLine { time, is_error: line.stderr, pieces };
+            LogLineView::of(&read, now).in_container(&line.container, &line.id, time)
         }));
     }
-    let body = render(&Logs {
+    let body = render(&LogSearchPage {
         words,
         is_regex,
         projects,
         containers,
-        spans: SPANS.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect(),
+        spans: TIME_RANGES.iter().map(|(value, name)| choice(value, name, wish.text("since"))).collect(),
         lines,
         said,
         warnings: found.warnings,
         problem,
     });
-    app.page(&session, &Page { title: "Logs".into(), menu: "/logs", body, ..Page::default() })
+    app.page(&session, &PageContent { title: "Logs".into(), menu: "/logs", body, ..PageContent::default() })
 }
 
 #[cfg(test)]
@@ -228,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_found_is_marked() {
+    fn search_matches_are_highlighted() {
         let shown = |text: &str, words: &str, is_regex: bool| {
             let pieces = marked(text, pattern(words, is_regex).as_ref()).into_iter();
             let pieces = pieces.map(|piece| format!("{}|{}", piece.class, piece.text));

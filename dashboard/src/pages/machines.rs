@@ -7,19 +7,19 @@ use hoist_api::dto::network::Network;
 use hoist_proto::spec::{Availability, NodeState, TaskState};
 use hoist_toolbox::blocking;
 
-use super::containers::List;
+use super::containers::FilteredListPage;
 use crate::{
-    app::App,
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, Tone, column},
+    app::DashboardApp,
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes},
-    wish::Wish,
+    wish::PageQuery,
 };
 
-const VOLUMES: &[Column] =
+const VOLUME_COLUMNS: &[TableColumn] =
     &[column("State", "short"), column("Name", ""), column("Used by", ""), column("Created", "wide short")];
-const NETWORKS: &[Column] = &[
+const NETWORK_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
     column("Containers", "wide"),
@@ -27,7 +27,7 @@ const NETWORKS: &[Column] = &[
     column("Subnet", "wide"),
     column("Scope", "wider short"),
 ];
-const NODES: &[Column] = &[
+const NODE_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Name", ""),
     column("Tasks", "number"),
@@ -37,12 +37,23 @@ const NODES: &[Column] = &[
     column("Version", "wider"),
 ];
 
-fn page(app: &App, session: &Session, title: &str, menu: &'static str, about: &str, table: String) -> Shown {
-    let body = render(&List { title, about, choices: Vec::new(), table });
-    app.page(session, &Page { title: title.to_owned(), menu, body, ..Page::default() })
+fn page(
+    app: &DashboardApp,
+    session: &BrowserSession,
+    title: &str,
+    menu: &'static str,
+    about: &str,
+    table: String,
+) -> PageResult {
+    let body = render(&FilteredListPage { title, about, choices: Vec::new(), table });
+    app.page(session, &PageContent { title: title.to_owned(), menu, body, ..PageContent::default() })
 }
 
-pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn volumes(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let store = app.state.engine.volumes().clone();
     let volumes = blocking(move || store.list()).await;
     let containers = app.containers().await;
@@ -51,18 +62,19 @@ pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Ses
     let row = |volume: &hoist_volume::Volume| {
         let users: Vec<&str> =
             volume.users.iter().map(|id| names.get(id.as_str()).copied().unwrap_or(id.as_str())).collect();
-        let state = if users.is_empty() { (Tone::Idle, "unused") } else { (Tone::Good, "in use") };
-        let created = Cell::number(format!("{} ago", age(volume.created, now)), -(volume.created.as_second() as f64));
+        let state = if users.is_empty() { (StatusTone::Idle, "unused") } else { (StatusTone::Good, "in use") };
+        let created =
+            TableCell::number(format!("{} ago", age(volume.created, now)), -(volume.created.as_second() as f64));
         // The names of anonymous volumes are long numbers.
         let (short, below) = if volume.anonymous {
-            (volume.name.get(..12).unwrap_or(&volume.name), "made for one container")
+            (volume.name.get(..12).unwrap_or(&volume.name), "anonymous volume")
         } else {
             (volume.name.as_str(), "")
         };
-        Row {
+        TableRow {
             cells: vec![
-                Cell::state(state.0, state.1),
-                Cell::link(short, format!("/volumes/{}", volume.name)).below(below),
+                TableCell::state(state.0, state.1),
+                TableCell::link(short, format!("/volumes/{}", volume.name)).below(below),
                 some(&users).into(),
                 created,
             ],
@@ -70,11 +82,15 @@ pub async fn volumes(With(app): With<App>, Extension(session): Extension<Arc<Ses
         }
     };
     let rows = volumes.iter().map(row).collect();
-    let table = Table { noun: "volume", columns: VOLUMES, rows, empty: "There are no volumes. Compose files name them under \"volumes:\", and \"hoist volume create\" makes one." }.show(&wish);
+    let table = DataTable { noun: "volume", columns: VOLUME_COLUMNS, rows, empty: "There are no volumes. Compose files declare them under \"volumes:\", and \"hoist volume create\" creates one." }.show(&wish);
     page(&app, &session, "Volumes", "/volumes", "", table)
 }
 
-pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn networks(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let mut networks: Vec<Network> = app.api.get(session.peer.clone(), "/networks").await?;
     networks.sort_by(|a, b| a.name.cmp(&b.name));
     let containers = app.containers().await;
@@ -86,13 +102,15 @@ pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Se
     for network in &networks {
         let users = users.get(network.name.as_str()).map_or(&[][..], Vec::as_slice);
         let state = match users.is_empty() {
-            false => Cell::state(Tone::Good, "in use"),
+            false => TableCell::state(StatusTone::Good, "in use"),
             // Other nodes may use it.
-            true if network.scope == "swarm" && app.state.member.is_active() => Cell::state(Tone::Idle, "not here"),
-            true => Cell::state(Tone::Idle, "unused"),
+            true if network.scope == "swarm" && app.state.member.is_active() => {
+                TableCell::state(StatusTone::Idle, "not here")
+            }
+            true => TableCell::state(StatusTone::Idle, "unused"),
         };
         let subnets: Vec<&str> = network.ipam.config.iter().map(|config| config.subnet.as_str()).collect();
-        rows.push(Row {
+        rows.push(TableRow {
             cells: vec![
                 state,
                 network.name.as_str().into(),
@@ -104,29 +122,34 @@ pub async fn networks(With(app): With<App>, Extension(session): Extension<Arc<Se
             buttons: Vec::new(),
         });
     }
-    let table = Table { noun: "network", columns: NETWORKS, rows, empty: "There are no networks." }.show(&wish);
+    let table =
+        DataTable { noun: "network", columns: NETWORK_COLUMNS, rows, empty: "There are no networks." }.show(&wish);
     page(&app, &session, "Networks", "/networks", "", table)
 }
 
-/// Names the first of many.
+/// Lists the first few names of a long list.
 fn some(names: &[&str]) -> String {
-    const MOST: usize = 5;
-    match names.len().saturating_sub(MOST) {
+    const MAX_LISTED_NAMES: usize = 5;
+    match names.len().saturating_sub(MAX_LISTED_NAMES) {
         0 => names.join(", "),
-        more => format!("{} and {more} more", names[..MOST].join(", ")),
+        more => format!("{} and {more} more", names[..MAX_LISTED_NAMES].join(", ")),
     }
 }
 
-pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn nodes(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let control = app.state.control()?;
     let now = app.state.now();
     let row = |node: &hoist_proto::spec::Node| {
         let (tone, state) = match (node.status.state, node.spec.availability) {
-            (NodeState::Ready, Availability::Active) => (Tone::Good, "ready"),
-            (NodeState::Ready, Availability::Drain) => (Tone::Idle, "drained"),
-            (NodeState::Ready, Availability::Pause) => (Tone::Idle, "paused"),
-            (NodeState::Unknown, _) => (Tone::Busy, "unknown"),
-            (NodeState::Down | NodeState::Disconnected, _) => (Tone::Bad, "down"),
+            (NodeState::Ready, Availability::Active) => (StatusTone::Good, "ready"),
+            (NodeState::Ready, Availability::Drain) => (StatusTone::Idle, "drained"),
+            (NodeState::Ready, Availability::Pause) => (StatusTone::Idle, "paused"),
+            (NodeState::Unknown, _) => (StatusTone::Busy, "unknown"),
+            (NodeState::Down | NodeState::Disconnected, _) => (StatusTone::Bad, "down"),
         };
         let tasks = control
             .tasks_on(&node.id)
@@ -137,13 +160,14 @@ pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Sessi
         let devices: Vec<String> =
             machine.devices.iter().map(|kind| format!("{} {}", kind.devices.len(), kind.name)).collect();
         let role = if node.manager { "manager" } else { "worker" };
-        Row {
+        TableRow {
             cells: vec![
-                Cell::state(tone, state),
-                Cell::from(node.called()).below(format!("{role}, {state} for {}", age(node.status.since, now))),
-                Cell::number(tasks.to_string(), tasks as f64),
-                Cell::number(format!("{}", machine.nano_cpus as f64 / 1e9), machine.nano_cpus as f64),
-                Cell::number(bytes(machine.memory), machine.memory as f64),
+                TableCell::state(tone, state),
+                TableCell::from(node.display_name())
+                    .below(format!("{role}, {state} for {}", age(node.status.since, now))),
+                TableCell::number(tasks.to_string(), tasks as f64),
+                TableCell::number(format!("{}", machine.nano_cpus as f64 / 1e9), machine.nano_cpus as f64),
+                TableCell::number(bytes(machine.memory), machine.memory as f64),
                 devices.join(", ").into(),
                 machine.engine_version.as_str().into(),
             ],
@@ -151,11 +175,11 @@ pub async fn nodes(With(app): With<App>, Extension(session): Extension<Arc<Sessi
         }
     };
     let rows = control.nodes().iter().map(row).collect();
-    let table = Table {
+    let table = DataTable {
         noun: "node",
-        columns: NODES,
+        columns: NODE_COLUMNS,
         rows,
-        empty: "This machine is alone. \"hoist swarm init\" begins a cluster.",
+        empty: "This machine is not in a cluster. Create one with \"hoist swarm init\".",
     }
     .show(&wish);
     page(&app, &session, "Nodes", "/nodes", "", table)

@@ -14,31 +14,31 @@ use hoist_proto::spec::{Plan, PlanAction, ProjectEvent, Service, Task};
 use hoist_toolbox::json;
 
 use crate::{
-    api::part,
-    app::App,
+    api::url_encode,
+    app::DashboardApp,
     data::{
-        containers::{self, One},
-        newer::Newer,
+        containers::{self, ContainerRow},
+        newer::ImageUpdateStatus,
         project_files, services,
     },
-    frame::{Page, Shown, go, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, Tone, column},
+    frame::{PageContent, PageResult, redirect_to, render},
+    session::BrowserSession,
+    table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::plain,
-    wish::Wish,
-    work::{Origin, Words, Work},
+    wish::PageQuery,
+    work::{OperationLabels, ProjectOperation, ProjectSource},
 };
 
 #[derive(Template)]
 #[template(path = "project.html")]
-struct Project {
+struct ProjectPage {
     name: String,
     path: String,
-    origin: Option<Origin>,
+    origin: Option<ProjectSource>,
     /// Whether it has services; otherwise it was taken down.
     is_there: bool,
     is_running: bool,
-    work: Option<Work>,
+    work: Option<ProjectOperation>,
     /// Images of its containers that have a newer version.
     newer: Vec<String>,
     services: String,
@@ -47,7 +47,7 @@ struct Project {
 
 #[derive(Template)]
 #[template(path = "changes.html")]
-struct Changes {
+struct ProjectChangesPage {
     name: String,
     path: String,
     directory: String,
@@ -57,14 +57,14 @@ struct Changes {
     problem: String,
 }
 
-const STEPS: &[Column] = &[column("Change", ""), column("Object", ""), column("Why", "")];
+const CHANGE_COLUMNS: &[TableColumn] = &[column("Change", ""), column("Object", ""), column("Why", "")];
 
 pub async fn show(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
-    wish: Wish,
-) -> Shown {
+    wish: PageQuery,
+) -> PageResult {
     let work = app.works.of(&name);
     let services: Vec<_> = services::all(&app)
         .into_iter()
@@ -76,63 +76,63 @@ pub async fn show(
     let mut all = containers::all(&app).await;
     all.retain(|one| one.project == name && !one.is_past);
     let name_prefix = format!("{name}_");
-    app.look_for_newer();
+    app.refresh_image_updates();
     let newer: BTreeSet<&String> =
-        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(Newer::Yes)).collect();
+        all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(ImageUpdateStatus::Yes)).collect();
     // The project is in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
         let mut row = services::row(service, tasks);
-        row.cells[services::PROJECT] = Cell::default();
-        let name = &mut row.cells[services::NAME].text;
+        row.cells[services::PROJECT_COLUMN] = TableCell::default();
+        let name = &mut row.cells[services::NAME_COLUMN].text;
         *name = name.strip_prefix(&name_prefix).unwrap_or(name.as_str()).to_owned();
         row
     };
-    let container = |one: &One| {
+    let container = |one: &ContainerRow| {
         let mut row = one.row();
-        row.cells[containers::PROJECT] = Cell::default();
+        row.cells[containers::PROJECT_COLUMN] = TableCell::default();
         row
     };
-    let body = render(&Project {
+    let body = render(&ProjectPage {
         newer: newer.into_iter().cloned().collect(),
-        path: format!("/projects/{}", part(&name)),
+        path: format!("/projects/{}", url_encode(&name)),
         origin: app.origin(&name),
         is_there: !services.is_empty(),
         is_running: all.iter().any(|one| one.is_up),
         work,
-        services: Table {
+        services: DataTable {
             noun: "service",
-            columns: services::COLUMNS,
+            columns: services::SERVICE_COLUMNS,
             rows: services.iter().map(service).collect(),
             empty: "The project is down.",
         }
         .plain(),
-        containers: Table {
+        containers: DataTable {
             noun: "container",
-            columns: containers::COLUMNS,
+            columns: containers::CONTAINER_COLUMNS,
             rows: all.iter().map(container).collect(),
             empty: "It has no containers.",
         }
         .show(&wish),
         name: name.clone(),
     });
-    app.page(&session, &Page { title: name, menu: "/projects", body, ..Page::default() })
+    app.page(&session, &PageContent { title: name, menu: "/projects", body, ..PageContent::default() })
 }
 
-fn origin(app: &App, name: &str) -> Result<Origin, ApiError> {
+fn origin(app: &DashboardApp, name: &str) -> Result<ProjectSource, ApiError> {
     app.origin(name).ok_or_else(|| ApiError::not_found(format!("the files of project {name} are not known")))
 }
 
-/// `GET /projects/{name}/changes`: what `hoist up --dry-run` says.
+/// `GET /projects/{name}/changes`: the result of `hoist up --dry-run`.
 pub async fn changes(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
-) -> Shown {
+) -> PageResult {
     let origin = origin(&app, &name)?;
     let planned = async {
         let request = project_files::request(&name, &origin, false).await?;
         let request = json::to_value(&request).map_err(|error| ApiError::internal(error.to_string()))?;
-        let path = format!("/hoist/v1/projects/{}/plan", part(&name));
+        let path = format!("/hoist/v1/projects/{}/plan", url_encode(&name));
         let plan = app.api.call(session.peer.clone(), Method::POST, &path, Some(&request)).await?;
         json::from_slice::<Plan>(&plan).map_err(|error| ApiError::internal(error.to_string()))
     };
@@ -141,47 +141,53 @@ pub async fn changes(
         Err(error) => (Plan::default(), error.message),
     };
     let tone = |action| match action {
-        PlanAction::Remove | PlanAction::Stop => Tone::Bad,
-        PlanAction::Recreate | PlanAction::Restart | PlanAction::Update => Tone::Warn,
-        PlanAction::Create | PlanAction::Start => Tone::Good,
-        PlanAction::Keep => Tone::Idle,
+        PlanAction::Remove | PlanAction::Stop => StatusTone::Bad,
+        PlanAction::Recreate | PlanAction::Restart | PlanAction::Update => StatusTone::Warn,
+        PlanAction::Create | PlanAction::Start => StatusTone::Good,
+        PlanAction::Keep => StatusTone::Idle,
     };
     let steps: Vec<_> = plan.steps.iter().filter(|step| step.action != PlanAction::Keep).collect();
-    let row = |step: &&hoist_proto::spec::PlanStep| Row {
+    let row = |step: &&hoist_proto::spec::PlanStep| TableRow {
         cells: vec![
-            Cell::state(tone(step.action), step.action.to_string()),
-            Cell::from(format!("{} {}", step.resource, step.name)),
+            TableCell::state(tone(step.action), step.action.to_string()),
+            TableCell::from(format!("{} {}", step.resource, step.name)),
             step.cause.as_str().into(),
         ],
         buttons: Vec::new(),
     };
-    let rows: Vec<Row> = steps.iter().map(row).collect();
+    let rows: Vec<TableRow> = steps.iter().map(row).collect();
     let title = format!("{name}: changes");
-    let body = render(&Changes {
-        path: format!("/projects/{}", part(&name)),
+    let body = render(&ProjectChangesPage {
+        path: format!("/projects/{}", url_encode(&name)),
         name,
         directory: origin.directory,
         count: rows.len(),
-        table: Table { noun: "change", columns: STEPS, rows, empty: "Everything is as the files say." }.plain(),
+        table: DataTable {
+            noun: "change",
+            columns: CHANGE_COLUMNS,
+            rows,
+            empty: "The project matches its compose files.",
+        }
+        .plain(),
         warnings: plan.warnings,
         problem: plain_lines(&problem),
     });
-    app.page(&session, &Page { title, menu: "/projects", body, is_still: true, ..Page::default() })
+    app.page(&session, &PageContent { title, menu: "/projects", body, is_still: true, ..PageContent::default() })
 }
 
-/// Errors in compose files have a line for each mistake.
+/// Keeps line breaks, because errors in compose files have one line per problem.
 fn plain_lines(text: &str) -> String {
     text.lines().map(plain).collect::<Vec<_>>().join("\n")
 }
 
 /// `POST /projects/{name}/{verb}`: `up`, `down`, `start` and `stop`.
 pub async fn change(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path((name, verb)): Path<(String, String)>,
     form: String,
-) -> Shown {
-    let form = Wish::of_form(&form);
+) -> PageResult {
+    let form = PageQuery::from_form(&form);
     let (doing, done) = match verb.as_str() {
         "up" => ("Bringing up", "up"),
         "down" => ("Taking down", "down"),
@@ -200,9 +206,12 @@ pub async fn change(
     };
     let title = format!("{doing} {name}");
     app.works.begin(&name, &title, known)?;
-    let words =
-        Words { doing: title, done: format!("Project {name} is {done}"), to_do: format!("{verb} project {name}") };
-    let path = format!("/hoist/v1/projects/{}/{verb}", part(&name));
+    let words = OperationLabels {
+        doing: title,
+        done: format!("Project {name} is {done}"),
+        to_do: format!("{verb} project {name}"),
+    };
+    let path = format!("/hoist/v1/projects/{}/{verb}", url_encode(&name));
     let (here, peer, project) = (app.clone(), session.peer.clone(), name.clone());
     let work = async move {
         let result = follow(&here, peer, &path, body, &project).await;
@@ -210,13 +219,13 @@ pub async fn change(
         result
     };
     app.change(&session, words, work).await;
-    go(&format!("/projects/{}", part(&name)))
+    redirect_to(&format!("/projects/{}", url_encode(&name)))
 }
 
 /// Carries out a change and notes its progress.
 async fn follow(
-    app: &App,
-    peer: hoist_api::peer::Peer,
+    app: &DashboardApp,
+    peer: hoist_api::peer::ClientIdentity,
     path: &str,
     body: Option<serde_json::Value>,
     project: &str,
@@ -225,14 +234,14 @@ async fn follow(
     let mut parts = answer.into_body().into_data_stream();
     let mut rest = Vec::new();
     while let Some(part) = parts.next().await {
-        let part = part.map_err(|error| ApiError::unavailable(format!("the answer broke off: {error}")))?;
+        let part = part.map_err(|error| ApiError::unavailable(format!("the response was interrupted: {error}")))?;
         rest.extend_from_slice(&part);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
             // Newer managers may report more than this node knows.
             let Ok(event) = json::from_slice::<ProjectEvent>(&line) else { continue };
             app.works.note(project, &event);
-            app.changes.tell();
+            app.changes.notify();
             match event {
                 ProjectEvent::Done => return Ok(()),
                 ProjectEvent::Error { message, .. } => return Err(ApiError::conflict(message)),
@@ -240,5 +249,5 @@ async fn follow(
             }
         }
     }
-    Err(ApiError::unavailable("the answer broke off"))
+    Err(ApiError::unavailable("the response was interrupted"))
 }

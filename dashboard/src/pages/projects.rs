@@ -7,16 +7,16 @@ use std::{
 
 use axum::{Extension, extract::State as With};
 
-use super::containers::List;
+use super::containers::FilteredListPage;
 use crate::{
-    app::App,
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Button, Cell, Column, Row, Table, Tone, column},
-    wish::Wish,
+    app::DashboardApp,
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
+    wish::PageQuery,
 };
 
-const COLUMNS: &[Column] =
+const PROJECT_COLUMNS: &[TableColumn] =
     &[column("State", "short"), column("Name", ""), column("Containers", "wide"), column("Files", "wider")];
 
 /// Returns `5 running, 1 exited`.
@@ -26,34 +26,43 @@ fn numbers(states: &BTreeMap<String, u32>) -> String {
     states.iter().map(|(state, number)| format!("{number} {state}")).collect::<Vec<_>>().join(", ")
 }
 
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let projects = app.state.control()?.projects();
     let known: BTreeSet<&str> = projects.iter().map(|project| project.name.as_str()).collect();
-    let name = |name: &str| Cell::link(name, format!("/projects/{name}"));
+    let name = |name: &str| TableCell::link(name, format!("/projects/{name}"));
     let mut rows = Vec::new();
     for project in &projects {
         let number = |state: &str| project.states.get(state).copied().unwrap_or(0);
         let all: u32 = project.states.values().sum();
         let (tone, state) = match (number("unhealthy"), number("running")) {
-            (1.., _) => (Tone::Bad, "unhealthy"),
-            (_, 0) => (Tone::Idle, "stopped"),
-            (_, running) if running == all => (Tone::Good, "running"),
-            _ => (Tone::Warn, "partly running"),
+            (1.., _) => (StatusTone::Bad, "unhealthy"),
+            (_, 0) => (StatusTone::Idle, "stopped"),
+            (_, running) if running == all => (StatusTone::Good, "running"),
+            _ => (StatusTone::Warn, "partly running"),
         };
         let files = project.config_files.join(", ");
-        rows.push(Row {
-            cells: vec![Cell::state(tone, state), name(&project.name), numbers(&project.states).into(), files.into()],
+        rows.push(TableRow {
+            cells: vec![
+                TableCell::state(tone, state),
+                name(&project.name),
+                numbers(&project.states).into(),
+                files.into(),
+            ],
             buttons: Vec::new(),
         });
     }
     for gone in app.works.projects().iter().filter(|project| !known.contains(project.as_str())) {
         let files = app.works.of(gone).map(|work| work.origin.files.join(", ")).unwrap_or_default();
-        let up = Button { text: "Up", to: gone.clone(), path: format!("/projects/{gone}/up") };
-        let cells = vec![Cell::state(Tone::Idle, "down"), name(gone), Cell::default(), files.into()];
-        rows.push(Row { cells, buttons: vec![up] });
+        let up = ActionButton { text: "Up", to: gone.clone(), path: format!("/projects/{gone}/up") };
+        let cells = vec![TableCell::state(StatusTone::Idle, "down"), name(gone), TableCell::default(), files.into()];
+        rows.push(TableRow { cells, buttons: vec![up] });
     }
     let empty = "There are no projects. \"hoist up\" brings up the compose file of a directory.";
-    let table = Table { noun: "project", columns: COLUMNS, rows, empty }.show(&wish);
-    let body = render(&List { title: "Projects", about: "", choices: Vec::new(), table });
-    app.page(&session, &Page { title: "Projects".into(), menu: "/projects", body, ..Page::default() })
+    let table = DataTable { noun: "project", columns: PROJECT_COLUMNS, rows, empty }.show(&wish);
+    let body = render(&FilteredListPage { title: "Projects", about: "", choices: Vec::new(), table });
+    app.page(&session, &PageContent { title: "Projects".into(), menu: "/projects", body, ..PageContent::default() })
 }

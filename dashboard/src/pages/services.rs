@@ -1,4 +1,4 @@
-//! `/services` and `/tasks`: services, the tasks of one, and why a task is where it is, or why it waits.
+//! `/services` and `/tasks`: services, their tasks, and the reason for a task's placement or for its waiting.
 
 use std::sync::Arc;
 
@@ -9,21 +9,21 @@ use axum::{
 };
 use hoist_proto::spec::Task;
 
-use super::containers::List;
+use super::containers::FilteredListPage;
 use crate::{
-    app::App,
+    app::DashboardApp,
     data::{
-        containers::{elsewhere, image, node_names, task_state},
+        containers::{image, node_names, remote_task_row, task_state},
         services,
     },
-    frame::{Page, Shown, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, column},
+    frame::{PageContent, PageResult, render},
+    session::BrowserSession,
+    table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::{age, count, plain},
-    wish::Wish,
+    wish::PageQuery,
 };
 
-pub const TASKS: &[Column] = &[
+pub const TASK_COLUMNS: &[TableColumn] = &[
     column("State", "short"),
     column("Task", ""),
     column("Since", "wide short"),
@@ -31,47 +31,51 @@ pub const TASKS: &[Column] = &[
     column("Image", "wider short"),
 ];
 
-pub async fn list(With(app): With<App>, Extension(session): Extension<Arc<Session>>, wish: Wish) -> Shown {
+pub async fn list(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    wish: PageQuery,
+) -> PageResult {
     let rows = services::all(&app).iter().map(|(service, tasks)| services::row(service, tasks)).collect();
-    let empty =
-        "There are no services. \"hoist up\" makes those of a compose file, \"hoist service create\" a single one.";
-    let table = Table { noun: "service", columns: services::COLUMNS, rows, empty }.show(&wish);
-    let body = render(&List { title: "Services", about: "", choices: Vec::new(), table });
-    app.page(&session, &Page { title: "Services".into(), menu: "/services", body, ..Page::default() })
+    let empty = "There are no services. Create them from a compose file with \"hoist up\", or individually with \"hoist service create\".";
+    let table = DataTable { noun: "service", columns: services::SERVICE_COLUMNS, rows, empty }.show(&wish);
+    let body = render(&FilteredListPage { title: "Services", about: "", choices: Vec::new(), table });
+    app.page(&session, &PageContent { title: "Services".into(), menu: "/services", body, ..PageContent::default() })
 }
 
 /// `GET /services/{id}`: its tasks, those that failed before included.
 pub async fn show(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
-    wish: Wish,
-) -> Shown {
+    wish: PageQuery,
+) -> PageResult {
     let control = app.state.control()?;
     let service = control.service(&id)?;
     let mut tasks = control.tasks_of(&service.id);
     tasks.sort_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
     let (_, word, why) = services::state(&service, &tasks);
     let about = if why.is_empty() { word } else { format!("{word}: {why}") };
-    let table = Table { noun: "task", columns: TASKS, rows: rows(&app, &tasks), empty: "It has no tasks." }.show(&wish);
+    let table = DataTable { noun: "task", columns: TASK_COLUMNS, rows: rows(&app, &tasks), empty: "It has no tasks." }
+        .show(&wish);
     let title = service.spec.name.clone();
-    let body = render(&List { title: &title, about: &about, choices: Vec::new(), table });
-    app.page(&session, &Page { title, menu: "/services", body, ..Page::default() })
+    let body = render(&FilteredListPage { title: &title, about: &about, choices: Vec::new(), table });
+    app.page(&session, &PageContent { title, menu: "/services", body, ..PageContent::default() })
 }
 
 /// Returns a row for each task.
-pub fn rows(app: &App, tasks: &[Arc<Task>]) -> Vec<Row> {
+pub fn rows(app: &DashboardApp, tasks: &[Arc<Task>]) -> Vec<TableRow> {
     let (nodes, now) = (node_names(app), app.state.now());
     let row = |task: &Arc<Task>| {
-        let one = elsewhere(task, &nodes, now);
+        let one = remote_task_row(task, &nodes, now);
         let (tone, state) = task_state(task);
         let why = plain(task.status.error.as_deref().unwrap_or(task.status.message.as_str()));
         let why = if why == state { String::new() } else { why };
-        Row {
+        TableRow {
             cells: vec![
-                Cell::state(tone, state),
-                Cell::link(one.name, one.path).below(why),
-                Cell::number(age(task.status.at, now), -(task.status.at.as_second() as f64)),
+                TableCell::state(tone, state),
+                TableCell::link(one.name, one.path).below(why),
+                TableCell::number(age(task.status.at, now), -(task.status.at.as_second() as f64)),
                 one.node.into(),
                 image(&one.image),
             ],
@@ -83,7 +87,7 @@ pub fn rows(app: &App, tasks: &[Arc<Task>]) -> Vec<Row> {
 
 #[derive(Template)]
 #[template(path = "task.html")]
-struct Explained {
+struct TaskExplanationPage {
     name: String,
     state: String,
     class: &'static str,
@@ -92,22 +96,26 @@ struct Explained {
     container: String,
     node: String,
     home: String,
-    /// Nodes that would do, and conditions that others do not meet.
+    /// The suitable nodes, and the conditions that the others do not meet.
     suitable: Vec<String>,
     refused: Vec<(String, String)>,
 }
 
-/// `GET /tasks/{id}`: what `hoist explain` says.
-pub async fn task(With(app): With<App>, Extension(session): Extension<Arc<Session>>, Path(id): Path<String>) -> Shown {
+/// `GET /tasks/{id}`: the result of `hoist explain`.
+pub async fn task(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(id): Path<String>,
+) -> PageResult {
     let (task, explanation, home) = app.state.control()?.explain(&id)?;
-    let one = elsewhere(&task, &node_names(&app), app.state.now());
+    let one = remote_task_row(&task, &node_names(&app), app.state.now());
     let suitable = explanation
         .suitable
         .iter()
         .map(|node| format!("{}, with {}", node.hostname, count(node.tasks as usize, "task")));
     let refused = explanation.refused.iter().map(|refusal| (refusal.reason.clone(), refusal.nodes.join(", ")));
     let (tone, state) = task_state(&task);
-    let body = render(&Explained {
+    let body = render(&TaskExplanationPage {
         name: one.name.clone(),
         state,
         class: tone.class(),
@@ -118,5 +126,5 @@ pub async fn task(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         suitable: suitable.collect(),
         refused: refused.collect(),
     });
-    app.page(&session, &Page { title: one.name, menu: "/services", body, ..Page::default() })
+    app.page(&session, &PageContent { title: one.name, menu: "/services", body, ..PageContent::default() })
 }

@@ -7,24 +7,24 @@ use axum::{
     Extension,
     extract::{Path, State as With},
 };
-use hoist_api::{dto::container::Inspect, error::ApiError};
-use hoist_engine::Actor;
+use hoist_api::{dto::container::ContainerInspectResponse, error::ApiError};
+use hoist_engine::EventActor;
 
 use crate::{
-    api::part,
-    app::App,
-    frame::{Page, Shown, go, render},
-    session::Session,
-    terminal::Terminal,
-    wish::Wish,
+    api::url_encode,
+    app::DashboardApp,
+    frame::{PageContent, PageResult, redirect_to, render},
+    session::BrowserSession,
+    terminal::WebTerminal,
+    wish::PageQuery,
 };
 
-/// How long a form waits for what the process says to its line.
-const REPLY: std::time::Duration = std::time::Duration::from_millis(300);
+/// How long a form waits for the process's output after sending a line.
+const OUTPUT_WAIT: std::time::Duration = std::time::Duration::from_millis(300);
 
 #[derive(Template)]
 #[template(path = "terminal.html")]
-struct Shell {
+struct TerminalPage {
     id: String,
     name: String,
     container: String,
@@ -34,8 +34,13 @@ struct Shell {
 }
 
 /// `POST /containers/{id}/terminal`
-pub async fn open(With(app): With<App>, Extension(session): Extension<Arc<Session>>, Path(id): Path<String>) -> Shown {
-    let found: Inspect = app.api.get(session.peer.clone(), &format!("/containers/{}/json", part(&id))).await?;
+pub async fn open(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(id): Path<String>,
+) -> PageResult {
+    let found: ContainerInspectResponse =
+        app.api.get(session.peer.clone(), &format!("/containers/{}/json", url_encode(&id))).await?;
     let name = found.name.trim_start_matches('/').to_owned();
     let terminal = app.terminals.open(&app, &session, &found.id, &name).await?;
     let attributes = [
@@ -43,21 +48,25 @@ pub async fn open(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         ("image".to_owned(), found.config.image),
         ("hoist.dashboard".to_owned(), format!("by {}", session.name())),
     ];
-    let actor = Actor { id: found.id, attributes: attributes.into() };
+    let actor = EventActor { id: found.id, attributes: attributes.into() };
     app.state.engine.events().publish("container", "terminal", actor);
     // The shell's first prompt.
-    tokio::time::sleep(REPLY / 3).await;
-    go(&format!("/terminals/{}", terminal.id))
+    tokio::time::sleep(OUTPUT_WAIT / 3).await;
+    redirect_to(&format!("/terminals/{}", terminal.id))
 }
 
-fn find(app: &App, session: &Session, id: &str) -> Result<Arc<Terminal>, ApiError> {
+fn find(app: &DashboardApp, session: &BrowserSession, id: &str) -> Result<Arc<WebTerminal>, ApiError> {
     app.terminals.find(id, session).ok_or_else(|| ApiError::not_found("this terminal is closed"))
 }
 
 /// `GET /terminals/{id}`
-pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Session>>, Path(id): Path<String>) -> Shown {
+pub async fn show(
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
+    Path(id): Path<String>,
+) -> PageResult {
     let terminal = find(&app, &session, &id)?;
-    let body = render(&Shell {
+    let body = render(&TerminalPage {
         id,
         name: terminal.name.clone(),
         container: format!("/containers/{}", terminal.container.get(..12).unwrap_or(&terminal.container)),
@@ -66,19 +75,19 @@ pub async fn show(With(app): With<App>, Extension(session): Extension<Arc<Sessio
         is_ended: terminal.is_ended(),
     });
     let title = format!("{}: terminal", terminal.name);
-    app.page(&session, &Page { title, menu: "/containers", body, ..Page::default() })
+    app.page(&session, &PageContent { title, menu: "/containers", body, ..PageContent::default() })
 }
 
 /// `POST /terminals/{id}/type`: a line from a browser without scripts.
 pub async fn type_in(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
     form: String,
-) -> Shown {
+) -> PageResult {
     let terminal = find(&app, &session, &id)?;
-    let line = Wish::of_form(&form).exact("line").to_owned();
-    terminal.type_in(format!("{line}\r").into_bytes()).await;
-    tokio::time::sleep(REPLY).await;
-    go(&format!("/terminals/{id}"))
+    let line = PageQuery::from_form(&form).exact("line").to_owned();
+    terminal.send_input(format!("{line}\r").into_bytes()).await;
+    tokio::time::sleep(OUTPUT_WAIT).await;
+    redirect_to(&format!("/terminals/{id}"))
 }

@@ -21,53 +21,53 @@ use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::io::AsyncReadExt;
 
 use crate::{
-    api::part,
-    app::App,
-    frame::{Page, Shown, attachment, render},
-    session::Session,
-    table::{Cell, Column, Row, Table, column},
+    api::url_encode,
+    app::DashboardApp,
+    frame::{PageContent, PageResult, attachment, render},
+    session::BrowserSession,
+    table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, plain},
-    wish::Wish,
+    wish::PageQuery,
 };
 
-const COLUMNS: &[Column] = &[column("Name", ""), column("Size", "number"), column("Changed", "wide")];
+const FILE_COLUMNS: &[TableColumn] = &[column("Name", ""), column("Size", "number"), column("Changed", "wide")];
 /// Larger directories are shown in part.
-const MOST: usize = 5000;
+const MAX_DIRECTORY_ENTRIES: usize = 5000;
 /// Files are sent in pieces of this size.
-const PIECE: usize = 64 << 10;
+const DOWNLOAD_CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Template)]
 #[template(path = "volume.html")]
-struct Volume {
+struct VolumePage {
     mountpoint: String,
-    /// The directories that lead here, each with its address.
+    /// The breadcrumb: the parent directories, each with its URL.
     way: Vec<(String, String)>,
     is_cut: bool,
     table: String,
 }
 
 /// A file in a directory.
-struct Entry {
+struct VolumeFileEntry {
     name: String,
     kind: FileType,
     size: u64,
     changed: Option<Timestamp>,
 }
 
-enum Found {
-    Directory(Vec<Entry>, bool),
+enum OpenedVolumePath {
+    Directory(Vec<VolumeFileEntry>, bool),
     File(File, u64),
 }
 
 pub async fn show(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(name): Path<String>,
-    wish: Wish,
-) -> Shown {
-    // Files often have secrets, like the values of variables.
+    wish: PageQuery,
+) -> PageResult {
+    // Files often contain secrets, as environment variables do.
     if !session.may_act() {
-        return Err(ApiError::new(StatusCode::FORBIDDEN, "You may look here, but not into volumes.").into());
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "Read-only accounts cannot browse volumes.").into());
     }
     let volume = app.state.engine.volumes().inspect(&name).map_err(|error| ApiError::not_found(error.to_string()))?;
     let inside = wish.exact("path").trim_matches('/').to_owned();
@@ -77,46 +77,60 @@ pub async fn show(
         ApiError::not_found(format!("cannot read {place} of volume {name}: {error}"))
     })?;
     let (entries, is_cut) = match found {
-        Found::File(file, size) => {
+        OpenedVolumePath::File(file, size) => {
             let name = inside.rsplit('/').next().unwrap_or_default();
             return Ok(attachment("application/octet-stream", name, body(file, size)));
         }
-        Found::Directory(entries, is_cut) => (entries, is_cut),
+        OpenedVolumePath::Directory(entries, is_cut) => (entries, is_cut),
     };
-    let address = |path: &str| format!("/volumes/{}?path={}", part(&name), part(path));
+    let address = |path: &str| format!("/volumes/{}?path={}", url_encode(&name), url_encode(path));
     let now = app.state.now();
-    let row = |entry: &Entry| {
+    let row = |entry: &VolumeFileEntry| {
         let path = if inside.is_empty() { entry.name.clone() } else { format!("{inside}/{}", entry.name) };
         let is_directory = entry.kind == FileType::Directory;
         let shown = if is_directory { format!("{}/", plain(&entry.name)) } else { plain(&entry.name) };
         let is_open = is_directory || entry.kind == FileType::RegularFile;
-        Row {
+        TableRow {
             cells: vec![
-                if is_open { Cell::link(shown, address(&path)) } else { Cell::from(shown).below("not a file") },
-                if is_directory { Cell::default() } else { Cell::number(bytes(entry.size), entry.size as f64) },
-                entry.changed.map_or_else(Cell::default, |changed| {
-                    Cell::number(format!("{} ago", age(changed, now)), -(changed.as_second() as f64))
+                if is_open {
+                    TableCell::link(shown, address(&path))
+                } else {
+                    TableCell::from(shown).below("not a file")
+                },
+                if is_directory {
+                    TableCell::default()
+                } else {
+                    TableCell::number(bytes(entry.size), entry.size as f64)
+                },
+                entry.changed.map_or_else(TableCell::default, |changed| {
+                    TableCell::number(format!("{} ago", age(changed, now)), -(changed.as_second() as f64))
                 }),
             ],
             buttons: Vec::new(),
         }
     };
-    let mut way = vec![(name.clone(), format!("/volumes/{}", part(&name)))];
+    let mut way = vec![(name.clone(), format!("/volumes/{}", url_encode(&name)))];
     for (end, _) in inside.match_indices('/').chain((!inside.is_empty()).then_some((inside.len(), ""))) {
         way.push((plain(inside[..end].rsplit('/').next().unwrap_or_default()), address(&inside[..end])));
     }
     let rows = entries.iter().map(row).collect();
-    let table = Table { noun: "file", columns: COLUMNS, rows, empty: "This directory is empty." }.show(&wish);
+    let table = DataTable { noun: "file", columns: FILE_COLUMNS, rows, empty: "This directory is empty." }.show(&wish);
     let mountpoint = volume.mountpoint.display().to_string();
-    let body = render(&Volume { mountpoint, way, is_cut, table });
+    let body = render(&VolumePage { mountpoint, way, is_cut, table });
     app.page(
         &session,
-        &Page { title: format!("Volume {name}"), menu: "/volumes", body, is_still: true, ..Page::default() },
+        &PageContent {
+            title: format!("Volume {name}"),
+            menu: "/volumes",
+            body,
+            is_still: true,
+            ..PageContent::default()
+        },
     )
 }
 
 /// Opens a file or directory below a volume's root; symbolic links cannot lead out of it.
-fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
+fn open(root: &FilePath, inside: &str) -> std::io::Result<OpenedVolumePath> {
     let flags = OFlags::PATH | OFlags::CLOEXEC;
     let root = rustix::fs::open(root, flags | OFlags::DIRECTORY, Mode::empty())?;
     let inside = if inside.is_empty() { "." } else { inside };
@@ -124,14 +138,14 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
     let found: OwnedFd = rustix::fs::openat2(&root, inside, flags, Mode::empty(), resolve)?;
     let about = rustix::fs::fstat(&found)?;
     let kind = FileType::from_raw_mode(about.st_mode);
-    // Opening a device or a pipe for reading could have an effect.
+    // Opening a device or a pipe for reading could have side effects.
     if kind != FileType::Directory && kind != FileType::RegularFile {
         return Err(std::io::Error::other("it is neither a file nor a directory"));
     }
     let again = format!("/proc/self/fd/{}", found.as_raw_fd());
     let file = rustix::fs::open(again, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?;
     if kind == FileType::RegularFile {
-        return Ok(Found::File(file.into(), u64::try_from(about.st_size).unwrap_or(0)));
+        return Ok(OpenedVolumePath::File(file.into(), u64::try_from(about.st_size).unwrap_or(0)));
     }
     let mut entries = Vec::new();
     let mut is_cut = false;
@@ -141,7 +155,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
-        if entries.len() == MOST {
+        if entries.len() == MAX_DIRECTORY_ENTRIES {
             is_cut = true;
             break;
         }
@@ -149,10 +163,10 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
         let Ok(about) = rustix::fs::statat(&file, name, rustix::fs::AtFlags::SYMLINK_NOFOLLOW) else { continue };
         let mut kind = FileType::from_raw_mode(about.st_mode);
         if kind == FileType::Symlink {
-            // What it leads to is looked up when somebody follows it.
+            // The link's target is resolved when the user follows it.
             kind = FileType::RegularFile;
         }
-        entries.push(Entry {
+        entries.push(VolumeFileEntry {
             name: name.to_string_lossy().into_owned(),
             kind,
             size: u64::try_from(about.st_size).unwrap_or(0),
@@ -160,7 +174,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<Found> {
         });
     }
     entries.sort_by(|a, b| (a.kind != FileType::Directory, &a.name).cmp(&(b.kind != FileType::Directory, &b.name)));
-    Ok(Found::Directory(entries, is_cut))
+    Ok(OpenedVolumePath::Directory(entries, is_cut))
 }
 
 /// Sends a file as it is now: what is added meanwhile is left out.
@@ -168,7 +182,7 @@ fn body(file: File, size: u64) -> Body {
     let mut file = tokio::fs::File::from_std(file).take(size);
     Body::from_stream(async_stream::stream! {
         loop {
-            let mut piece = bytes::BytesMut::with_capacity(PIECE);
+            let mut piece = bytes::BytesMut::with_capacity(DOWNLOAD_CHUNK_BYTES);
             match file.read_buf(&mut piece).await {
                 Ok(0) => break,
                 Ok(_) => yield Ok(piece.freeze()),
@@ -186,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_do_not_lead_out_of_a_volume() {
+    fn symlinks_cannot_escape_a_volume() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("data");
         std::fs::create_dir_all(root.join("logs")).unwrap();
@@ -195,8 +209,8 @@ mod tests {
         std::os::unix::fs::symlink("../secret", root.join("up")).unwrap();
         std::os::unix::fs::symlink("/logs", root.join("logs-now")).unwrap();
         let names = |inside: &str| match open(&root, inside).unwrap() {
-            Found::Directory(entries, _) => entries.into_iter().map(|entry| entry.name).collect::<Vec<_>>(),
-            Found::File(_, size) => vec![size.to_string()],
+            OpenedVolumePath::Directory(entries, _) => entries.into_iter().map(|entry| entry.name).collect::<Vec<_>>(),
+            OpenedVolumePath::File(_, size) => vec![size.to_string()],
         };
         assert_eq!(names(""), ["logs", "a <b>", "logs-now", "up"]);
         assert_eq!(names("a <b>"), ["5"]);

@@ -5,13 +5,13 @@ use std::num::NonZeroU16;
 use serde_json::{Value, json};
 use vt100::{Callbacks, Cell, Color, Parser};
 
-type Size = (NonZeroU16, NonZeroU16);
+type ScreenSize = (NonZeroU16, NonZeroU16);
 
-/// Answers to questions that programs ask the terminal.
+/// Replies to terminal queries from programs.
 #[derive(Default)]
-struct Replies(Vec<u8>);
+struct TerminalReplies(Vec<u8>);
 
-impl Callbacks for Replies {
+impl Callbacks for TerminalReplies {
     fn unhandled_csi(
         &mut self,
         screen: &mut vt100::Screen,
@@ -34,18 +34,18 @@ impl Callbacks for Replies {
 }
 
 /// A terminal's screen.
-pub struct Screen(Parser<Replies>);
+pub struct TerminalScreen(Parser<TerminalReplies>);
 
-/// The screen as a browser has it.
+/// The screen as last sent to a browser.
 #[derive(Default)]
-pub struct Seen {
+pub struct ScreenSnapshot {
     rows: Vec<Value>,
     cursor: Value,
 }
 
-impl Screen {
-    pub fn new((rows, columns): Size) -> Self {
-        Self(Parser::new_with_callbacks(rows, columns, 0, Replies::default()))
+impl TerminalScreen {
+    pub fn new((rows, columns): ScreenSize) -> Self {
+        Self(Parser::new_with_callbacks(rows, columns, 0, TerminalReplies::default()))
     }
 
     /// Processes output; returns what the terminal replies.
@@ -54,7 +54,7 @@ impl Screen {
         std::mem::take(&mut self.0.callbacks_mut().0)
     }
 
-    pub fn resize(&mut self, (rows, columns): Size) {
+    pub fn resize(&mut self, (rows, columns): ScreenSize) {
         self.0.set_size(rows, columns);
     }
 
@@ -62,14 +62,14 @@ impl Screen {
         self.0.screen().contents()
     }
 
-    /// Returns whether arrow keys are sent in the form for applications.
+    /// Returns whether arrow keys are sent in application cursor mode.
     fn application_keys(&self) -> bool {
         self.0.screen().application_cursor()
     }
 
     /// Returns the rows that differ from what a browser has, each as pieces of text with their classes; `None` if
     /// nothing differs.
-    pub fn news(&self, seen: &mut Seen) -> Option<Value> {
+    pub fn changed_rows(&self, seen: &mut ScreenSnapshot) -> Option<Value> {
         let screen = self.0.screen();
         let rows = screen.size().0.get();
         let mut changed = serde_json::Map::new();
@@ -161,35 +161,35 @@ fn colour(colour: Color) -> Option<u8> {
 mod tests {
     use super::*;
 
-    fn screen() -> Screen {
-        Screen::new((NonZeroU16::new(3).unwrap(), NonZeroU16::new(10).unwrap()))
+    fn screen() -> TerminalScreen {
+        TerminalScreen::new((NonZeroU16::new(3).unwrap(), NonZeroU16::new(10).unwrap()))
     }
 
     #[test]
     fn only_changed_rows_are_sent() {
-        let (mut screen, mut seen) = (screen(), Seen::default());
+        let (mut screen, mut seen) = (screen(), ScreenSnapshot::default());
         screen.process(b"one\r\n\x1b[31mred\x1b[m <b>");
-        let news = screen.news(&mut seen).unwrap();
+        let news = screen.changed_rows(&mut seen).unwrap();
         assert_eq!(news["rows"]["0"], json!([["one", ""]]));
         assert_eq!(news["rows"]["1"], json!([["red", "f1"], [" <b>", ""]]));
         assert_eq!((&news["count"], &news["cursor"]), (&json!(3), &json!([1, 7, true, false])));
-        assert!(screen.news(&mut seen).is_none());
+        assert!(screen.changed_rows(&mut seen).is_none());
         screen.process(b"!");
-        let news = screen.news(&mut seen).unwrap();
+        let news = screen.changed_rows(&mut seen).unwrap();
         assert_eq!(news["rows"].as_object().unwrap().len(), 1);
         // A new browser gets everything.
-        assert_eq!(screen.news(&mut Seen::default()).unwrap()["rows"].as_object().unwrap().len(), 3);
+        assert_eq!(screen.changed_rows(&mut ScreenSnapshot::default()).unwrap()["rows"].as_object().unwrap().len(), 3);
     }
 
     #[test]
-    fn programs_get_answers() {
+    fn terminal_queries_are_answered() {
         let mut screen = screen();
         assert_eq!(screen.process(b"ab\x1b[6n"), b"\x1b[1;3R");
         assert_eq!(screen.process(b"x"), b"");
     }
 
     #[test]
-    fn colours_are_the_nearest_of_sixteen() {
+    fn colours_map_to_the_nearest_of_sixteen() {
         assert_eq!(colour(Color::Rgb(255, 0, 0)), Some(9));
         assert_eq!(colour(Color::Idx(21)), Some(12));
         assert_eq!(colour(Color::Idx(232)), Some(0));

@@ -13,25 +13,25 @@ use axum::{
 use hoist_api::error::ApiError;
 use tokio::time::Instant;
 
-use super::{FORGOTTEN, Terminal, lock, screen::Seen};
-use crate::{app::App, frame::Shown, session::Session, wish::Wish};
+use super::{TERMINAL_IDLE_TIMEOUT, WebTerminal, lock, screen::ScreenSnapshot};
+use crate::{app::DashboardApp, frame::PageResult, session::BrowserSession, wish::PageQuery};
 
-/// Output that comes within this time is sent together.
-const TOGETHER: Duration = Duration::from_millis(15);
-/// Messages from browsers are no longer than that: a pasted text.
-const LONGEST: usize = 1 << 20;
+/// Output that arrives within this time is sent in one batch.
+const OUTPUT_BATCH_DELAY: Duration = Duration::from_millis(15);
+/// The maximum size of a message from a browser, which may be pasted text.
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// `GET /terminals/{id}/socket`
 pub async fn socket(
-    With(app): With<App>,
-    Extension(session): Extension<Arc<Session>>,
+    With(app): With<DashboardApp>,
+    Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
-    wish: Wish,
+    wish: PageQuery,
     upgrade: WebSocketUpgrade,
-) -> Shown {
+) -> PageResult {
     let terminal = app.terminals.find(&id, &session).ok_or_else(|| ApiError::not_found("this terminal is closed"))?;
     if !terminal.takes(wish.text("ticket")) {
-        return Err(ApiError::new(axum::http::StatusCode::FORBIDDEN, "load the terminal's page again").into());
+        return Err(ApiError::new(axum::http::StatusCode::FORBIDDEN, "reload the terminal page").into());
     }
     let talk = move |socket| async move {
         tokio::select! {
@@ -39,14 +39,14 @@ pub async fn socket(
             () = app.closed.cancelled() => {}
         }
     };
-    Ok(upgrade.max_message_size(LONGEST).on_upgrade(talk).into_response())
+    Ok(upgrade.max_message_size(MAX_MESSAGE_BYTES).on_upgrade(talk).into_response())
 }
 
-async fn talk(app: &App, mut socket: WebSocket, terminal: &Terminal) {
+async fn talk(app: &DashboardApp, mut socket: WebSocket, terminal: &WebTerminal) {
     let mut drawn = terminal.drawn.subscribe();
     drawn.mark_changed();
-    let mut seen = Seen::default();
-    let mut looks = tokio::time::interval(FORGOTTEN / 4);
+    let mut seen = ScreenSnapshot::default();
+    let mut looks = tokio::time::interval(TERMINAL_IDLE_TIMEOUT / 4);
     loop {
         tokio::select! {
             _ = looks.tick() => *lock(&terminal.seen) = Instant::now(),
@@ -54,9 +54,9 @@ async fn talk(app: &App, mut socket: WebSocket, terminal: &Terminal) {
                 if changed.is_err() {
                     return;
                 }
-                tokio::time::sleep(TOGETHER).await;
+                tokio::time::sleep(OUTPUT_BATCH_DELAY).await;
                 drawn.mark_unchanged();
-                let news = lock(&terminal.screen).news(&mut seen);
+                let news = lock(&terminal.screen).changed_rows(&mut seen);
                 if let Some(news) = news
                     && socket.send(Message::Text(news.to_string().into())).await.is_err()
                 {
@@ -68,7 +68,7 @@ async fn talk(app: &App, mut socket: WebSocket, terminal: &Terminal) {
                 }
             }
             message = socket.recv() => match message {
-                Some(Ok(Message::Text(text))) => obey(app, terminal, text.as_str()).await,
+                Some(Ok(Message::Text(text))) => handle_message(app, terminal, text.as_str()).await,
                 Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Binary(_))) => {}
                 _ => return,
             },
@@ -77,9 +77,9 @@ async fn talk(app: &App, mut socket: WebSocket, terminal: &Terminal) {
 }
 
 /// Handles `kTEXT`, which was typed, and `sROWS,COLUMNS`, the size of the browser's screen.
-async fn obey(app: &App, terminal: &Terminal, text: &str) {
+async fn handle_message(app: &DashboardApp, terminal: &WebTerminal, text: &str) {
     if let Some(keys) = text.strip_prefix('k') {
-        terminal.type_in(keys.as_bytes().to_vec()).await;
+        terminal.send_input(keys.as_bytes().to_vec()).await;
     } else if let Some((rows, columns)) = text.strip_prefix('s').and_then(|size| size.split_once(','))
         && let (Ok(rows), Ok(columns)) = (rows.parse(), columns.parse())
     {

@@ -1,5 +1,5 @@
-//! Simulates a month of a lab under three sets of rules: first come, first served; the same with gaps filled; and
-//! Hoist's defaults. Then measures single passes over a full queue.
+//! Simulates a month in a lab under three sets of rules: first come, first served; the same with backfill; and Hoist's
+//! defaults. Then measures single passes over a full queue.
 //!
 //! `cargo run --release -p hoist-queue --example month [-- --nodes N --jobs N --users N --seed N]`; with zero jobs,
 //! only the passes.
@@ -8,18 +8,19 @@
 use std::{collections::BTreeMap, env, time::Instant};
 
 use hoist_queue::{
-    Account, Amount, Choice, Input, Lab, Machine, Millis, Node, Partition, Policy, Quotas, Room, Running, Shape,
-    Spread, Usage, Usages, Waiting, Want, plan,
+    Account, AccountUsages, DecayingUsage, DeviceCandidates, DeviceDemand, JobShape, Millis, Node, NodeCapacity,
+    NodeDevices, NodeInventory, Partition, PassInput, QueuePolicy, Quotas, ResourceAmount, RunningJob, TaskSpread,
+    WaitingJob, plan,
 };
 
-const HOUR: Millis = 3_600_000;
-const MONTH: Millis = 30 * 24 * HOUR;
-const HALF_LIFE: Millis = 7 * 24 * HOUR;
+const HOUR_MILLIS: Millis = 3_600_000;
+const MONTH_MILLIS: Millis = 30 * 24 * HOUR_MILLIS;
+const HALF_LIFE: Millis = 7 * 24 * HOUR_MILLIS;
 
 /// A random number generator that always gives the same sequence (xorshift).
-struct Dice(u64);
+struct XorshiftRng(u64);
 
-impl Dice {
+impl XorshiftRng {
     fn next(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -36,14 +37,14 @@ impl Dice {
     }
 }
 
-struct Setup {
+struct SimulationOptions {
     nodes: usize,
     jobs: usize,
     users: u64,
     seed: u64,
 }
 
-impl Setup {
+impl SimulationOptions {
     fn read() -> Self {
         let mut setup = Self { nodes: 100, jobs: 15_500, users: 200, seed: 7 };
         let mut words = env::args().skip(1);
@@ -62,11 +63,11 @@ impl Setup {
 }
 
 /// The GPU model of each kind of node, the number of GPUs, and the number of shares of each.
-const MACHINES: &[(&str, u32, u32)] = &[("a", 4, 1), ("a", 4, 2), ("b", 4, 1), ("b", 8, 1)];
+const NODE_TYPES: &[(&str, u32, u32)] = &[("a", 4, 1), ("a", 4, 2), ("b", 4, 1), ("b", 8, 1)];
 
 /// Tasks, GPUs per task, kind of GPU (any, a specific model, half of one), and the percentage of jobs with these
 /// values.
-const MIX: &[(u32, u32, &str, u64)] = &[
+const JOB_MIX: &[(u32, u32, &str, u64)] = &[
     (1, 1, "", 30),
     (1, 1, "a", 10),
     (1, 1, "b", 7),
@@ -80,64 +81,65 @@ const MIX: &[(u32, u32, &str, u64)] = &[
     (2, 8, "", 2),
 ];
 
-fn wants() -> Vec<Want> {
+fn wants() -> Vec<DeviceDemand> {
     let want = |(_, count, which, _): &(u32, u32, &str, u64)| {
         let what = if which.is_empty() { "gpu".to_owned() } else { format!("gpu ({which})") };
-        Want { count: *count, what, weight: if *which == "half" { 0.5 } else { 1.0 } }
+        DeviceDemand { count: *count, what, weight: if *which == "half" { 0.5 } else { 1.0 } }
     };
-    MIX.iter().map(want).collect()
+    JOB_MIX.iter().map(want).collect()
 }
 
-fn machine((model, gpus, shares): &(&str, u32, u32)) -> Machine {
+fn machine((model, gpus, shares): &(&str, u32, u32)) -> NodeDevices {
     let offer = |(_, count, which, _): &(u32, u32, &str, u64)| {
         let shared = *which == "half";
         let will_do = *gpus >= *count && if shared { *shares > 1 } else { which.is_empty() || which == model };
         let parts = (0..*gpus as usize).map(|gpu| (gpu, if shared { 1 } else { *shares })).collect();
-        will_do.then_some(Choice { count: *count as usize, shared, parts }).into_iter().collect()
+        will_do.then_some(DeviceCandidates { count: *count as usize, shared, parts }).into_iter().collect()
     };
-    Machine {
+    NodeDevices {
         shares: vec![*shares; *gpus as usize],
         links: Vec::new(),
-        offers: MIX.iter().map(offer).collect(),
-        most: vec![*gpus; MIX.len()],
+        offers: JOB_MIX.iter().map(offer).collect(),
+        most: vec![*gpus; JOB_MIX.len()],
     }
 }
 
-fn lab(nodes: usize) -> Lab {
+fn lab(nodes: usize) -> NodeInventory {
     let nodes = (0..nodes)
         .map(|place| {
             // On average, a node has five GPUs.
-            let machine = place % MACHINES.len();
-            let (_, gpus, shares) = MACHINES[machine];
-            let amount = Amount { nano_cpus: 64_000_000_000, memory: 512 << 30 };
-            let total = Room { amount, parts: vec![shares; gpus as usize] };
+            let machine = place % NODE_TYPES.len();
+            let (_, gpus, shares) = NODE_TYPES[machine];
+            let amount = ResourceAmount { nano_cpus: 64_000_000_000, memory: 512 << 30 };
+            let total = NodeCapacity { amount, parts: vec![shares; gpus as usize] };
             Node { name: format!("node{place}"), free: total.clone(), total, ready: true, machine }
         })
         .collect();
-    Lab::new(wants(), MACHINES.iter().map(machine).collect(), nodes)
+    NodeInventory::new(wants(), NODE_TYPES.iter().map(machine).collect(), nodes)
 }
 
-fn shapes() -> Vec<Shape> {
+fn shapes() -> Vec<JobShape> {
     let shape = |(want, (tasks, gpus, ..)): (usize, &(u32, u32, &str, u64))| {
-        let each = Amount { nano_cpus: u64::from(*gpus) * 6_000_000_000, memory: u64::from(*gpus) * (32 << 30) };
-        Shape { tasks: *tasks, each, wants: vec![want], spread: Spread::Packed, partition: 0, eligible: None }
+        let each =
+            ResourceAmount { nano_cpus: u64::from(*gpus) * 6_000_000_000, memory: u64::from(*gpus) * (32 << 30) };
+        JobShape { tasks: *tasks, each, wants: vec![want], spread: TaskSpread::Packed, partition: 0, eligible: None }
     };
-    MIX.iter().enumerate().map(shape).collect()
+    JOB_MIX.iter().enumerate().map(shape).collect()
 }
 
 #[derive(Clone)]
-struct Job {
-    waiting: Waiting<u32>,
+struct SimulatedJob {
+    waiting: WaitingJob<u32>,
     runs: Millis,
 }
 
 /// Generates the jobs of a month. As in practice, some users submit far more than others.
-fn month(setup: &Setup, shapes: &[Shape]) -> Vec<Job> {
-    let mut dice = Dice(setup.seed.max(1));
-    let mut jobs: Vec<Job> = (0..setup.jobs)
+fn month(setup: &SimulationOptions, shapes: &[JobShape]) -> Vec<SimulatedJob> {
+    let mut dice = XorshiftRng(setup.seed.max(1));
+    let mut jobs: Vec<SimulatedJob> = (0..setup.jobs)
         .map(|_| {
             let mut draw = dice.below(100);
-            let shape = MIX
+            let shape = JOB_MIX
                 .iter()
                 .position(|(.., share)| {
                     let here = draw < *share;
@@ -146,15 +148,15 @@ fn month(setup: &Setup, shapes: &[Shape]) -> Vec<Job> {
                 })
                 .unwrap_or(0);
             // From minutes to two days, mostly short.
-            let runs = (0.1 * 480_f64.powf(dice.unit()) * HOUR as f64) as Millis;
+            let runs = (0.1 * 480_f64.powf(dice.unit()) * HOUR_MILLIS as f64) as Millis;
             let limit = (runs as f64 * (1.1 + 2.0 * dice.unit())) as Millis;
             let user = (setup.users as f64 * dice.unit().powi(3)) as u64;
-            Job {
-                waiting: Waiting {
+            SimulatedJob {
+                waiting: WaitingJob {
                     id: 0,
                     account: Account { user: format!("u{user}"), project: Some(format!("p{}", user % 12)) },
                     priority: 0,
-                    submitted: dice.below(MONTH),
+                    submitted: dice.below(MONTH_MILLIS),
                     shape,
                     limit: Some(limit),
                     blocked: None,
@@ -172,7 +174,7 @@ fn month(setup: &Setup, shapes: &[Shape]) -> Vec<Job> {
         jobs.len(),
         setup.users,
         setup.nodes,
-        demand / HOUR as f64
+        demand / HOUR_MILLIS as f64
     );
     for (id, job) in jobs.iter_mut().enumerate() {
         job.waiting.id = u32::try_from(id).unwrap();
@@ -180,16 +182,16 @@ fn month(setup: &Setup, shapes: &[Shape]) -> Vec<Job> {
     jobs
 }
 
-fn gpus(shape: &Shape) -> f64 {
-    let (tasks, gpus, which, _) = MIX[shape.wants[0]];
+fn gpus(shape: &JobShape) -> f64 {
+    let (tasks, gpus, which, _) = JOB_MIX[shape.wants[0]];
     f64::from(tasks * gpus) * if which == "half" { 0.5 } else { 1.0 }
 }
 
-fn replay(name: &str, policy: &Policy, lab: &Lab, shapes: &[Shape], jobs: &[Job]) {
+fn replay(name: &str, policy: &QueuePolicy, lab: &NodeInventory, shapes: &[JobShape], jobs: &[SimulatedJob]) {
     let all_gpus: usize = lab.nodes().iter().map(|node| node.total.parts.len()).sum();
     let partitions = [(Partition { name: "main".into(), ..Partition::default() }, vec![true; lab.nodes().len()])];
-    let (mut waiting, mut running): (Vec<Waiting<u32>>, Vec<Running<u32>>) = (Vec::new(), Vec::new());
-    let mut used: BTreeMap<Account, Usage> = BTreeMap::new();
+    let (mut waiting, mut running): (Vec<WaitingJob<u32>>, Vec<RunningJob<u32>>) = (Vec::new(), Vec::new());
+    let mut used: BTreeMap<Account, DecayingUsage> = BTreeMap::new();
     let mut ends: BTreeMap<(Millis, u32), ()> = BTreeMap::new();
     let mut next = 0;
     let (mut waits, mut busy, mut slowest) = (vec![0; jobs.len()], 0.0, 0.0_f64);
@@ -211,16 +213,16 @@ fn replay(name: &str, policy: &Policy, lab: &Lab, shapes: &[Shape], jobs: &[Job]
             let job = running.swap_remove(place);
             let hours = gpus(&shapes[job.shape]) * (at - job.started) as f64;
             used.entry(job.account).or_default().add(hours, at, HALF_LIFE);
-            busy += hours.min(gpus(&shapes[job.shape]) * MONTH.saturating_sub(job.started) as f64);
+            busy += hours.min(gpus(&shapes[job.shape]) * MONTH_MILLIS.saturating_sub(job.started) as f64);
         }
-        let mut usages = Usages::default();
+        let mut usages = AccountUsages::default();
         for (account, usage) in &used {
             usages.add(account, usage.at(now, HALF_LIFE));
         }
         for job in &running {
             usages.add(&job.account, gpus(&shapes[job.shape]) * (now - job.started) as f64);
         }
-        let input = Input {
+        let input = PassInput {
             now,
             lab: lab.clone(),
             partitions: &partitions,
@@ -240,8 +242,8 @@ fn replay(name: &str, policy: &Policy, lab: &Lab, shapes: &[Shape], jobs: &[Job]
             let job = &jobs[start.id as usize];
             waits[start.id as usize] = now - job.waiting.submitted;
             ends.insert((now + job.runs, start.id), ());
-            let Waiting { id, account, priority, limit, shape, array, .. } = job.waiting.clone();
-            running.push(Running {
+            let WaitingJob { id, account, priority, limit, shape, array, .. } = job.waiting.clone();
+            running.push(RunningJob {
                 id,
                 account,
                 priority,
@@ -255,13 +257,13 @@ fn replay(name: &str, policy: &Policy, lab: &Lab, shapes: &[Shape], jobs: &[Job]
             waiting.retain(|other| other.id != start.id);
         }
     }
-    report(name, shapes, jobs, &waits, busy / (all_gpus as f64 * MONTH as f64));
+    report(name, shapes, jobs, &waits, busy / (all_gpus as f64 * MONTH_MILLIS as f64));
     println!("{:>38} passes, slowest {:.1} ms, {:.1} s in all", passes, slowest * 1e3, began.elapsed().as_secs_f64());
 }
 
 /// Compares the waiting times of two groups: the half of the users with the fewest GPU hours, and the tenth with the
 /// most. In a fair queue, the first group waits less.
-fn report(name: &str, shapes: &[Shape], jobs: &[Job], waits: &[Millis], used: f64) {
+fn report(name: &str, shapes: &[JobShape], jobs: &[SimulatedJob], waits: &[Millis], used: f64) {
     let mut asked: BTreeMap<&str, f64> = BTreeMap::new();
     for job in jobs {
         *asked.entry(&job.waiting.account.user).or_default() += gpus(&shapes[job.waiting.shape]) * job.runs as f64;
@@ -275,13 +277,13 @@ fn report(name: &str, shapes: &[Shape], jobs: &[Job], waits: &[Millis], used: f6
             .filter(|(job, _)| users.iter().any(|(user, _)| *user == job.waiting.account.user))
             .map(|(_, wait)| *wait)
             .collect();
-        of.iter().sum::<Millis>() as f64 / of.len().max(1) as f64 / HOUR as f64
+        of.iter().sum::<Millis>() as f64 / of.len().max(1) as f64 / HOUR_MILLIS as f64
     };
     let (light, heavy) = (mean_of(&users[..users.len() / 2]), mean_of(&users[users.len() - users.len() / 10..]));
-    let mean = waits.iter().sum::<Millis>() as f64 / waits.len() as f64 / HOUR as f64;
+    let mean = waits.iter().sum::<Millis>() as f64 / waits.len() as f64 / HOUR_MILLIS as f64;
     let mut sorted = waits.to_vec();
     sorted.sort_unstable();
-    let median = sorted[sorted.len() / 2] as f64 / HOUR as f64;
+    let median = sorted[sorted.len() / 2] as f64 / HOUR_MILLIS as f64;
     println!(
         "{name:<20} mean wait {mean:6.2} h, median {median:6.2} h, light users {light:6.2} h, heavy users {heavy:6.2} h, \
          used {:5.1} %",
@@ -290,32 +292,33 @@ fn report(name: &str, shapes: &[Shape], jobs: &[Job], waits: &[Millis], used: f6
 }
 
 /// Measures one pass over 100,000 waiting jobs on 2,000 nodes with 10,000 GPUs.
-fn full_queue(shapes: &[Shape]) {
-    let setup = Setup { nodes: 2_000, jobs: 100_000, users: 200, seed: 11 };
+fn full_queue(shapes: &[JobShape]) {
+    let setup = SimulationOptions { nodes: 2_000, jobs: 100_000, users: 200, seed: 11 };
     let lab = lab(setup.nodes);
     let partitions = [(Partition { name: "main".into(), ..Partition::default() }, vec![true; setup.nodes])];
     let mut waiting: Vec<_> = month(&setup, shapes).into_iter().map(|job| job.waiting).collect();
-    let mut running: Vec<Running<u32>> = Vec::new();
+    let mut running: Vec<RunningJob<u32>> = Vec::new();
     let mut started_all = 0.0;
     for pass in ["first, an empty lab", "second, a full lab", "third, a hundredth of it free"] {
         if pass.starts_with("third") {
             let keep = running.len() - running.len() / 100;
             running.truncate(keep);
         }
-        let input = Input {
-            now: MONTH,
+        let input = PassInput {
+            now: MONTH_MILLIS,
             lab: lab.clone(),
             partitions: &partitions,
             shapes,
             waiting: &waiting,
             running: &running,
-            usages: &Usages::default(),
+            usages: &AccountUsages::default(),
             quotas: &Quotas::default(),
             bookings: &[],
-            policy: &Policy::default(),
+            policy: &QueuePolicy::default(),
         };
         let before = Instant::now();
-        let without = plan(&Input { policy: &Policy { forecast: false, ..Policy::default() }, ..input.clone() });
+        let without =
+            plan(&PassInput { policy: &QueuePolicy { forecast: false, ..QueuePolicy::default() }, ..input.clone() });
         let bare = before.elapsed().as_secs_f64();
         let before = Instant::now();
         let plan = plan(&input);
@@ -331,25 +334,35 @@ fn full_queue(shapes: &[Shape]) {
         started_all += plan.starts.len() as f64 / took;
         let starts: BTreeMap<u32, Vec<_>> = plan.starts.into_iter().map(|start| (start.id, start.on)).collect();
         for job in waiting.extract_if(.., |job| starts.contains_key(&job.id)) {
-            let Waiting { id, account, priority, limit, shape, array, .. } = job;
+            let WaitingJob { id, account, priority, limit, shape, array, .. } = job;
             let on = starts[&id].clone();
-            running.push(Running { id, account, priority, started: MONTH, limit, shape, on, leaving: false, array });
+            running.push(RunningJob {
+                id,
+                account,
+                priority,
+                started: MONTH_MILLIS,
+                limit,
+                shape,
+                on,
+                leaving: false,
+                array,
+            });
         }
     }
     println!("starts a second of passes: {:.0} on average", started_all / 3.0);
 }
 
 fn main() {
-    let setup = Setup::read();
+    let setup = SimulationOptions::read();
     let shapes = shapes();
     if setup.jobs > 0 {
         let jobs = month(&setup, &shapes);
         let lab = lab(setup.nodes);
         // The forecasts are not needed here.
-        let hoist = Policy { forecast: false, ..Policy::default() };
-        let fifo = Policy { fair: false, backfill: false, aging: 0, ..hoist };
+        let hoist = QueuePolicy { forecast: false, ..QueuePolicy::default() };
+        let fifo = QueuePolicy { fair: false, backfill: false, aging: 0, ..hoist };
         replay("first come", &fifo, &lab, &shapes, &jobs);
-        replay("first come, filled", &Policy { backfill: true, ..fifo }, &lab, &shapes, &jobs);
+        replay("first come, filled", &QueuePolicy { backfill: true, ..fifo }, &lab, &shapes, &jobs);
         replay("hoist", &hoist, &lab, &shapes, &jobs);
     }
     full_queue(&shapes);

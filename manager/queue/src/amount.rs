@@ -1,17 +1,17 @@
-//! Amounts of resources: processors and memory, and on nodes also devices.
+//! Amounts of resources: CPUs and memory, and on nodes also devices.
 
 use hoist_proto::unit::format_bytes_binary;
 
-/// Processors and memory.
+/// An amount of CPU and memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Amount {
-    /// Billionths of a processor.
+pub struct ResourceAmount {
+    /// Billionths of a CPU.
     pub nano_cpus: u64,
     /// Bytes.
     pub memory: u64,
 }
 
-impl Amount {
+impl ResourceAmount {
     /// Returns whether `free` has at least this much.
     pub fn fits(&self, free: &Self) -> bool {
         self.nano_cpus <= free.nano_cpus && self.memory <= free.memory
@@ -47,7 +47,7 @@ impl Amount {
 
     /// Returns the smaller value of each part.
     #[must_use]
-    pub fn least(&self, other: &Self) -> Self {
+    pub fn component_min(&self, other: &Self) -> Self {
         self.with(other, Ord::min)
     }
 
@@ -56,7 +56,7 @@ impl Amount {
     }
 
     /// Formats the amount for users: `4 CPUs`, `16 GiB`.
-    pub(crate) fn words(&self) -> Vec<String> {
+    pub(crate) fn describe(&self) -> Vec<String> {
         let mut parts = Vec::new();
         if self.nano_cpus > 0 {
             parts.push(format!("{} CPUs", self.nano_cpus as f64 / 1e9));
@@ -70,13 +70,13 @@ impl Amount {
 
 /// The resources of one node, or a part of them that is in use.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Room {
-    pub amount: Amount,
-    /// The number of shares of each device, by its index in [`crate::Machine`]. Missing values at the end are 0.
+pub struct NodeCapacity {
+    pub amount: ResourceAmount,
+    /// The number of shares of each device, by its index in [`crate::NodeDevices`]. Missing values at the end are 0.
     pub parts: Vec<u32>,
 }
 
-impl Room {
+impl NodeCapacity {
     /// Returns whether `free` has at least this much.
     pub fn fits(&self, free: &Self) -> bool {
         let of = |place: usize| free.parts.get(place).copied().unwrap_or(0);
@@ -85,20 +85,25 @@ impl Room {
 
     #[must_use]
     pub fn plus(&self, other: &Self) -> Self {
-        self.with(other, Amount::plus, u32::saturating_add)
+        self.with(other, ResourceAmount::plus, u32::saturating_add)
     }
 
     #[must_use]
     pub fn minus(&self, other: &Self) -> Self {
-        self.with(other, Amount::minus, u32::saturating_sub)
+        self.with(other, ResourceAmount::minus, u32::saturating_sub)
     }
 
     #[must_use]
-    pub fn least(&self, other: &Self) -> Self {
-        self.with(other, Amount::least, Ord::min)
+    pub fn component_min(&self, other: &Self) -> Self {
+        self.with(other, ResourceAmount::component_min, Ord::min)
     }
 
-    fn with(&self, other: &Self, large: fn(&Amount, &Amount) -> Amount, small: fn(u32, u32) -> u32) -> Self {
+    fn with(
+        &self,
+        other: &Self,
+        large: fn(&ResourceAmount, &ResourceAmount) -> ResourceAmount,
+        small: fn(u32, u32) -> u32,
+    ) -> Self {
         let of = |parts: &[u32], place: usize| parts.get(place).copied().unwrap_or(0);
         let places = 0..self.parts.len().max(other.parts.len());
         Self {

@@ -9,17 +9,17 @@ use std::{
     collections::{BinaryHeap, VecDeque},
 };
 
-use crate::{Account, Booking, Lab, Millis, NEVER, Placement, Shape, place::Rules};
+use crate::{Account, JobShape, Millis, NO_END_TIME, NodeBooking, NodeInventory, NodePlacement, place::PlacementRules};
 
 /// The number of jobs for which this is predicted in each partition. Predictions for later ones would be too uncertain
 /// to be worth the time.
-const LOOKED_AT: usize = 500;
+const MAX_FORECAST_JOBS: usize = 500;
 
 /// A job that waits until others have ended.
-pub(crate) struct InLine<'a> {
+pub(crate) struct ForecastJob<'a> {
     /// The index of its entry in the plan.
     pub(crate) stay: usize,
-    pub(crate) shape: &'a Shape,
+    pub(crate) shape: &'a JobShape,
     pub(crate) account: &'a Account,
     pub(crate) limit: Option<Millis>,
     /// The expected start, if it is known, as for the first job.
@@ -29,30 +29,30 @@ pub(crate) struct InLine<'a> {
 /// Simulates the queue of one partition; returns the expected starts with the indices of the plan's entries. `releases`
 /// must be sorted by time.
 pub(crate) fn forecast(
-    mut lab: Lab,
+    mut lab: NodeInventory,
     members: &[bool],
-    bookings: &[Booking],
-    line: &[InLine<'_>],
-    releases: &[(Millis, &[Placement])],
+    bookings: &[NodeBooking],
+    line: &[ForecastJob<'_>],
+    releases: &[(Millis, &[NodePlacement])],
     now: Millis,
 ) -> Vec<(usize, Millis)> {
-    let mut running: VecDeque<(Millis, &[Placement])> = releases.iter().copied().collect();
+    let mut running: VecDeque<(Millis, &[NodePlacement])> = releases.iter().copied().collect();
     let mut starting: BinaryHeap<Reverse<(Millis, usize)>> = BinaryHeap::new();
-    let mut placed: Vec<Vec<Placement>> = Vec::new();
+    let mut placed: Vec<Vec<NodePlacement>> = Vec::new();
     let mut answers = Vec::new();
     let mut time = now;
-    for job in line.iter().take(LOOKED_AT) {
+    for job in line.iter().take(MAX_FORECAST_JOBS) {
         let on = loop {
-            let end = job.limit.map_or(NEVER, |limit| time.saturating_add(limit));
-            let rules = Rules { members, holds: &[], bookings, account: job.account, now: time, end };
+            let end = job.limit.map_or(NO_END_TIME, |limit| time.saturating_add(limit));
+            let rules = PlacementRules { members, holds: &[], bookings, account: job.account, now: time, end };
             if let Some(on) = rules.find(&lab, job.shape) {
                 break on;
             }
             // The next time at which resources become free.
-            let of_running = running.front().map_or(NEVER, |(at, _)| *at);
-            let of_starting = starting.peek().map_or(NEVER, |Reverse((at, _))| *at);
+            let of_running = running.front().map_or(NO_END_TIME, |(at, _)| *at);
+            let of_starting = starting.peek().map_or(NO_END_TIME, |Reverse((at, _))| *at);
             time = of_running.min(of_starting);
-            if time >= NEVER {
+            if time >= NO_END_TIME {
                 return answers;
             }
             while let Some((_, on)) = running.front().copied().filter(|(at, _)| *at <= time) {
@@ -66,7 +66,7 @@ pub(crate) fn forecast(
             }
         };
         lab.take_all(&on);
-        starting.push(Reverse((job.limit.map_or(NEVER, |limit| time.saturating_add(limit)), placed.len())));
+        starting.push(Reverse((job.limit.map_or(NO_END_TIME, |limit| time.saturating_add(limit)), placed.len())));
         placed.push(on);
         answers.push((job.stay, job.expected.map_or(time, |known| known.min(time))));
     }

@@ -1,47 +1,47 @@
 //! Waiting and running jobs.
 
-use crate::{Account, Amount, Lab, Millis, NEVER, Pick, Room};
+use crate::{Account, DevicePick, Millis, NO_END_TIME, NodeCapacity, NodeInventory, ResourceAmount};
 
 /// The requirements of a job. Jobs with the same requirements share one shape, so that results for one of them apply to
 /// all.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Shape {
+pub struct JobShape {
     /// The number of tasks. Either all of them start together, or none.
     pub tasks: u32,
     /// The resources that each task needs, except for devices.
-    pub each: Amount,
-    /// The devices that each task needs, as indices into [`Lab::wants`].
+    pub each: ResourceAmount,
+    /// The devices that each task needs, as indices into [`NodeInventory::wants`].
     pub wants: Vec<usize>,
-    pub spread: Spread,
-    /// The index of the partition in [`crate::Input::partitions`].
+    pub spread: TaskSpread,
+    /// The index of the partition in [`crate::PassInput::partitions`].
     pub partition: usize,
-    /// The nodes on which it may run, by their index in [`crate::Lab`]; `None` means all of the partition.
+    /// The nodes on which it may run, by their index in [`crate::NodeInventory`]; `None` means all of the partition.
     pub eligible: Option<std::sync::Arc<Vec<bool>>>,
 }
 
-impl Shape {
+impl JobShape {
     /// Returns the number of devices of all tasks together, including parts of devices as fractions.
-    pub fn devices(&self, lab: &Lab) -> f64 {
+    pub fn devices(&self, lab: &NodeInventory) -> f64 {
         let each: f64 = self.wanted(lab).map(|want| f64::from(want.count) * want.weight).sum();
         each * f64::from(self.tasks)
     }
 
-    fn wanted<'a>(&'a self, lab: &'a Lab) -> impl Iterator<Item = &'a crate::Want> {
+    fn wanted<'a>(&'a self, lab: &'a NodeInventory) -> impl Iterator<Item = &'a crate::DeviceDemand> {
         self.wants.iter().filter_map(|want| lab.wants.get(*want))
     }
 
     /// Describes the needs of a number of tasks: `2 gpu, 4 CPUs, 16 GiB`.
-    pub fn words(&self, lab: &Lab, tasks: u32) -> String {
+    pub fn describe(&self, lab: &NodeInventory, tasks: u32) -> String {
         let mut parts: Vec<String> =
-            self.wanted(lab).map(|want| want.words(want.count.saturating_mul(tasks))).collect();
-        parts.extend(self.each.times(tasks).words());
+            self.wanted(lab).map(|want| want.describe(want.count.saturating_mul(tasks))).collect();
+        parts.extend(self.each.times(tasks).describe());
         if parts.is_empty() { "no resources".to_owned() } else { parts.join(", ") }
     }
 }
 
 /// How a job's tasks are distributed over nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub enum Spread {
+pub enum TaskSpread {
     /// On as few nodes as possible.
     #[default]
     Packed,
@@ -53,28 +53,28 @@ pub enum Spread {
 
 /// A waiting job. `I` is the type of its id.
 #[derive(Debug, Clone)]
-pub struct Waiting<I> {
+pub struct WaitingJob<I> {
     pub id: I,
     pub account: Account,
     /// Jobs with a higher priority come first.
     pub priority: i32,
     pub submitted: Millis,
-    /// The index of its shape in [`crate::Input::shapes`].
+    /// The index of its shape in [`crate::PassInput::shapes`].
     pub shape: usize,
     /// The time limit of the job; `None` means no limit.
     pub limit: Option<Millis>,
     /// The reason why it cannot start, regardless of free resources: it is held, depends on another job, or has a start
     /// time.
     pub blocked: Option<String>,
-    pub array: Option<Array<I>>,
-    /// The node with the job's checkpoint, by its index in [`crate::Lab`]. The job starts there if it fits, but does
+    pub array: Option<ArrayLimit<I>>,
+    /// The node with the job's checkpoint, by its index in [`crate::NodeInventory`]. The job starts there if it fits, but does
     /// not wait for this node.
     pub home: Option<usize>,
 }
 
 /// An array of similar jobs, with a limit on how many run at once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Array<I> {
+pub struct ArrayLimit<I> {
     pub of: I,
     /// 0 means no limit.
     pub at_once: u32,
@@ -82,34 +82,34 @@ pub struct Array<I> {
 
 /// The tasks of a job on one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Placement {
-    /// The node's index in [`crate::Lab`].
+pub struct NodePlacement {
+    /// The node's index in [`crate::NodeInventory`].
     pub node: usize,
     pub tasks: u32,
     /// The resources that they use on the node.
-    pub takes: Room,
+    pub takes: NodeCapacity,
     /// The devices of each task.
-    pub picks: Vec<Pick>,
+    pub picks: Vec<DevicePick>,
 }
 
 /// A running job.
 #[derive(Debug, Clone)]
-pub struct Running<I> {
+pub struct RunningJob<I> {
     pub id: I,
     pub account: Account,
     pub priority: i32,
     pub started: Millis,
     pub limit: Option<Millis>,
     pub shape: usize,
-    pub on: Vec<Placement>,
+    pub on: Vec<NodePlacement>,
     /// Whether it was preempted and is being stopped.
     pub leaving: bool,
-    pub array: Option<Array<I>>,
+    pub array: Option<ArrayLimit<I>>,
 }
 
-impl<I> Running<I> {
+impl<I> RunningJob<I> {
     /// Returns the latest time at which it will have ended.
     pub fn end(&self) -> Millis {
-        self.limit.map_or(NEVER, |limit| self.started.saturating_add(limit))
+        self.limit.map_or(NO_END_TIME, |limit| self.started.saturating_add(limit))
     }
 }

@@ -2,54 +2,54 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::{Machine, Placement, Room, Shape, Spread, Want};
+use crate::{DeviceDemand, JobShape, NodeCapacity, NodeDevices, NodePlacement, TaskSpread};
 
-/// A machine.
+/// A node with its total and free resources.
 #[derive(Debug, Clone, Default)]
 pub struct Node {
     pub name: String,
     /// All resources that can be used; excludes devices that are set aside.
-    pub total: Room,
+    pub total: NodeCapacity,
     /// The resources that are not used by anything other than jobs.
-    pub free: Room,
+    pub free: NodeCapacity,
     /// Whether it accepts new jobs: it is up, and neither drained nor paused.
     pub ready: bool,
-    /// The index of its devices in [`Lab::machines`].
+    /// The index of its devices in [`NodeInventory::machines`].
     pub machine: usize,
 }
 
 /// Nodes sorted by the free amount of one resource.
-type Index = Vec<BTreeSet<usize>>;
+type FreeResourceIndex = Vec<BTreeSet<usize>>;
 
 /// Nodes with more free devices than this are treated as equal when they are sorted.
-const MANY: usize = 1024;
+const MAX_INDEXED_DEVICES: usize = 1024;
 
-/// All nodes.
+/// All nodes, indexed by their free resources.
 #[derive(Debug, Clone)]
-pub struct Lab {
+pub struct NodeInventory {
     /// The device requests of all jobs, without duplicates.
-    pub wants: Arc<Vec<Want>>,
-    pub machines: Arc<Vec<Machine>>,
+    pub wants: Arc<Vec<DeviceDemand>>,
+    pub machines: Arc<Vec<NodeDevices>>,
     nodes: Vec<Node>,
     /// The maximum resources that jobs can use on each node.
-    most: Arc<Vec<Room>>,
+    most: Arc<Vec<NodeCapacity>>,
     /// One index for whole devices, followed by one for each request; `None` for requests of no current job.
-    indexes: Vec<Option<Index>>,
+    indexes: Vec<Option<FreeResourceIndex>>,
 }
 
 /// The request by which nodes are searched: the one for the most devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Leading {
+pub(crate) struct PrimaryRequest {
     index: usize,
     /// The number for each task.
     count: u32,
 }
 
-impl Lab {
-    /// Creates the lab. Nodes are identified by their index in `nodes`.
-    pub fn new(wants: Vec<Want>, machines: Vec<Machine>, nodes: Vec<Node>) -> Self {
+impl NodeInventory {
+    /// Creates the inventory. Nodes are identified by their index in `nodes`.
+    pub fn new(wants: Vec<DeviceDemand>, machines: Vec<NodeDevices>, nodes: Vec<Node>) -> Self {
         let most = nodes.iter().map(|node| node.free.clone()).collect();
-        let indexes = vec![Some(Index::new()); wants.len() + 1];
+        let indexes = vec![Some(FreeResourceIndex::new()); wants.len() + 1];
         let mut lab =
             Self { wants: Arc::new(wants), machines: Arc::new(machines), nodes, most: Arc::new(most), indexes };
         lab.fill();
@@ -57,8 +57,9 @@ impl Lab {
     }
 
     /// Returns a copy for placing only jobs that use the same index, so that changes cost less.
-    pub(crate) fn only(&self, leading: Leading) -> Self {
-        let keep = |(place, index): (usize, &Option<Index>)| index.clone().filter(|_| place == leading.index);
+    pub(crate) fn with_single_index(&self, leading: PrimaryRequest) -> Self {
+        let keep =
+            |(place, index): (usize, &Option<FreeResourceIndex>)| index.clone().filter(|_| place == leading.index);
         Self {
             wants: self.wants.clone(),
             machines: self.machines.clone(),
@@ -85,7 +86,7 @@ impl Lab {
             None => machine.whole(&node.free.parts),
             Some(want) => machine.supply(want, &node.free.parts),
         };
-        (free as usize).min(MANY)
+        (free as usize).min(MAX_INDEXED_DEVICES)
     }
 
     pub fn nodes(&self) -> &[Node] {
@@ -97,31 +98,34 @@ impl Lab {
     }
 
     /// Returns the index for a job, and the number of devices that it needs.
-    pub(crate) fn leading(&self, shape: &Shape) -> Leading {
+    pub(crate) fn primary_request(&self, shape: &JobShape) -> PrimaryRequest {
         let count = |want: usize| self.wants.get(want).map_or(0, |want| want.count);
         let most = shape.wants.iter().copied().max_by_key(|want| (count(*want), usize::MAX - want));
-        most.map_or(Leading { index: 0, count: 0 }, |want| Leading { index: want + 1, count: count(want) })
+        most.map_or(PrimaryRequest { index: 0, count: 0 }, |want| PrimaryRequest {
+            index: want + 1,
+            count: count(want),
+        })
     }
 
-    fn buckets(&self, leading: Leading) -> &[BTreeSet<usize>] {
+    fn buckets(&self, leading: PrimaryRequest) -> &[BTreeSet<usize>] {
         self.indexes.get(leading.index).and_then(Option::as_ref).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the nodes that probably have enough free devices for this many tasks, those with the fewest first. This
     /// keeps large groups of free devices together.
-    pub(crate) fn tightest(&self, leading: Leading, tasks: u32) -> impl Iterator<Item = usize> {
-        let least = (leading.count.saturating_mul(tasks) as usize).min(MANY);
+    pub(crate) fn best_fit_nodes(&self, leading: PrimaryRequest, tasks: u32) -> impl Iterator<Item = usize> {
+        let least = (leading.count.saturating_mul(tasks) as usize).min(MAX_INDEXED_DEVICES);
         self.buckets(leading).get(least..).unwrap_or(&[]).iter().flatten().copied()
     }
 
     /// Returns the nodes that probably have enough free devices for one task, those with the most first.
-    pub(crate) fn widest(&self, leading: Leading) -> impl Iterator<Item = usize> {
-        let least = (leading.count as usize).min(MANY);
+    pub(crate) fn emptiest_nodes(&self, leading: PrimaryRequest) -> impl Iterator<Item = usize> {
+        let least = (leading.count as usize).min(MAX_INDEXED_DEVICES);
         self.buckets(leading).get(least..).unwrap_or(&[]).iter().rev().flatten().copied()
     }
 
     /// Places as many tasks on a node as fit there, but at most `most`.
-    pub(crate) fn place(&self, shape: &Shape, node: usize, room: &Room, most: u32) -> Placement {
+    pub(crate) fn place(&self, shape: &JobShape, node: usize, room: &NodeCapacity, most: u32) -> NodePlacement {
         let mut tasks = shape.each.times_in(&room.amount, most);
         let mut picks = Vec::new();
         let mut parts = Vec::new();
@@ -137,39 +141,39 @@ impl Lab {
             parts = room.parts.iter().zip(&free).map(|(before, after)| before - after).collect();
         }
         let takes = match shape.spread {
-            Spread::WholeNodes => self.nodes[node].total.clone(),
-            Spread::Packed | Spread::OneNode => Room { amount: shape.each.times(tasks), parts },
+            TaskSpread::WholeNodes => self.nodes[node].total.clone(),
+            TaskSpread::Packed | TaskSpread::OneNode => NodeCapacity { amount: shape.each.times(tasks), parts },
         };
-        Placement { node, tasks, takes, picks }
+        NodePlacement { node, tasks, takes, picks }
     }
 
-    pub(crate) fn take(&mut self, node: usize, room: &Room) {
+    pub(crate) fn take(&mut self, node: usize, room: &NodeCapacity) {
         let free = self.nodes[node].free.minus(room);
         self.set_free(node, free);
     }
 
-    pub(crate) fn release(&mut self, node: usize, room: &Room) {
+    pub(crate) fn release(&mut self, node: usize, room: &NodeCapacity) {
         // Limits the result to the node's total, in case the records are wrong.
-        let free = self.nodes[node].free.plus(room).least(&self.most[node]);
+        let free = self.nodes[node].free.plus(room).component_min(&self.most[node]);
         self.set_free(node, free);
     }
 
     /// Reserves the resources of running jobs. Ignores nodes that no longer exist.
-    pub(crate) fn take_all(&mut self, on: &[Placement]) {
+    pub(crate) fn take_all(&mut self, on: &[NodePlacement]) {
         let known = self.nodes.len();
         for placement in on.iter().filter(|placement| placement.node < known) {
             self.take(placement.node, &placement.takes);
         }
     }
 
-    pub(crate) fn release_all(&mut self, on: &[Placement]) {
+    pub(crate) fn release_all(&mut self, on: &[NodePlacement]) {
         let known = self.nodes.len();
         for placement in on.iter().filter(|placement| placement.node < known) {
             self.release(placement.node, &placement.takes);
         }
     }
 
-    fn set_free(&mut self, place: usize, free: Room) {
+    fn set_free(&mut self, place: usize, free: NodeCapacity) {
         if free.parts == self.nodes[place].free.parts {
             self.nodes[place].free = free;
             return;
@@ -189,7 +193,7 @@ impl Lab {
     }
 }
 
-fn put(index: Option<&mut Index>, bucket: usize, place: usize) {
+fn put(index: Option<&mut FreeResourceIndex>, bucket: usize, place: usize) {
     let Some(buckets) = index else { return };
     if buckets.len() <= bucket {
         buckets.resize(bucket + 1, BTreeSet::new());

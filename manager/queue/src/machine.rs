@@ -2,11 +2,11 @@
 
 use std::cmp::Reverse;
 
-use hoist_choice::{Alternative, nearest_group};
+use hoist_choice::{OfferAlternative, nearest_group};
 
-/// A request for devices. Equal requests share one entry in [`crate::Lab`].
+/// A request for devices. Equal requests share one entry in [`crate::NodeInventory`].
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Want {
+pub struct DeviceDemand {
     /// The number of devices for each task.
     pub count: u32,
     /// A description of the device: `gpu`, `gpu with model=h100`.
@@ -15,28 +15,28 @@ pub struct Want {
     pub weight: f64,
 }
 
-impl Want {
-    pub(crate) fn words(&self, count: u32) -> String {
+impl DeviceDemand {
+    pub(crate) fn describe(&self, count: u32) -> String {
         format!("{count} {}", self.what)
     }
 }
 
 /// The devices of a node, and those that can meet each request. Nodes with equal devices share one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Machine {
+pub struct NodeDevices {
     /// The number of shares of each device.
     pub shares: Vec<u32>,
     /// How close the devices are to each other, as `[one][other]`; empty if unknown.
     pub links: Vec<Vec<u32>>,
     /// For each request, the alternatives of devices that can meet it, by their indices in `shares`.
-    pub offers: Vec<Vec<Choice>>,
+    pub offers: Vec<Vec<DeviceCandidates>>,
     /// For each request, the number of suitable devices, even if there are not enough.
     pub most: Vec<u32>,
 }
 
 /// A set of devices of which `count` meet a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Choice {
+pub struct DeviceCandidates {
     pub count: usize,
     /// Whether only a part of each device is used.
     pub shared: bool,
@@ -44,10 +44,10 @@ pub struct Choice {
     pub parts: Vec<(usize, u32)>,
 }
 
-impl Choice {
+impl DeviceCandidates {
     /// Converts an offer of hoist-choice. `place` returns a device's index here, given the index of its kind and its
     /// index within that.
-    pub fn of(alternative: &Alternative, place: impl Fn(usize, usize) -> usize) -> Self {
+    pub fn of(alternative: &OfferAlternative, place: impl Fn(usize, usize) -> usize) -> Self {
         let parts = alternative.parts.iter().map(|part| (place(part.kind, part.device), part.parts));
         Self { count: alternative.count, shared: alternative.shared, parts: parts.collect() }
     }
@@ -55,7 +55,7 @@ impl Choice {
 
 /// A device, or a part of one, that a task gets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pick {
+pub struct DevicePick {
     /// The index of the task within the placement.
     pub task: u32,
     /// The index of the request within the job's shape.
@@ -68,14 +68,14 @@ fn left(free: &[u32], device: usize) -> u32 {
     free.get(device).copied().unwrap_or(0)
 }
 
-impl Machine {
-    fn choices(&self, want: usize) -> &[Choice] {
+impl NodeDevices {
+    fn choices(&self, want: usize) -> &[DeviceCandidates] {
         self.offers.get(want).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the number of free devices, or parts, that can meet a request, for the alternative with the most.
     pub(crate) fn supply(&self, want: usize, free: &[u32]) -> u32 {
-        let of = |choice: &Choice| {
+        let of = |choice: &DeviceCandidates| {
             let each = |(device, parts): &(usize, u32)| left(free, *device).checked_div(*parts).unwrap_or(1);
             choice.parts.iter().map(each).fold(0, u32::saturating_add)
         };
@@ -91,7 +91,7 @@ impl Machine {
     /// Takes the devices for one task from `free`: either all that it needs, or none. Requests with the fewest suitable
     /// devices are served first, so that a request for any device does not take the only one that is suitable for
     /// another.
-    pub(crate) fn take(&self, wants: &[usize], task: u32, free: &mut [u32], picks: &mut Vec<Pick>) -> bool {
+    pub(crate) fn take(&self, wants: &[usize], task: u32, free: &mut [u32], picks: &mut Vec<DevicePick>) -> bool {
         let breadth = |want: usize| self.choices(want).iter().map(|choice| choice.parts.len()).sum::<usize>();
         let mut order: Vec<usize> = (0..wants.len()).collect();
         if order.len() > 1 {
@@ -104,17 +104,17 @@ impl Machine {
                 picks.drain(before..).for_each(|pick| take_back(pick, free));
                 // The best device for one request may have been the only one that is suitable for the next.
                 let wants: Vec<_> = order.iter().map(|place| (*place, wants[*place])).collect();
-                let mut search = Search { machine: self, wants: &wants, task, steps: STEPS };
+                let mut search = DeviceSearch { machine: self, wants: &wants, task, steps: MAX_SEARCH_STEPS };
                 return wants.len() > 1 && search.fit(0, free, picks);
             };
             for (device, parts) in found {
-                give(Pick { task, want: *place, device, parts }, free, picks);
+                give(DevicePick { task, want: *place, device, parts }, free, picks);
             }
         }
         true
     }
 
-    fn choose(&self, choice: &Choice, free: &[u32]) -> Option<Vec<(usize, u32)>> {
+    fn choose(&self, choice: &DeviceCandidates, free: &[u32]) -> Option<Vec<(usize, u32)>> {
         let mut able: Vec<(usize, u32)> =
             choice.parts.iter().filter(|(device, parts)| left(free, *device) >= *parts).copied().collect();
         if able.len() < choice.count {
@@ -138,9 +138,9 @@ impl Machine {
 }
 
 /// The number of devices that are tried for one task before it is assumed not to fit.
-const STEPS: u32 = 500;
+const MAX_SEARCH_STEPS: u32 = 500;
 
-fn give(pick: Pick, free: &mut [u32], picks: &mut Vec<Pick>) {
+fn give(pick: DevicePick, free: &mut [u32], picks: &mut Vec<DevicePick>) {
     // Devices with 0 shares are open to everyone and are not counted.
     if let Some(free) = free.get_mut(pick.device) {
         *free -= pick.parts;
@@ -148,24 +148,24 @@ fn give(pick: Pick, free: &mut [u32], picks: &mut Vec<Pick>) {
     picks.push(pick);
 }
 
-fn take_back(pick: Pick, free: &mut [u32]) {
+fn take_back(pick: DevicePick, free: &mut [u32]) {
     if let Some(free) = free.get_mut(pick.device) {
         *free += pick.parts;
     }
 }
 
 /// A search through all ways to assign devices to one task.
-struct Search<'a> {
-    machine: &'a Machine,
-    /// The task's remaining requests: the index within the task, and the index in the lab.
+struct DeviceSearch<'a> {
+    machine: &'a NodeDevices,
+    /// The task's remaining requests: the index within the task, and the index in the node inventory.
     wants: &'a [(usize, usize)],
     task: u32,
     steps: u32,
 }
 
-impl Search<'_> {
+impl DeviceSearch<'_> {
     /// Assigns devices to the requests from this index on; returns false if that is impossible.
-    fn fit(&mut self, at: usize, free: &mut [u32], picks: &mut Vec<Pick>) -> bool {
+    fn fit(&mut self, at: usize, free: &mut [u32], picks: &mut Vec<DevicePick>) -> bool {
         let Some((_, want)) = self.wants.get(at) else { return true };
         let machine = self.machine;
         machine.choices(*want).iter().any(|choice| self.complete(at, choice, 0, choice.count, free, picks))
@@ -176,11 +176,11 @@ impl Search<'_> {
     fn complete(
         &mut self,
         at: usize,
-        choice: &Choice,
+        choice: &DeviceCandidates,
         first: usize,
         count: usize,
         free: &mut [u32],
-        picks: &mut Vec<Pick>,
+        picks: &mut Vec<DevicePick>,
     ) -> bool {
         if count == 0 {
             return self.fit(at + 1, free, picks);
@@ -193,7 +193,7 @@ impl Search<'_> {
                 return false;
             }
             self.steps -= 1;
-            give(Pick { task: self.task, want: self.wants[at].0, device: *device, parts: *parts }, free, picks);
+            give(DevicePick { task: self.task, want: self.wants[at].0, device: *device, parts: *parts }, free, picks);
             if self.complete(at, choice, next + 1, count - 1, free, picks) {
                 return true;
             }
@@ -208,10 +208,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_choosy_want_goes_first_and_what_is_not_met_takes_nothing() {
-        let any = Choice { count: 1, shared: false, parts: vec![(0, 1), (1, 1)] };
-        let one = Choice { count: 1, shared: false, parts: vec![(0, 1)] };
-        let machine = Machine { shares: vec![1, 1], offers: vec![vec![any], vec![one]], ..Machine::default() };
+    fn most_constrained_request_goes_first_and_failure_allocates_nothing() {
+        let any = DeviceCandidates { count: 1, shared: false, parts: vec![(0, 1), (1, 1)] };
+        let one = DeviceCandidates { count: 1, shared: false, parts: vec![(0, 1)] };
+        let machine = NodeDevices { shares: vec![1, 1], offers: vec![vec![any], vec![one]], ..NodeDevices::default() };
         let (mut free, mut picks) = (vec![1, 1], Vec::new());
         assert!(machine.take(&[0, 1], 0, &mut free, &mut picks));
         assert_eq!(picks.iter().map(|pick| (pick.want, pick.device)).collect::<Vec<_>>(), [(1, 0), (0, 1)]);
@@ -221,11 +221,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_best_for_one_want_is_left_to_another_that_needs_it() {
+    fn preferred_device_is_left_for_a_request_that_needs_it() {
         // One half of a device, and a quarter of each of two others.
-        let half = Choice { count: 1, shared: true, parts: vec![(0, 2), (1, 2)] };
-        let quarters = Choice { count: 2, shared: true, parts: vec![(0, 1), (1, 1)] };
-        let machine = Machine { shares: vec![4, 4], offers: vec![vec![half], vec![quarters]], ..Machine::default() };
+        let half = DeviceCandidates { count: 1, shared: true, parts: vec![(0, 2), (1, 2)] };
+        let quarters = DeviceCandidates { count: 2, shared: true, parts: vec![(0, 1), (1, 1)] };
+        let machine =
+            NodeDevices { shares: vec![4, 4], offers: vec![vec![half], vec![quarters]], ..NodeDevices::default() };
         let (mut free, mut picks) = (vec![4, 2], Vec::new());
         assert!(machine.take(&[0, 1], 0, &mut free, &mut picks));
         assert_eq!(free, [1, 1]);
@@ -235,16 +236,16 @@ mod tests {
     }
 
     #[test]
-    fn parts_fill_what_is_begun_and_near_devices_go_together() {
-        let half = Choice { count: 1, shared: true, parts: vec![(0, 2), (1, 2)] };
-        let machine = Machine { shares: vec![4, 4], offers: vec![vec![half]], ..Machine::default() };
+    fn allocation_prefers_partly_used_and_closely_linked_devices() {
+        let half = DeviceCandidates { count: 1, shared: true, parts: vec![(0, 2), (1, 2)] };
+        let machine = NodeDevices { shares: vec![4, 4], offers: vec![vec![half]], ..NodeDevices::default() };
         let (mut free, mut picks) = (vec![4, 3], Vec::new());
         assert!(machine.take(&[0], 0, &mut free, &mut picks));
         assert_eq!((&free[..], machine.supply(0, &free), machine.whole(&free)), (&[4, 1][..], 2, 1));
-        let pair = Choice { count: 2, shared: false, parts: (0..4).map(|device| (device, 1)).collect() };
+        let pair = DeviceCandidates { count: 2, shared: false, parts: (0..4).map(|device| (device, 1)).collect() };
         let near = |one: usize, other: usize| u32::from(one != other && one % 2 == other % 2);
         let links = (0..4).map(|one| (0..4).map(|other| near(one, other)).collect()).collect();
-        let machine = Machine { shares: vec![1; 4], links, offers: vec![vec![pair]], ..Machine::default() };
+        let machine = NodeDevices { shares: vec![1; 4], links, offers: vec![vec![pair]], ..NodeDevices::default() };
         let (mut free, mut picks) = (vec![1; 4], Vec::new());
         assert!(machine.take(&[0], 0, &mut free, &mut picks));
         assert_eq!(free, [0, 1, 0, 1]);

@@ -8,70 +8,70 @@ use std::{
     collections::{BTreeMap, BinaryHeap, HashMap, VecDeque},
 };
 
-use crate::{Account, Lab, Millis, Policy, Shape, Usages, Waiting};
+use crate::{Account, AccountUsages, JobShape, Millis, NodeInventory, QueuePolicy, WaitingJob};
 
 /// The assumed duration of a job without a time limit.
-const ASSUMED: Millis = 3_600_000;
-/// How much a processor counts compared with a device.
-const PROCESSOR: f64 = 1.0 / 32.0;
+const ASSUMED_JOB_DURATION: Millis = 3_600_000;
+/// The fair-share weight of a CPU, relative to a device.
+const CPU_SHARE_WEIGHT: f64 = 1.0 / 32.0;
 
-/// Returns how much a job counts towards fair shares: its devices, and a little for its processors.
-pub(crate) fn weight(shape: &Shape, lab: &Lab) -> f64 {
+/// Returns how much a job counts towards fair shares: its devices, and a little for its CPUs.
+pub(crate) fn weight(shape: &JobShape, lab: &NodeInventory) -> f64 {
     let processors = shape.each.nano_cpus as f64 / 1e9 * f64::from(shape.tasks);
-    (shape.devices(lab) + processors * PROCESSOR).max(0.01)
+    (shape.devices(lab) + processors * CPU_SHARE_WEIGHT).max(0.01)
 }
 
 /// Returns a job's priority, which increases while it waits.
-pub(crate) fn aged<I>(job: &Waiting<I>, now: Millis, policy: &Policy) -> i32 {
+pub(crate) fn aged_priority<I>(job: &WaitingJob<I>, now: Millis, policy: &QueuePolicy) -> i32 {
     let steps = now.saturating_sub(job.submitted).checked_div(policy.aging).unwrap_or(0);
     job.priority.saturating_add(i32::try_from(steps).unwrap_or(i32::MAX).min(policy.aging_steps))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Key {
+struct FairShareKey {
     used: f64,
     share: f64,
     first: Millis,
     place: usize,
 }
 
-impl Eq for Key {}
+impl Eq for FairShareKey {}
 
-impl PartialOrd for Key {
+impl PartialOrd for FairShareKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Key {
+impl Ord for FairShareKey {
     fn cmp(&self, other: &Self) -> Ordering {
         let (ours, theirs) = (self.used / self.share, other.used / other.share);
         ours.total_cmp(&theirs).then(self.first.cmp(&other.first)).then(self.place.cmp(&other.place))
     }
 }
 
-struct User<'a> {
+struct UserQueue<'a> {
     account: &'a Account,
     jobs: VecDeque<usize>,
     charged: f64,
 }
 
-struct Project<'a> {
-    heap: BinaryHeap<Reverse<Key>>,
-    users: Vec<User<'a>>,
+struct ProjectQueue<'a> {
+    heap: BinaryHeap<Reverse<FairShareKey>>,
+    users: Vec<UserQueue<'a>>,
 }
 
 /// Returns the indices of the waiting jobs in the order in which they should start. `weights` are those of the shapes.
 pub(crate) fn order<I>(
-    waiting: &[Waiting<I>],
+    waiting: &[WaitingJob<I>],
     weights: &[f64],
-    usages: &Usages,
+    usages: &AccountUsages,
     now: Millis,
-    policy: &Policy,
+    policy: &QueuePolicy,
 ) -> Vec<usize> {
     let mut levels: BTreeMap<Reverse<i32>, Vec<usize>> = BTreeMap::new();
     for (place, job) in waiting.iter().enumerate() {
-        levels.entry(Reverse(aged(job, now, policy))).or_default().push(place);
+        levels.entry(Reverse(aged_priority(job, now, policy))).or_default().push(place);
     }
     let mut ordered = Vec::with_capacity(waiting.len());
     // The usage that was added in this pass, for all priorities.
@@ -88,9 +88,9 @@ pub(crate) fn order<I>(
 }
 
 fn take_turns<I>(
-    waiting: &[Waiting<I>],
+    waiting: &[WaitingJob<I>],
     weights: &[f64],
-    usages: &mut Usages,
+    usages: &mut AccountUsages,
     places: &[usize],
     ordered: &mut Vec<usize>,
 ) {
@@ -103,20 +103,25 @@ fn take_turns<I>(
     for (account, jobs) in by_account {
         groups.entry(account.project.as_ref()).or_default().insert(account, jobs);
     }
-    let mut projects: Vec<Project<'_>> = Vec::new();
+    let mut projects: Vec<ProjectQueue<'_>> = Vec::new();
     let mut heap = BinaryHeap::new();
     let first_of = |jobs: &VecDeque<usize>| jobs.front().map_or(Millis::MAX, |place| waiting[*place].submitted);
     for (name, members) in groups {
-        let mut project = Project { heap: BinaryHeap::new(), users: Vec::new() };
+        let mut project = ProjectQueue { heap: BinaryHeap::new(), users: Vec::new() };
         let mut first = Millis::MAX;
         for (account, jobs) in members {
             let (used, share) = usages.of_user(account);
             first = first.min(first_of(&jobs));
-            project.heap.push(Reverse(Key { used, share, first: first_of(&jobs), place: project.users.len() }));
-            project.users.push(User { account, jobs, charged: 0.0 });
+            project.heap.push(Reverse(FairShareKey {
+                used,
+                share,
+                first: first_of(&jobs),
+                place: project.users.len(),
+            }));
+            project.users.push(UserQueue { account, jobs, charged: 0.0 });
         }
         let (used, share) = usages.of_project(name);
-        heap.push(Reverse(Key { used, share, first, place: projects.len() }));
+        heap.push(Reverse(FairShareKey { used, share, first, place: projects.len() }));
         projects.push(project);
     }
     while let Some(Reverse(mut project_key)) = heap.pop() {
@@ -126,7 +131,7 @@ fn take_turns<I>(
         let Some(place) = user.jobs.pop_front() else { continue };
         ordered.push(place);
         let job = &waiting[place];
-        let cost = weights[job.shape] * job.limit.unwrap_or(ASSUMED) as f64;
+        let cost = weights[job.shape] * job.limit.unwrap_or(ASSUMED_JOB_DURATION) as f64;
         user.charged += cost;
         key.used += cost;
         project_key.used += cost;

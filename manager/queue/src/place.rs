@@ -2,31 +2,34 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use crate::{Account, Amount, Booking, Lab, Millis, Placement, Room, Shape, Spread, lab::Leading};
+use crate::{
+    Account, JobShape, Millis, NodeBooking, NodeCapacity, NodeInventory, NodePlacement, ResourceAmount, TaskSpread,
+    lab::PrimaryRequest,
+};
 
 /// The nodes that are reserved for the first job from some time on, and their remaining resources.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Hold {
+pub(crate) struct BackfillReservation {
     pub(crate) from: Millis,
-    pub(crate) spare: BTreeMap<usize, Room>,
+    pub(crate) spare: BTreeMap<usize, NodeCapacity>,
 }
 
 /// The restrictions for a job.
-pub(crate) struct Rules<'a> {
+pub(crate) struct PlacementRules<'a> {
     /// Whether each node belongs to the partition.
     pub(crate) members: &'a [bool],
     /// The reservations for all jobs ahead, of all partitions.
-    pub(crate) holds: &'a [&'a Hold],
-    pub(crate) bookings: &'a [Booking],
+    pub(crate) holds: &'a [&'a BackfillReservation],
+    pub(crate) bookings: &'a [NodeBooking],
     pub(crate) account: &'a Account,
     pub(crate) now: Millis,
     /// The latest time at which the job will have ended.
     pub(crate) end: Millis,
 }
 
-impl Rules<'_> {
+impl PlacementRules<'_> {
     /// Returns the resources that the job can use on a node.
-    fn room<'l>(&self, lab: &'l Lab, shape: &Shape, place: usize) -> Option<Cow<'l, Room>> {
+    fn room<'l>(&self, lab: &'l NodeInventory, shape: &JobShape, place: usize) -> Option<Cow<'l, NodeCapacity>> {
         let node = lab.node(place);
         let allowed = node.ready
             && self.members.get(place).copied().unwrap_or(false)
@@ -39,25 +42,25 @@ impl Rules<'_> {
             return None;
         }
         let spare = self.holds.iter().filter(|hold| self.end > hold.from).filter_map(|hold| hold.spare.get(&place));
-        Some(spare.fold(Cow::Borrowed(&node.free), |room, spare| Cow::Owned(room.least(spare))))
+        Some(spare.fold(Cow::Borrowed(&node.free), |room, spare| Cow::Owned(room.component_min(spare))))
     }
 
     /// Returns the nodes for a job with this shape, if it fits now.
-    pub(crate) fn find(&self, lab: &Lab, shape: &Shape) -> Option<Vec<Placement>> {
-        let leading = lab.leading(shape);
+    pub(crate) fn find(&self, lab: &NodeInventory, shape: &JobShape) -> Option<Vec<NodePlacement>> {
+        let leading = lab.primary_request(shape);
         match shape.spread {
-            Spread::WholeNodes => self.find_whole(lab, shape, leading),
-            Spread::OneNode => self.find_one(lab, shape, leading, shape.tasks, &[]).map(|one| vec![one]),
-            Spread::Packed => self.find_packed(lab, shape, leading),
+            TaskSpread::WholeNodes => self.find_whole(lab, shape, leading),
+            TaskSpread::OneNode => self.find_one(lab, shape, leading, shape.tasks, &[]).map(|one| vec![one]),
+            TaskSpread::Packed => self.find_packed(lab, shape, leading),
         }
     }
 
     /// Returns a placement with all tasks on this node, if they fit there now.
-    pub(crate) fn find_at(&self, lab: &Lab, shape: &Shape, place: usize) -> Option<Vec<Placement>> {
+    pub(crate) fn find_at(&self, lab: &NodeInventory, shape: &JobShape, place: usize) -> Option<Vec<NodePlacement>> {
         let node = lab.nodes().get(place)?;
         let tasks = shape.tasks;
         let room = self.room(lab, shape, place).filter(|room| shape.each.times(tasks).fits(&room.amount))?;
-        if shape.spread == Spread::WholeNodes && *room != node.total {
+        if shape.spread == TaskSpread::WholeNodes && *room != node.total {
             return None;
         }
         let placement = lab.place(shape, place, &room, tasks);
@@ -66,22 +69,27 @@ impl Rules<'_> {
 
     fn find_one(
         &self,
-        lab: &Lab,
-        shape: &Shape,
-        leading: Leading,
+        lab: &NodeInventory,
+        shape: &JobShape,
+        leading: PrimaryRequest,
         tasks: u32,
-        used: &[Placement],
-    ) -> Option<Placement> {
+        used: &[NodePlacement],
+    ) -> Option<NodePlacement> {
         let wanted = shape.each.times(tasks);
-        lab.tightest(leading, tasks).filter(|place| used.iter().all(|placement| placement.node != *place)).find_map(
-            |place| {
+        lab.best_fit_nodes(leading, tasks)
+            .filter(|place| used.iter().all(|placement| placement.node != *place))
+            .find_map(|place| {
                 let room = self.room(lab, shape, place).filter(|room| wanted.fits(&room.amount))?;
                 Some(lab.place(shape, place, &room, tasks)).filter(|placement| placement.tasks == tasks)
-            },
-        )
+            })
     }
 
-    fn find_packed(&self, lab: &Lab, shape: &Shape, leading: Leading) -> Option<Vec<Placement>> {
+    fn find_packed(
+        &self,
+        lab: &NodeInventory,
+        shape: &JobShape,
+        leading: PrimaryRequest,
+    ) -> Option<Vec<NodePlacement>> {
         if let Some(one) = self.find_one(lab, shape, leading, shape.tasks, &[]) {
             return Some(vec![one]);
         }
@@ -89,8 +97,8 @@ impl Rules<'_> {
             return None;
         }
         let mut left = shape.tasks;
-        let mut on: Vec<Placement> = Vec::new();
-        for place in lab.widest(leading) {
+        let mut on: Vec<NodePlacement> = Vec::new();
+        for place in lab.emptiest_nodes(leading) {
             let Some(room) = self.room(lab, shape, place) else { continue };
             let placement = lab.place(shape, place, &room, left);
             if placement.tasks == 0 {
@@ -107,9 +115,9 @@ impl Rules<'_> {
         None
     }
 
-    fn find_whole(&self, lab: &Lab, shape: &Shape, leading: Leading) -> Option<Vec<Placement>> {
+    fn find_whole(&self, lab: &NodeInventory, shape: &JobShape, leading: PrimaryRequest) -> Option<Vec<NodePlacement>> {
         let on: Vec<_> = lab
-            .tightest(leading, 1)
+            .best_fit_nodes(leading, 1)
             .filter(|place| self.room(lab, shape, *place).is_some_and(|room| *room == lab.node(*place).total))
             .map(|place| lab.place(shape, place, &lab.node(place).total, 1))
             .filter(|placement| placement.tasks == 1)
@@ -119,8 +127,8 @@ impl Rules<'_> {
     }
 
     /// Explains why the job does not fit.
-    pub(crate) fn explain(&self, lab: &Lab, shape: &Shape) -> String {
-        let whole = shape.spread == Spread::WholeNodes;
+    pub(crate) fn explain(&self, lab: &NodeInventory, shape: &JobShape) -> String {
+        let whole = shape.spread == TaskSpread::WholeNodes;
         let (mut unready, mut others, mut booked, mut small, mut busy) = (0_u32, 0_u32, 0_u32, 0_u32, 0_u32);
         for (place, node) in lab.nodes().iter().enumerate() {
             if !self.members.get(place).copied().unwrap_or(false) {
@@ -152,8 +160,8 @@ impl Rules<'_> {
         say(small, "is too small", "are too small");
         say(others, "does not meet the constraints", "do not meet the constraints");
         say(booked, "is reserved for others", "are reserved for others");
-        say(unready, "is down or takes no new work", "are down or take no new work");
-        let wanted = shape.words(lab, 1);
+        say(unready, "is down or not accepting jobs", "are down or not accepting jobs");
+        let wanted = shape.describe(lab, 1);
         let wanted = if shape.tasks > 1 { format!("{} tasks with {wanted} each", shape.tasks) } else { wanted };
         if reasons.is_empty() {
             format!("waits for {wanted}: too few nodes have that much free at once")
@@ -164,15 +172,15 @@ impl Rules<'_> {
 }
 
 /// Returns all resources of a node, including devices that are set aside, as they may return.
-fn everything(lab: &Lab, place: usize) -> Room {
+fn everything(lab: &NodeInventory, place: usize) -> NodeCapacity {
     let node = lab.node(place);
     let parts = lab.machines.get(node.machine).map_or_else(Vec::new, |machine| machine.shares.clone());
-    Room { amount: node.total.amount, parts }
+    NodeCapacity { amount: node.total.amount, parts }
 }
 
 /// A request that can never be met, with the closest one that can.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Never {
+pub struct UnsatisfiableRequest {
     /// The requested and the available resources.
     pub reason: String,
     /// A request that could be met instead.
@@ -180,52 +188,52 @@ pub struct Never {
 }
 
 /// Returns why a job with this shape could not run even if no other job did. Nodes that are down are included.
-pub fn never(lab: &Lab, shape: &Shape, members: &[bool]) -> Option<Never> {
+pub fn why_unsatisfiable(lab: &NodeInventory, shape: &JobShape, members: &[bool]) -> Option<UnsatisfiableRequest> {
     let candidate = |place: &usize| {
         members.get(*place).copied().unwrap_or(false)
             && shape.eligible.as_ref().is_none_or(|eligible| eligible.get(*place).copied().unwrap_or(false))
     };
     let candidates: Vec<usize> = (0..lab.nodes().len()).filter(candidate).collect();
     if candidates.is_empty() {
-        return Some(Never { reason: "no node meets the constraints".into(), nearest: None });
+        return Some(UnsatisfiableRequest { reason: "no node meets the constraints".into(), nearest: None });
     }
-    let together = if shape.spread == Spread::OneNode { shape.tasks } else { 1 };
+    let together = if shape.spread == TaskSpread::OneNode { shape.tasks } else { 1 };
     let fits = |place: usize, tasks: u32| lab.place(shape, place, &everything(lab, place), tasks).tasks;
     if !candidates.iter().any(|place| fits(*place, together) == together) {
         let nearest = candidates.iter().map(|place| nearest(lab, shape, *place, together));
-        return Some(Never {
-            reason: format!("no node has {}", shape.words(lab, together)),
+        return Some(UnsatisfiableRequest {
+            reason: format!("no node has {}", shape.describe(lab, together)),
             nearest: nearest
                 .max_by_key(|near| (near.devices, near.amount.nano_cpus, near.amount.memory))
                 .map(|near| near.text),
         });
     }
     let most = |place: &usize| match shape.spread {
-        Spread::WholeNodes => fits(*place, 1),
-        Spread::Packed | Spread::OneNode => fits(*place, shape.tasks),
+        TaskSpread::WholeNodes => fits(*place, 1),
+        TaskSpread::Packed | TaskSpread::OneNode => fits(*place, shape.tasks),
     };
     let room: u32 = candidates.iter().map(most).fold(0, u32::saturating_add);
-    let how = if shape.spread == Spread::WholeNodes { ", each on a separate node," } else { "" };
-    (shape.spread != Spread::OneNode && room < shape.tasks).then(|| Never {
+    let how = if shape.spread == TaskSpread::WholeNodes { ", each on a separate node," } else { "" };
+    (shape.spread != TaskSpread::OneNode && room < shape.tasks).then(|| UnsatisfiableRequest {
         reason: format!(
-            "{} tasks with {} each{how} are more than all nodes together can run",
+            "{} tasks with {} each{how} exceed the total capacity of all nodes",
             shape.tasks,
-            shape.words(lab, 1)
+            shape.describe(lab, 1)
         ),
         nearest: Some(format!("{room} such tasks")),
     })
 }
 
 /// The resources of a node, compared with a request.
-struct Near {
+struct NearestOffer {
     devices: u32,
-    amount: Amount,
+    amount: ResourceAmount,
     text: String,
 }
 
-fn nearest(lab: &Lab, shape: &Shape, place: usize, tasks: u32) -> Near {
+fn nearest(lab: &NodeInventory, shape: &JobShape, place: usize, tasks: u32) -> NearestOffer {
     let all = everything(lab, place);
-    let amount = shape.each.times(tasks).least(&all.amount);
+    let amount = shape.each.times(tasks).component_min(&all.amount);
     let mut devices = 0;
     let mut parts = Vec::new();
     for place_of in &shape.wants {
@@ -234,9 +242,9 @@ fn nearest(lab: &Lab, shape: &Shape, place: usize, tasks: u32) -> Near {
         };
         let there = machine.most.get(*place_of).copied().unwrap_or(0).min(want.count.saturating_mul(tasks));
         devices += there;
-        parts.extend((there > 0).then(|| want.words(there)));
+        parts.extend((there > 0).then(|| want.describe(there)));
     }
-    parts.extend(amount.words());
-    let what = if parts.is_empty() { "nothing of it".to_owned() } else { parts.join(", ") };
-    Near { devices, amount, text: format!("{what} on node {}", lab.node(place).name) }
+    parts.extend(amount.describe());
+    let what = if parts.is_empty() { "none of these resources".to_owned() } else { parts.join(", ") };
+    NearestOffer { devices, amount, text: format!("{what} on node {}", lab.node(place).name) }
 }

@@ -4,7 +4,7 @@ use crate::{Account, Millis};
 
 /// The rules for the whole queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub struct QueuePolicy {
     /// A job's priority increases by one each time it has waited this long; 0 means never.
     pub aging: Millis,
     /// The maximum increase of the priority through waiting.
@@ -17,7 +17,7 @@ pub struct Policy {
     pub forecast: bool,
 }
 
-impl Default for Policy {
+impl Default for QueuePolicy {
     fn default() -> Self {
         Self { aging: 24 * 3_600_000, aging_steps: 10, backfill: true, fair: true, forecast: true }
     }
@@ -41,9 +41,9 @@ pub enum Preemption {
 
 /// Nodes that are reserved for some accounts for a limited time.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Booking {
+pub struct NodeBooking {
     pub name: String,
-    /// The nodes' indices in [`crate::Lab`].
+    /// The nodes' indices in [`crate::NodeInventory`].
     pub nodes: Vec<usize>,
     pub from: Millis,
     pub until: Millis,
@@ -53,7 +53,7 @@ pub struct Booking {
     pub projects: Vec<String>,
 }
 
-impl Booking {
+impl NodeBooking {
     /// Returns whether the reservation includes the account.
     pub fn is_for(&self, account: &Account) -> bool {
         self.users.contains(&account.user) || account.project.as_ref().is_some_and(|p| self.projects.contains(p))

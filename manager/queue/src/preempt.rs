@@ -4,27 +4,27 @@
 use std::cmp::Reverse;
 
 use crate::{
-    Lab, Placement, Room, Running, Shape,
-    place::{Hold, Rules},
+    JobShape, NodeCapacity, NodeInventory, NodePlacement, RunningJob,
+    place::{BackfillReservation, PlacementRules},
 };
 
 /// The indices of the jobs to stop, and the nodes that are reserved for the new one.
-pub(crate) struct Victims {
+pub(crate) struct PreemptionVictims {
     pub(crate) jobs: Vec<usize>,
-    pub(crate) hold: Hold,
+    pub(crate) hold: BackfillReservation,
 }
 
 /// Finds room for a job with this `priority` among jobs of its partition with a lower one.
 pub(crate) fn victims<I>(
-    lab: &Lab,
-    shapes: &[Shape],
-    shape: &Shape,
-    rules: &Rules<'_>,
+    lab: &NodeInventory,
+    shapes: &[JobShape],
+    shape: &JobShape,
+    rules: &PlacementRules<'_>,
     priority: i32,
-    running: &[Running<I>],
-) -> Option<Victims> {
-    let leading = lab.leading(shape);
-    let mut lab = lab.only(leading);
+    running: &[RunningJob<I>],
+) -> Option<PreemptionVictims> {
+    let leading = lab.primary_request(shape);
+    let mut lab = lab.with_single_index(leading);
     for job in running.iter().filter(|job| job.leaving) {
         lab.release_all(&job.on);
     }
@@ -36,7 +36,7 @@ pub(crate) fn victims<I>(
         .collect();
     lower.sort_by_key(|place| (running[*place].priority, Reverse(running[*place].started)));
     let after = |count: usize| {
-        let mut lab = lab.only(leading);
+        let mut lab = lab.with_single_index(leading);
         for place in &lower[..count] {
             lab.release_all(&running[*place].on);
         }
@@ -54,11 +54,11 @@ pub(crate) fn victims<I>(
     }
     let on = after(low)?;
     let jobs = needed(&lab, running, &lower[..low], &on);
-    Some(Victims { jobs, hold: keep(&lab, running, &lower[..low], &on, rules.now) })
+    Some(PreemptionVictims { jobs, hold: keep(&lab, running, &lower[..low], &on, rules.now) })
 }
 
 /// Returns those of the candidates that really have to be stopped on the chosen nodes.
-fn needed<I>(lab: &Lab, running: &[Running<I>], lower: &[usize], on: &[Placement]) -> Vec<usize> {
+fn needed<I>(lab: &NodeInventory, running: &[RunningJob<I>], lower: &[usize], on: &[NodePlacement]) -> Vec<usize> {
     let touches =
         |place: &usize| running[*place].on.iter().any(|theirs| on.iter().any(|ours| ours.node == theirs.node));
     let mut going: Vec<usize> = lower.iter().copied().filter(touches).collect();
@@ -78,16 +78,22 @@ fn needed<I>(lab: &Lab, running: &[Running<I>], lower: &[usize], on: &[Placement
     going
 }
 
-fn given_back<I>(running: &[Running<I>], going: &[usize], node: usize) -> Room {
+fn given_back<I>(running: &[RunningJob<I>], going: &[usize], node: usize) -> NodeCapacity {
     going
         .iter()
         .flat_map(|place| &running[*place].on)
         .filter(|placement| placement.node == node)
-        .fold(Room::default(), |sum, placement| sum.plus(&placement.takes))
+        .fold(NodeCapacity::default(), |sum, placement| sum.plus(&placement.takes))
 }
 
 /// Returns a reservation, so that no job that ends later than this time can take the resources.
-fn keep<I>(lab: &Lab, running: &[Running<I>], lower: &[usize], on: &[Placement], now: crate::Millis) -> Hold {
+fn keep<I>(
+    lab: &NodeInventory,
+    running: &[RunningJob<I>],
+    lower: &[usize],
+    on: &[NodePlacement],
+    now: crate::Millis,
+) -> BackfillReservation {
     let spare = on
         .iter()
         .map(|placement| {
@@ -95,5 +101,5 @@ fn keep<I>(lab: &Lab, running: &[Running<I>], lower: &[usize], on: &[Placement],
             (placement.node, free.minus(&placement.takes))
         })
         .collect();
-    Hold { from: now, spare }
+    BackfillReservation { from: now, spare }
 }

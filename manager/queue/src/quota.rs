@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Account, Lab, Shape, Usage};
+use crate::{Account, DecayingUsage, JobShape, NodeInventory};
 
 /// The limits of a user or a project; `None` means no limit.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -11,7 +11,7 @@ pub struct Quota {
     pub devices: Option<u32>,
     /// Maximum number of jobs running at once.
     pub jobs: Option<u32>,
-    /// Maximum number of device hours; older ones count less (see [`Usage`]).
+    /// Maximum number of device hours; older ones count less (see [`DecayingUsage`]).
     pub device_hours: Option<f64>,
 }
 
@@ -26,7 +26,7 @@ pub struct Quotas {
 }
 
 /// The tolerance for rounding errors when parts of devices are added.
-const ROUNDING: f64 = 1e-6;
+const ROUNDING_TOLERANCE: f64 = 1e-6;
 
 /// Formats a number of devices: `2`, or `1.5` if parts of devices are in use.
 fn rounded(devices: f64) -> f64 {
@@ -34,19 +34,19 @@ fn rounded(devices: f64) -> f64 {
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Held {
+struct QuotaConsumption {
     devices: f64,
     jobs: u32,
 }
 
 /// The current usage during a pass.
-pub(crate) struct Ledger<'a> {
+pub(crate) struct QuotaLedger<'a> {
     quotas: &'a Quotas,
-    users: BTreeMap<String, Held>,
-    projects: BTreeMap<String, Held>,
+    users: BTreeMap<String, QuotaConsumption>,
+    projects: BTreeMap<String, QuotaConsumption>,
 }
 
-impl<'a> Ledger<'a> {
+impl<'a> QuotaLedger<'a> {
     pub(crate) fn new(quotas: &'a Quotas) -> Self {
         Self { quotas, users: BTreeMap::new(), projects: BTreeMap::new() }
     }
@@ -55,7 +55,7 @@ impl<'a> Ledger<'a> {
     fn bounds<'b>(
         &'b self,
         account: &'b Account,
-    ) -> impl Iterator<Item = (&'static str, &'b str, &'b Quota, Held, f64)> {
+    ) -> impl Iterator<Item = (&'static str, &'b str, &'b Quota, QuotaConsumption, f64)> {
         let user = self.quotas.users.get(&account.user).map(|quota| {
             let held = self.users.get(&account.user).copied().unwrap_or_default();
             let hours = self.quotas.user_hours.get(&account.user).copied().unwrap_or(0.0);
@@ -71,16 +71,16 @@ impl<'a> Ledger<'a> {
     }
 
     /// Returns why the account cannot start another job of this size now.
-    pub(crate) fn refuses(&self, account: &Account, devices: f64) -> Option<String> {
+    pub(crate) fn exceeded_quota(&self, account: &Account, devices: f64) -> Option<String> {
         self.bounds(account).find_map(|(kind, name, quota, held, hours)| {
             if let Some(most) = quota.jobs
                 && held.jobs >= most
             {
-                return Some(format!("quota of {kind} {name}: {} of {most} jobs run", held.jobs));
+                return Some(format!("quota of {kind} {name}: {} of {most} jobs are running", held.jobs));
             }
             if let Some(most) = quota.devices
                 && devices > 0.0
-                && held.devices + devices > f64::from(most) + ROUNDING
+                && held.devices + devices > f64::from(most) + ROUNDING_TOLERANCE
             {
                 return Some(format!("quota of {kind} {name}: {} of {most} devices are held", rounded(held.devices)));
             }
@@ -95,7 +95,7 @@ impl<'a> Ledger<'a> {
     }
 
     pub(crate) fn take(&mut self, account: &Account, devices: f64) {
-        let add = |held: &mut Held| {
+        let add = |held: &mut QuotaConsumption| {
             held.devices += devices;
             held.jobs += 1;
         };
@@ -110,14 +110,14 @@ impl<'a> Ledger<'a> {
 
 impl Quotas {
     /// Returns why the account could never run a job of this size, whatever ends.
-    pub fn forbid(&self, account: &Account, shape: &Shape, lab: &Lab) -> Option<String> {
+    pub fn why_never_allowed(&self, account: &Account, shape: &JobShape, lab: &NodeInventory) -> Option<String> {
         let devices = shape.devices(lab);
         let user = self.users.get(&account.user).map(|quota| ("user", &account.user, quota));
         let project = account.project.as_ref().and_then(|p| self.projects.get(p).map(|quota| ("project", p, quota)));
         user.into_iter().chain(project).find_map(|(kind, name, quota)| {
-            let most = quota.devices.filter(|most| devices > f64::from(*most) + ROUNDING)?;
-            let wanted = shape.words(lab, shape.tasks);
-            Some(format!("{wanted} is more than {kind} {name} may ever hold: {most} devices"))
+            let most = quota.devices.filter(|most| devices > f64::from(*most) + ROUNDING_TOLERANCE)?;
+            let wanted = shape.describe(lab, shape.tasks);
+            Some(format!("{wanted} exceeds the quota of {kind} {name}: {most} devices"))
         })
     }
 
@@ -131,7 +131,7 @@ impl Quotas {
     }
 
     /// Like [`count_hours`](Self::count_hours), for a stored record.
-    pub fn count(&mut self, account: &Account, usage: &Usage, now: crate::Millis, half_life: crate::Millis) {
+    pub fn count(&mut self, account: &Account, usage: &DecayingUsage, now: crate::Millis, half_life: crate::Millis) {
         self.count_hours(account, usage.at(now, half_life));
     }
 }

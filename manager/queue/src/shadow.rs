@@ -1,24 +1,24 @@
 //! Finds out when the first job can start, and what may run until then.
 
 use crate::{
-    Lab, Millis, NEVER, Placement, Running, Shape,
-    place::{Hold, Rules},
+    JobShape, Millis, NO_END_TIME, NodeInventory, NodePlacement, RunningJob,
+    place::{BackfillReservation, PlacementRules},
 };
 
 /// A time at which a job releases resources.
-pub(crate) struct Release<'a> {
+pub(crate) struct ResourceRelease<'a> {
     pub(crate) at: Millis,
-    pub(crate) on: &'a [Placement],
+    pub(crate) on: &'a [NodePlacement],
 }
 
 /// Returns the resources that running jobs release, sorted by time.
-pub(crate) fn releases<'a, I>(running: &'a [Running<I>], now: Millis) -> Vec<Release<'a>> {
+pub(crate) fn releases<'a, I>(running: &'a [RunningJob<I>], now: Millis) -> Vec<ResourceRelease<'a>> {
     let mut releases: Vec<_> = running
         .iter()
         .map(|job| {
             // Count the resources of preempted jobs as free.
             let at = if job.leaving { now } else { job.end().max(now) };
-            Release { at, on: &job.on }
+            ResourceRelease { at, on: &job.on }
         })
         .collect();
     releases.sort_by_key(|release| release.at);
@@ -29,16 +29,16 @@ pub(crate) fn releases<'a, I>(running: &'a [Running<I>], now: Millis) -> Vec<Rel
 ///
 /// Returns `None` if it would not fit even if all jobs had ended.
 pub(crate) fn hold(
-    lab: &Lab,
-    shape: &Shape,
-    rules: &Rules<'_>,
+    lab: &NodeInventory,
+    shape: &JobShape,
+    rules: &PlacementRules<'_>,
     limit: Option<Millis>,
-    releases: &[Release<'_>],
-) -> Option<(Millis, Hold)> {
+    releases: &[ResourceRelease<'_>],
+) -> Option<(Millis, BackfillReservation)> {
     let at_after = |count: usize| count.checked_sub(1).map_or(rules.now, |last| releases[last].at);
-    let leading = lab.leading(shape);
+    let leading = lab.primary_request(shape);
     let lab_after = |count: usize| {
-        let mut lab = lab.only(leading);
+        let mut lab = lab.with_single_index(leading);
         for release in &releases[..count] {
             lab.release_all(release.on);
         }
@@ -47,8 +47,8 @@ pub(crate) fn hold(
     let fits = |count: usize| {
         let lab = lab_after(count);
         let now = at_after(count);
-        let end = limit.map_or(NEVER, |limit| now.saturating_add(limit));
-        let rules = Rules { now, end, ..*rules };
+        let end = limit.map_or(NO_END_TIME, |limit| now.saturating_add(limit));
+        let rules = PlacementRules { now, end, ..*rules };
         rules.find(&lab, shape).map(|on| (lab, on))
     };
     let at_last = fits(releases.len())?;
@@ -68,5 +68,5 @@ pub(crate) fn hold(
         .iter()
         .map(|placement| (placement.node, lab_then.node(placement.node).free.minus(&placement.takes)))
         .collect();
-    Some((from, Hold { from, spare }))
+    Some((from, BackfillReservation { from, spare }))
 }

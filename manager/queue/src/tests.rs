@@ -10,71 +10,71 @@ use crate::*;
 const HOUR: Millis = 3_600_000;
 const NOW: Millis = 1_000 * HOUR;
 
-/// A lab of nodes with this many GPUs each, all in one partition.
-struct Bench {
-    lab: Lab,
+/// A cluster of nodes with this many GPUs each, all in one partition.
+struct QueueFixture {
+    lab: NodeInventory,
     partitions: Vec<(Partition, Vec<bool>)>,
-    shapes: Vec<Shape>,
-    waiting: Vec<Waiting<String>>,
-    running: Vec<Running<String>>,
-    usages: Usages,
+    shapes: Vec<JobShape>,
+    waiting: Vec<WaitingJob<String>>,
+    running: Vec<RunningJob<String>>,
+    usages: AccountUsages,
     quotas: Quotas,
-    bookings: Vec<Booking>,
-    policy: Policy,
+    bookings: Vec<NodeBooking>,
+    policy: QueuePolicy,
 }
 
-fn cpus(count: u32) -> Amount {
-    Amount { nano_cpus: u64::from(count) * 1_000_000_000, ..Amount::default() }
+fn cpus(count: u32) -> ResourceAmount {
+    ResourceAmount { nano_cpus: u64::from(count) * 1_000_000_000, ..ResourceAmount::default() }
 }
 
 /// The maximum number of GPUs that a job in these tests requests.
-const MOST: u32 = 9;
+const MAX_REQUESTED_GPUS: u32 = 9;
 
-/// Returns the requests for 1 to [`MOST`] GPUs, and what a node with this many GPUs offers for them.
-fn wants() -> Vec<Want> {
-    (1..=MOST).map(|count| Want { count, what: "gpu".into(), weight: 1.0 }).collect()
+/// Returns the requests for 1 to [`MAX_REQUESTED_GPUS`] GPUs, and what a node with this many GPUs offers for them.
+fn wants() -> Vec<DeviceDemand> {
+    (1..=MAX_REQUESTED_GPUS).map(|count| DeviceDemand { count, what: "gpu".into(), weight: 1.0 }).collect()
 }
 
-fn machine(gpus: u32) -> Machine {
+fn machine(gpus: u32) -> NodeDevices {
     let all: Vec<(usize, u32)> = (0..gpus as usize).map(|device| (device, 1)).collect();
-    let choices = |want: Want| {
+    let choices = |want: DeviceDemand| {
         let enough = want.count <= gpus;
-        let choice = Choice { count: want.count as usize, shared: false, parts: all.clone() };
+        let choice = DeviceCandidates { count: want.count as usize, shared: false, parts: all.clone() };
         enough.then_some(choice).into_iter().collect()
     };
-    Machine {
+    NodeDevices {
         shares: vec![1; gpus as usize],
         links: Vec::new(),
         offers: wants().into_iter().map(choices).collect(),
-        most: vec![gpus; MOST as usize],
+        most: vec![gpus; MAX_REQUESTED_GPUS as usize],
     }
 }
 
 fn node(name: &str, machine: usize, parts: Vec<u32>) -> Node {
-    let total = Room { amount: Amount { nano_cpus: 64_000_000_000, memory: 1 << 40 }, parts };
+    let total = NodeCapacity { amount: ResourceAmount { nano_cpus: 64_000_000_000, memory: 1 << 40 }, parts };
     Node { name: name.into(), free: total.clone(), total, ready: true, machine }
 }
 
 /// Returns the shape of a job with one task and this many GPUs.
-fn shape(count: u32) -> Shape {
-    Shape {
+fn shape(count: u32) -> JobShape {
+    JobShape {
         tasks: 1,
         each: cpus(count),
         wants: vec![count as usize - 1],
-        spread: Spread::Packed,
+        spread: TaskSpread::Packed,
         partition: 0,
         eligible: None,
     }
 }
 
-impl Bench {
+impl QueueFixture {
     fn new(nodes: &[u32]) -> Self {
         let made =
             nodes.iter().enumerate().map(|(place, count)| node(&format!("n{place}"), place, vec![1; *count as usize]));
-        Self::of(Lab::new(wants(), nodes.iter().map(|count| machine(*count)).collect(), made.collect()))
+        Self::of(NodeInventory::new(wants(), nodes.iter().map(|count| machine(*count)).collect(), made.collect()))
     }
 
-    fn of(lab: Lab) -> Self {
+    fn of(lab: NodeInventory) -> Self {
         let members = vec![true; lab.nodes().len()];
         Self {
             lab,
@@ -82,31 +82,31 @@ impl Bench {
             shapes: Vec::new(),
             waiting: Vec::new(),
             running: Vec::new(),
-            usages: Usages::default(),
+            usages: AccountUsages::default(),
             quotas: Quotas::default(),
             bookings: Vec::new(),
-            policy: Policy::default(),
+            policy: QueuePolicy::default(),
         }
     }
 
-    fn gpus(&mut self, tasks: u32, count: u32, spread: Spread) -> usize {
-        self.shape(Shape { tasks, spread, ..shape(count) })
+    fn gpus(&mut self, tasks: u32, count: u32, spread: TaskSpread) -> usize {
+        self.shape(JobShape { tasks, spread, ..shape(count) })
     }
 
-    fn shape(&mut self, shape: Shape) -> usize {
+    fn shape(&mut self, shape: JobShape) -> usize {
         self.shapes.iter().position(|known| *known == shape).unwrap_or_else(|| {
             self.shapes.push(shape);
             self.shapes.len() - 1
         })
     }
 
-    fn wait(&mut self, id: &str, user: &str, count: u32, hours: Option<u64>) -> &mut Waiting<String> {
-        let shape = self.gpus(1, count, Spread::Packed);
+    fn wait(&mut self, id: &str, user: &str, count: u32, hours: Option<u64>) -> &mut WaitingJob<String> {
+        let shape = self.gpus(1, count, TaskSpread::Packed);
         self.wait_for(id, user, shape, hours)
     }
 
-    fn wait_for(&mut self, id: &str, user: &str, shape: usize, hours: Option<u64>) -> &mut Waiting<String> {
-        self.waiting.push(Waiting {
+    fn wait_for(&mut self, id: &str, user: &str, shape: usize, hours: Option<u64>) -> &mut WaitingJob<String> {
+        self.waiting.push(WaitingJob {
             id: id.into(),
             account: Account { user: user.into(), project: None },
             priority: 0,
@@ -120,8 +120,8 @@ impl Bench {
         self.waiting.last_mut().unwrap()
     }
 
-    fn run(&mut self, id: &str, user: &str, node: usize, count: u32, ends_in: Option<u64>) -> &mut Running<String> {
-        let shape = self.gpus(1, count, Spread::Packed);
+    fn run(&mut self, id: &str, user: &str, node: usize, count: u32, ends_in: Option<u64>) -> &mut RunningJob<String> {
+        let shape = self.gpus(1, count, TaskSpread::Packed);
         // The first free devices of the node.
         let mut parts = self.lab.nodes()[node].total.parts.clone();
         for placement in self.running.iter().flat_map(|job| &job.on).filter(|placement| placement.node == node) {
@@ -132,23 +132,23 @@ impl Bench {
             *left = (*left).min(wanted);
             wanted -= *left;
         }
-        let takes = Room { amount: cpus(count), parts };
-        self.running.push(Running {
+        let takes = NodeCapacity { amount: cpus(count), parts };
+        self.running.push(RunningJob {
             id: id.into(),
             account: Account { user: user.into(), project: None },
             priority: 0,
             started: NOW - HOUR,
             limit: ends_in.map(|hours| (hours + 1) * HOUR),
             shape,
-            on: vec![Placement { node, tasks: 1, takes, picks: Vec::new() }],
+            on: vec![NodePlacement { node, tasks: 1, takes, picks: Vec::new() }],
             leaving: false,
             array: None,
         });
         self.running.last_mut().unwrap()
     }
 
-    fn plan(&self) -> Plan<String> {
-        plan(&Input {
+    fn plan(&self) -> QueuePlan<String> {
+        plan(&PassInput {
             now: NOW,
             lab: self.lab.clone(),
             partitions: &self.partitions,
@@ -183,8 +183,8 @@ impl Bench {
 }
 
 #[test]
-fn small_jobs_fill_holes_and_leave_whole_nodes() {
-    let mut bench = Bench::new(&[8, 8]);
+fn small_jobs_are_packed_to_keep_whole_nodes_free() {
+    let mut bench = QueueFixture::new(&[8, 8]);
     bench.run("old", "ann", 0, 5, None);
     bench.wait("two", "ann", 2, None);
     bench.wait("eight", "bob", 8, None);
@@ -192,8 +192,8 @@ fn small_jobs_fill_holes_and_leave_whole_nodes() {
 }
 
 #[test]
-fn a_job_goes_back_to_the_node_that_has_its_checkpoint_if_it_fits_there() {
-    let mut bench = Bench::new(&[4, 8, 8]);
+fn job_returns_to_its_checkpoint_node_if_it_fits() {
+    let mut bench = QueueFixture::new(&[4, 8, 8]);
     bench.wait("anywhere", "ann", 2, None);
     bench.wait("home", "ann", 2, None).home = Some(1);
     bench.run("old", "ann", 2, 7, None);
@@ -203,8 +203,8 @@ fn a_job_goes_back_to_the_node_that_has_its_checkpoint_if_it_fits_there() {
 }
 
 #[test]
-fn a_gap_is_filled_only_by_what_delays_nobody() {
-    let mut bench = Bench::new(&[4]);
+fn backfill_starts_only_jobs_that_delay_no_other() {
+    let mut bench = QueueFixture::new(&[4]);
     bench.run("old", "ann", 0, 2, Some(3));
     bench.wait("big", "ann", 4, Some(10)).priority = 1;
     bench.wait("short", "bob", 1, Some(3));
@@ -213,13 +213,13 @@ fn a_gap_is_filled_only_by_what_delays_nobody() {
         bench.text(),
         "start short on n0x1 in a gap\n\
          big waits: waits for 4 gpu, 4 CPUs: 1 node has too little free, expected in 3 h\n\
-         long waits: behind big: too little is free, or it is reserved, expected in 13 h\n"
+         long waits: behind big: resources are in use or reserved, expected in 13 h\n"
     );
 }
 
 #[test]
-fn long_jobs_may_use_what_the_first_in_line_leaves() {
-    let mut bench = Bench::new(&[4, 2]);
+fn long_jobs_backfill_resources_not_reserved_for_the_first_job() {
+    let mut bench = QueueFixture::new(&[4, 2]);
     bench.run("old", "ann", 0, 2, Some(3));
     bench.run("other", "ann", 1, 1, Some(1));
     bench.wait("big", "ann", 3, None).priority = 1;
@@ -232,13 +232,13 @@ fn long_jobs_may_use_what_the_first_in_line_leaves() {
         "start one on n1x1 in a gap\n\
          start two on n0x1 in a gap\n\
          big waits: waits for 3 gpu, 3 CPUs: 1 node has too little free, 1 node is too small, expected in 3 h\n\
-         three waits: behind big: too little is free, or it is reserved, expected in 3 h\n"
+         three waits: behind big: resources are in use or reserved, expected in 3 h\n"
     );
 }
 
 #[test]
-fn without_backfill_the_line_stands_still() {
-    let mut bench = Bench::new(&[4]);
+fn without_backfill_the_first_job_blocks_the_queue() {
+    let mut bench = QueueFixture::new(&[4]);
     bench.policy.backfill = false;
     bench.run("old", "ann", 0, 2, Some(3));
     bench.wait("big", "ann", 4, Some(10)).priority = 1;
@@ -247,8 +247,8 @@ fn without_backfill_the_line_stands_still() {
 }
 
 #[test]
-fn users_take_turns_and_who_used_less_goes_first() {
-    let mut bench = Bench::new(&[3]);
+fn fair_share_alternates_users_and_prefers_lower_usage() {
+    let mut bench = QueueFixture::new(&[3]);
     bench.usages.add(&Account { user: "ann".into(), project: None }, 5.0 * HOUR as f64);
     for id in ["a1", "a2", "a3"] {
         bench.wait(id, "ann", 1, Some(1));
@@ -257,7 +257,7 @@ fn users_take_turns_and_who_used_less_goes_first() {
         bench.wait(id, "bob", 1, Some(1));
     }
     assert_eq!(bench.plan().starts.iter().map(|s| s.id.as_str()).collect::<Vec<_>>(), ["b1", "b2", "a1"]);
-    bench.usages = Usages::default();
+    bench.usages = AccountUsages::default();
     assert_eq!(bench.plan().starts.iter().map(|s| s.id.as_str()).collect::<Vec<_>>(), ["a1", "b1", "a2"]);
     bench.usages.share_of_user("bob", 4);
     assert_eq!(bench.plan().starts.iter().map(|s| s.id.as_str()).collect::<Vec<_>>(), ["a1", "b1", "b2"]);
@@ -266,11 +266,11 @@ fn users_take_turns_and_who_used_less_goes_first() {
 }
 
 #[test]
-fn a_gang_starts_whole_or_not_at_all() {
-    let mut bench = Bench::new(&[4, 4, 4]);
+fn gang_job_starts_all_tasks_or_none() {
+    let mut bench = QueueFixture::new(&[4, 4, 4]);
     bench.run("old", "ann", 0, 1, Some(2));
-    let gang = bench.gpus(5, 2, Spread::Packed);
-    let more = bench.gpus(6, 2, Spread::Packed);
+    let gang = bench.gpus(5, 2, TaskSpread::Packed);
+    let more = bench.gpus(6, 2, TaskSpread::Packed);
     bench.wait_for("six", "ann", more, Some(1)).priority = 1;
     bench.wait_for("five", "bob", gang, Some(1));
     assert_eq!(
@@ -281,10 +281,10 @@ fn a_gang_starts_whole_or_not_at_all() {
 }
 
 #[test]
-fn whole_nodes_are_shared_with_nobody() {
-    let mut bench = Bench::new(&[4, 4]);
+fn whole_node_jobs_get_exclusive_nodes() {
+    let mut bench = QueueFixture::new(&[4, 4]);
     bench.run("old", "ann", 0, 1, Some(2));
-    let whole = bench.gpus(1, 1, Spread::WholeNodes);
+    let whole = bench.gpus(1, 1, TaskSpread::WholeNodes);
     bench.wait_for("alone", "ann", whole, Some(1));
     bench.wait_for("also", "bob", whole, Some(1));
     bench.wait("one", "bob", 1, Some(1));
@@ -296,8 +296,8 @@ fn whole_nodes_are_shared_with_nobody() {
 }
 
 #[test]
-fn the_least_and_the_latest_give_way() {
-    let mut bench = Bench::new(&[4]);
+fn lowest_priority_and_newest_jobs_are_preempted_first() {
+    let mut bench = QueueFixture::new(&[4]);
     bench.partitions[0].0.preemption = Preemption::Requeue;
     bench.run("early", "ann", 0, 2, None).started -= HOUR;
     bench.run("late", "ann", 0, 1, None);
@@ -307,22 +307,22 @@ fn the_least_and_the_latest_give_way() {
     assert_eq!(
         bench.text(),
         "early gives way to urgent\n\
-         urgent waits: jobs of lower priority are giving way to it, expected in 0 h\n\
-         small waits: behind urgent: too little is free, or it is reserved\n"
+         urgent waits: lower-priority jobs are being preempted for it, expected in 0 h\n\
+         small waits: behind urgent: resources are in use or reserved\n"
     );
     bench.running[0].leaving = true;
     assert!(!bench.text().contains("gives way"), "nobody else has to go: {}", bench.text());
 }
 
 #[test]
-fn quotas_arrays_and_blocks_keep_only_their_own_back() {
-    let mut bench = Bench::new(&[8]);
+fn quotas_array_limits_and_holds_do_not_block_other_jobs() {
+    let mut bench = QueueFixture::new(&[8]);
     bench.quotas.users.insert("ann".into(), Quota { devices: Some(2), ..Quota::default() });
     bench.wait("a1", "ann", 2, None);
     bench.wait("a2", "ann", 1, None);
     bench.wait("held", "bob", 1, None).blocked = Some("held".into());
     for id in ["x1", "x2"] {
-        bench.wait(id, "eve", 1, None).array = Some(Array { of: "x".into(), at_once: 1 });
+        bench.wait(id, "eve", 1, None).array = Some(ArrayLimit { of: "x".into(), at_once: 1 });
     }
     assert_eq!(
         bench.text(),
@@ -331,13 +331,15 @@ fn quotas_arrays_and_blocks_keep_only_their_own_back() {
          x2 waits: its array runs at most 1 at once\n\
          a2 waits: quota of user ann: 2 of 2 devices are held\n"
     );
-    assert!(bench.quotas.forbid(&bench.waiting[0].account, &shape(3), &bench.lab).unwrap().contains("2 devices"));
+    assert!(
+        bench.quotas.why_never_allowed(&bench.waiting[0].account, &shape(3), &bench.lab).unwrap().contains("2 devices")
+    );
 }
 
 #[test]
-fn booked_nodes_are_left_in_time() {
-    let mut bench = Bench::new(&[4]);
-    let class = Booking {
+fn jobs_on_reserved_nodes_must_end_before_the_reservation() {
+    let mut bench = QueueFixture::new(&[4]);
+    let class = NodeBooking {
         name: "class".into(),
         nodes: vec![0],
         from: NOW + 2 * HOUR,
@@ -357,24 +359,26 @@ fn booked_nodes_are_left_in_time() {
 }
 
 #[test]
-fn what_can_never_be_is_told_with_what_could() {
-    let bench = Bench::new(&[4, 8]);
-    let ask = |tasks, count, spread| never(&bench.lab, &Shape { tasks, spread, ..shape(count) }, &[true, true]);
-    assert_eq!(ask(1, 8, Spread::Packed), None);
-    let one = ask(1, 9, Spread::Packed).unwrap();
+fn unsatisfiable_request_is_reported_with_the_nearest_alternative() {
+    let bench = QueueFixture::new(&[4, 8]);
+    let ask = |tasks, count, spread| {
+        why_unsatisfiable(&bench.lab, &JobShape { tasks, spread, ..shape(count) }, &[true, true])
+    };
+    assert_eq!(ask(1, 8, TaskSpread::Packed), None);
+    let one = ask(1, 9, TaskSpread::Packed).unwrap();
     assert_eq!(
         (one.reason.as_str(), one.nearest.as_deref()),
         ("no node has 9 gpu, 9 CPUs", Some("8 gpu, 9 CPUs on node n1"))
     );
-    let gang = ask(7, 2, Spread::Packed).unwrap();
+    let gang = ask(7, 2, TaskSpread::Packed).unwrap();
     assert_eq!(gang.nearest.as_deref(), Some("6 such tasks"));
-    assert!(ask(2, 4, Spread::WholeNodes).is_none());
-    assert!(ask(5, 2, Spread::OneNode).is_some());
+    assert!(ask(2, 4, TaskSpread::WholeNodes).is_none());
+    assert!(ask(5, 2, TaskSpread::OneNode).is_some());
 }
 
 #[test]
-fn old_use_fades() {
-    let mut usage = Usage::default();
+fn past_usage_decays_over_time() {
+    let mut usage = DecayingUsage::default();
     usage.add(100.0, NOW, HOUR);
     assert!((usage.at(NOW + 2 * HOUR, HOUR) - 25.0).abs() < 1e-9);
     usage.add(0.0, NOW - HOUR, HOUR);
@@ -382,8 +386,8 @@ fn old_use_fades() {
 }
 
 #[test]
-fn all_in_line_are_told_when_they_start() {
-    let mut bench = Bench::new(&[4]);
+fn forecast_predicts_start_times_of_queued_jobs() {
+    let mut bench = QueueFixture::new(&[4]);
     bench.run("old", "ann", 0, 4, Some(2));
     for (id, gpus, hours) in [("a", 4, Some(3)), ("b", 2, Some(1)), ("c", 2, None), ("d", 4, Some(1))] {
         bench.wait(id, "ann", gpus, hours);
@@ -395,8 +399,8 @@ fn all_in_line_are_told_when_they_start() {
     assert_eq!(told, [("a", Some(2)), ("b", Some(5)), ("c", Some(5)), ("d", None)]);
 }
 
-/// Returns a lab with two models of devices. Those of the second model have four shares.
-fn typed(nodes: &[(u32, u32)]) -> Bench {
+/// Returns a cluster with two models of devices. Those of the second model have four shares.
+fn typed(nodes: &[(u32, u32)]) -> QueueFixture {
     let wants =
         [("any", 1, 1.0), ("any", 2, 1.0), ("one", 1, 1.0), ("two", 2, 1.0), ("half", 1, 0.5), ("quarter", 2, 0.25)];
     let machine = |(ones, twos): &(u32, u32)| {
@@ -421,25 +425,25 @@ fn typed(nodes: &[(u32, u32)]) -> Bench {
                 })
                 .collect();
             let shared = matches!(*what, "half" | "quarter");
-            let choice = Choice { count: *count as usize, shared, parts };
+            let choice = DeviceCandidates { count: *count as usize, shared, parts };
             (choice.parts.len() >= choice.count).then_some(choice).into_iter().collect()
         };
         let shares = all.clone().map(|(_, shares)| shares).collect();
-        Machine { shares, links: Vec::new(), offers: wants.iter().map(offer).collect(), most: Vec::new() }
+        NodeDevices { shares, links: Vec::new(), offers: wants.iter().map(offer).collect(), most: Vec::new() }
     };
-    let machines: Vec<Machine> = nodes.iter().map(machine).collect();
+    let machines: Vec<NodeDevices> = nodes.iter().map(machine).collect();
     let made =
         machines.iter().enumerate().map(|(place, machine)| node(&format!("n{place}"), place, machine.shares.clone()));
     let made = made.collect();
-    let wants = wants.map(|(what, count, weight)| Want { count, what: what.into(), weight });
-    Bench::of(Lab::new(wants.to_vec(), machines, made))
+    let wants = wants.map(|(what, count, weight)| DeviceDemand { count, what: what.into(), weight });
+    QueueFixture::of(NodeInventory::new(wants.to_vec(), machines, made))
 }
 
 #[test]
-fn devices_of_a_model_and_shares_are_given_to_those_who_ask_for_them() {
+fn jobs_get_the_requested_device_model_and_shares() {
     let mut bench = typed(&[(1, 1)]);
     for (id, wants) in [("any+one", vec![0, 2]), ("half", vec![4]), ("one", vec![2])] {
-        let shape = bench.shape(Shape { wants, each: Amount::default(), ..shape(1) });
+        let shape = bench.shape(JobShape { wants, each: ResourceAmount::default(), ..shape(1) });
         bench.wait_for(id, "ann", shape, Some(1));
     }
     let plan = bench.plan();
@@ -454,7 +458,7 @@ proptest! {
     /// With random models and shares, no device is assigned more than it has, or to an unsuitable request; jobs never
     /// start partially; and a job with an expected start fits at that time.
     #[test]
-    fn devices_are_given_once_and_to_whom_they_suit(
+    fn random_plans_never_overcommit_or_mismatch_devices(
         nodes in prop::collection::vec((0_u32..4, 0_u32..3), 1..5),
         jobs in prop::collection::vec((prop::collection::vec(0_usize..6, 1..3), 1_u32..4, 0_u64..5, 0_i32..3), 1..30),
         later in prop::collection::vec((prop::collection::vec(0_usize..6, 1..3), 1_u32..3, 0_u64..5, 0_i32..3), 1..20),
@@ -467,7 +471,7 @@ proptest! {
         let mut taken: Vec<Vec<u32>> = bench.lab.nodes().iter().map(|node| vec![0; node.total.parts.len()]).collect();
         for (round, jobs) in [jobs, later].into_iter().enumerate() {
             for (index, (wants, tasks, hours, priority)) in jobs.iter().enumerate() {
-                let shape = bench.shape(Shape { tasks: *tasks, wants: wants.clone(), each: cpus(1), ..shape(1) });
+                let shape = bench.shape(JobShape { tasks: *tasks, wants: wants.clone(), each: cpus(1), ..shape(1) });
                 let limit = (*hours > 0).then_some(*hours);
                 bench.wait_for(&format!("{round}.{index}"), "u", shape, limit).priority = *priority;
             }
@@ -495,20 +499,20 @@ proptest! {
                         prop_assert!(taken[placement.node][pick.device] <= machine.shares[pick.device]);
                     }
                 }
-                bench.running.push(Running {
+                bench.running.push(RunningJob {
                     id: job.id, account: job.account, priority: job.priority, started: NOW, limit: job.limit,
                     shape: job.shape, on: start.on.clone(), leaving: false, array: None,
                 });
             }
             let first = plan.stays.iter().find_map(|stay| match stay.reason {
-                Reason::First(_) => Some((stay.id.clone(), stay.expected?)),
+                PendingReason::First(_) => Some((stay.id.clone(), stay.expected?)),
                 _ => None,
             });
             if let Some((id, at)) = first {
                 let waiting = vec![bench.waiting.iter().find(|job| job.id == id).unwrap().clone()];
                 let running = bench.running.iter().filter(|job| job.end() > at).cloned().collect();
                 let (lab, partitions, shapes) = (bench.lab.clone(), bench.partitions.clone(), bench.shapes.clone());
-                let then = Bench { lab, partitions, shapes, waiting, running, ..typed(&[]) };
+                let then = QueueFixture { lab, partitions, shapes, waiting, running, ..typed(&[]) };
                 prop_assert_eq!(plan_at(&then, at).starts.len(), 1, "{} was promised", id);
             }
         }
@@ -516,13 +520,13 @@ proptest! {
 
     /// With random jobs, nothing is assigned twice, jobs never start partially, and the first job is not delayed.
     #[test]
-    fn plans_hold_together(
+    fn random_plans_satisfy_scheduling_invariants(
         nodes in prop::collection::vec(1_u32..9, 1..6),
         jobs in prop::collection::vec((1_u32..9, 1_u32..4, 0_u64..6, 0_i32..3, 0_u8..3), 1..40),
         busy in prop::collection::vec((0_usize..6, 1_u32..5, 0_u64..6), 0..8),
         requeue: bool,
     ) {
-        let mut bench = Bench::new(&nodes);
+        let mut bench = QueueFixture::new(&nodes);
         if requeue {
             bench.partitions[0].0.preemption = Preemption::Requeue;
         }
@@ -535,14 +539,14 @@ proptest! {
             }
         }
         for (index, (count, tasks, hours, priority, user)) in jobs.iter().enumerate() {
-            let shape = bench.gpus(*tasks, *count, Spread::Packed);
+            let shape = bench.gpus(*tasks, *count, TaskSpread::Packed);
             let limit = (*hours > 0).then_some(*hours);
             bench.wait_for(&format!("w{index}"), &format!("u{user}"), shape, limit).priority = *priority;
         }
         let plan = bench.plan();
         prop_assert_eq!(plan.starts.len() + plan.stays.len(), jobs.len());
         let expected_first = plan.stays.iter().find_map(|stay| match stay.reason {
-            Reason::First(_) => Some((stay.id.clone(), stay.expected?)),
+            PendingReason::First(_) => Some((stay.id.clone(), stay.expected?)),
             _ => None,
         });
         let mut running = bench.running.clone();
@@ -556,7 +560,7 @@ proptest! {
                 prop_assert!(free[placement.node] >= taken, "{} of {} are free", free[placement.node], taken);
                 free[placement.node] -= taken;
             }
-            running.push(Running {
+            running.push(RunningJob {
                 id: job.id.clone(), account: job.account.clone(), priority: job.priority, started: NOW,
                 limit: job.limit, shape: job.shape, on: start.on.clone(), leaving: false, array: None,
             });
@@ -565,15 +569,15 @@ proptest! {
         if let Some((id, at)) = expected_first {
             let job = bench.waiting.iter().find(|job| job.id == id).unwrap().clone();
             running.retain(|other| other.end() > at);
-            let then = Bench { running, waiting: vec![job], ..Bench { lab: bench.lab.clone(), ..bench } };
+            let then = QueueFixture { running, waiting: vec![job], ..QueueFixture { lab: bench.lab.clone(), ..bench } };
             let plan = plan_at(&then, at);
             prop_assert_eq!(plan.starts.len(), 1, "{} was promised", id);
         }
     }
 }
 
-fn plan_at(bench: &Bench, now: Millis) -> Plan<String> {
-    plan(&Input {
+fn plan_at(bench: &QueueFixture, now: Millis) -> QueuePlan<String> {
+    plan(&PassInput {
         now,
         lab: bench.lab.clone(),
         partitions: &bench.partitions,

@@ -15,13 +15,13 @@ pub struct Account {
 
 /// A usage that counts less over time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-pub struct Usage {
-    /// In device milliseconds, as of `at`. Jobs without devices count their processors, with a lower weight.
+pub struct DecayingUsage {
+    /// In device milliseconds, as of `at`. Jobs without devices count their CPUs, with a lower weight.
     pub amount: f64,
     pub at: Millis,
 }
 
-impl Usage {
+impl DecayingUsage {
     /// Returns the remaining value at `now`. A clock that was set back does not increase it.
     pub fn at(&self, now: Millis, half_life: Millis) -> f64 {
         if half_life == 0 {
@@ -40,14 +40,14 @@ impl Usage {
 
 /// The current usage of each account in device milliseconds, and its share of the resources.
 #[derive(Debug, Clone, Default)]
-pub struct Usages {
+pub struct AccountUsages {
     users: BTreeMap<Account, f64>,
     projects: BTreeMap<Option<String>, f64>,
     user_shares: BTreeMap<String, u32>,
     project_shares: BTreeMap<String, u32>,
 }
 
-impl Usages {
+impl AccountUsages {
     /// Adds usage of an account and its project.
     pub fn add(&mut self, account: &Account, amount: f64) {
         *self.users.entry(account.clone()).or_default() += amount;

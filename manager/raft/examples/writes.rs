@@ -16,19 +16,19 @@ use std::{
 use hoist_proto::{
     clock,
     id::ConfigId,
-    spec::{Config, Meta},
+    spec::{Config, RecordMeta},
 };
 use hoist_raft::{
-    Begin, Raft, Transport,
+    LogBootstrap, Raft, RaftTransport,
     messages::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Message},
 };
 use hoist_store::{Store, StoreError};
 
 /// Delivers messages within this process.
 #[derive(Clone, Default)]
-struct Wires(Arc<Mutex<HashMap<u64, Raft>>>);
+struct InProcessTransport(Arc<Mutex<HashMap<u64, Raft>>>);
 
-impl Transport for Wires {
+impl RaftTransport for InProcessTransport {
     fn send(&mut self, messages: Vec<Message>) {
         let peers = self.0.lock().unwrap();
         for message in messages {
@@ -93,7 +93,7 @@ async fn write(store: &Store, number: u32) -> Result<(), StoreError> {
             let there = tx.configs().named(&name).map(|config| (**config).clone());
             let mut config = there.unwrap_or_else(|| Config {
                 id: ConfigId::random(),
-                meta: Meta::default(),
+                meta: RecordMeta::default(),
                 name,
                 labels: Default::default(),
                 data: Default::default(),
@@ -106,19 +106,23 @@ async fn write(store: &Store, number: u32) -> Result<(), StoreError> {
 }
 
 async fn three(dir: &Path) -> (Vec<Raft>, Store) {
-    let wires = Wires::default();
+    let wires = InProcessTransport::default();
     let mut all = Vec::new();
     let mut first = None;
     for id in 1..=3 {
         let store = Store::new(clock::system());
-        let begin = if id == 1 { Begin::Alone } else { Begin::Joining(id) };
-        let config = hoist_raft::Config { dir: dir.join(id.to_string()), begin, ..hoist_raft::Config::default() };
+        let begin = if id == 1 { LogBootstrap::Alone } else { LogBootstrap::Joining(id) };
+        let config = hoist_raft::RaftNodeConfig {
+            dir: dir.join(id.to_string()),
+            begin,
+            ..hoist_raft::RaftNodeConfig::default()
+        };
         let raft = Raft::start(config, store.clone(), wires.clone()).await.unwrap();
         wires.0.lock().unwrap().insert(id, raft.clone());
         first.get_or_insert(store);
         all.push(raft);
     }
-    all[0].welcome().await.unwrap();
+    all[0].prepare_for_joiners().await.unwrap();
     for id in 2..=3 {
         let mut single = ConfChangeSingle::default();
         single.set_change_type(ConfChangeType::AddNode);

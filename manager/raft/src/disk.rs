@@ -8,17 +8,17 @@ use std::{
 
 use redb::StorageBackend;
 
-const SECTOR: usize = 512;
+const SECTOR_BYTES: usize = 512;
 
-/// A simulated disk. After a power cut it keeps what was synced, and chance decides about the rest. Clones are the same
-/// disk.
+/// A simulated disk. After a power cut it keeps what was synced, and a random part of the rest. Clones refer to the
+/// same disk.
 #[derive(Debug, Clone, Default)]
-pub struct Disk {
-    state: Arc<Mutex<State>>,
+pub struct SimulatedDisk {
+    state: Arc<Mutex<SimulatedDiskState>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct SimulatedDiskState {
     now: Vec<u8>,
     synced: Vec<u8>,
     /// Sectors that were written since the last sync.
@@ -30,7 +30,7 @@ struct State {
     open: u64,
 }
 
-impl Disk {
+impl SimulatedDisk {
     /// Returns the disk as it is after a power cut: each sector that was not synced is old or new, as `chance` decides.
     pub fn after_power_cut(&self, chance: &mut dyn Iterator<Item = bool>) -> Self {
         let state = self.state();
@@ -41,13 +41,19 @@ impl Disk {
         }
         for sector in &state.dirty {
             if is_new() {
-                let (start, end) = (sector * SECTOR, ((sector + 1) * SECTOR).min(state.now.len()).min(bytes.len()));
+                let (start, end) =
+                    (sector * SECTOR_BYTES, ((sector + 1) * SECTOR_BYTES).min(state.now.len()).min(bytes.len()));
                 if start < end {
                     bytes[start..end].copy_from_slice(&state.now[start..end]);
                 }
             }
         }
-        let state = State { now: bytes.clone(), synced: bytes, forgets: state.forgets, ..State::default() };
+        let state = SimulatedDiskState {
+            now: bytes.clone(),
+            synced: bytes,
+            forgets: state.forgets,
+            ..SimulatedDiskState::default()
+        };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
@@ -56,10 +62,12 @@ impl Disk {
     }
 
     /// Returns another, empty file on the same disk.
-    pub(crate) fn beside(&self) -> Self {
+    pub(crate) fn new_sibling_file(&self) -> Self {
         let state = self.state();
-        let State { full, forgets, left, .. } = *state;
-        Self { state: Arc::new(Mutex::new(State { full, forgets, left, ..State::default() })) }
+        let SimulatedDiskState { full, forgets, left, .. } = *state;
+        Self {
+            state: Arc::new(Mutex::new(SimulatedDiskState { full, forgets, left, ..SimulatedDiskState::default() })),
+        }
     }
 
     /// Takes over the other file's contents in one step.
@@ -70,53 +78,53 @@ impl Disk {
     }
 
     /// Sets the number of writes left to that of the other file.
-    pub(crate) fn wear_as(&self, other: &Self) {
+    pub(crate) fn copy_write_limit(&self, other: &Self) {
         self.state().left = other.state().left;
     }
 
     /// Makes the disk full, so that nothing can be written, or frees it again.
-    pub fn fill(&self, full: bool) {
+    pub fn set_full(&self, full: bool) {
         self.state().full = full;
     }
 
     /// Lets this many more writes and syncs succeed; after that nothing is written, as if the power had gone.
-    pub fn break_after(&self, writes: u32) {
+    pub fn fail_after_writes(&self, writes: u32) {
         self.state().left = Some(writes);
     }
 
     /// Whether nothing can be written now.
-    pub fn fails(&self) -> bool {
+    pub fn is_failing(&self) -> bool {
         let state = self.state();
         state.full || state.left == Some(0)
     }
 
     /// Makes syncs succeed without syncing anything. A check that does not fail on such a disk proves nothing.
-    pub fn forget(&self) {
+    pub fn ignore_syncs(&self) {
         self.state().forgets = true;
     }
 
     /// Opens the disk. Only the last one to open it may write, as a machine that has lost its power writes nothing
     /// more.
-    pub(crate) fn opened(&self) -> Opened {
+    pub(crate) fn opened(&self) -> SimulatedDiskHandle {
         let mut state = self.state();
         state.open += 1;
-        Opened { disk: self.clone(), number: state.open }
+        SimulatedDiskHandle { disk: self.clone(), number: state.open }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, SimulatedDiskState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A disk as one program has opened it.
+/// An open handle to a simulated disk.
 #[derive(Debug)]
-pub(crate) struct Opened {
-    disk: Disk,
+pub(crate) struct SimulatedDiskHandle {
+    disk: SimulatedDisk,
     number: u64,
 }
 
-impl Opened {
-    fn to_write(&self) -> io::Result<MutexGuard<'_, State>> {
+impl SimulatedDiskHandle {
+    fn to_write(&self) -> io::Result<MutexGuard<'_, SimulatedDiskState>> {
         let mut state = self.disk.state();
         if state.full {
             return Err(io::ErrorKind::StorageFull.into());
@@ -133,7 +141,7 @@ impl Opened {
     }
 }
 
-impl StorageBackend for Opened {
+impl StorageBackend for SimulatedDiskHandle {
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.state().now.len() as u64)
     }
@@ -159,7 +167,7 @@ impl StorageBackend for Opened {
         }
         state.synced.resize(state.now.len(), 0);
         for sector in std::mem::take(&mut state.dirty) {
-            let (start, end) = (sector * SECTOR, ((sector + 1) * SECTOR).min(state.now.len()));
+            let (start, end) = (sector * SECTOR_BYTES, ((sector + 1) * SECTOR_BYTES).min(state.now.len()));
             if start < end {
                 state.synced[start..end].copy_from_slice(&state.now[start..end]);
             }
@@ -171,7 +179,7 @@ impl StorageBackend for Opened {
         let mut state = self.to_write()?;
         let (start, end) = (place(offset)?, place(offset)? + data.len());
         state.now.get_mut(start..end).ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
-        state.dirty.extend(start / SECTOR..end.div_ceil(SECTOR));
+        state.dirty.extend(start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         Ok(())
     }
 }

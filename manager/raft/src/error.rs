@@ -20,14 +20,14 @@ pub enum LogError {
         source: Box<redb::Error>,
     },
     #[error(transparent)]
-    Key(#[from] KeyError),
+    Key(#[from] LogKeyError),
     #[error(transparent)]
     File(#[from] std::io::Error),
 }
 
 /// Why the key that encrypts the log cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum KeyError {
+pub enum LogKeyError {
     #[error("the log {} has records, and its key {} is missing", .log.display(), .key.display())]
     Missing { key: PathBuf, log: PathBuf },
     #[error("other users can read the key {} (mode {mode:o}): its mode must be 600", .path.display())]
@@ -38,9 +38,9 @@ pub enum KeyError {
     File(#[from] std::io::Error),
 }
 
-/// Why a running node has ended for good.
+/// Why a running node has stopped permanently.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum RaftFailure {
     /// Skipping such a record would make this manager's tables differ from the others'.
     #[error("{0}")]
     Unreadable(String),
@@ -54,17 +54,17 @@ pub enum Failure {
 
 /// Why raft did not start, or ended.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
+pub enum RaftStartError {
     #[error(transparent)]
     Log(#[from] LogError),
     #[error("the raft state machine rejects the log's contents")]
     Raft(#[source] raft::Error),
-    #[error("the cluster's log contains records that this program cannot read")]
+    #[error("the cluster's log contains records that this binary cannot read")]
     Decode(#[from] DecodeError),
     #[error("cannot start the thread that runs raft")]
     Thread(#[source] std::io::Error),
     #[error("this manager's log is empty: a cluster cannot be recovered from it")]
     Empty,
-    #[error("raft ended before it was ready")]
+    #[error("raft stopped before it was ready")]
     Ended,
 }

@@ -3,11 +3,11 @@
 //!
 //! - [`Raft::start`] opens the log, replays it into a [`hoist_store::Store`] and becomes the store's
 //!   proposer. Proposals that arrive together share one durable write.
-//! - [`Log`] keeps entries, hard state, membership and the last snapshot in one `redb` file. Every record is encrypted
+//! - [`RaftDiskLog`] keeps entries, hard state, membership and the last snapshot in one `redb` file. Every record is encrypted
 //!   with the key beside it, because records may hold secrets.
-//! - [`Raft::by_hand`] does the same without a thread, a clock or a file, for simulations: a [`Hand`] drives it on a
-//!   [`Disk`].
-//! - [`Transport`] carries messages to other managers; a single manager only needs [`Alone`].
+//! - [`Raft::start_manual`] does the same without a thread, a clock or a file, for simulations: a [`ManualRaftDriver`] drives it on a
+//!   [`SimulatedDisk`].
+//! - [`RaftTransport`] carries messages to other managers; a single manager only needs [`NoPeersTransport`].
 //!
 //! It decides nothing about the records themselves. Read `node` for the order in which a `Ready` is handled, and `log`
 //! for what is on disk.
@@ -26,11 +26,11 @@ mod status;
 mod storage;
 mod transport;
 
-pub use disk::Disk;
-pub use error::{Failure, KeyError, LogError, StartError};
-pub use log::Log;
+pub use disk::SimulatedDisk;
+pub use error::{LogError, LogKeyError, RaftFailure, RaftStartError};
+pub use log::RaftDiskLog;
 pub use node::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 pub use raft::eraftpb as messages;
-pub use raft_handle::{Begin, Config, Hand, Raft, Simulated, TICK};
-pub use status::{LogEnd, Member, Status};
-pub use transport::{Alone, Transport};
+pub use raft_handle::{LogBootstrap, ManualRaftDriver, Raft, RaftNodeConfig, SimulatedEnvironment, TICK_INTERVAL};
+pub use status::{LogEnd, RaftLeaderStatus, RaftMemberStatus};
+pub use transport::{NoPeersTransport, RaftTransport};

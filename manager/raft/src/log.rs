@@ -11,40 +11,40 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Room;
+use hoist_toolbox::DiskReservation;
 use hoist_toolbox::json;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
-use crate::{Begin, Disk, LogError, seal::Seal};
+use crate::{LogBootstrap, LogError, SimulatedDisk, seal::RecordCipher};
 
-const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-const SINGLES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("singles");
-const HARD_STATE: &str = "hard state";
-const CONF_STATE: &str = "conf state";
-const CONF_INDEX: &str = "conf index";
-const IDENTITY: &str = "identity";
-const SNAPSHOT: &str = "snapshot";
+const ENTRIES_TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
+const METADATA_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("singles");
+const HARD_STATE_KEY: &str = "hard state";
+const CONF_STATE_KEY: &str = "conf state";
+const CONF_INDEX_KEY: &str = "conf index";
+const IDENTITY_KEY: &str = "identity";
+const SNAPSHOT_KEY: &str = "snapshot";
 
 /// The log has few records, and all of them are kept decoded in memory, so there is no need to cache the pages as well.
 const CACHE_BYTES: usize = 512 << 10;
-const FORMAT: u32 = 1;
+const LOG_FORMAT_VERSION: u32 = 1;
 /// The name of a log that is being created.
-const PARTIAL: &str = "log.redb.new";
+const PARTIAL_LOG_FILE: &str = "log.redb.new";
 
 /// Entries, hard state, membership and the last snapshot, on disk and (but for the snapshot) in memory.
-pub struct Log {
+pub struct RaftDiskLog {
     path: PathBuf,
     db: Database,
-    room: Option<Room>,
-    seal: Seal,
-    pub(crate) identity: Identity,
+    room: Option<DiskReservation>,
+    seal: RecordCipher,
+    pub(crate) identity: LogIdentity,
     /// Entries after `base`, without a gap.
     pub(crate) entries: VecDeque<Entry>,
     /// The size of the entries after the last snapshot, in bytes.
     pub(crate) entry_bytes: usize,
-    pub(crate) base: Position,
+    pub(crate) base: LogPosition,
     pub(crate) hard: HardState,
     pub(crate) conf: ConfState,
     /// The last entry that `conf` includes: the entries up to it must not change `conf` again.
@@ -56,22 +56,22 @@ pub struct Log {
 
 /// An entry's place in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
+pub(crate) struct LogPosition {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
 
 /// The manager that this log belongs to, and the place where the log begins.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct LogIdentity {
     format: u32,
     /// This manager's raft id.
     pub(crate) id: u64,
     /// The last entry that is no longer in `entries`.
-    base: Position,
+    base: LogPosition,
 }
 
-impl std::fmt::Debug for Log {
+impl std::fmt::Debug for RaftDiskLog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Log").field("path", &self.path).field("base", &self.base).finish_non_exhaustive()
     }
@@ -79,7 +79,7 @@ impl std::fmt::Debug for Log {
 
 /// The contents of one durable write.
 #[derive(Debug, Default)]
-pub(crate) struct Write<'a> {
+pub(crate) struct LogWriteBatch<'a> {
     pub(crate) entries: &'a [Entry],
     pub(crate) hard: Option<&'a HardState>,
     /// A new membership, and the entry that made it.
@@ -87,24 +87,24 @@ pub(crate) struct Write<'a> {
     pub(crate) snapshot: Option<&'a Snapshot>,
 }
 
-impl Log {
+impl RaftDiskLog {
     /// Opens the log in `dir`; creates one that begins as `begin` says if there is none.
     #[cfg(test)]
-    pub fn open(dir: &Path, begin: Begin) -> Result<Self, LogError> {
+    pub fn open(dir: &Path, begin: LogBootstrap) -> Result<Self, LogError> {
         Self::open_with(dir, begin, None)
     }
 
-    /// Does the same, with a key that need not be read from its file.
-    pub fn open_with(dir: &Path, begin: Begin, key: Option<&[u8; 32]>) -> Result<Self, LogError> {
+    /// Like `open`, but takes an optional key to use instead of the key file.
+    pub fn open_with(dir: &Path, begin: LogBootstrap, key: Option<&[u8; 32]>) -> Result<Self, LogError> {
         fs_err::create_dir_all(dir)?;
         let path = dir.join("log.redb");
         let seal = || match key {
-            Some(key) => Ok(Seal::new(key)),
-            None => Seal::open(&dir.join("key"), &path),
+            Some(key) => Ok(RecordCipher::new(key)),
+            None => RecordCipher::open(&dir.join("key"), &path),
         };
         if !path.exists() {
             // A power cut may leave an incomplete file. It only gets the log's name once it is a valid database.
-            let partial = dir.join(PARTIAL);
+            let partial = dir.join(PARTIAL_LOG_FILE);
             match fs_err::remove_file(&partial) {
                 Err(err) if err.kind() != std::io::ErrorKind::NotFound => return Err(err.into()),
                 _ => {}
@@ -117,29 +117,29 @@ impl Log {
         let opened =
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| Self::open_file(path.clone(), seal, begin)));
         let mut log = opened
-            .unwrap_or_else(|_| Err(LogError::Damaged { path, what: "its pages contradict each other".into() }))?;
-        log.room = Room::open(&log.path);
+            .unwrap_or_else(|_| Err(LogError::Damaged { path, what: "its database pages are inconsistent".into() }))?;
+        log.room = DiskReservation::open(&log.path);
         crate::seal::sync_parent(&log.path)?;
         Ok(log)
     }
 
     /// Opens the log on a disk in memory.
-    pub(crate) fn on(disk: &Disk, begin: Begin) -> Result<Self, LogError> {
-        let open = |disk: &Disk| {
+    pub(crate) fn on(disk: &SimulatedDisk, begin: LogBootstrap) -> Result<Self, LogError> {
+        let open = |disk: &SimulatedDisk| {
             let db = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(disk.opened());
-            Self::checked(PathBuf::from("disk"), db, Seal::new(&[0; 32]), begin)
+            Self::checked(PathBuf::from("disk"), db, RecordCipher::new(&[0; 32]), begin)
         };
         if disk.is_empty() {
-            let partial = disk.beside();
+            let partial = disk.new_sibling_file();
             let made = open(&partial).map(drop);
-            disk.wear_as(&partial);
+            disk.copy_write_limit(&partial);
             made?;
             disk.rename_from(&partial);
         }
         open(disk)
     }
 
-    fn open_file(path: PathBuf, seal: Seal, begin: Begin) -> Result<Self, LogError> {
+    fn open_file(path: PathBuf, seal: RecordCipher, begin: LogBootstrap) -> Result<Self, LogError> {
         let db = Database::builder().set_cache_size(CACHE_BYTES).create(&path);
         Self::checked(path, db, seal, begin)
     }
@@ -147,32 +147,32 @@ impl Log {
     fn checked(
         path: PathBuf,
         opened: Result<Database, redb::DatabaseError>,
-        seal: Seal,
-        begin: Begin,
+        seal: RecordCipher,
+        begin: LogBootstrap,
     ) -> Result<Self, LogError> {
         let mut db = opened.map_err(|err| database_error(&path, err))?;
         // redb does not check a file that was closed properly, but a disk can lose data.
         match db.check_integrity() {
             Ok(true) => {}
             Ok(false) => {
-                tracing::warn!(path = %path.display(), "the cluster's log was repaired to its last whole write");
+                tracing::warn!(path = %path.display(), "the cluster's log was rolled back to its last complete write");
             }
             Err(err) => return Err(database_error(&path, err)),
         }
-        Self::over(path, db, seal, begin)
+        Self::from_database(path, db, seal, begin)
     }
 
     /// Reads the log from an open database, or creates it there.
-    fn over(path: PathBuf, db: Database, seal: Seal, begin: Begin) -> Result<Self, LogError> {
+    fn from_database(path: PathBuf, db: Database, seal: RecordCipher, begin: LogBootstrap) -> Result<Self, LogError> {
         let mut log = Self {
             path,
             db,
             room: None,
             seal,
-            identity: Identity { format: FORMAT, id: 1, base: Position::default() },
+            identity: LogIdentity { format: LOG_FORMAT_VERSION, id: 1, base: LogPosition::default() },
             entries: VecDeque::new(),
             entry_bytes: 0,
-            base: Position::default(),
+            base: LogPosition::default(),
             hard: HardState::default(),
             conf: ConfState::default(),
             conf_index: 0,
@@ -180,7 +180,7 @@ impl Log {
             snapshot_bytes: 0,
         };
         if !log.load()? {
-            log.found(begin)?;
+            log.write_initial_records(begin)?;
         }
         Ok(log)
     }
@@ -191,19 +191,19 @@ impl Log {
     }
 
     /// Writes the first records.
-    fn found(&mut self, begin: Begin) -> Result<(), LogError> {
+    fn write_initial_records(&mut self, begin: LogBootstrap) -> Result<(), LogError> {
         let conf = match begin {
-            Begin::Alone | Begin::Forced => ConfState::from((vec![self.identity.id], vec![])),
-            Begin::Joining(id) => {
+            LogBootstrap::Alone | LogBootstrap::Forced => ConfState::from((vec![self.identity.id], vec![])),
+            LogBootstrap::Joining(id) => {
                 self.identity.id = id;
                 ConfState::default()
             }
         };
         let txn = self.begin()?;
         self.put_identity(&txn)?;
-        self.put_single(&txn, CONF_STATE, &encode(&conf))?;
-        self.put_single(&txn, HARD_STATE, &encode(&self.hard))?;
-        self.with(txn.open_table(ENTRIES), "made")?;
+        self.put_single(&txn, CONF_STATE_KEY, &encode(&conf))?;
+        self.put_single(&txn, HARD_STATE_KEY, &encode(&self.hard))?;
+        self.with(txn.open_table(ENTRIES_TABLE), "made")?;
         self.commit(txn)?;
         self.conf = conf;
         Ok(())
@@ -212,7 +212,7 @@ impl Log {
     /// Reads everything; returns false when the file is new.
     fn load(&mut self) -> Result<bool, LogError> {
         let txn = self.with(self.db.begin_read(), "read")?;
-        let singles = match txn.open_table(SINGLES) {
+        let singles = match txn.open_table(METADATA_TABLE) {
             Ok(table) => table,
             Err(TableError::TableDoesNotExist(_)) => return Ok(false),
             Err(err) => return Err(self.io(err.into(), "read")),
@@ -224,26 +224,27 @@ impl Log {
             }
         };
         let required = |name: &str| single(name)?.ok_or_else(|| self.damaged(format!("it has no {name}")));
-        let identity: Identity = json::from_slice(&required(IDENTITY)?)
-            .map_err(|err| self.damaged(format!("its {IDENTITY} is malformed: {err}")))?;
-        if identity.format != FORMAT {
-            return Err(self.damaged(format!("it has format {}, and this program reads {FORMAT}", identity.format)));
+        let identity: LogIdentity = json::from_slice(&required(IDENTITY_KEY)?)
+            .map_err(|err| self.damaged(format!("its {IDENTITY_KEY} is malformed: {err}")))?;
+        if identity.format != LOG_FORMAT_VERSION {
+            return Err(
+                self.damaged(format!("it has format {}, and this binary reads {LOG_FORMAT_VERSION}", identity.format))
+            );
         }
-        let hard: HardState = self.decode(HARD_STATE, &required(HARD_STATE)?)?;
-        let conf: ConfState = self.decode(CONF_STATE, &required(CONF_STATE)?)?;
-        let conf_index = match single(CONF_INDEX)? {
-            Some(bytes) => {
-                json::from_slice(&bytes).map_err(|err| self.damaged(format!("its {CONF_INDEX} is malformed: {err}")))?
-            }
-            // An earlier program wrote no index, and made no changes that must not be repeated.
+        let hard: HardState = self.decode(HARD_STATE_KEY, &required(HARD_STATE_KEY)?)?;
+        let conf: ConfState = self.decode(CONF_STATE_KEY, &required(CONF_STATE_KEY)?)?;
+        let conf_index = match single(CONF_INDEX_KEY)? {
+            Some(bytes) => json::from_slice(&bytes)
+                .map_err(|err| self.damaged(format!("its {CONF_INDEX_KEY} is malformed: {err}")))?,
+            // Older versions wrote no index, and made no changes that must not be repeated.
             None => 0,
         };
-        let (snapshot, snapshot_bytes) = match single(SNAPSHOT)? {
-            Some(bytes) => (self.decode::<Snapshot>(SNAPSHOT, &bytes)?.take_metadata(), bytes.len()),
+        let (snapshot, snapshot_bytes) = match single(SNAPSHOT_KEY)? {
+            Some(bytes) => (self.decode::<Snapshot>(SNAPSHOT_KEY, &bytes)?.take_metadata(), bytes.len()),
             None => (SnapshotMetadata::default(), 0),
         };
         let (mut entries, mut entry_bytes) = (VecDeque::new(), 0);
-        let table = self.with(txn.open_table(ENTRIES), "read")?;
+        let table = self.with(txn.open_table(ENTRIES_TABLE), "read")?;
         for row in self.with(table.iter(), "read")? {
             let (index, bytes) = self.with(row, "read")?;
             let index = index.value();
@@ -286,15 +287,15 @@ impl Log {
     }
 
     /// Makes one `Ready` durable.
-    pub(crate) fn write(&mut self, write: &Write<'_>) -> Result<(), LogError> {
+    pub(crate) fn write(&mut self, write: &LogWriteBatch<'_>) -> Result<(), LogError> {
         let txn = self.begin()?;
         let mut base = self.base;
         if let Some(snapshot) = write.snapshot {
             // A snapshot from the leader replaces everything in the log.
             let metadata = snapshot.get_metadata();
-            base = Position { index: metadata.index, term: metadata.term };
+            base = LogPosition { index: metadata.index, term: metadata.term };
             self.remove_entries(&txn, 0, u64::MAX)?;
-            self.put_single(&txn, SNAPSHOT, &encode(snapshot))?;
+            self.put_single(&txn, SNAPSHOT_KEY, &encode(snapshot))?;
             self.put_conf(&txn, metadata.get_conf_state(), metadata.index)?;
             self.identity.base = base;
             self.put_identity(&txn)?;
@@ -302,7 +303,7 @@ impl Log {
         let mut sizes = 0;
         if let Some(first) = write.entries.first() {
             self.remove_entries(&txn, first.index, u64::MAX)?;
-            let mut table = self.with(txn.open_table(ENTRIES), "written")?;
+            let mut table = self.with(txn.open_table(ENTRIES_TABLE), "written")?;
             for entry in write.entries {
                 let sealed = self.seal.seal(&entry_place(entry.index), &encode(entry));
                 sizes += sealed.len();
@@ -313,7 +314,7 @@ impl Log {
             self.put_conf(&txn, conf, index)?;
         }
         if let Some(hard) = write.hard {
-            self.put_single(&txn, HARD_STATE, &encode(hard))?;
+            self.put_single(&txn, HARD_STATE_KEY, &encode(hard))?;
         }
         self.commit(txn)?;
 
@@ -331,7 +332,7 @@ impl Log {
             self.entries.truncate(usize::try_from(keep).unwrap_or(usize::MAX));
             for entry in write.entries {
                 self.entries.push_back(entry.clone());
-                gather::last(&mut self.entries);
+                gather::gather_last_group(&mut self.entries);
             }
             self.entry_bytes += sizes;
         }
@@ -345,11 +346,11 @@ impl Log {
     }
 
     /// Stores a snapshot of the tables and deletes the entries up to `keep_from`.
-    pub(crate) fn compact(&mut self, snapshot: &Snapshot, keep_from: Position) -> Result<(), LogError> {
+    pub(crate) fn compact(&mut self, snapshot: &Snapshot, keep_from: LogPosition) -> Result<(), LogError> {
         let txn = self.begin()?;
-        self.put_single(&txn, SNAPSHOT, &encode(snapshot))?;
+        self.put_single(&txn, SNAPSHOT_KEY, &encode(snapshot))?;
         // The commit index is written lazily; it must not fall behind the entries that are deleted.
-        self.put_single(&txn, HARD_STATE, &encode(&self.hard))?;
+        self.put_single(&txn, HARD_STATE_KEY, &encode(&self.hard))?;
         self.identity.base = keep_from;
         self.put_identity(&txn)?;
         self.remove_entries(&txn, 0, keep_from.index)?;
@@ -367,9 +368,9 @@ impl Log {
     /// Reads the last snapshot from the disk; empty when there has been none.
     pub(crate) fn read_snapshot(&self) -> Result<Snapshot, LogError> {
         let txn = self.with(self.db.begin_read(), "read")?;
-        let table = self.with(txn.open_table(SINGLES), "read")?;
-        match self.with(table.get(SNAPSHOT), "read")? {
-            Some(bytes) => self.decode(SNAPSHOT, &self.unseal(SNAPSHOT, bytes.value())?),
+        let table = self.with(txn.open_table(METADATA_TABLE), "read")?;
+        match self.with(table.get(SNAPSHOT_KEY), "read")? {
+            Some(bytes) => self.decode(SNAPSHOT_KEY, &self.unseal(SNAPSHOT_KEY, bytes.value())?),
             None => Ok(Snapshot::default()),
         }
     }
@@ -390,16 +391,16 @@ impl Log {
 
     fn put_identity(&self, txn: &WriteTransaction) -> Result<(), LogError> {
         let bytes = serde_json::to_vec(&self.identity).expect("four numbers are valid JSON");
-        self.put_single(txn, IDENTITY, &bytes)
+        self.put_single(txn, IDENTITY_KEY, &bytes)
     }
 
     fn put_conf(&self, txn: &WriteTransaction, conf: &ConfState, index: u64) -> Result<(), LogError> {
-        self.put_single(txn, CONF_STATE, &encode(conf))?;
-        self.put_single(txn, CONF_INDEX, index.to_string().as_bytes())
+        self.put_single(txn, CONF_STATE_KEY, &encode(conf))?;
+        self.put_single(txn, CONF_INDEX_KEY, index.to_string().as_bytes())
     }
 
     fn put_single(&self, txn: &WriteTransaction, name: &str, record: &[u8]) -> Result<(), LogError> {
-        let mut table = self.with(txn.open_table(SINGLES), "written")?;
+        let mut table = self.with(txn.open_table(METADATA_TABLE), "written")?;
         self.with(table.insert(name, self.seal.seal(name, record).as_slice()), "written")?;
         Ok(())
     }
@@ -410,14 +411,14 @@ impl Log {
         if known.is_none_or(|(front, back)| last < front || first > back) {
             return Ok(());
         }
-        let mut table = self.with(txn.open_table(ENTRIES), "written")?;
+        let mut table = self.with(txn.open_table(ENTRIES_TABLE), "written")?;
         self.with(table.retain_in(first..=last, |_, _| false), "written")
     }
 
     fn unseal(&self, place: &str, bytes: &[u8]) -> Result<Vec<u8>, LogError> {
         self.seal
             .unseal(place, bytes)
-            .map_err(|_| self.damaged(format!("its {place} does not open with the key beside it")))
+            .map_err(|_| self.damaged(format!("its {place} cannot be decrypted with the log's key")))
     }
 
     fn decode<T: protobuf::Message>(&self, what: &str, bytes: &[u8]) -> Result<T, LogError> {
@@ -441,7 +442,7 @@ fn redb_error(path: &Path, err: redb::Error, doing: &'static str) -> LogError {
     match err {
         redb::Error::Corrupted(what) => LogError::Damaged { path: path.to_owned(), what },
         redb::Error::RepairAborted => {
-            LogError::Damaged { path: path.to_owned(), what: "its repair was given up".into() }
+            LogError::Damaged { path: path.to_owned(), what: "its repair was aborted".into() }
         }
         redb::Error::DatabaseAlreadyOpen => LogError::InUse { path: path.to_owned() },
         // A file cut in the middle of its header ends too early to be a database.
@@ -463,7 +464,7 @@ fn entry_place(index: u64) -> String {
 }
 
 fn encode(message: &impl protobuf::Message) -> Vec<u8> {
-    message.write_to_bytes().expect("raft's messages have no required fields and memory takes the bytes")
+    message.write_to_bytes().expect("raft's messages have no required fields and writing to memory cannot fail")
 }
 
 #[cfg(test)]

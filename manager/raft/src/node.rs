@@ -8,7 +8,7 @@ use std::{
     sync::mpsc::{Receiver, TryRecvError, channel},
 };
 
-use hoist_store::{Change, ProposeError, Store, Tables, decode_changes, encode_changes, encode_snapshot};
+use hoist_store::{ProposeError, RecordChange, Store, Tables, decode_changes, encode_changes, encode_snapshot};
 use protobuf::Message as _;
 use raft::{
     GetEntriesContext, RawNode, StateRole,
@@ -20,10 +20,11 @@ use raft::{
 use tokio::sync::oneshot;
 
 use crate::{
-    Begin, Config, Log, LogEnd, LogError, Member, Simulated, StartError, Status, Transport,
-    log::{Position, Write},
-    pace::Pace,
-    reads::Reads,
+    LogBootstrap, LogEnd, LogError, RaftDiskLog, RaftLeaderStatus, RaftMemberStatus, RaftNodeConfig, RaftStartError,
+    RaftTransport, SimulatedEnvironment,
+    log::{LogPosition, LogWriteBatch},
+    pace::ElectionBackoff,
+    reads::PendingReads,
     slog_to_tracing,
 };
 
@@ -34,31 +35,31 @@ pub const SNAPSHOT_INTERVAL: u64 = 2_000;
 const COMPACT_BYTES: usize = 2 << 20;
 /// How many entries stay after a snapshot, for followers that are slightly behind.
 pub const ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 100;
-const KEPT_IN_A_SIMULATION: u64 = 10;
+const SIMULATION_RETAINED_ENTRIES: u64 = 10;
 /// How many ticks a follower waits for a leader before it stands for election; at most twice as many.
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
-/// A manager that has not been heard for this many ticks counts as unreachable.
-const UNHEARD_TICKS: u64 = 2 * ELECTION_TICKS as u64;
+/// A manager that has sent nothing for this many ticks counts as unreachable.
+const UNREACHABLE_AFTER_TICKS: u64 = 2 * ELECTION_TICKS as u64;
 /// The largest proposal, in bytes.
-const MAX_PROPOSAL: usize = 32 << 20;
+const MAX_PROPOSAL_BYTES: usize = 32 << 20;
 
 /// The caller that waits for the outcome of a request to raft.
-pub(crate) type Waiter = oneshot::Sender<Result<u64, ProposeError>>;
+pub(crate) type ProposalWaiter = oneshot::Sender<Result<u64, ProposeError>>;
 
 /// A raft node, its log and the store that it feeds.
-pub(crate) struct Node {
-    raw: RawNode<Log>,
+pub(crate) struct RaftNode {
+    raw: RawNode<RaftDiskLog>,
     store: Store,
-    waiting: BTreeMap<u64, Waiter>,
-    reads: Reads,
+    waiting: BTreeMap<u64, ProposalWaiter>,
+    reads: PendingReads,
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
     joined: bool,
     /// The snapshot that is being made.
     compacting: Option<Receiver<Snapshot>>,
     next_proposal: u64,
-    simulated: Option<Simulated>,
+    simulated: Option<SimulatedEnvironment>,
     /// How many ticks have passed.
     ticks: u64,
     /// The tick at which each manager was last heard. Raft itself forgets this at each check of the quorum, until the
@@ -66,15 +67,15 @@ pub(crate) struct Node {
     heard: BTreeMap<u64, u64>,
     /// The tick at which this manager began to lead; `None` while it does not lead.
     led_since: Option<u64>,
-    pace: Pace,
+    pace: ElectionBackoff,
 }
 
-impl Node {
+impl RaftNode {
     /// Opens the log, and restores the store from the log's snapshot.
-    pub(crate) fn open(config: &Config, store: Store) -> Result<Self, StartError> {
+    pub(crate) fn open(config: &RaftNodeConfig, store: Store) -> Result<Self, RaftStartError> {
         let mut log = match &config.simulated {
-            Some(simulated) => Log::on(&simulated.disk, config.begin)?,
-            None => Log::open_with(&config.dir, config.begin, config.key.as_ref())?,
+            Some(simulated) => RaftDiskLog::on(&simulated.disk, config.begin)?,
+            None => RaftDiskLog::open_with(&config.dir, config.begin, config.key.as_ref())?,
         };
         if log.snapshot.index > store.index() {
             store.restore(log.read_snapshot()?.get_data())?;
@@ -82,7 +83,7 @@ impl Node {
         if let Some(tables) = config.restore.as_ref().filter(|_| log.last() == 0) {
             begin_with(&mut log, &store, tables)?;
         }
-        if config.begin == Begin::Forced {
+        if config.begin == LogBootstrap::Forced {
             force_alone(&mut log, &store)?;
         }
         let applied = store.index().max(log.base.index);
@@ -100,13 +101,13 @@ impl Node {
             pre_vote: true,
             ..raft::Config::default()
         };
-        let pace = Pace::new(log.hard.term);
-        let raw = RawNode::new(&config, log, &slog_to_tracing::logger()).map_err(StartError::Raft)?;
+        let pace = ElectionBackoff::new(log.hard.term);
+        let raw = RawNode::new(&config, log, &slog_to_tracing::logger()).map_err(RaftStartError::Raft)?;
         let mut node = Self {
             raw,
             store,
             waiting: BTreeMap::new(),
-            reads: Reads::new(),
+            reads: PendingReads::new(),
             joined: false,
             compacting: None,
             next_proposal: 1,
@@ -117,7 +118,7 @@ impl Node {
             pace,
         };
         if node.is_sole_voter() {
-            node.raw.campaign().map_err(StartError::Raft)?;
+            node.raw.campaign().map_err(RaftStartError::Raft)?;
         }
         Ok(node)
     }
@@ -157,7 +158,7 @@ impl Node {
             // Followers may have the usual timeout, so heartbeats keep their pace.
             self.raw.ping();
         }
-        for question in self.reads.again(self.ticks) {
+        for question in self.reads.due_for_retry(self.ticks) {
             self.raw.read_index(question);
         }
     }
@@ -177,14 +178,14 @@ impl Node {
         }
     }
 
-    /// Proposes changes; the waiter is told when they have been applied or lost.
+    /// Proposes changes; the waiter is notified when they have been applied or lost.
     ///
     /// When a manager has just begun to lead, it may have entries from its predecessor that had not been applied when
     /// the changes were computed from the tables as of `base`. The changes would undo those entries, and are refused.
-    pub(crate) fn propose(&mut self, base: u64, changes: &[Change], waiter: Waiter) {
+    pub(crate) fn propose(&mut self, base: u64, changes: &[RecordChange], waiter: ProposalWaiter) {
         let data = encode_changes(changes);
-        let refusal = if data.len() > MAX_PROPOSAL {
-            Some(ProposeError::TooLarge { size: data.len(), limit: MAX_PROPOSAL })
+        let refusal = if data.len() > MAX_PROPOSAL_BYTES {
+            Some(ProposeError::TooLarge { size: data.len(), limit: MAX_PROPOSAL_BYTES })
         } else if !self.is_leader() {
             let leader = self.raw.raft.leader_id;
             Some(ProposeError::NotLeader { leader: (leader != raft::INVALID_ID).then_some(leader) })
@@ -229,8 +230,8 @@ impl Node {
         )
     }
 
-    /// Proposes a new membership; the waiter is told when it has been applied or lost.
-    pub(crate) fn change_membership(&mut self, change: ConfChangeV2, waiter: Waiter) {
+    /// Proposes a new membership; the waiter is notified when it has been applied or lost.
+    pub(crate) fn change_membership(&mut self, change: ConfChangeV2, waiter: ProposalWaiter) {
         let id = self.next_proposal;
         self.next_proposal += 1;
         // While a change is under way, raft silently turns another one into an empty entry.
@@ -242,21 +243,21 @@ impl Node {
         self.waiting.insert(id, waiter);
     }
 
-    /// Asks the leader how far the log is committed; the waiter is told when that much has been applied here.
-    pub(crate) fn read_index(&mut self, waiter: Waiter) {
+    /// Requests the commit index from the leader; the waiter is notified when that index has been applied here.
+    pub(crate) fn read_index(&mut self, waiter: ProposalWaiter) {
         let question = self.reads.begin(waiter, self.ticks);
         self.raw.read_index(question);
     }
 
-    /// Returns who leads, as far as this manager knows.
-    pub(crate) fn status(&self) -> Status {
+    /// Returns the leadership status, as far as this manager knows it.
+    pub(crate) fn status(&self) -> RaftLeaderStatus {
         let raft = &self.raw.raft;
         let end = LogEnd { term: raft.raft_log.last_term(), index: raft.raft_log.last_index() };
-        Status { id: raft.id, leader: raft.leader_id, term: raft.term, leads: self.is_caught_up(), end }
+        RaftLeaderStatus { id: raft.id, leader: raft.leader_id, term: raft.term, leads: self.is_caught_up(), end }
     }
 
     /// Returns all managers that raft knows.
-    pub(crate) fn members(&self) -> Vec<Member> {
+    pub(crate) fn members(&self) -> Vec<RaftMemberStatus> {
         let raft = &self.raw.raft;
         let conf = &self.raw.store().conf;
         let last = raft.raft_log.committed;
@@ -268,11 +269,11 @@ impl Node {
             .map(|(id, voter)| {
                 let progress = raft.prs().get(id).filter(|_| self.is_leader());
                 let me = id == raft.id;
-                Member {
+                RaftMemberStatus {
                     id,
                     voter,
-                    active: me || self.is_leader() && self.hears(id, self.led_since.filter(|_| voter)),
-                    heard: me || self.is_leader() && self.hears(id, None),
+                    active: me || self.is_leader() && self.is_responsive(id, self.led_since.filter(|_| voter)),
+                    heard: me || self.is_leader() && self.is_responsive(id, None),
                     behind: if me { 0 } else { progress.map_or(u64::MAX, |p| last.saturating_sub(p.matched)) },
                 }
             })
@@ -280,8 +281,8 @@ impl Node {
     }
 
     /// Whether a manager responds. A voter that has yet to respond to a new leader counts from the tick in `doubt`.
-    fn hears(&self, id: u64, doubt: Option<u64>) -> bool {
-        self.heard.get(&id).copied().max(doubt).is_some_and(|at| self.ticks - at < UNHEARD_TICKS)
+    fn is_responsive(&self, id: u64, doubt: Option<u64>) -> bool {
+        self.heard.get(&id).copied().max(doubt).is_some_and(|at| self.ticks - at < UNREACHABLE_AFTER_TICKS)
     }
 
     pub(crate) fn transfer_to(&mut self, id: u64) {
@@ -297,7 +298,7 @@ impl Node {
     }
 
     /// Makes sure that the log no longer reaches back to its first entry.
-    pub(crate) fn welcome(&mut self) -> Result<(), StartError> {
+    pub(crate) fn prepare_for_joiners(&mut self) -> Result<(), RaftStartError> {
         if self.raw.store().base.index == 0 {
             self.compact(1)?;
         }
@@ -305,18 +306,22 @@ impl Node {
     }
 
     /// Handles everything that is ready. After an error the node has to be opened again.
-    pub(crate) fn run_ready(&mut self, transport: &mut dyn Transport) -> Result<(), StartError> {
+    pub(crate) fn run_ready(&mut self, transport: &mut dyn RaftTransport) -> Result<(), RaftStartError> {
         while self.raw.has_ready() {
             let mut ready = self.raw.ready();
             for read in ready.take_read_states() {
-                self.reads.answered(&read.request_ctx, read.index);
+                self.reads.handle_read_index(&read.request_ctx, read.index);
             }
             send(transport, ready.take_messages());
             let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().clone());
             if ready.must_sync() || snapshot.is_some() {
-                let write =
-                    Write { entries: ready.entries(), hard: ready.hs(), conf: None, snapshot: snapshot.as_ref() };
-                self.raw.mut_store().write(&write).map_err(StartError::Log)?;
+                let write = LogWriteBatch {
+                    entries: ready.entries(),
+                    hard: ready.hs(),
+                    conf: None,
+                    snapshot: snapshot.as_ref(),
+                };
+                self.raw.mut_store().write(&write).map_err(RaftStartError::Log)?;
             } else if let Some(hard) = ready.hs() {
                 // Only the commit index has changed, which is determined again after a restart.
                 self.raw.mut_store().hard = hard.clone();
@@ -343,7 +348,7 @@ impl Node {
         Ok(())
     }
 
-    /// Fails everything that is being waited for.
+    /// Fails all pending requests.
     pub(crate) fn fail_waiting(&mut self, err: &ProposeError) {
         self.fail_proposals(err);
         self.reads.fail(err);
@@ -363,20 +368,20 @@ impl Node {
         }
     }
 
-    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StartError> {
+    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), RaftStartError> {
         for entry in entries {
             match entry.get_entry_type() {
                 EntryType::EntryNormal => {
                     let changes = if entry.data.is_empty() {
                         Vec::new()
                     } else {
-                        decode_changes(&entry.data, self.store.spoken())?
+                        decode_changes(&entry.data, self.store.supported_protocol())?
                     };
                     self.store.apply(entry.index, changes);
                 }
                 EntryType::EntryConfChange => {
                     let change =
-                        ConfChange::parse_from_bytes(&entry.data).map_err(|err| StartError::Raft(err.into()))?;
+                        ConfChange::parse_from_bytes(&entry.data).map_err(|err| RaftStartError::Raft(err.into()))?;
                     // Raft writes the change of a single manager in the older form.
                     let single = ConfChangeSingle {
                         change_type: change.change_type,
@@ -388,7 +393,7 @@ impl Node {
                 }
                 EntryType::EntryConfChangeV2 => {
                     let change =
-                        ConfChangeV2::parse_from_bytes(&entry.data).map_err(|err| StartError::Raft(err.into()))?;
+                        ConfChangeV2::parse_from_bytes(&entry.data).map_err(|err| RaftStartError::Raft(err.into()))?;
                     self.apply_conf(&change, entry.index)?;
                 }
             }
@@ -397,12 +402,12 @@ impl Node {
         Ok(())
     }
 
-    fn apply_conf(&mut self, change: &ConfChangeV2, index: u64) -> Result<(), StartError> {
+    fn apply_conf(&mut self, change: &ConfChangeV2, index: u64) -> Result<(), RaftStartError> {
         // The membership is written at once, but the tables only in a snapshot. After a restart the membership is
         // therefore ahead of the tables, and it is an error to leave a joint membership twice.
         if index > self.raw.store().conf_index {
-            let conf = self.raw.apply_conf_change(change).map_err(StartError::Raft)?;
-            self.raw.mut_store().write(&Write { conf: Some((&conf, index)), ..Write::default() })?;
+            let conf = self.raw.apply_conf_change(change).map_err(RaftStartError::Raft)?;
+            self.raw.mut_store().write(&LogWriteBatch { conf: Some((&conf, index)), ..LogWriteBatch::default() })?;
             self.joined = self.is_leader();
         }
         self.store.apply(index, Vec::new());
@@ -419,13 +424,17 @@ impl Node {
                 outcome => outcome.ok(),
             };
             self.compacting = None;
-            return snapshot.map_or(Ok(()), |snapshot| self.keep(&snapshot, self.kept_entries()));
+            return snapshot.map_or(Ok(()), |snapshot| self.store_snapshot(&snapshot, self.kept_entries()));
         }
         let applied = self.raw.raft.raft_log.applied;
         let log = self.raw.store();
         let since = applied.saturating_sub(log.snapshot.index.max(log.base.index));
         if let Some(simulated) = &self.simulated {
-            return if since >= simulated.snapshot_interval { self.compact(KEPT_IN_A_SIMULATION) } else { Ok(()) };
+            return if since >= simulated.snapshot_interval {
+                self.compact(SIMULATION_RETAINED_ENTRIES)
+            } else {
+                Ok(())
+            };
         }
         let wanted = self.store.view(|tables| tables.cluster().and_then(|cluster| cluster.spec.snapshot_interval));
         let is_much = since >= wanted.unwrap_or(SNAPSHOT_INTERVAL) || log.entry_bytes >= COMPACT_BYTES;
@@ -433,7 +442,7 @@ impl Node {
             return Ok(());
         }
         let Some(mut snapshot) = self.describe_snapshot() else { return Ok(()) };
-        // Large tables take seconds to encode, and the other managers would miss this one meanwhile.
+        // Large tables take seconds to encode, and this manager would seem unreachable to the others meanwhile.
         let tables = self.store.view(Tables::clone);
         let (done, made) = channel();
         let write_down = move || {
@@ -460,7 +469,7 @@ impl Node {
         let Some(mut snapshot) = self.describe_snapshot() else { return Ok(()) };
         let index = snapshot.get_metadata().index;
         snapshot.set_data(self.store.view(|tables| encode_snapshot(tables, index)).into());
-        self.keep(&snapshot, keep)
+        self.store_snapshot(&snapshot, keep)
     }
 
     /// Returns a snapshot of what is applied, still without its data; `None` when the log no longer has that entry, or
@@ -480,7 +489,7 @@ impl Node {
     }
 
     /// Writes a snapshot to the log, and deletes all but the last `keep` entries before it.
-    fn keep(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), LogError> {
+    fn store_snapshot(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), LogError> {
         let (index, bytes) = (snapshot.get_metadata().index, snapshot.get_data().len());
         let log = self.raw.store();
         if index <= log.snapshot.index {
@@ -490,12 +499,12 @@ impl Node {
         let keep_index = index.saturating_sub(keep).max(log.base.index);
         let Ok(keep_term) = log.term_at(keep_index) else { return Ok(()) };
         tracing::debug!(index, bytes, "compacted the cluster's log");
-        self.raw.mut_store().compact(snapshot, Position { index: keep_index, term: keep_term })
+        self.raw.mut_store().compact(snapshot, LogPosition { index: keep_index, term: keep_term })
     }
 }
 
 /// Begins an empty log with saved tables, as the log of a cluster of one.
-fn begin_with(log: &mut Log, store: &Store, tables: &[u8]) -> Result<(), StartError> {
+fn begin_with(log: &mut RaftDiskLog, store: &Store, tables: &[u8]) -> Result<(), RaftStartError> {
     let index = store.restore(tables)?.max(1);
     let mut snapshot = Snapshot::default();
     snapshot.set_data(tables.to_vec().into());
@@ -504,36 +513,36 @@ fn begin_with(log: &mut Log, store: &Store, tables: &[u8]) -> Result<(), StartEr
     metadata.term = 1;
     metadata.set_conf_state(ConfState::from((vec![log.identity.id], vec![])));
     let hard = HardState { term: 1, commit: index, ..HardState::default() };
-    log.write(&Write { hard: Some(&hard), snapshot: Some(&snapshot), ..Write::default() })?;
+    log.write(&LogWriteBatch { hard: Some(&hard), snapshot: Some(&snapshot), ..LogWriteBatch::default() })?;
     Ok(())
 }
 
 /// Makes this manager the only one. Everything in its log counts as committed: the last entries may have been
 /// acknowledged, and no other manager is left to say otherwise.
-fn force_alone(log: &mut Log, store: &Store) -> Result<(), StartError> {
+fn force_alone(log: &mut RaftDiskLog, store: &Store) -> Result<(), RaftStartError> {
     let last = log.last();
     if last == 0 {
-        return Err(StartError::Empty);
+        return Err(RaftStartError::Empty);
     }
     let entries: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > store.index()).cloned().collect();
     for entry in entries {
         let is_write = entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty();
-        let changes = if is_write { decode_changes(&entry.data, store.spoken())? } else { Vec::new() };
+        let changes = if is_write { decode_changes(&entry.data, store.supported_protocol())? } else { Vec::new() };
         store.apply(entry.index, changes);
     }
     let mut snapshot = Snapshot::default();
     snapshot.set_data(store.view(|tables| encode_snapshot(tables, last)).into());
     let metadata = snapshot.mut_metadata();
     metadata.index = last;
-    metadata.term = log.term_at(last).map_err(StartError::Raft)?;
+    metadata.term = log.term_at(last).map_err(RaftStartError::Raft)?;
     metadata.set_conf_state(ConfState::from((vec![log.identity.id], vec![])));
     let hard = HardState { term: log.hard.term, commit: last, ..HardState::default() };
-    log.write(&Write { hard: Some(&hard), snapshot: Some(&snapshot), ..Write::default() })?;
-    tracing::warn!(index = last, "this manager is now a cluster of its own");
+    log.write(&LogWriteBatch { hard: Some(&hard), snapshot: Some(&snapshot), ..LogWriteBatch::default() })?;
+    tracing::warn!(index = last, "this manager is now a single-manager cluster");
     Ok(())
 }
 
-fn send(transport: &mut dyn Transport, messages: Vec<Message>) {
+fn send(transport: &mut dyn RaftTransport, messages: Vec<Message>) {
     if !messages.is_empty() {
         transport.send(messages);
     }

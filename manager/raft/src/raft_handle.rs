@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_store::{Change, Proposal, ProposeError, Proposer, Store};
+use hoist_store::{Proposal, ProposeError, Proposer, RecordChange, Store};
 use raft::{
     SnapshotStatus,
     eraftpb::{ConfChangeV2, Message},
@@ -18,37 +18,37 @@ use raft::{
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::{
-    Disk, Failure, Member, StartError, Status, Transport,
-    node::{Node, Waiter},
+    RaftFailure, RaftLeaderStatus, RaftMemberStatus, RaftStartError, RaftTransport, SimulatedDisk,
+    node::{ProposalWaiter, RaftNode},
 };
 
 /// Raft's unit of time when there are peers. An election takes ten to twenty ticks.
-pub const TICK: Duration = Duration::from_millis(40);
+pub const TICK_INTERVAL: Duration = Duration::from_millis(40);
 /// How long to wait before a log that failed is opened again without a request.
-const REOPEN: Duration = Duration::from_secs(1);
+const LOG_REOPEN_DELAY: Duration = Duration::from_secs(1);
 /// The most requests that share one write.
-const BATCH: usize = 256;
+const MAX_BATCH_REQUESTS: usize = 256;
 
 /// The settings of a raft node.
 #[derive(Debug, Clone, Default)]
-pub struct Config {
+pub struct RaftNodeConfig {
     /// The directory of the log and its key.
     pub dir: PathBuf,
     /// How a log that does not exist yet begins.
-    pub begin: Begin,
+    pub begin: LogBootstrap,
     /// The log's key; when it is `None`, the key is read from its file in `dir`, or created there.
     pub key: Option<[u8; 32]>,
     /// A snapshot of tables with which a new log begins, as that of a cluster of one with this manager's id.
     pub restore: Option<Vec<u8>>,
-    /// For nodes that are driven by hand.
-    pub simulated: Option<Simulated>,
+    /// Set for nodes that a simulation drives manually.
+    pub simulated: Option<SimulatedEnvironment>,
 }
 
 /// Replaces the machine in a simulation.
 #[derive(Debug, Clone)]
-pub struct Simulated {
+pub struct SimulatedEnvironment {
     /// The disk that holds the log, instead of a directory.
-    pub disk: Disk,
+    pub disk: SimulatedDisk,
     /// The seed of all randomness.
     pub seed: u64,
     /// How many entries are written before a snapshot is made.
@@ -57,7 +57,7 @@ pub struct Simulated {
 
 /// How a new log begins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Begin {
+pub enum LogBootstrap {
     /// As the log of a cluster of one.
     #[default]
     Alone,
@@ -67,27 +67,27 @@ pub enum Begin {
     Forced,
 }
 
-enum Request {
-    Propose { base: u64, changes: Vec<Change>, waiter: Waiter },
+enum RaftRequest {
+    Propose { base: u64, changes: Vec<RecordChange>, waiter: ProposalWaiter },
     Step(Box<Message>),
-    ChangeMembership { change: ConfChangeV2, waiter: Waiter },
-    ReadIndex(Waiter),
-    Members(oneshot::Sender<Vec<Member>>),
+    ChangeMembership { change: ConfChangeV2, waiter: ProposalWaiter },
+    ReadIndex(ProposalWaiter),
+    Members(oneshot::Sender<Vec<RaftMemberStatus>>),
     Transfer(u64),
     Unreachable(u64),
     SnapshotSent { to: u64, arrived: bool },
-    Welcome(oneshot::Sender<Result<(), StartError>>),
+    Welcome(oneshot::Sender<Result<(), RaftStartError>>),
     Stop,
 }
 
 /// A running raft node. Cheap to clone; the node ends with [`Raft::stop`] or with the last clone.
 #[derive(Clone)]
 pub struct Raft {
-    requests: Sender<Request>,
-    /// For a node that is driven by hand: notified when there is something to do.
+    requests: Sender<RaftRequest>,
+    /// For a manually driven node: notified when there is something to do.
     asked: Option<Arc<Notify>>,
-    status: watch::Receiver<Status>,
-    failure: watch::Receiver<Option<Failure>>,
+    status: watch::Receiver<RaftLeaderStatus>,
+    failure: watch::Receiver<Option<RaftFailure>>,
     thread: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
@@ -102,43 +102,51 @@ impl Raft {
     ///
     /// Returns when the store is as it was when the log was last written (with peers: as far as this node's own log
     /// goes).
-    pub async fn start(config: Config, store: Store, transport: impl Transport) -> Result<Self, StartError> {
+    pub async fn start(
+        config: RaftNodeConfig,
+        store: Store,
+        transport: impl RaftTransport,
+    ) -> Result<Self, RaftStartError> {
         let (requests, receiver) = channel();
         let (ready, started) = oneshot::channel();
-        let (report, status) = watch::channel(Status::default());
+        let (report, status) = watch::channel(RaftLeaderStatus::default());
         let (failing, failure) = watch::channel(None);
         let for_thread = store.clone();
         let thread = std::thread::Builder::new()
             .name("raft".into())
             .spawn(move || {
                 let transport = Box::new(transport);
-                let driver = Driver { config, store: for_thread, transport, node: None, report, failing };
+                let driver = RaftDriver { config, store: for_thread, transport, node: None, report, failing };
                 driver.run(&receiver, ready);
             })
-            .map_err(StartError::Thread)?;
-        started.await.unwrap_or(Err(StartError::Ended))?;
+            .map_err(RaftStartError::Thread)?;
+        started.await.unwrap_or(Err(RaftStartError::Ended))?;
         let raft = Self { requests, asked: None, status, failure, thread: Arc::new(Mutex::new(Some(thread))) };
         store.serve(Arc::new(raft.clone()));
         Ok(raft)
     }
 
-    /// Does the same without a thread and a clock: the owner of the [`Hand`] decides when something is handled and when
-    /// time passes.
-    pub fn by_hand(config: Config, store: Store, transport: impl Transport) -> Result<(Self, Hand), StartError> {
+    /// Like `start`, but without a thread or a clock: the owner of the [`ManualRaftDriver`] decides when requests are
+    /// handled and when time passes.
+    pub fn start_manual(
+        config: RaftNodeConfig,
+        store: Store,
+        transport: impl RaftTransport,
+    ) -> Result<(Self, ManualRaftDriver), RaftStartError> {
         let (requests, receiver) = channel();
-        let (report, status) = watch::channel(Status::default());
+        let (report, status) = watch::channel(RaftLeaderStatus::default());
         let (failing, failure) = watch::channel(None);
         let asked = Arc::new(Notify::new());
         let transport = Box::new(transport);
-        let mut driver = Driver { config, store: store.clone(), transport, node: None, report, failing };
+        let mut driver = RaftDriver { config, store: store.clone(), transport, node: None, report, failing };
         driver.open()?;
-        driver.tell();
+        driver.publish_status();
         let raft = Self { requests, asked: Some(asked.clone()), status, failure, thread: Arc::default() };
         store.serve(Arc::new(raft.clone()));
-        Ok((raft, Hand { driver, requests: receiver, asked }))
+        Ok((raft, ManualRaftDriver { driver, requests: receiver, asked }))
     }
 
-    fn send(&self, request: Request) -> Result<(), SendError<Request>> {
+    fn send(&self, request: RaftRequest) -> Result<(), SendError<RaftRequest>> {
         let sent = self.requests.send(request);
         if let Some(asked) = &self.asked {
             asked.notify_one();
@@ -149,16 +157,16 @@ impl Raft {
     /// Passes on a message from a peer.
     pub fn step(&self, message: Message) {
         // A node that has ended ignores messages, as one that is down would.
-        let _ = self.send(Request::Step(Box::new(message)));
+        let _ = self.send(RaftRequest::Step(Box::new(message)));
     }
 
     /// Returns a receiver that shows who leads, as far as this manager knows, and is notified when that changes.
-    pub fn status(&self) -> watch::Receiver<Status> {
+    pub fn status(&self) -> watch::Receiver<RaftLeaderStatus> {
         self.status.clone()
     }
 
-    /// Waits until the node has ended for good, and returns the reason.
-    pub async fn failed(&self) -> Failure {
+    /// Waits until the node has failed permanently, and returns the reason.
+    pub async fn failed(&self) -> RaftFailure {
         let mut failure = self.failure.clone();
         let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         match why {
@@ -170,46 +178,46 @@ impl Raft {
 
     /// Changes the membership; returns when the change has been applied or lost.
     pub async fn change_membership(&self, change: ConfChangeV2) -> Result<(), ProposeError> {
-        self.ask(|waiter| Request::ChangeMembership { change, waiter }).await.map(drop)
+        self.ask(|waiter| RaftRequest::ChangeMembership { change, waiter }).await.map(drop)
     }
 
     /// Returns when everything that was acknowledged before the call has been applied here; works on any manager. Waits
     /// while there is no leader.
     pub async fn barrier(&self) -> Result<u64, ProposeError> {
-        self.ask(Request::ReadIndex).await
+        self.ask(RaftRequest::ReadIndex).await
     }
 
     /// Returns the managers as the leader sees them; on a follower, what it knows without asking.
-    pub async fn members(&self) -> Vec<Member> {
+    pub async fn members(&self) -> Vec<RaftMemberStatus> {
         let (sender, answer) = oneshot::channel();
-        let _ = self.send(Request::Members(sender));
+        let _ = self.send(RaftRequest::Members(sender));
         answer.await.unwrap_or_default()
     }
 
     /// Asks the leader to hand over to another manager.
     pub fn transfer_to(&self, id: u64) {
-        let _ = self.send(Request::Transfer(id));
+        let _ = self.send(RaftRequest::Transfer(id));
     }
 
     /// Reports that messages to a manager do not arrive.
     pub fn unreachable(&self, id: u64) {
-        let _ = self.send(Request::Unreachable(id));
+        let _ = self.send(RaftRequest::Unreachable(id));
     }
 
     /// Reports whether a snapshot that was sent has arrived.
     pub fn snapshot_sent(&self, to: u64, arrived: bool) {
-        let _ = self.send(Request::SnapshotSent { to, arrived });
+        let _ = self.send(RaftRequest::SnapshotSent { to, arrived });
     }
 
     /// Prepares the log for managers that join with an empty one: they need a snapshot instead of the first entries,
     /// because no entry contains the first membership.
-    pub async fn welcome(&self) -> Result<(), StartError> {
+    pub async fn prepare_for_joiners(&self) -> Result<(), RaftStartError> {
         let (sender, answer) = oneshot::channel();
-        let _ = self.send(Request::Welcome(sender));
-        answer.await.unwrap_or(Err(StartError::Ended))
+        let _ = self.send(RaftRequest::Welcome(sender));
+        answer.await.unwrap_or(Err(RaftStartError::Ended))
     }
 
-    async fn ask(&self, request: impl FnOnce(Waiter) -> Request) -> Result<u64, ProposeError> {
+    async fn ask(&self, request: impl FnOnce(ProposalWaiter) -> RaftRequest) -> Result<u64, ProposeError> {
         let (waiter, answer) = oneshot::channel();
         let sent = self.send(request(waiter));
         sent.map_err(|_| ProposeError::Stopped)?;
@@ -218,7 +226,7 @@ impl Raft {
 
     /// Ends the node after it has handled earlier proposals. Returns when the log is closed.
     pub async fn stop(&self) {
-        let _ = self.send(Request::Stop);
+        let _ = self.send(RaftRequest::Stop);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread
             && tokio::task::spawn_blocking(move || thread.join()).await.is_ok_and(|joined| joined.is_err())
@@ -229,9 +237,9 @@ impl Raft {
 }
 
 impl Proposer for Raft {
-    fn propose(&self, base: u64, changes: Vec<Change>) -> Proposal<'_> {
+    fn propose(&self, base: u64, changes: Vec<RecordChange>) -> Proposal<'_> {
         let (waiter, answer) = oneshot::channel();
-        let sent = self.send(Request::Propose { base, changes, waiter });
+        let sent = self.send(RaftRequest::Propose { base, changes, waiter });
         Box::pin(async move {
             sent.map_err(|_| ProposeError::Stopped)?;
             answer.await.unwrap_or(Err(ProposeError::Stopped))
@@ -240,21 +248,21 @@ impl Proposer for Raft {
 }
 
 /// The state that the thread owns.
-struct Driver {
-    config: Config,
+struct RaftDriver {
+    config: RaftNodeConfig,
     store: Store,
-    transport: Box<dyn Transport>,
+    transport: Box<dyn RaftTransport>,
     /// `None` after a write has failed; the next request opens the log again, or else the next attempt after a pause.
-    node: Option<Node>,
-    report: watch::Sender<Status>,
-    /// Why it has ended for good, if it has.
-    failing: watch::Sender<Option<Failure>>,
+    node: Option<RaftNode>,
+    report: watch::Sender<RaftLeaderStatus>,
+    /// Why the node has failed permanently, if it has.
+    failing: watch::Sender<Option<RaftFailure>>,
 }
 
-impl Drop for Driver {
+impl Drop for RaftDriver {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.failing.send_replace(Some(Failure::Panicked));
+            self.failing.send_replace(Some(RaftFailure::Panicked));
         }
         if let Some(node) = &mut self.node {
             node.fail_waiting(&ProposeError::Stopped);
@@ -263,45 +271,45 @@ impl Drop for Driver {
 }
 
 /// Drives a node that has no thread. Dropping it is like a power cut: nothing is handled any more.
-pub struct Hand {
-    driver: Driver,
-    requests: Receiver<Request>,
+pub struct ManualRaftDriver {
+    driver: RaftDriver,
+    requests: Receiver<RaftRequest>,
     asked: Arc<Notify>,
 }
 
-impl std::fmt::Debug for Hand {
+impl std::fmt::Debug for ManualRaftDriver {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Hand").finish_non_exhaustive()
     }
 }
 
-impl Hand {
+impl ManualRaftDriver {
     /// Waits until there is a request.
-    pub async fn asked(&self) {
+    pub async fn wait_for_request(&self) {
         self.asked.notified().await;
     }
 
-    /// Handles the requests that are waiting; `tick` says that one [`TICK`] has passed. Returns false after a request
+    /// Handles the requests that are waiting; `tick` says that one [`TICK_INTERVAL`] has passed. Returns false after a request
     /// to stop.
-    pub fn turn(&mut self, tick: bool) -> bool {
+    pub fn run_once(&mut self, tick: bool) -> bool {
         if tick {
             self.driver.reopen();
         }
-        self.driver.turn(None, &self.requests, tick)
+        self.driver.run_once(None, &self.requests, tick)
     }
 }
 
-impl Driver {
-    fn run(mut self, requests: &Receiver<Request>, ready: oneshot::Sender<Result<(), StartError>>) {
+impl RaftDriver {
+    fn run(mut self, requests: &Receiver<RaftRequest>, ready: oneshot::Sender<Result<(), RaftStartError>>) {
         if let Err(err) = self.open() {
             let _ = ready.send(Err(err));
             return;
         }
-        self.tell();
+        self.publish_status();
         if ready.send(Ok(())).is_err() {
             return;
         }
-        let mut next_tick = Instant::now() + TICK;
+        let mut next_tick = Instant::now() + TICK_INTERVAL;
         loop {
             let first = match self.wait(requests, next_tick) {
                 Ok(request) => Some(request),
@@ -312,9 +320,9 @@ impl Driver {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             let is_time = Instant::now() >= next_tick;
-            let goes_on = self.turn(first, requests, is_time);
+            let goes_on = self.run_once(first, requests, is_time);
             if is_time {
-                next_tick = Instant::now() + TICK;
+                next_tick = Instant::now() + TICK_INTERVAL;
             }
             if !goes_on {
                 break;
@@ -323,17 +331,17 @@ impl Driver {
     }
 
     /// Handles the requests that are waiting, and what follows from them; returns false after a request to stop.
-    fn turn(&mut self, first: Option<Request>, requests: &Receiver<Request>, tick: bool) -> bool {
+    fn run_once(&mut self, first: Option<RaftRequest>, requests: &Receiver<RaftRequest>, tick: bool) -> bool {
         let mut stopping = false;
-        let mut batch: Vec<Request> = first.into_iter().collect();
-        while batch.len() < BATCH {
+        let mut batch: Vec<RaftRequest> = first.into_iter().collect();
+        while batch.len() < MAX_BATCH_REQUESTS {
             match requests.try_recv() {
                 Ok(request) => batch.push(request),
                 Err(TryRecvError::Empty | TryRecvError::Disconnected) => break,
             }
         }
         for request in batch {
-            stopping |= matches!(request, Request::Stop);
+            stopping |= matches!(request, RaftRequest::Stop);
             self.take(request);
         }
         if let Some(node) = &mut self.node {
@@ -344,38 +352,38 @@ impl Driver {
                 self.fail(&err);
             }
         }
-        self.tell();
+        self.publish_status();
         !stopping && self.failing.borrow().is_none()
     }
 
     /// Waits for the next request or tick. A single node needs no clock: it sleeps until there is a request.
-    fn wait(&self, requests: &Receiver<Request>, next_tick: Instant) -> Result<Request, RecvTimeoutError> {
+    fn wait(&self, requests: &Receiver<RaftRequest>, next_tick: Instant) -> Result<RaftRequest, RecvTimeoutError> {
         match &self.node {
             Some(node) if node.is_sole_voter() => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(_) => requests.recv_timeout(next_tick.saturating_duration_since(Instant::now())),
             // There may be no more requests, as a leader's loops end with its log.
-            None => requests.recv_timeout(REOPEN),
+            None => requests.recv_timeout(LOG_REOPEN_DELAY),
         }
     }
 
     /// Reports who leads, if that has changed.
-    fn tell(&self) {
-        let now = self.node.as_ref().map(Node::status).unwrap_or_default();
+    fn publish_status(&self) {
+        let now = self.node.as_ref().map(RaftNode::status).unwrap_or_default();
         self.report.send_if_modified(|told| {
-            let news = !told.is_as(&now);
+            let news = !told.same_leadership(&now);
             *told = now;
             news
         });
     }
 
-    fn open(&mut self) -> Result<(), StartError> {
-        let mut node = Node::open(&self.config, self.store.clone())?;
+    fn open(&mut self) -> Result<(), RaftStartError> {
+        let mut node = RaftNode::open(&self.config, self.store.clone())?;
         // This applies to the first start only: managers that join later must stay.
-        self.config.begin = Begin::Alone;
+        self.config.begin = LogBootstrap::Alone;
         self.config.restore = None;
         node.run_ready(&mut *self.transport)?;
         if node.is_sole_voter() && !node.is_caught_up() {
-            return Err(StartError::Ended);
+            return Err(RaftStartError::Ended);
         }
         self.node = Some(node);
         Ok(())
@@ -391,10 +399,10 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, request: Request) {
+    fn take(&mut self, request: RaftRequest) {
         match request {
-            Request::Stop => {}
-            Request::Propose { base, changes, waiter } => {
+            RaftRequest::Stop => {}
+            RaftRequest::Propose { base, changes, waiter } => {
                 if let Some(why) = self.failing.borrow().clone() {
                     let _ = waiter.send(Err(ProposeError::Storage(why.to_string())));
                     return;
@@ -409,44 +417,44 @@ impl Driver {
                     node.propose(base, &changes, waiter);
                 }
             }
-            Request::Step(message) => {
+            RaftRequest::Step(message) => {
                 // A follower gets no proposals, so a message from a peer is what opens the log again.
                 self.reopen();
                 match &mut self.node {
                     // A manager that has set its log aside has a new id, and the leader still sends to the old one.
                     Some(node) if message.to != node.status().id => {}
                     Some(node) if node.is_outdated_by(&message) => {
-                        drop(self.failing.send_replace(Some(Failure::Outdated)))
+                        drop(self.failing.send_replace(Some(RaftFailure::Outdated)))
                     }
                     Some(node) => node.step(*message),
                     None => {}
                 }
             }
-            Request::ChangeMembership { change, waiter } => match &mut self.node {
+            RaftRequest::ChangeMembership { change, waiter } => match &mut self.node {
                 Some(node) => node.change_membership(change, waiter),
                 None => drop(waiter.send(Err(ProposeError::Dropped))),
             },
-            Request::ReadIndex(waiter) => match &mut self.node {
+            RaftRequest::ReadIndex(waiter) => match &mut self.node {
                 Some(node) => node.read_index(waiter),
                 None => drop(waiter.send(Err(ProposeError::Dropped))),
             },
-            Request::Members(answer) => {
-                let _ = answer.send(self.node.as_ref().map(Node::members).unwrap_or_default());
+            RaftRequest::Members(answer) => {
+                let _ = answer.send(self.node.as_ref().map(RaftNode::members).unwrap_or_default());
             }
-            Request::Welcome(answer) => {
-                let outcome = self.node.as_mut().map_or(Err(StartError::Ended), Node::welcome);
+            RaftRequest::Welcome(answer) => {
+                let outcome = self.node.as_mut().map_or(Err(RaftStartError::Ended), RaftNode::prepare_for_joiners);
                 let _ = answer.send(outcome);
             }
-            Request::Transfer(id) => self.with_node(|node| node.transfer_to(id)),
-            Request::Unreachable(id) => self.with_node(|node| node.unreachable(id)),
-            Request::SnapshotSent { to, arrived } => {
+            RaftRequest::Transfer(id) => self.with_node(|node| node.transfer_to(id)),
+            RaftRequest::Unreachable(id) => self.with_node(|node| node.unreachable(id)),
+            RaftRequest::SnapshotSent { to, arrived } => {
                 let status = if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
                 self.with_node(|node| node.snapshot_sent(to, status));
             }
         }
     }
 
-    fn with_node(&mut self, act: impl FnOnce(&mut Node)) {
+    fn with_node(&mut self, act: impl FnOnce(&mut RaftNode)) {
         if let Some(node) = &mut self.node {
             act(node);
         }
@@ -454,15 +462,15 @@ impl Driver {
 
     /// Handles a failed write (the disk may be full): reports it to everyone who waits, and closes the log, because its
     /// contents in memory and on disk may differ.
-    fn fail(&mut self, err: &StartError) {
+    fn fail(&mut self, err: &RaftStartError) {
         let text = hoist_toolbox::chain(err);
         tracing::error!("the cluster's log failed: {text}");
         if let Some(mut node) = self.node.take() {
             node.fail_waiting(&ProposeError::Storage(text.clone()));
         }
-        if matches!(err, StartError::Decode(_)) {
+        if matches!(err, RaftStartError::Decode(_)) {
             // It would fail the same way when opened again.
-            self.failing.send_replace(Some(Failure::Unreadable(text)));
+            self.failing.send_replace(Some(RaftFailure::Unreadable(text)));
         }
     }
 }

@@ -1,49 +1,49 @@
 //! Reads that see everything that was acknowledged before them, on any manager.
 //!
-//! The leader answers how far the log was committed when it was asked, once a majority of the managers has confirmed
-//! that it still leads. The read continues when that much has been applied here (section 6.4 of Ongaro's dissertation
-//! on Raft). A question or its answer may be lost, with a message or with a leader, so it is repeated until there is an
-//! answer or nobody waits any longer.
+//! The leader replies with its commit index at the time of the request, once a majority of the managers has confirmed
+//! that it still leads. The read continues when that index has been applied here (section 6.4 of Ongaro's dissertation
+//! on Raft). A request or its reply may be lost, with a message or with a leader, so it is repeated until there is a
+//! reply or no caller is waiting.
 
 use std::collections::BTreeMap;
 
 use hoist_proto::id;
 use hoist_store::ProposeError;
 
-use crate::node::Waiter;
+use crate::node::ProposalWaiter;
 
-/// How many ticks to wait before a question is repeated.
-const AGAIN: u64 = 3;
+/// How many ticks to wait before a read-index request is repeated.
+const READ_RETRY_TICKS: u64 = 3;
 
-/// The reads of one node.
+/// The pending linearizable reads of one node.
 #[derive(Debug)]
-pub(crate) struct Reads {
-    /// Random per start. Leaders tell questions apart only by their bytes, including those of other managers and of
-    /// earlier runs.
+pub(crate) struct PendingReads {
+    /// Random per start. Leaders distinguish read-index requests only by their bytes, including those of other managers
+    /// and of earlier runs.
     life: u64,
     next: u64,
     /// Reads that wait for the leader's answer, with the tick at which it was last asked.
-    asked: BTreeMap<u64, (u64, Waiter)>,
+    asked: BTreeMap<u64, (u64, ProposalWaiter)>,
     /// Reads that wait until this index has been applied.
-    behind: Vec<(u64, Waiter)>,
+    behind: Vec<(u64, ProposalWaiter)>,
 }
 
-impl Reads {
+impl PendingReads {
     pub(crate) fn new() -> Self {
         Self { life: id::number(), next: 0, asked: BTreeMap::new(), behind: Vec::new() }
     }
 
-    /// Registers a read, and returns the question for the leader.
-    pub(crate) fn begin(&mut self, waiter: Waiter, tick: u64) -> Vec<u8> {
+    /// Registers a read, and returns the read-index request for the leader.
+    pub(crate) fn begin(&mut self, waiter: ProposalWaiter, tick: u64) -> Vec<u8> {
         self.next += 1;
         self.asked.insert(self.next, (tick, waiter));
         self.question(self.next)
     }
 
-    /// Returns the questions that have to be repeated.
-    pub(crate) fn again(&mut self, tick: u64) -> Vec<Vec<u8>> {
+    /// Returns the read-index requests that have to be repeated.
+    pub(crate) fn due_for_retry(&mut self, tick: u64) -> Vec<Vec<u8>> {
         self.asked.retain(|_, (_, waiter)| !waiter.is_closed());
-        let late = self.asked.iter_mut().filter(|(_, (since, _))| tick - *since >= AGAIN);
+        let late = self.asked.iter_mut().filter(|(_, (since, _))| tick - *since >= READ_RETRY_TICKS);
         let late: Vec<u64> = late
             .map(|(id, (since, _))| {
                 *since = tick;
@@ -54,7 +54,7 @@ impl Reads {
     }
 
     /// Takes the leader's answer: everything up to `index` was committed.
-    pub(crate) fn answered(&mut self, question: &[u8], index: u64) {
+    pub(crate) fn handle_read_index(&mut self, question: &[u8], index: u64) {
         let id = question.strip_prefix(&self.life.to_be_bytes()).and_then(|id| <[u8; 8]>::try_from(id).ok());
         if let Some((_, waiter)) = id.and_then(|id| self.asked.remove(&u64::from_be_bytes(id))) {
             self.behind.push((index, waiter));
@@ -89,18 +89,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_read_goes_on_when_what_the_leader_said_is_applied() {
-        let mut reads = Reads::new();
+    fn read_completes_once_the_read_index_is_applied() {
+        let mut reads = PendingReads::new();
         let (sender, mut answer) = oneshot::channel();
         let question = reads.begin(sender, 10);
-        assert!(reads.again(12).is_empty());
-        assert_eq!(reads.again(13), std::slice::from_ref(&question));
-        assert!(reads.again(14).is_empty());
+        assert!(reads.due_for_retry(12).is_empty());
+        assert_eq!(reads.due_for_retry(13), std::slice::from_ref(&question));
+        assert!(reads.due_for_retry(14).is_empty());
         // An answer to a question from an earlier run is ignored.
         let mut other = question.clone();
         other[0] ^= 1;
-        reads.answered(&other, 3);
-        reads.answered(&question, 7);
+        reads.handle_read_index(&other, 3);
+        reads.handle_read_index(&question, 7);
         reads.applied(6);
         assert!(answer.try_recv().is_err());
         reads.applied(7);
@@ -108,12 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn who_has_gone_is_not_asked_for() {
-        let mut reads = Reads::new();
+    fn abandoned_reads_are_not_retried() {
+        let mut reads = PendingReads::new();
         let (sender, answer) = oneshot::channel();
         reads.begin(sender, 0);
         drop(answer);
-        assert!(reads.again(100).is_empty());
+        assert!(reads.due_for_retry(100).is_empty());
         assert!(reads.asked.is_empty());
     }
 }

@@ -10,34 +10,34 @@ use chacha20poly1305::{
     KeyInit, XChaCha20Poly1305, XNonce,
     aead::{Aead, Payload},
 };
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 
-use crate::KeyError;
+use crate::LogKeyError;
 
 const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
 
 /// Encrypts and decrypts records with one key.
-pub(crate) struct Seal {
+pub(crate) struct RecordCipher {
     cipher: XChaCha20Poly1305,
 }
 
 /// A record that was not encrypted with this key for this location, or was modified since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Broken;
+pub(crate) struct RecordDecryptError;
 
-impl Seal {
+impl RecordCipher {
     pub(crate) fn new(key: &[u8; KEY_BYTES]) -> Self {
         Self { cipher: XChaCha20Poly1305::new(key.into()) }
     }
 
     /// Reads the key file. Creates it only if `log`, which it protects, does not exist either.
-    pub(crate) fn open(path: &Path, log: &Path) -> Result<Self, KeyError> {
+    pub(crate) fn open(path: &Path, log: &Path) -> Result<Self, LogKeyError> {
         let mut file = match fs_err::File::open(path) {
             Ok(file) => file,
             Err(err) if err.kind() == ErrorKind::NotFound => {
                 if log.exists() {
-                    return Err(KeyError::Missing { key: path.to_owned(), log: log.to_owned() });
+                    return Err(LogKeyError::Missing { key: path.to_owned(), log: log.to_owned() });
                 }
                 return Self::create(path);
             }
@@ -45,11 +45,11 @@ impl Seal {
         };
         let mode = file.metadata()?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(KeyError::Exposed { path: path.to_owned(), mode });
+            return Err(LogKeyError::Exposed { path: path.to_owned(), mode });
         }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
-        let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).map_err(|_| KeyError::Length {
+        let key = <[u8; KEY_BYTES]>::try_from(bytes.as_slice()).map_err(|_| LogKeyError::Length {
             path: path.to_owned(),
             found: bytes.len(),
             wanted: KEY_BYTES,
@@ -57,9 +57,9 @@ impl Seal {
         Ok(Self::new(&key))
     }
 
-    fn create(path: &Path) -> Result<Self, KeyError> {
+    fn create(path: &Path) -> Result<Self, LogKeyError> {
         let key = hoist_toolbox::random();
-        Replace::PRIVATE.write(path, &key)?;
+        AtomicWrite::PRIVATE.write(path, &key)?;
         Ok(Self::new(&key))
     }
 
@@ -70,7 +70,7 @@ impl Seal {
         let sealed = self
             .cipher
             .encrypt(&XNonce::from(nonce), payload)
-            .expect("the cipher takes 256 GiB at once, and memory does not hold that");
+            .expect("records are smaller than the cipher's limit of 256 GiB");
         let mut bytes = Vec::with_capacity(NONCE_BYTES + sealed.len());
         bytes.extend_from_slice(&nonce);
         bytes.extend_from_slice(&sealed);
@@ -78,10 +78,10 @@ impl Seal {
     }
 
     /// Decrypts the record at the location `place`.
-    pub(crate) fn unseal(&self, place: &str, bytes: &[u8]) -> Result<Vec<u8>, Broken> {
-        let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>().ok_or(Broken)?;
+    pub(crate) fn unseal(&self, place: &str, bytes: &[u8]) -> Result<Vec<u8>, RecordDecryptError> {
+        let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>().ok_or(RecordDecryptError)?;
         let payload = Payload { msg: sealed, aad: place.as_bytes() };
-        self.cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| Broken)
+        self.cipher.decrypt(&XNonce::from(*nonce), payload).map_err(|_| RecordDecryptError)
     }
 }
 
@@ -98,32 +98,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_opens_only_where_and_with_what_it_was_sealed() {
-        let seal = Seal::new(&[1; 32]);
+    fn record_decrypts_only_with_the_same_key_and_location() {
+        let seal = RecordCipher::new(&[1; 32]);
         let bytes = seal.seal("entry 5", b"secret");
         assert!(!bytes.windows(6).any(|w| w == b"secret"));
         assert_eq!(seal.unseal("entry 5", &bytes), Ok(b"secret".to_vec()));
-        assert_eq!(seal.unseal("entry 6", &bytes), Err(Broken));
-        assert_eq!(Seal::new(&[2; 32]).unseal("entry 5", &bytes), Err(Broken));
-        assert_eq!(seal.unseal("entry 5", &bytes[..bytes.len() - 1]), Err(Broken));
-        assert_eq!(seal.unseal("entry 5", &[]), Err(Broken));
+        assert_eq!(seal.unseal("entry 6", &bytes), Err(RecordDecryptError));
+        assert_eq!(RecordCipher::new(&[2; 32]).unseal("entry 5", &bytes), Err(RecordDecryptError));
+        assert_eq!(seal.unseal("entry 5", &bytes[..bytes.len() - 1]), Err(RecordDecryptError));
+        assert_eq!(seal.unseal("entry 5", &[]), Err(RecordDecryptError));
     }
 
     #[test]
     fn the_key_file_is_private_and_is_checked() {
         let dir = tempfile::tempdir().unwrap();
         let (key, log) = (dir.path().join("key"), dir.path().join("log"));
-        let bytes = Seal::open(&key, &log).unwrap().seal("x", b"y");
+        let bytes = RecordCipher::open(&key, &log).unwrap().seal("x", b"y");
         assert_eq!(fs_err::metadata(&key).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(Seal::open(&key, &log).unwrap().unseal("x", &bytes), Ok(b"y".to_vec()));
+        assert_eq!(RecordCipher::open(&key, &log).unwrap().unseal("x", &bytes), Ok(b"y".to_vec()));
 
         fs_err::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(matches!(Seal::open(&key, &log), Err(KeyError::Exposed { mode: 0o644, .. })));
+        assert!(matches!(RecordCipher::open(&key, &log), Err(LogKeyError::Exposed { mode: 0o644, .. })));
         fs_err::set_permissions(&key, std::fs::Permissions::from_mode(0o600)).unwrap();
         fs_err::write(&key, b"short").unwrap();
-        assert!(matches!(Seal::open(&key, &log), Err(KeyError::Length { found: 5, .. })));
+        assert!(matches!(RecordCipher::open(&key, &log), Err(LogKeyError::Length { found: 5, .. })));
         fs_err::remove_file(&key).unwrap();
         fs_err::write(&log, b"").unwrap();
-        assert!(matches!(Seal::open(&key, &log), Err(KeyError::Missing { .. })));
+        assert!(matches!(RecordCipher::open(&key, &log), Err(LogKeyError::Missing { .. })));
     }
 }

@@ -6,22 +6,22 @@ use slog::{Drain, KV, Key, Level, Logger, OwnedKVList, Record, Serializer, o};
 
 /// Returns a logger that writes to `tracing`.
 pub(crate) fn logger() -> Logger {
-    Logger::root(ToTracing, o!())
+    Logger::root(TracingDrain, o!())
 }
 
 #[derive(Debug)]
-struct ToTracing;
+struct TracingDrain;
 
 /// Collects key-value pairs as ` key=value`, to follow the message.
-struct Pairs(String);
+struct KeyValueFormatter(String);
 
-impl Serializer for Pairs {
+impl Serializer for KeyValueFormatter {
     fn emit_arguments(&mut self, key: Key, value: &std::fmt::Arguments<'_>) -> slog::Result {
         write!(self.0, " {key}={value}").map_err(slog::Error::from)
     }
 }
 
-impl Drain for ToTracing {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = slog::Never;
 
@@ -29,7 +29,7 @@ impl Drain for ToTracing {
         if !self.is_enabled(record.level()) {
             return Ok(());
         }
-        let mut text = Pairs(record.msg().to_string());
+        let mut text = KeyValueFormatter(record.msg().to_string());
         // If a pair cannot be formatted, it is omitted.
         let _ = record.kv().serialize(record, &mut text);
         let _ = values.serialize(record, &mut text);

@@ -1,8 +1,8 @@
 //! What raft reports about itself.
 
-/// Who leads, as one manager knows it.
+/// The leadership status, as one manager knows it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Status {
+pub struct RaftLeaderStatus {
     /// This manager's raft id.
     pub id: u64,
     /// The leader's raft id; 0 while there is none.
@@ -14,9 +14,9 @@ pub struct Status {
     pub end: LogEnd,
 }
 
-impl Status {
-    /// Whether both say the same about who leads.
-    pub(crate) fn is_as(&self, other: &Self) -> bool {
+impl RaftLeaderStatus {
+    /// Whether both report the same leadership status.
+    pub(crate) fn same_leadership(&self, other: &Self) -> bool {
         Self { end: other.end, ..*self } == *other
     }
 }
@@ -31,13 +31,14 @@ pub struct LogEnd {
 
 /// A manager as raft sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Member {
+pub struct RaftMemberStatus {
     pub id: u64,
     /// Whether it has a vote; one without a vote is still receiving the log.
     pub voter: bool,
-    /// Whether it was heard lately, or is assumed to be there by a leader that has just begun. Only the leader knows.
+    /// Whether it has responded recently, or a newly elected leader assumes that it is reachable. Only the leader
+    /// knows.
     pub active: bool,
-    /// Whether this leader itself has heard it lately.
+    /// Whether this leader itself has recently received a message from it.
     pub heard: bool,
     /// How many committed entries it lacks. Only the leader knows.
     pub behind: u64,

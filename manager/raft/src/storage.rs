@@ -5,9 +5,9 @@ use raft::{
     eraftpb::{Entry, Snapshot},
 };
 
-use crate::Log;
+use crate::RaftDiskLog;
 
-impl Log {
+impl RaftDiskLog {
     pub(crate) fn last(&self) -> u64 {
         self.base.index + self.entries.len() as u64
     }
@@ -28,7 +28,7 @@ impl Log {
     }
 }
 
-impl Storage for Log {
+impl Storage for RaftDiskLog {
     fn initial_state(&self) -> raft::Result<RaftState> {
         Ok(RaftState { hard_state: self.hard.clone(), conf_state: self.conf.clone() })
     }

@@ -3,19 +3,19 @@
 use raft::eraftpb::Message;
 
 /// Carries raft's messages. It may lose them, but it must not block, because the raft thread calls it.
-pub trait Transport: Send + 'static {
+pub trait RaftTransport: Send + 'static {
     /// Sends each message to the manager that its `to` names.
     fn send(&mut self, messages: Vec<Message>);
 }
 
 /// The transport of a manager without peers.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Alone;
+pub struct NoPeersTransport;
 
-impl Transport for Alone {
+impl RaftTransport for NoPeersTransport {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
-            tracing::warn!(to = message.to, "a raft message for a peer, and no transport");
+            tracing::warn!(to = message.to, "dropping a raft message: no transport to peers");
         }
     }
 }

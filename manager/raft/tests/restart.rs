@@ -6,15 +6,15 @@ use std::sync::Arc;
 use hoist_proto::{
     clock,
     id::ServiceId,
-    spec::{Meta, Service, ServiceSpec},
+    spec::{RecordMeta, Service, ServiceSpec},
 };
-use hoist_raft::{Alone, Begin, Config, Raft};
-use hoist_store::{Change, Object, ProposeError, Proposer as _, Store, StoreError};
+use hoist_raft::{LogBootstrap, NoPeersTransport, Raft, RaftNodeConfig};
+use hoist_store::{AnyRecord, ProposeError, Proposer as _, RecordChange, Store, StoreError};
 
 fn service(name: &str) -> Service {
     Service {
         id: ServiceId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: ServiceSpec { name: name.into(), ..ServiceSpec::default() },
         previous: None,
         spec_hash: String::new(),
@@ -26,10 +26,13 @@ fn service(name: &str) -> Service {
 
 async fn start(dir: &std::path::Path) -> (Raft, Store) {
     let store = Store::new(clock::system());
-    let raft =
-        Raft::start(Config { dir: dir.to_owned(), begin: Begin::Alone, ..Config::default() }, store.clone(), Alone)
-            .await
-            .unwrap();
+    let raft = Raft::start(
+        RaftNodeConfig { dir: dir.to_owned(), begin: LogBootstrap::Alone, ..RaftNodeConfig::default() },
+        store.clone(),
+        NoPeersTransport,
+    )
+    .await
+    .unwrap();
     (raft, store)
 }
 
@@ -40,7 +43,7 @@ fn names(store: &Store) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn what_was_written_survives_a_restart() {
+async fn written_records_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, store) = start(dir.path()).await;
     for name in ["a", "b", "c"] {
@@ -64,7 +67,7 @@ async fn what_was_written_survives_a_restart() {
 
 /// A copy of the directory, taken while the log is open and being written, is what a kill would leave behind.
 #[tokio::test]
-async fn what_was_acknowledged_survives_a_kill() {
+async fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, store) = start(dir.path()).await;
     for n in 0..20 {
@@ -83,7 +86,7 @@ async fn what_was_acknowledged_survives_a_kill() {
 }
 
 #[tokio::test]
-async fn proposals_that_arrive_together_all_get_in_and_the_log_is_compacted() {
+async fn concurrent_proposals_all_commit_and_the_log_is_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, store) = start(dir.path()).await;
     // Each service is large, so that the log is cut several times.
@@ -113,13 +116,13 @@ async fn proposals_that_arrive_together_all_get_in_and_the_log_is_compacted() {
 
 /// A leader that has just begun still has to apply its predecessor's entries; changes computed before that are refused.
 #[tokio::test]
-async fn what_was_worked_out_on_old_tables_is_refused() {
+async fn proposal_based_on_stale_tables_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, store) = start(dir.path()).await;
     store.update(|tx| tx.put(service("a"))).await.unwrap();
     raft.stop().await;
     let (raft, store) = start(dir.path()).await;
-    let changes = || vec![Change::Put { object: Object::Service(Arc::new(service("b"))) }];
+    let changes = || vec![RecordChange::Put { object: AnyRecord::Service(Arc::new(service("b"))) }];
     let refused = raft.propose(0, changes()).await;
     assert_eq!(refused, Err(ProposeError::NotLeader { leader: None }), "the tables at 0 had no service yet");
     assert!(raft.propose(store.index(), changes()).await.is_ok());

@@ -7,16 +7,17 @@ use std::time::Instant;
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Meta, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement, Task, TaskSpec, TaskState, TaskStatus,
+        Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Placement, RecordMeta, Task, TaskSpec, TaskState,
+        TaskStatus,
     },
 };
-use hoist_scheduler::Snapshot;
+use hoist_scheduler::SchedulerSnapshot;
 
 fn node(number: usize) -> Node {
     let labels = [("zone", number % 5), ("rack", number % 100), ("disk", number % 2), ("tier", number % 3)];
     Node {
         id: NodeId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec {
             labels: labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_string())).collect(),
             ..NodeSpec::default()
@@ -59,7 +60,7 @@ fn task(service: &ServiceId, spread: bool) -> Task {
     spec.container.resources.reserved_nano_cpus = Some(10_000_000);
     Task {
         id: TaskId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: service.clone(),
         service_name: "web".into(),
         project: None,
@@ -86,7 +87,7 @@ fn main() {
     println!("tasks of 100 services with five constraints and reservations; every second service spreads over zones");
     println!("{:>8} {:>9} {:>10} {:>14} {:>10}", "nodes", "tasks", "seconds", "placements/s", "µs/task");
     for nodes in [100, 1_000, 10_000] {
-        let mut snapshot = Snapshot::of_nodes((0..nodes).map(node));
+        let mut snapshot = SchedulerSnapshot::of_nodes((0..nodes).map(node));
         let services: Vec<ServiceId> = (0..100).map(|_| ServiceId::random()).collect();
         let count = 150_000;
         let tasks: Vec<Task> = services

@@ -7,19 +7,19 @@ use hoist_proto::{
     unit,
 };
 
-use crate::{Needs, NodeState, device};
+use crate::{NodeState, TaskRequirements, device};
 
 /// One condition.
-pub(crate) struct Filter {
-    pub(crate) suits: fn(&Needs, &NodeState, u32) -> bool,
-    /// Describes the problem with `n` nodes; the needs provide the figures.
-    explain: fn(u32, &Needs) -> String,
-    pub(crate) kind: Kind,
+pub(crate) struct NodeFilter {
+    pub(crate) suits: fn(&TaskRequirements, &NodeState, u32) -> bool,
+    /// Describes the problem with `n` nodes; the task's requirements provide the amounts.
+    explain: fn(u32, &TaskRequirements) -> String,
+    pub(crate) kind: NodeFilterKind,
 }
 
 /// The property of a node that a condition is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum NodeFilterKind {
     /// Whether it is available at the moment. Tasks of global services wait until it is.
     Presence,
     /// Whether it is suitable at all. Global services do not run on a node that is not.
@@ -41,23 +41,23 @@ fn lack(n: u32) -> &'static str {
 }
 
 /// In the order of evaluation: a node is counted only under the first condition that it fails.
-pub(crate) const FILTERS: &[Filter] = &[
-    Filter {
+pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
+    NodeFilter {
         suits: |_, state, _| state.node.status.state == State::Ready,
         explain: |n, _| format!("{n} {} not ready", is_or_are(n)),
-        kind: Kind::Presence,
+        kind: NodeFilterKind::Presence,
     },
-    Filter {
+    NodeFilter {
         suits: |_, state, _| state.node.spec.availability != Availability::Drain,
         explain: |n, _| format!("{n} {} drained", is_or_are(n)),
-        kind: Kind::Fitness,
+        kind: NodeFilterKind::Fitness,
     },
-    Filter {
+    NodeFilter {
         suits: |_, state, _| state.node.spec.availability != Availability::Pause,
         explain: |n, _| format!("{n} {} paused", is_or_are(n)),
-        kind: Kind::Fitness,
+        kind: NodeFilterKind::Fitness,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| {
             needs.constraints.iter().all(|one| one.as_ref().is_some_and(|constraint| constraint.met_by(&state.node)))
         },
@@ -65,51 +65,51 @@ pub(crate) const FILTERS: &[Filter] = &[
             let constraints = needs.constraint_texts.join(", ");
             format!("{n} {} not meet the constraints ({constraints})", if n == 1 { "node does" } else { "nodes do" })
         },
-        kind: Kind::Fitness,
+        kind: NodeFilterKind::Fitness,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| has_platform(&needs.platforms, &state.node),
         explain: |n, needs| format!("{n} {} another platform than {}", has_or_have(n), needs.platforms.join(" or ")),
-        kind: Kind::Fitness,
+        kind: NodeFilterKind::Fitness,
     },
-    Filter {
-        suits: |needs, state, _| device::has(needs, state),
-        explain: |n, needs| format!("{n} {} {}", has_or_have(n), device::lacking(&needs.devices, "")),
-        kind: Kind::Fitness,
+    NodeFilter {
+        suits: |needs, state, _| device::could_satisfy(needs, state),
+        explain: |n, needs| format!("{n} {} {}", has_or_have(n), device::describe_missing(&needs.devices, "")),
+        kind: NodeFilterKind::Fitness,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| {
             needs.nano_cpus == 0 || state.nano_cpus.saturating_add(needs.nano_cpus) <= state.node.description.nano_cpus
         },
         explain: |n, needs| format!("{n} {} {} free CPUs", lack(n), needs.nano_cpus as f64 / 1e9),
-        kind: Kind::Room,
+        kind: NodeFilterKind::Room,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| {
             needs.memory == 0 || state.memory.saturating_add(needs.memory) <= state.node.description.memory
         },
         explain: |n, needs| format!("{n} {} {} of free memory", lack(n), unit::format_bytes_binary(needs.memory)),
-        kind: Kind::Room,
+        kind: NodeFilterKind::Room,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| device::has_free(needs, state),
-        explain: |n, needs| format!("{n} {} {}", has_or_have(n), device::lacking(&needs.devices, "free")),
-        kind: Kind::Room,
+        explain: |n, needs| format!("{n} {} {}", has_or_have(n), device::describe_missing(&needs.devices, "free")),
+        kind: NodeFilterKind::Room,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, _, mine| needs.most_per_node == 0 || mine < needs.most_per_node,
         explain: |n, needs| {
             format!("{n} {} the maximum of {} tasks of the service", has_or_have(n), needs.most_per_node)
         },
-        kind: Kind::Room,
+        kind: NodeFilterKind::Room,
     },
-    Filter {
+    NodeFilter {
         suits: |needs, state, _| needs.ports.iter().all(|port| !state.ports.contains_key(port)),
         explain: |n, needs| {
             let ports: Vec<String> = needs.ports.iter().map(|(protocol, port)| format!("{port}/{protocol}")).collect();
             format!("port {} is taken on {n} {}", ports.join(", "), if n == 1 { "node" } else { "nodes" })
         },
-        kind: Kind::Room,
+        kind: NodeFilterKind::Room,
     },
 ];
 
@@ -127,19 +127,24 @@ fn has_platform(wanted: &[String], node: &Node) -> bool {
 }
 
 /// Returns the first condition of these kinds that the node fails.
-pub(crate) fn first_failed(kinds: &[Kind], needs: &Needs, state: &NodeState, mine: u32) -> Option<usize> {
-    FILTERS.iter().position(|filter| kinds.contains(&filter.kind) && !(filter.suits)(needs, state, mine))
+pub(crate) fn first_failed(
+    kinds: &[NodeFilterKind],
+    needs: &TaskRequirements,
+    state: &NodeState,
+    mine: u32,
+) -> Option<usize> {
+    NODE_FILTERS.iter().position(|filter| kinds.contains(&filter.kind) && !(filter.suits)(needs, state, mine))
 }
 
 /// The reasons why no node is suitable for a task.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct Unsuitable {
+pub struct NoSuitableNode {
     reasons: Vec<String>,
 }
 
-impl Unsuitable {
-    pub(crate) fn new(needs: &Needs, rejected: &[u32]) -> Self {
-        let failed = FILTERS.iter().zip(rejected).filter(|(_, count)| **count > 0);
+impl NoSuitableNode {
+    pub(crate) fn new(needs: &TaskRequirements, rejected: &[u32]) -> Self {
+        let failed = NODE_FILTERS.iter().zip(rejected).filter(|(_, count)| **count > 0);
         Self { reasons: failed.map(|(filter, count)| (filter.explain)(*count, needs)).collect() }
     }
 
@@ -149,7 +154,7 @@ impl Unsuitable {
     }
 }
 
-impl fmt::Display for Unsuitable {
+impl fmt::Display for NoSuitableNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.reasons.is_empty() {
             return f.write_str("no suitable node: the cluster has none");

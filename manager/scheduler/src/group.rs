@@ -13,18 +13,18 @@ use std::{
 use hoist_proto::spec::{Node, NodeAttribute, PlacementStrategy};
 
 use crate::{
-    Needs, NodeState,
-    filter::{FILTERS, Kind, first_failed},
+    NodeState, TaskRequirements,
+    filter::{NODE_FILTERS, NodeFilterKind, first_failed},
 };
 
 /// How suitable a node is for the group's next task; the lowest value is the best.
-type Score = (u64, u64, u64, u32);
+type NodeScore = (u64, u64, u64, u32);
 
 /// The nodes for tasks with the same requirements.
 #[derive(Debug, Clone)]
-pub(crate) struct Group {
-    needs: Arc<Needs>,
-    root: Branch,
+pub(crate) struct PlacementGroup {
+    needs: Arc<TaskRequirements>,
+    root: PreferenceTree,
     /// How many nodes each condition has excluded.
     pub(crate) rejected: Vec<u32>,
     /// The number of the service's tasks on each node.
@@ -34,30 +34,30 @@ pub(crate) struct Group {
 }
 
 #[derive(Debug, Clone)]
-enum Branch {
+enum PreferenceTree {
     /// For each value of a preference's attribute, the number of the service's tasks there, and the nodes below.
-    Fork(BTreeMap<String, (u64, Branch)>),
-    Leaf(BinaryHeap<Reverse<Score>>),
+    Fork(BTreeMap<String, (u64, PreferenceTree)>),
+    Leaf(BinaryHeap<Reverse<NodeScore>>),
 }
 
 /// The nodes that meet all conditions that only depend on a node. Many services have the same requirements for it, and
 /// share this list.
 #[derive(Debug, Clone)]
-pub(crate) struct Fitting {
-    needs: Arc<Needs>,
+pub(crate) struct EligibleNodes {
+    needs: Arc<TaskRequirements>,
     nodes: Vec<u32>,
     rejected: Vec<u32>,
 }
 
 /// Maximum number of lists that are kept.
-const KEPT: usize = 32;
+const MAX_CACHED_NODE_LISTS: usize = 32;
 
-impl Fitting {
+impl EligibleNodes {
     /// Returns the list, and checks every node only if `known` does not contain it.
-    pub(crate) fn find<'a>(known: &'a mut Vec<Self>, needs: &Arc<Needs>, nodes: &[NodeState]) -> &'a Self {
-        let at = known.iter().position(|fitting| fitting.needs.asks_the_same_of_a_node(needs));
+    pub(crate) fn find<'a>(known: &'a mut Vec<Self>, needs: &Arc<TaskRequirements>, nodes: &[NodeState]) -> &'a Self {
+        let at = known.iter().position(|fitting| fitting.needs.same_node_requirements(needs));
         let at = at.unwrap_or_else(|| {
-            if known.len() == KEPT {
+            if known.len() == MAX_CACHED_NODE_LISTS {
                 known.remove(0);
             }
             known.push(Self::new(needs.clone(), nodes));
@@ -66,10 +66,10 @@ impl Fitting {
         &known[at]
     }
 
-    fn new(needs: Arc<Needs>, nodes: &[NodeState]) -> Self {
-        let mut fitting = Self { needs, nodes: Vec::new(), rejected: vec![0; FILTERS.len()] };
+    fn new(needs: Arc<TaskRequirements>, nodes: &[NodeState]) -> Self {
+        let mut fitting = Self { needs, nodes: Vec::new(), rejected: vec![0; NODE_FILTERS.len()] };
         for (index, state) in (0_u32..).zip(nodes) {
-            match first_failed(&[Kind::Presence, Kind::Fitness], &fitting.needs, state, 0) {
+            match first_failed(&[NodeFilterKind::Presence, NodeFilterKind::Fitness], &fitting.needs, state, 0) {
                 Some(first) => fitting.rejected[first] += 1,
                 None => fitting.nodes.push(index),
             }
@@ -78,18 +78,23 @@ impl Fitting {
     }
 }
 
-impl Group {
-    pub(crate) fn new(needs: Arc<Needs>, fitting: &Fitting, nodes: &[NodeState], mine: HashMap<u32, u32>) -> Self {
-        let (root, rejected) = (Branch::Leaf(BinaryHeap::new()), fitting.rejected.clone());
+impl PlacementGroup {
+    pub(crate) fn new(
+        needs: Arc<TaskRequirements>,
+        fitting: &EligibleNodes,
+        nodes: &[NodeState],
+        mine: HashMap<u32, u32>,
+    ) -> Self {
+        let (root, rejected) = (PreferenceTree::Leaf(BinaryHeap::new()), fitting.rejected.clone());
         let mut group = Self { needs, root, rejected, mine, as_of: 0 };
         group.root = group.grow(nodes, &fitting.nodes, 0);
         group
     }
 
     /// Creates the branch for these nodes, divided by the preferences from `level` on.
-    fn grow(&self, nodes: &[NodeState], fit: &[u32], level: usize) -> Branch {
+    fn grow(&self, nodes: &[NodeState], fit: &[u32], level: usize) -> PreferenceTree {
         let Some(key) = self.needs.spread.get(level) else {
-            return Branch::Leaf(fit.iter().map(|index| Reverse(self.score(nodes, *index))).collect());
+            return PreferenceTree::Leaf(fit.iter().map(|index| Reverse(self.score(nodes, *index))).collect());
         };
         let key = NodeAttribute::parse(key);
         let mut by_value: BTreeMap<&str, Vec<u32>> = BTreeMap::new();
@@ -101,14 +106,14 @@ impl Group {
             let sum = fit.iter().map(|index| u64::from(self.mine_on(*index))).sum();
             (value.to_owned(), (sum, self.grow(nodes, &fit, level + 1)))
         });
-        Branch::Fork(fork.collect())
+        PreferenceTree::Fork(fork.collect())
     }
 
     fn mine_on(&self, index: u32) -> u32 {
         self.mine.get(&index).copied().unwrap_or(0)
     }
 
-    fn score(&self, nodes: &[NodeState], index: u32) -> Score {
+    fn score(&self, nodes: &[NodeState], index: u32) -> NodeScore {
         let state = &nodes[index as usize];
         let free = state.node.description.memory.saturating_sub(state.memory);
         match self.needs.strategy {
@@ -121,17 +126,17 @@ impl Group {
         }
     }
 
-    /// Returns the best node with enough free resources. The caller must confirm the choice with [`Group::took`].
+    /// Returns the best node with enough free resources. The caller must confirm the choice with [`PlacementGroup::confirm_choice`].
     pub(crate) fn choose(&mut self, nodes: &[NodeState]) -> Option<u32> {
-        let mut root = std::mem::replace(&mut self.root, Branch::Leaf(BinaryHeap::new()));
+        let mut root = std::mem::replace(&mut self.root, PreferenceTree::Leaf(BinaryHeap::new()));
         let chosen = self.choose_in(&mut root, nodes);
         self.root = root;
         chosen
     }
 
-    fn choose_in(&mut self, branch: &mut Branch, nodes: &[NodeState]) -> Option<u32> {
+    fn choose_in(&mut self, branch: &mut PreferenceTree, nodes: &[NodeState]) -> Option<u32> {
         match branch {
-            Branch::Leaf(heap) => loop {
+            PreferenceTree::Leaf(heap) => loop {
                 let Reverse(known) = heap.pop()?;
                 let index = known.3;
                 let now = self.score(nodes, index);
@@ -140,13 +145,13 @@ impl Group {
                     continue;
                 }
                 let state = &nodes[index as usize];
-                match first_failed(&[Kind::Room], &self.needs, state, self.mine_on(index)) {
+                match first_failed(&[NodeFilterKind::Room], &self.needs, state, self.mine_on(index)) {
                     // Free resources only decrease while the group is valid.
                     Some(first) => self.rejected[first] += 1,
                     None => return Some(index),
                 }
             },
-            Branch::Fork(values) => loop {
+            PreferenceTree::Fork(values) => loop {
                 let best = values.iter().min_by_key(|(_, (sum, _))| *sum).map(|(value, _)| value.clone())?;
                 let (sum, below) = values.get_mut(&best)?;
                 if let Some(index) = self.choose_in(below, nodes) {
@@ -159,21 +164,21 @@ impl Group {
     }
 
     /// Returns the chosen node to the heap, with its new values.
-    pub(crate) fn took(&mut self, nodes: &[NodeState], index: u32) {
+    pub(crate) fn confirm_choice(&mut self, nodes: &[NodeState], index: u32) {
         *self.mine.entry(index).or_default() += 1;
         let score = self.score(nodes, index);
         let mut branch = &mut self.root;
         for key in &self.needs.spread {
             let value = attribute(key, &nodes[index as usize].node).unwrap_or_default();
             match branch {
-                Branch::Fork(values) => match values.get_mut(&value) {
+                PreferenceTree::Fork(values) => match values.get_mut(&value) {
                     Some((_, below)) => branch = below,
                     None => return,
                 },
-                Branch::Leaf(_) => break,
+                PreferenceTree::Leaf(_) => break,
             }
         }
-        if let Branch::Leaf(heap) = branch {
+        if let PreferenceTree::Leaf(heap) = branch {
             heap.push(Reverse(score));
         }
     }

@@ -1,11 +1,11 @@
 //! Assigns tasks to nodes. A pure function from nodes and tasks to placements and explanations.
 //!
-//! - [`Snapshot`] contains the cluster's resources and their current use. It is read from the store once, and then
+//! - [`SchedulerSnapshot`] contains the cluster's resources and their current use. It is read from the store once, and then
 //!   updated with each change.
-//! - [`Snapshot::place`] assigns a node to a task and reserves its resources, or explains why no node is suitable.
+//! - [`SchedulerSnapshot::place`] assigns a node to a task and reserves its resources, or explains why no node is suitable.
 //!   Tasks with the same requirements share a [`group`], so that each takes only logarithmic time in the number of
 //!   nodes.
-//! - [`filter`] contains the conditions; each has an explanation for users. [`Snapshot::explain`] returns the
+//! - [`filter`] contains the conditions; each has an explanation for users. [`SchedulerSnapshot::explain`] returns the
 //!   assessment of every node for a task.
 //!
 //! Nothing here blocks, writes, or reads the clock. The same input always gives the same output, so the scheduler can
@@ -19,11 +19,11 @@ mod group;
 mod needs;
 mod snapshot;
 
-pub use device::{faulty_device, holds_devices, never_met};
-pub use explain::{Candidate, Explanation, Refusal};
-pub use filter::Unsuitable;
-pub use needs::Needs;
-pub use snapshot::{NodeState, Placed, Snapshot, fits};
+pub use device::{faulty_device, holds_devices, why_devices_unsatisfiable};
+pub use explain::{CandidateNode, FilterRejection, PlacementExplanation};
+pub use filter::NoSuitableNode;
+pub use needs::TaskRequirements;
+pub use snapshot::{NodeState, SchedulerSnapshot, TaskPlacement, fits};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use hoist_proto::spec::{Constraint, DeviceRequest, PlacementStrategy, Protocol, 
 
 /// A task's requirements for its node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct Needs {
+pub struct TaskRequirements {
     /// `None` stands for an invalid constraint, which no node meets.
     pub(crate) constraints: Vec<Option<Constraint>>,
     /// The original texts, for explanations.
@@ -24,9 +24,9 @@ pub struct Needs {
 }
 
 /// The label of containers that belong to a job.
-const JOB: &str = "hoist.job.id";
+const JOB_ID_LABEL: &str = "hoist.job.id";
 
-impl Needs {
+impl TaskRequirements {
     /// Returns the requirements of a task.
     pub fn of(task: &Task) -> Self {
         let (placement, container) = (&task.spec.placement, &task.spec.container);
@@ -38,7 +38,7 @@ impl Needs {
             nano_cpus: container.resources.reserved_nano_cpus.unwrap_or(0),
             memory: container.resources.reserved_memory.unwrap_or(0),
             devices: container.resources.all_requests(),
-            of_job: container.labels.contains_key(JOB),
+            of_job: container.labels.contains_key(JOB_ID_LABEL),
             ports: host_ports(task).collect(),
             most_per_node: placement.max_replicas_per_node.unwrap_or(0),
             spread: placement.spread.clone(),
@@ -47,9 +47,9 @@ impl Needs {
     }
 }
 
-impl Needs {
+impl TaskRequirements {
     /// Returns whether the same nodes are suitable, regardless of the resources in use.
-    pub(crate) fn asks_the_same_of_a_node(&self, other: &Self) -> bool {
+    pub(crate) fn same_node_requirements(&self, other: &Self) -> bool {
         self.constraints == other.constraints
             && self.platforms == other.platforms
             && (&self.devices, self.of_job) == (&other.devices, other.of_job)

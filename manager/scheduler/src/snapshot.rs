@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use hoist_choice::{Ledger, StandIns, stand_ins};
+use hoist_choice::{DeviceLedger, GpuFallbacks, gpu_fallbacks};
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
     spec::{AssignedDevice, Node, PlacementStrategy, Protocol, Task, TaskSpec, TaskState},
@@ -10,10 +10,10 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 use crate::{
-    Needs, device,
+    TaskRequirements, device,
     device::holds_devices,
-    filter::{FILTERS, Kind, Unsuitable, first_failed},
-    group::{Fitting, Group},
+    filter::{NODE_FILTERS, NoSuitableNode, NodeFilterKind, first_failed},
+    group::{EligibleNodes, PlacementGroup},
 };
 
 /// A node, and the resources in use on it.
@@ -24,9 +24,9 @@ pub struct NodeState {
     pub(crate) nano_cpus: u64,
     pub(crate) memory: u64,
     /// The devices that are assigned to tasks.
-    pub(crate) devices: Ledger,
+    pub(crate) devices: DeviceLedger,
     /// What can replace whole GPUs in this cluster.
-    pub(crate) stand_ins: StandIns,
+    pub(crate) stand_ins: GpuFallbacks,
     /// The number of tasks that use each port. It is briefly two while one task replaces another.
     pub(crate) ports: HashMap<(Protocol, u16), u32>,
 }
@@ -38,8 +38,8 @@ impl NodeState {
             tasks: 0,
             nano_cpus: 0,
             memory: 0,
-            devices: Ledger::default(),
-            stand_ins: StandIns { parts: true, graphics: false },
+            devices: DeviceLedger::default(),
+            stand_ins: GpuFallbacks { parts: true, graphics: false },
             ports: HashMap::new(),
         }
     }
@@ -47,49 +47,49 @@ impl NodeState {
 
 /// The resources that a task of a service uses on its node. Tasks that use the same resources share one value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Share {
+struct TaskResources {
     service: ServiceId,
     nano_cpus: u64,
     memory: u64,
     ports: Vec<(Protocol, u16)>,
 }
 
-impl Share {
-    fn of(task: &Task, needs: &Needs) -> Self {
-        let Needs { nano_cpus, memory, ports, .. } = needs;
+impl TaskResources {
+    fn of(task: &Task, needs: &TaskRequirements) -> Self {
+        let TaskRequirements { nano_cpus, memory, ports, .. } = needs;
         Self { service: task.service.clone(), nano_cpus: *nano_cpus, memory: *memory, ports: ports.clone() }
     }
 }
 
 /// The node of a task, and the resources that it uses there.
 #[derive(Debug, Clone)]
-struct Held {
+struct TaskAllocation {
     node: u32,
-    share: Arc<Share>,
+    share: Arc<TaskResources>,
 }
 
-/// All nodes and the resources in use on them. [`Snapshot::note_task`] and [`Snapshot::note_node`] apply the store's
+/// All nodes and the resources in use on them. [`SchedulerSnapshot::apply_task_change`] and [`SchedulerSnapshot::apply_node_change`] apply the store's
 /// changes.
 #[derive(Debug, Clone, Default)]
-pub struct Snapshot {
+pub struct SchedulerSnapshot {
     pub(crate) nodes: Vec<NodeState>,
     index: HashMap<NodeId, u32>,
-    held: HashMap<TaskId, Held>,
+    held: HashMap<TaskId, TaskAllocation>,
     /// The resources of each service's latest task, as those of the next one are probably the same.
-    shares: HashMap<ServiceId, Arc<Share>>,
+    shares: HashMap<ServiceId, Arc<TaskResources>>,
     /// The nodes of tasks with devices. A task holds these longer than its other resources: until it has ended.
     device_holders: HashMap<TaskId, u32>,
     /// The number of each service's tasks by node.
     pub(crate) by_service: HashMap<ServiceId, HashMap<u32, u32>>,
-    groups: HashMap<ServiceId, Vec<(Arc<Needs>, Group)>>,
+    groups: HashMap<ServiceId, Vec<(Arc<TaskRequirements>, PlacementGroup)>>,
     /// The nodes that were suitable for recent requirements. Valid until a node changes.
-    fitting: Vec<Fitting>,
+    fitting: Vec<EligibleNodes>,
     /// The requirements of the latest task definition. The tasks of a service are placed in sequence, and share theirs.
-    read: Option<(Arc<TaskSpec>, Arc<Needs>)>,
+    read: Option<(Arc<TaskSpec>, Arc<TaskRequirements>)>,
     placements: u64,
 }
 
-impl Snapshot {
+impl SchedulerSnapshot {
     /// Creates a snapshot of the nodes and of the tasks that use their resources.
     pub fn of(tables: &Tables) -> Self {
         let mut snapshot = Self::of_shared(tables.nodes().iter().cloned());
@@ -119,12 +119,12 @@ impl Snapshot {
 
     /// Updates whether parts of GPUs can replace whole ones, which depends on all nodes.
     fn compare_devices(&mut self) {
-        let stand_ins = stand_ins(self.nodes.iter().map(|state| state.node.description.devices.as_slice()));
+        let stand_ins = gpu_fallbacks(self.nodes.iter().map(|state| state.node.description.devices.as_slice()));
         self.nodes.iter_mut().for_each(|state| state.stand_ins = stand_ins);
     }
 
     /// Applies the change of a task; returns whether it has freed resources.
-    pub fn note_task(&mut self, id: &TaskId, now: Option<&Task>) -> bool {
+    pub fn apply_task_change(&mut self, id: &TaskId, now: Option<&Task>) -> bool {
         let returned = self.note_devices(id, now);
         if returned {
             self.groups.clear();
@@ -169,7 +169,7 @@ impl Snapshot {
     }
 
     /// Applies the change of a node, or adds a new one. After the removal of a node, a new snapshot is needed.
-    pub fn note_node(&mut self, node: &Arc<Node>) {
+    pub fn apply_node_change(&mut self, node: &Arc<Node>) {
         let others = match self.index.get(&node.id) {
             Some(index) => {
                 let before = std::mem::replace(&mut self.nodes[*index as usize].node, node.clone());
@@ -191,11 +191,11 @@ impl Snapshot {
 
     fn hold(&mut self, task: &Task) {
         let Some(node) = task.node.as_ref().and_then(|node| self.index.get(node)).copied() else { return };
-        self.hold_on(task, &Needs::of(task), node);
+        self.hold_on(task, &TaskRequirements::of(task), node);
     }
 
-    fn hold_on(&mut self, task: &Task, needs: &Needs, node: u32) {
-        let share = self.share(Share::of(task, needs));
+    fn hold_on(&mut self, task: &Task, needs: &TaskRequirements, node: u32) {
+        let share = self.share(TaskResources::of(task, needs));
         let state = &mut self.nodes[node as usize];
         state.tasks += 1;
         state.nano_cpus += share.nano_cpus;
@@ -204,10 +204,10 @@ impl Snapshot {
             *state.ports.entry(*port).or_default() += 1;
         }
         *self.by_service.entry(task.service.clone()).or_default().entry(node).or_default() += 1;
-        self.held.insert(task.id.clone(), Held { node, share });
+        self.held.insert(task.id.clone(), TaskAllocation { node, share });
     }
 
-    fn share(&mut self, share: Share) -> Arc<Share> {
+    fn share(&mut self, share: TaskResources) -> Arc<TaskResources> {
         match self.shares.get(&share.service) {
             Some(known) if **known == share => known.clone(),
             _ => {
@@ -219,7 +219,7 @@ impl Snapshot {
     }
 
     fn release(&mut self, id: &TaskId) -> bool {
-        let Some(Held { node, share }) = self.held.remove(id) else { return false };
+        let Some(TaskAllocation { node, share }) = self.held.remove(id) else { return false };
         let state = &mut self.nodes[node as usize];
         state.tasks -= 1;
         state.nano_cpus -= share.nano_cpus;
@@ -255,7 +255,7 @@ impl Snapshot {
     /// Assigns a node to the task and reserves its resources there, or returns the reasons why no node is suitable.
     ///
     /// A task that already has a node, as in a global service, keeps it if it is suitable.
-    pub fn place(&mut self, task: &Task) -> Result<Placed, Unsuitable> {
+    pub fn place(&mut self, task: &Task) -> Result<TaskPlacement, NoSuitableNode> {
         let needs = self.needs(task);
         if let Some(id) = &task.node {
             return self.place_on(task, &needs, id);
@@ -265,8 +265,8 @@ impl Snapshot {
             Some(at) => at,
             None => {
                 let mine = self.by_service.get(&task.service).cloned().unwrap_or_default();
-                let fitting = Fitting::find(&mut self.fitting, &needs, &self.nodes);
-                groups.push((needs.clone(), Group::new(needs.clone(), fitting, &self.nodes, mine)));
+                let fitting = EligibleNodes::find(&mut self.fitting, &needs, &self.nodes);
+                groups.push((needs.clone(), PlacementGroup::new(needs.clone(), fitting, &self.nodes, mine)));
                 groups.len() - 1
             }
         };
@@ -277,42 +277,47 @@ impl Snapshot {
         let stale = group.as_of != self.placements && (several || needs.strategy == PlacementStrategy::Binpack);
         if stale {
             let mine = self.by_service.get(&task.service).cloned().unwrap_or_default();
-            let fitting = Fitting::find(&mut self.fitting, &needs, &self.nodes);
-            *group = Group::new(needs.clone(), fitting, &self.nodes, mine);
+            let fitting = EligibleNodes::find(&mut self.fitting, &needs, &self.nodes);
+            *group = PlacementGroup::new(needs.clone(), fitting, &self.nodes, mine);
         }
         let Some(node) = group.choose(&self.nodes) else {
-            return Err(Unsuitable::new(&needs, &group.rejected));
+            return Err(NoSuitableNode::new(&needs, &group.rejected));
         };
         self.placements += 1;
         let placed = self.give(task, &needs, node)?;
         if let Some((_, group)) = self.groups.get_mut(&task.service).and_then(|groups| groups.get_mut(at)) {
-            group.took(&self.nodes, node);
+            group.confirm_choice(&self.nodes, node);
             group.as_of = self.placements;
         }
         Ok(placed)
     }
 
-    fn needs(&mut self, task: &Task) -> Arc<Needs> {
+    fn needs(&mut self, task: &Task) -> Arc<TaskRequirements> {
         match &self.read {
             Some((spec, needs)) if Arc::ptr_eq(spec, &task.spec) => needs.clone(),
             _ => {
-                let needs = Arc::new(Needs::of(task));
+                let needs = Arc::new(TaskRequirements::of(task));
                 self.read = Some((task.spec.clone(), needs.clone()));
                 needs
             }
         }
     }
 
-    fn place_on(&mut self, task: &Task, needs: &Needs, id: &NodeId) -> Result<Placed, Unsuitable> {
-        let mut rejected = vec![0; FILTERS.len()];
+    fn place_on(
+        &mut self,
+        task: &Task,
+        needs: &TaskRequirements,
+        id: &NodeId,
+    ) -> Result<TaskPlacement, NoSuitableNode> {
+        let mut rejected = vec![0; NODE_FILTERS.len()];
         let Some(index) = self.index.get(id).copied() else {
-            return Err(Unsuitable::new(needs, &rejected));
+            return Err(NoSuitableNode::new(needs, &rejected));
         };
         let state = &self.nodes[index as usize];
-        let all = [Kind::Presence, Kind::Fitness, Kind::Room];
+        let all = [NodeFilterKind::Presence, NodeFilterKind::Fitness, NodeFilterKind::Room];
         if let Some(first) = first_failed(&all, needs, state, self.mine(&task.service, index)) {
             rejected[first] = 1;
-            return Err(Unsuitable::new(needs, &rejected));
+            return Err(NoSuitableNode::new(needs, &rejected));
         }
         self.placements += 1;
         let placed = self.give(task, needs, index)?;
@@ -323,11 +328,11 @@ impl Snapshot {
     }
 
     /// Reserves the resources of a task on its node.
-    fn give(&mut self, task: &Task, needs: &Needs, index: u32) -> Result<Placed, Unsuitable> {
+    fn give(&mut self, task: &Task, needs: &TaskRequirements, index: u32) -> Result<TaskPlacement, NoSuitableNode> {
         let state = &mut self.nodes[index as usize];
         let Ok(devices) = device::choose(needs, state, task) else {
             // This does not happen, as the filters have checked the same condition.
-            return Err(Unsuitable::new(needs, &vec![0; FILTERS.len()]));
+            return Err(NoSuitableNode::new(needs, &vec![0; NODE_FILTERS.len()]));
         };
         let node = state.node.id.clone();
         if !devices.is_empty() {
@@ -335,13 +340,13 @@ impl Snapshot {
             self.device_holders.insert(task.id.clone(), index);
         }
         self.hold_on(task, needs, index);
-        Ok(Placed { node, devices })
+        Ok(TaskPlacement { node, devices })
     }
 }
 
 /// The node and the devices that a task was assigned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placed {
+pub struct TaskPlacement {
     pub node: NodeId,
     pub devices: Vec<AssignedDevice>,
 }
@@ -354,6 +359,6 @@ fn occupies(task: &Task) -> bool {
 }
 
 /// Returns whether a node is suitable for a task with these requirements at all, and thus for a global service.
-pub fn fits(needs: &Needs, node: &Arc<Node>) -> bool {
-    first_failed(&[Kind::Fitness], needs, &NodeState::new(node.clone()), 0).is_none()
+pub fn fits(needs: &TaskRequirements, node: &Arc<Node>) -> bool {
+    first_failed(&[NodeFilterKind::Fitness], needs, &NodeState::new(node.clone()), 0).is_none()
 }

@@ -1,18 +1,19 @@
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
     spec::{
-        Availability, Constraint, DeviceFacts, DeviceKind, DeviceRequest, LocalHold, Meta, Node, NodeDescription,
-        NodeDevice, NodeSpec, NodeState, NodeStatus, PortSpec, PublishMode, Task, TaskSpec, TaskState, TaskStatus,
+        Availability, Constraint, DeviceAttributes, DeviceKind, DeviceRequest, LocalDeviceClaim, Node, NodeDescription,
+        NodeDevice, NodeSpec, NodeState, NodeStatus, PortSpec, PublishMode, RecordMeta, Task, TaskSpec, TaskState,
+        TaskStatus,
     },
 };
 use proptest::prelude::*;
 
-use crate::{Snapshot, faulty_device, never_met};
+use crate::{SchedulerSnapshot, faulty_device, why_devices_unsatisfiable};
 
 fn node(hostname: &str) -> Node {
     Node {
         id: NodeId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec::default(),
         description: NodeDescription {
             hostname: hostname.into(),
@@ -39,7 +40,7 @@ fn edit(task: &mut Task) -> &mut TaskSpec {
 fn task(service: &ServiceId) -> Task {
     Task {
         id: TaskId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: service.clone(),
         service_name: "web".into(),
         project: None,
@@ -75,7 +76,7 @@ fn tasks_spread_over_nodes_and_then_over_labels() {
         .collect();
     let service = ServiceId::random();
     let place = |spread: Vec<String>, count: usize| {
-        let mut snapshot = Snapshot::of_nodes(nodes.clone());
+        let mut snapshot = SchedulerSnapshot::of_nodes(nodes.clone());
         let mut counts = [0; 3];
         for _ in 0..count {
             let mut task = task(&service);
@@ -90,7 +91,7 @@ fn tasks_spread_over_nodes_and_then_over_labels() {
 }
 
 #[test]
-fn it_says_why_no_node_will_do() {
+fn failed_placement_explains_why_no_node_is_suitable() {
     let mut drained = node("drained");
     drained.spec.availability = Availability::Drain;
     let mut down = node("down");
@@ -99,17 +100,17 @@ fn it_says_why_no_node_will_do() {
     small.description.memory = 1 << 30;
     let mut full = task(&ServiceId::random());
     edit(&mut full).container.resources.reserved_memory = Some(2 << 30);
-    let mut snapshot = Snapshot::of_nodes([drained, down, small]);
+    let mut snapshot = SchedulerSnapshot::of_nodes([drained, down, small]);
     insta::assert_snapshot!(
         snapshot.place(&full).unwrap_err(),
         @"no suitable node (1 node is not ready, 1 node is drained, 1 node lacks 2GiB of free memory)"
     );
-    insta::assert_snapshot!(Snapshot::default().place(&full).unwrap_err(), @"no suitable node: the cluster has none");
+    insta::assert_snapshot!(SchedulerSnapshot::default().place(&full).unwrap_err(), @"no suitable node: the cluster has none");
 }
 
 #[test]
-fn a_host_port_is_given_once_a_node() {
-    let mut snapshot = Snapshot::of_nodes([node("only")]);
+fn host_port_is_assigned_once_per_node() {
+    let mut snapshot = SchedulerSnapshot::of_nodes([node("only")]);
     let mut task = task(&ServiceId::random());
     edit(&mut task).container.ports.push(PortSpec {
         host_port: Some((80, 80)),
@@ -122,7 +123,7 @@ fn a_host_port_is_given_once_a_node() {
 }
 
 #[test]
-fn constraints() {
+fn constraints_restrict_placement_to_matching_nodes() {
     let mut node = node("db1");
     node.spec.labels.insert("disk".into(), "ssd".into());
     for (text, met) in [
@@ -153,7 +154,7 @@ proptest! {
             node.description.memory = gib << 30;
             node
         }).collect();
-        let mut snapshot = Snapshot::of_nodes(nodes.clone());
+        let mut snapshot = SchedulerSnapshot::of_nodes(nodes.clone());
         let service = ServiceId::random();
         let mut taken = vec![0_u64; nodes.len()];
         for wish in wishes {
@@ -181,7 +182,7 @@ fn with_gpus(hostname: &str, models: &[&str]) -> Node {
         name: format!("{hostname}-{index}"),
         aliases: vec![index.to_string()],
         index,
-        facts: DeviceFacts { model: (*model).to_owned(), ..DeviceFacts::default() },
+        facts: DeviceAttributes { model: (*model).to_owned(), ..DeviceAttributes::default() },
         shares: 2,
         ..NodeDevice::default()
     };
@@ -210,7 +211,7 @@ fn asking(request: DeviceRequest) -> Task {
 }
 
 /// Places a task, and returns the names of its devices or the reason for a failure.
-fn place(snapshot: &mut Snapshot, task: &mut Task) -> String {
+fn place(snapshot: &mut SchedulerSnapshot, task: &mut Task) -> String {
     match snapshot.place(task) {
         Ok(placed) => {
             (task.node, task.devices) = (Some(placed.node), placed.devices);
@@ -222,9 +223,9 @@ fn place(snapshot: &mut Snapshot, task: &mut Task) -> String {
 }
 
 #[test]
-fn no_device_is_given_twice_and_each_is_held_until_its_task_has_ended() {
+fn devices_are_assigned_once_and_held_until_the_task_exits() {
     let nodes = [with_gpus("a", &["L4", "L4"]), with_gpus("b", &["L4"]), node("c")];
-    let mut snapshot = Snapshot::of_nodes(nodes);
+    let mut snapshot = SchedulerSnapshot::of_nodes(nodes);
     let mut two = asking(gpus(2, &[]));
     assert_eq!(place(&mut snapshot, &mut two), "a-0 a-1");
     let mut one = asking(gpus(1, &[]));
@@ -235,10 +236,10 @@ fn no_device_is_given_twice_and_each_is_held_until_its_task_has_ended() {
     assert_eq!(place(&mut snapshot, &mut asking(gpus(2, &[]))), more);
     // The task is being stopped, but until it has ended it keeps its devices.
     two.desired = TaskState::Shutdown;
-    snapshot.note_task(&two.id, Some(&two));
+    snapshot.apply_task_change(&two.id, Some(&two));
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[]))), full);
     two.status.state = TaskState::Shutdown;
-    assert!(snapshot.note_task(&two.id, Some(&two)));
+    assert!(snapshot.apply_task_change(&two.id, Some(&two)));
     // Two halves of one device leave the other one whole.
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[("share", "0.5")]))), "a-0");
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[("share", "0.5")]))), "a-0");
@@ -248,10 +249,10 @@ fn no_device_is_given_twice_and_each_is_held_until_its_task_has_ended() {
 }
 
 #[test]
-fn generic_resources_models_names_and_what_others_hold_are_looked_at() {
+fn placement_respects_generic_resources_models_names_and_external_use() {
     let mut big = with_gpus("a", &["Lab A100", "Lab L4"]);
-    big.description.devices[0].devices[1].held = vec![LocalHold { holder: "by-hand".into(), parts: None }];
-    let mut snapshot = Snapshot::of_nodes([big, with_gpus("b", &["Lab L4", "Lab L4"])]);
+    big.description.devices[0].devices[1].held = vec![LocalDeviceClaim { holder: "by-hand".into(), parts: None }];
+    let mut snapshot = SchedulerSnapshot::of_nodes([big, with_gpus("b", &["Lab L4", "Lab L4"])]);
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[("model", "a100")]))), "a-0");
     let told = place(&mut snapshot, &mut asking(gpus(1, &[("model", "a100")])));
     assert_eq!(told, "no suitable node (1 node has no gpu with model=a100, 1 node has no free gpu with model=a100)");
@@ -264,7 +265,7 @@ fn generic_resources_models_names_and_what_others_hold_are_looked_at() {
 }
 
 #[test]
-fn whole_gpus_of_other_nodes_go_before_parts_and_jobs_have_theirs_alone() {
+fn whole_gpus_are_preferred_to_partitions_and_exclusive_for_jobs() {
     let part = |node: &mut Node| {
         for device in &mut node.description.devices[0].devices {
             device.facts.parent = "GPU".into();
@@ -272,22 +273,22 @@ fn whole_gpus_of_other_nodes_go_before_parts_and_jobs_have_theirs_alone() {
     };
     let (whole, mut divided) = (with_gpus("a", &["H200"]), with_gpus("b", &["MIG"]));
     part(&mut divided);
-    let mut snapshot = Snapshot::of_nodes([whole.clone(), divided.clone()]);
+    let mut snapshot = SchedulerSnapshot::of_nodes([whole.clone(), divided.clone()]);
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[]))), "a-0");
     assert!(place(&mut snapshot, &mut asking(gpus(1, &[]))).contains("1 node has no free gpu"));
-    assert_eq!(place(&mut Snapshot::of_nodes([divided.clone()]), &mut asking(gpus(1, &[]))), "b-0");
+    assert_eq!(place(&mut SchedulerSnapshot::of_nodes([divided.clone()]), &mut asking(gpus(1, &[]))), "b-0");
     // The snapshot notices a node that joins, and one whose GPU is divided.
-    let mut snapshot = Snapshot::of_nodes([divided]);
+    let mut snapshot = SchedulerSnapshot::of_nodes([divided]);
     let mut whole = whole;
-    snapshot.note_node(&std::sync::Arc::new(whole.clone()));
+    snapshot.apply_node_change(&std::sync::Arc::new(whole.clone()));
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[]))), "a-0");
     part(&mut whole);
-    snapshot.note_node(&std::sync::Arc::new(whole));
+    snapshot.apply_node_change(&std::sync::Arc::new(whole));
     assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[]))), "b-0");
 
     let mut common = with_gpus("c", &["RTX"]);
     common.description.devices[0].common = true;
-    let mut snapshot = Snapshot::of_nodes([common]);
+    let mut snapshot = SchedulerSnapshot::of_nodes([common]);
     for _ in 0..2 {
         assert_eq!(place(&mut snapshot, &mut asking(gpus(1, &[]))), "c-0");
     }
@@ -297,10 +298,10 @@ fn whole_gpus_of_other_nodes_go_before_parts_and_jobs_have_theirs_alone() {
 }
 
 #[test]
-fn a_device_that_is_gone_is_faulty() {
+fn missing_device_is_reported_as_faulty() {
     let mut node = with_gpus("a", &["H200", "H200"]);
     let mut task = asking(gpus(1, &[]));
-    place(&mut Snapshot::of_nodes([node.clone()]), &mut task);
+    place(&mut SchedulerSnapshot::of_nodes([node.clone()]), &mut task);
     assert_eq!(faulty_device(&task, &node), None);
     node.description.devices[0].devices.remove(0);
     assert!(faulty_device(&task, &node).unwrap().ends_with("=a-0 is gone from the node"));
@@ -310,10 +311,10 @@ fn a_device_that_is_gone_is_faulty() {
 }
 
 #[test]
-fn what_no_node_can_ever_meet_is_told_with_the_nearest() {
+fn unsatisfiable_device_request_reports_the_nearest_alternative() {
     let nodes = [with_gpus("a", &["L4", "L4"]), with_gpus("b", &["L4"])];
     let both: Vec<&Node> = nodes.iter().collect();
-    let never = |request: DeviceRequest| never_met(&[request], &both);
+    let never = |request: DeviceRequest| why_devices_unsatisfiable(&[request], &both);
     assert_eq!(never(gpus(2, &[])), None);
     let told = "no node can ever run it: 2 nodes have fewer than 3 gpu; the nearest that can be met is 2 gpu on a";
     assert_eq!(never(gpus(3, &[])).unwrap(), told);
@@ -321,7 +322,7 @@ fn what_no_node_can_ever_meet_is_told_with_the_nearest() {
         "no node can ever run it: 2 nodes have no gpu with model=h100; the nearest that can be met is 1 gpu on a";
     assert_eq!(never(gpus(1, &[("model", "h100")])).unwrap(), told);
     assert!(never(gpus(1, &[("colour", "red")])).unwrap().contains("option colour is not supported"));
-    let alone = never_met(&[gpus(3, &[])], &both[..1]).unwrap();
+    let alone = why_devices_unsatisfiable(&[gpus(3, &[])], &both[..1]).unwrap();
     assert_eq!(
         alone,
         "3 devices of lab.example/gpu were asked for, and node a has 2; the nearest that can be met is 2 gpu on a"
@@ -329,5 +330,5 @@ fn what_no_node_can_ever_meet_is_told_with_the_nearest() {
     // A node without a description may have any devices.
     let mut unknown = node("c");
     unknown.description.architecture.clear();
-    assert_eq!(never_met(&[gpus(3, &[])], &[both[0], both[1], &unknown]), None);
+    assert_eq!(why_devices_unsatisfiable(&[gpus(3, &[])], &[both[0], both[1], &unknown]), None);
 }

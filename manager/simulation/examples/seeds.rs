@@ -14,14 +14,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_simulation::{Counts, Setup, run};
+use hoist_simulation::{SimulationCounts, SimulationSetup, run};
 
 fn main() -> ExitCode {
     // Failures that are caused on purpose are not worth logging.
     if env::var_os("RUST_LOG").is_some() {
         tracing_subscriber::fmt::init();
     }
-    let (mut setup, mut seeds, mut from) = (Setup::default(), 100, 1);
+    let (mut setup, mut seeds, mut from) = (SimulationSetup::default(), 100, 1);
     let mut words = env::args().skip(1);
     while let Some(word) = words.next() {
         let Some(value) = words.next().and_then(|value| value.parse::<u64>().ok()) else {
@@ -43,7 +43,8 @@ fn main() -> ExitCode {
             }
         }
     }
-    let (next, sums, began) = (AtomicU64::new(from), Mutex::new((Counts::default(), Vec::new())), Instant::now());
+    let (next, sums, began) =
+        (AtomicU64::new(from), Mutex::new((SimulationCounts::default(), Vec::new())), Instant::now());
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {

@@ -1,6 +1,6 @@
-//! An agent's machine. The agent is the real one, with its driver, worker and session; its machine has containers
-//! without processes, which take their time and may end by themselves. They survive the agent's program, but not the
-//! machine's power.
+//! A simulated worker machine. The agent is the real one, with its driver, worker and session; the containers have no
+//! processes, take time to change state and may exit by themselves. They survive a restart of the agent, but not a
+//! power cut.
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_agent::{Agent as Program, Connection, Dispatchers, NodeConfig};
+use hoist_agent::{Agent as Program, Dispatchers, ManagerConnection, NodeConfig};
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
@@ -23,37 +23,37 @@ use tokio::{
 use tonic::Status;
 
 use crate::{
-    clock::WrongClock,
-    connection::{self, Call},
-    containers::{Containers, Life, Made},
-    network::Host,
-    world::World,
+    clock::SkewedClock,
+    connection::{self, AgentCall},
+    containers::{AgentIncarnation, SimulatedContainer, SimulatedContainers},
+    network::HostIndex,
+    world::SimulatedCluster,
 };
 
-/// How often containers may end by themselves.
-const STEP: Duration = Duration::from_millis(40);
+/// How often containers may exit by themselves.
+const CONTAINER_EXIT_INTERVAL: Duration = Duration::from_millis(40);
 
 /// An agent's machine.
-pub(crate) struct Agent {
-    pub(crate) host: Host,
+pub(crate) struct SimulatedAgent {
+    pub(crate) host: HostIndex,
     pub(crate) number: usize,
     pub(crate) node: NodeId,
-    pub(crate) clock: Arc<WrongClock>,
+    pub(crate) clock: Arc<SkewedClock>,
     pub(crate) on: Cell<bool>,
-    pub(crate) containers: Arc<Containers>,
-    session: Arc<Session>,
-    calls: RefCell<Option<UnboundedReceiver<Call>>>,
+    pub(crate) containers: Arc<SimulatedContainers>,
+    session: Arc<SimulatedSession>,
+    calls: RefCell<Option<UnboundedReceiver<AgentCall>>>,
 }
 
-/// The agent's way to the managers: it tries them at random.
-struct Session {
-    calls: UnboundedSender<Call>,
-    began: Mutex<Began>,
+/// The agent's connection to the managers: it tries them at random.
+struct SimulatedSession {
+    calls: UnboundedSender<AgentCall>,
+    began: Mutex<SessionProgress>,
     managers: usize,
 }
 
 #[derive(Default)]
-struct Began {
+struct SessionProgress {
     /// Since when the agent has had a session.
     at: Option<Instant>,
     /// How many managers have been tried since.
@@ -61,18 +61,18 @@ struct Began {
     connections: u64,
 }
 
-impl Agent {
-    pub(crate) fn new(host: Host, number: usize, managers: usize, began: Instant, seed: u64) -> Self {
+impl SimulatedAgent {
+    pub(crate) fn new(host: HostIndex, number: usize, managers: usize, began: Instant, seed: u64) -> Self {
         let (sender, calls) = unbounded_channel();
-        let session = Session { calls: sender, began: Mutex::default(), managers };
+        let session = SimulatedSession { calls: sender, began: Mutex::default(), managers };
         let node = NodeId::random();
         Self {
             host,
             number,
             node,
-            clock: Arc::new(WrongClock::new(began)),
+            clock: Arc::new(SkewedClock::new(began)),
             on: Cell::new(true),
-            containers: Arc::new(Containers::new(description(number), seed)),
+            containers: Arc::new(SimulatedContainers::new(description(number), seed)),
             session: Arc::new(session),
             calls: RefCell::new(Some(calls)),
         }
@@ -83,30 +83,30 @@ impl Agent {
     }
 
     /// Returns the containers that are running on it.
-    pub(crate) fn running(&self) -> Vec<Made> {
+    pub(crate) fn running(&self) -> Vec<SimulatedContainer> {
         self.containers.running()
     }
 
     /// Returns since when it has had a session with a manager.
-    pub(crate) fn heard_since(&self) -> Option<Instant> {
+    pub(crate) fn connected_since(&self) -> Option<Instant> {
         self.session.began().at
     }
 
-    /// Returns how often its program was started.
-    pub(crate) fn life(&self) -> u64 {
-        self.containers.life()
+    /// Returns how many times the agent was started.
+    pub(crate) fn start_count(&self) -> u64 {
+        self.containers.incarnation()
     }
 
-    /// Kills the program, which starts again; its containers keep running.
-    pub(crate) fn restart_program(&self) {
-        self.containers.end_life();
+    /// Kills and restarts the agent; its containers keep running.
+    pub(crate) fn restart_daemon(&self) {
+        self.containers.end_incarnation();
     }
 
     /// Cuts the machine's power, which also ends its containers.
     pub(crate) fn power_off(&self) {
         self.on.set(false);
-        self.restart_program();
-        self.containers.end_all();
+        self.restart_daemon();
+        self.containers.interrupt_all();
     }
 
     pub(crate) fn power_on(&self) {
@@ -114,14 +114,14 @@ impl Agent {
     }
 
     /// Runs until the simulation ends.
-    pub(crate) async fn run(self: Rc<Self>, world: Rc<World>) {
+    pub(crate) async fn run(self: Rc<Self>, world: Rc<SimulatedCluster>) {
         if let Some(calls) = self.calls.take() {
-            tokio::task::spawn_local(connection::carry(world.clone(), self.clone(), calls));
+            tokio::task::spawn_local(connection::forward_calls(world.clone(), self.clone(), calls));
         }
         let agent = self.clone();
         tokio::task::spawn_local(async move {
             loop {
-                sleep(STEP).await;
+                sleep(CONTAINER_EXIT_INTERVAL).await;
                 if agent.on.get() {
                     agent.containers.step();
                 }
@@ -129,10 +129,10 @@ impl Agent {
         });
         loop {
             if !self.on.get() {
-                sleep(STEP).await;
+                sleep(CONTAINER_EXIT_INTERVAL).await;
                 continue;
             }
-            let life = Life::new(&self.containers);
+            let life = AgentIncarnation::new(&self.containers);
             let config = NodeConfig {
                 node: self.node.clone(),
                 clock: self.clock.clone(),
@@ -140,20 +140,20 @@ impl Agent {
                 dispatchers: self.session.clone(),
             };
             let ended = async {
-                while self.life() == life.number() {
-                    sleep(STEP).await;
+                while self.start_count() == life.number() {
+                    sleep(CONTAINER_EXIT_INTERVAL).await;
                 }
             };
             tokio::pin!(ended);
             let program = tokio::select! {
                 biased;
-                program = Program::over(Arc::new(life.clone()), config) => Some(program),
+                program = Program::start_on_machine(Arc::new(life.clone()), config) => Some(program),
                 () = &mut ended => None,
             };
             if program.is_some() {
                 ended.await;
             }
-            // It is killed: nothing that it has begun is finished.
+            // The agent is killed: none of its pending work completes.
             drop(program);
             self.session.began().at = None;
             sleep(world.chance.millis(50, 600)).await;
@@ -161,7 +161,7 @@ impl Agent {
     }
 }
 
-/// Workers may run an older program than the managers.
+/// Workers may run an older version than the managers.
 fn protocol(number: usize) -> Protocol {
     if number.is_multiple_of(2) { Protocol::NEWEST } else { Protocol::OLDEST }
 }
@@ -184,14 +184,14 @@ fn description(number: usize) -> NodeDescription {
     }
 }
 
-impl Session {
-    fn began(&self) -> std::sync::MutexGuard<'_, Began> {
+impl SimulatedSession {
+    fn began(&self) -> std::sync::MutexGuard<'_, SessionProgress> {
         self.began.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Dispatchers for Session {
-    fn next(&self) -> Connection {
+impl Dispatchers for SimulatedSession {
+    fn next(&self) -> ManagerConnection {
         let mut began = self.began();
         began.connections += 1;
         connection::open(self.calls.clone(), began.connections)

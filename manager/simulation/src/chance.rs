@@ -1,12 +1,12 @@
-//! Randomness that follows from a seed.
+//! Deterministic randomness from a seed.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 /// A source of random decisions. Clones draw from the same one; a simulation runs on a single thread.
 #[derive(Debug, Clone)]
-pub(crate) struct Chance(Rc<RefCell<fastrand::Rng>>);
+pub(crate) struct SeededRng(Rc<RefCell<fastrand::Rng>>);
 
-impl Chance {
+impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Rc::new(RefCell::new(fastrand::Rng::with_seed(seed))))
     }
@@ -17,7 +17,7 @@ impl Chance {
     }
 
     /// Returns true with this probability, in thousandths.
-    pub(crate) fn is(&self, permille: u32) -> bool {
+    pub(crate) fn with_permille(&self, permille: u32) -> bool {
         self.0.borrow_mut().u32(0..1000) < permille
     }
 
@@ -31,7 +31,7 @@ impl Chance {
         self.between(Duration::from_millis(least), Duration::from_millis(most))
     }
 
-    pub(crate) fn one<'a, T>(&self, of: &'a [T]) -> &'a T {
+    pub(crate) fn pick_one<'a, T>(&self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len())]
     }
 

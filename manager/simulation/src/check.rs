@@ -9,42 +9,45 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Lifecycle, NetworkAddresses, Node, Queue,
-        Secret, Service, ServiceMode, Task, TaskState,
+        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, NetworkAddresses, Node, Queue, Secret,
+        Service, ServiceLifecycle, ServiceMode, Task, TaskState,
     },
 };
 use hoist_store::{Record, Tables};
 use tokio::time::{Instant, sleep};
 
-use crate::{client::KEY, containers::Made, data, machine::Machine, world::World};
+use crate::{
+    client::SIMULATION_KEY_LABEL, containers::SimulatedContainer, data, machine::ManagerMachine,
+    world::SimulatedCluster,
+};
 
 /// How long a slot may run twice on nodes that have their assignments: containers take a while to stop.
-const BOUND: Duration = Duration::from_secs(10);
-/// How long nothing may get worse once everything is as it should be.
-const CALM_FOR: Duration = Duration::from_secs(10);
+const MAX_DUPLICATE_SLOT_TIME: Duration = Duration::from_secs(10);
+/// How long the cluster must remain stable once it has converged.
+const STABILITY_PERIOD: Duration = Duration::from_secs(10);
 /// How much longer messages take during that time.
-const SLOW: Duration = Duration::from_millis(120);
-const LOOK: Duration = Duration::from_millis(50);
+const SLOW_LINK_DELAY: Duration = Duration::from_millis(120);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks the simulated cluster from time to time.
 #[derive(Default)]
-pub(crate) struct Watch {
+pub(crate) struct InvariantChecker {
     /// Since when each of these slots has been running twice.
     twice: BTreeMap<(String, u32), Instant>,
     /// The last write that was checked on each manager.
     seen: BTreeMap<usize, u64>,
     leaders: BTreeMap<u64, usize>,
-    data: data::Rules,
+    data: data::DataSafetyChecker,
 }
 
-impl Watch {
-    pub(crate) fn look(&mut self, world: &World) {
+impl InvariantChecker {
+    pub(crate) fn check_invariants(&mut self, world: &SimulatedCluster) {
         self.slots(world);
         if let Err(wrong) = self.data.check(world) {
             world.fail(wrong);
         }
         for machine in &world.machines {
-            let Some(reached) = machine.reached() else { continue };
+            let Some(reached) = machine.running_manager() else { continue };
             let status = reached.leadership.status();
             if status.leader == status.id && status.leads {
                 let other = *self.leaders.entry(status.term).or_insert(machine.host);
@@ -63,11 +66,11 @@ impl Watch {
     }
 
     /// Checks that no slot runs twice on nodes that have their assignments.
-    fn slots(&mut self, world: &World) {
+    fn slots(&mut self, world: &SimulatedCluster) {
         let now = Instant::now();
-        let mut all: BTreeMap<(String, u32), Vec<(usize, Made)>> = BTreeMap::new();
+        let mut all: BTreeMap<(String, u32), Vec<(usize, SimulatedContainer)>> = BTreeMap::new();
         for agent in &world.agents {
-            let hears = agent.heard_since().is_some_and(|since| now - since > BOUND);
+            let hears = agent.connected_since().is_some_and(|since| now - since > MAX_DUPLICATE_SLOT_TIME);
             for local in agent.running().into_iter().filter(|_| hears) {
                 let slot = (key_of(&local.task), local.task.slot);
                 all.entry(slot).or_default().push((agent.number, local));
@@ -77,26 +80,31 @@ impl Watch {
         self.twice.retain(|slot, _| all.contains_key(slot));
         for (slot, locals) in all {
             let since = *self.twice.entry(slot.clone()).or_insert(now);
-            if now - since > BOUND {
+            if now - since > MAX_DUPLICATE_SLOT_TIME {
                 let what = locals.iter().map(|(agent, local)| {
                     let desired = local.task.desired;
                     format!("task {} on agent {agent} (should be {desired})", local.task.id.short())
                 });
                 let what: Vec<_> = what.collect();
-                world.fail(format!("{} slot {} runs twice for {BOUND:?}: {}", slot.0, slot.1, what.join(", ")));
+                world.fail(format!(
+                    "{} slot {} runs twice for {MAX_DUPLICATE_SLOT_TIME:?}: {}",
+                    slot.0,
+                    slot.1,
+                    what.join(", ")
+                ));
             }
         }
     }
 }
 
 pub(crate) fn key_of(task: &Task) -> String {
-    task.spec.container.labels.get(KEY).cloned().unwrap_or_default()
+    task.spec.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default()
 }
 
 /// Checks that raft's members are the managers, each with a vote, and nobody else.
-pub(crate) async fn have_votes(world: &World) {
-    let expected: BTreeSet<u64> = world.machines.iter().map(Machine::raft_id).collect();
-    for reached in world.machines.iter().filter_map(Machine::reached) {
+pub(crate) async fn check_voters(world: &SimulatedCluster) {
+    let expected: BTreeSet<u64> = world.machines.iter().map(ManagerMachine::raft_id).collect();
+    for reached in world.machines.iter().filter_map(ManagerMachine::running_manager) {
         let members = reached.raft.members().await;
         let found: BTreeSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         if found != expected || members.len() != expected.len() {
@@ -108,14 +116,14 @@ pub(crate) async fn have_votes(world: &World) {
 
 /// Checks that managers that hear each other over slow connections do not count as unreachable, since a manager may
 /// lose its vote for that.
-pub(crate) async fn stay_reachable(world: &World) {
-    world.network.spoil(0, 0, SLOW);
-    let until = Instant::now() + CALM_FOR;
-    while Instant::now() < until && world.is_well() {
-        sleep(LOOK).await;
-        for reached in world.machines.iter().filter_map(Machine::reached) {
+pub(crate) async fn check_reachability(world: &SimulatedCluster) {
+    world.network.degrade(0, 0, SLOW_LINK_DELAY);
+    let until = Instant::now() + STABILITY_PERIOD;
+    while Instant::now() < until && world.has_no_failure() {
+        sleep(CHECK_INTERVAL).await;
+        for reached in world.machines.iter().filter_map(ManagerMachine::running_manager) {
             if let Some(node) = reached.store.view(unreachable) {
-                world.fail(format!("all is calm, and manager {node} is called unreachable"));
+                world.fail(format!("manager {node} is reported unreachable in a stable cluster"));
             }
         }
     }
@@ -138,12 +146,12 @@ fn records(tables: &Tables) -> Result<(), String> {
     for service in tables.services().iter() {
         for what in service.virtual_ips.iter().flat_map(of) {
             if let Some(other) = holders.insert(what.clone(), service.spec.name.clone()) {
-                return Err(format!("{what} is given twice: to {other} and to {}", service.spec.name));
+                return Err(format!("{what} is assigned twice: to {other} and to {}", service.spec.name));
             }
         }
     }
     for task in tables.tasks().iter().filter(|task| !task.status.state.is_final()) {
-        // Before a task has been placed, its devices are only what its job would like to have.
+        // Before a task has been placed, its devices are only its job's preference.
         let placed = task.status.state >= TaskState::Assigned;
         let devices = task.devices.iter().filter(|_| placed).map(|device| {
             let node = task.node.as_ref().map(NodeId::short).unwrap_or_default();
@@ -151,7 +159,7 @@ fn records(tables: &Tables) -> Result<(), String> {
         });
         for what in task.addresses.iter().flat_map(of).chain(devices) {
             if let Some(other) = holders.insert(what.clone(), described(task)) {
-                return Err(format!("{what} is given twice: to {other} and to {}", described(task)));
+                return Err(format!("{what} is assigned twice: to {other} and to {}", described(task)));
             }
         }
     }
@@ -163,16 +171,18 @@ fn described(task: &Task) -> String {
     format!("{} (should be {desired}, is {}: {})", task.name, status.state, status.message)
 }
 
-/// Checks that everything is as it should be: all managers have the same state, what was acknowledged is there, and
-/// what should run does.
-pub(crate) fn at_rest(world: &World) -> Result<(), String> {
-    let reached: Vec<_> = world.machines.iter().filter_map(Machine::reached).collect();
+/// Checks that the cluster has converged: all managers have the same state, acknowledged writes are present, and the
+/// desired tasks are running.
+pub(crate) fn check_converged(world: &SimulatedCluster) -> Result<(), String> {
+    let reached: Vec<_> = world.machines.iter().filter_map(ManagerMachine::running_manager).collect();
     let leader = reached.iter().find(|reached| reached.leadership.leads()).ok_or("nobody leads")?;
     let known = world.known.borrow();
     leader.store.view(|tables| {
         for (name, is_there) in &known.services {
-            let found =
-                tables.services().named(name).is_some_and(|service| service.spec.lifecycle == Lifecycle::Running);
+            let found = tables
+                .services()
+                .named(name)
+                .is_some_and(|service| service.spec.lifecycle == ServiceLifecycle::Running);
             if is_there.is_some_and(|expected| expected != found) {
                 return Err(format!("service {name} is {}", if found { "still there" } else { "lost" }));
             }
@@ -187,11 +197,14 @@ pub(crate) fn at_rest(world: &World) -> Result<(), String> {
             }
         }
         if let Some(node) = unreachable(tables) {
-            return Err(format!("manager {node} is called unreachable"));
+            return Err(format!("manager {node} is reported unreachable"));
         }
         let protocol = tables.cluster().map(|cluster| cluster.protocol);
         if protocol != Some(Protocol::NEWEST) {
-            return Err(format!("all speak version {} of the protocol, and go by {protocol:?}", Protocol::NEWEST));
+            return Err(format!(
+                "all nodes support protocol version {}, but the cluster uses {protocol:?}",
+                Protocol::NEWEST
+            ));
         }
         for machine in &world.machines {
             let place =
@@ -241,11 +254,11 @@ fn lines(tables: &Tables) -> BTreeSet<String> {
 }
 
 /// Checks that exactly what should run is running: every slot once, with the newest definition, and nothing else.
-fn runs(world: &World, tables: &Tables) -> Result<(), String> {
+fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
     let mut expected = BTreeSet::new();
-    for service in tables.services().iter().filter(|service| service.spec.lifecycle == Lifecycle::Running) {
+    for service in tables.services().iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Running) {
         if let ServiceMode::Replicated { replicas } = service.spec.mode {
-            let key = service.spec.task.container.labels.get(KEY).cloned().unwrap_or_default();
+            let key = service.spec.task.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default();
             expected.extend((1..=replicas).map(|slot| (key.clone(), slot, service.spec_hash.clone())));
         }
     }
@@ -261,7 +274,7 @@ fn runs(world: &World, tables: &Tables) -> Result<(), String> {
             }
         }
     }
-    let reported = tables.tasks().iter().filter(|task| task.status.serves());
+    let reported = tables.tasks().iter().filter(|task| task.status.is_serving());
     let reported: BTreeSet<_> = reported.map(|task| (key_of(task), task.slot, task.spec_hash.to_string())).collect();
     if let Some((key, slot, _)) = reported.symmetric_difference(&found).next() {
         return Err(format!("{key} slot {slot} is not in the state that the managers report"));

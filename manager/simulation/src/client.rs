@@ -11,34 +11,34 @@ use hoist_manager::control::{ControlError, RegistryAuthFrom, ServiceChange};
 use hoist_proto::{
     id::{ConfigId, JobId, NodeId},
     spec::{
-        Availability, Caller, Config, ContainerSpec, JobRequest, JobResources, JobSpec, Lifecycle, Meta,
-        NetworkAttachment, NodeSpec, Rebalance, ServiceMode, ServiceRestart, ServiceSpec,
+        Availability, Config, ContainerSpec, JobRequest, JobResources, JobSpec, NetworkAttachment, NodeSpec,
+        QueueCaller, RebalancePolicy, RecordMeta, ServiceLifecycle, ServiceMode, ServiceRestart, ServiceSpec,
     },
 };
 use hoist_store::{ProposeError, StoreError};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    containers::ENDS_AFTER,
+    containers::EXIT_AFTER_LABEL,
     data,
-    linear::{Action, Operation},
-    machine::{Machine, Reached},
+    linear::{RegisterAction, RegisterOperation},
+    machine::{ManagerHandles, ManagerMachine},
     membership::as_leader,
-    network::Host,
-    world::World,
+    network::HostIndex,
+    world::SimulatedCluster,
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
-const REGISTERS: usize = 3;
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REGISTER_COUNT: usize = 3;
 /// The network of all services.
-pub(crate) const NETWORK: &str = "net";
+pub(crate) const SERVICE_NETWORK_NAME: &str = "net";
 /// The label that identifies containers with the same purpose.
-pub(crate) const KEY: &str = "simulation.key";
+pub(crate) const SIMULATION_KEY_LABEL: &str = "simulation.key";
 
-/// What the clients can rely on.
+/// The state that clients can expect, given the responses that they have received.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
-    pub(crate) history: Vec<Operation>,
+pub(crate) struct ExpectedState {
+    pub(crate) history: Vec<RegisterOperation>,
     /// Whether a service of this name exists; `None` when a response did not arrive.
     pub(crate) services: BTreeMap<String, Option<bool>>,
     pub(crate) jobs: Vec<JobId>,
@@ -48,7 +48,7 @@ pub(crate) struct Known {
 }
 
 /// The outcome of a request.
-pub(crate) enum Outcome<T> {
+pub(crate) enum RequestOutcome<T> {
     Done(T),
     /// It was refused, and changed nothing.
     Refused,
@@ -56,61 +56,62 @@ pub(crate) enum Outcome<T> {
     Unknown,
 }
 
-fn outcome<T>(answer: Result<T, ControlError>) -> Outcome<T> {
+fn outcome<T>(answer: Result<T, ControlError>) -> RequestOutcome<T> {
     match answer {
-        Ok(value) => Outcome::Done(value),
+        Ok(value) => RequestOutcome::Done(value),
         Err(ControlError::Store(StoreError::Propose(error))) => match error {
-            ProposeError::NotLeader { .. } | ProposeError::TooLarge { .. } => Outcome::Refused,
-            ProposeError::Dropped | ProposeError::Stopped | ProposeError::Storage(_) => Outcome::Unknown,
+            ProposeError::NotLeader { .. } | ProposeError::TooLarge { .. } => RequestOutcome::Refused,
+            ProposeError::Dropped | ProposeError::Stopped | ProposeError::Storage(_) => RequestOutcome::Unknown,
         },
-        Err(_) => Outcome::Refused,
+        Err(_) => RequestOutcome::Refused,
     }
 }
 
 /// Sends a request to a manager, over the network in both directions.
-pub(crate) async fn ask<T>(
-    world: &World,
-    host: Host,
-    machine: Host,
-    question: impl AsyncFnOnce(Reached) -> Result<T, ControlError>,
-) -> Outcome<T> {
+pub(crate) async fn send_request<T>(
+    world: &SimulatedCluster,
+    host: HostIndex,
+    machine: HostIndex,
+    question: impl AsyncFnOnce(ManagerHandles) -> Result<T, ControlError>,
+) -> RequestOutcome<T> {
     if !world.network.travel(host, machine).await {
-        return Outcome::Refused;
+        return RequestOutcome::Refused;
     }
-    let Some(manager) = world.machines[machine].reached() else { return Outcome::Refused };
+    let Some(manager) = world.machines[machine].running_manager() else { return RequestOutcome::Refused };
     let life = manager.life;
-    let Ok(answer) = timeout(PATIENCE, question(manager)).await else { return Outcome::Unknown };
+    let Ok(answer) = timeout(REQUEST_TIMEOUT, question(manager)).await else { return RequestOutcome::Unknown };
     let answer = outcome(answer);
-    let arrived = world.network.travel(machine, host).await && world.machines[machine].still(life).is_some();
+    let arrived =
+        world.network.travel(machine, host).await && world.machines[machine].manager_if_not_restarted(life).is_some();
     match answer {
-        Outcome::Refused => Outcome::Refused,
-        _ if !arrived => Outcome::Unknown,
+        RequestOutcome::Refused => RequestOutcome::Refused,
+        _ if !arrived => RequestOutcome::Unknown,
         answer => answer,
     }
 }
 
 /// Returns a manager that considers itself the leader, or sometimes any manager.
-pub(crate) fn some_manager(world: &World) -> Host {
-    let leads = |machine: &Machine| machine.reached().is_some_and(|reached| reached.leadership.leads());
-    let leaders: Vec<Host> =
+pub(crate) fn some_manager(world: &SimulatedCluster) -> HostIndex {
+    let leads = |machine: &ManagerMachine| machine.running_manager().is_some_and(|reached| reached.leadership.leads());
+    let leaders: Vec<HostIndex> =
         world.machines.iter().filter(|machine| leads(machine)).map(|machine| machine.host).collect();
-    if leaders.is_empty() || world.chance.is(50) {
+    if leaders.is_empty() || world.chance.with_permille(50) {
         return world.chance.below(world.machines.len());
     }
-    *world.chance.one(&leaders)
+    *world.chance.pick_one(&leaders)
 }
 
 /// Reads, writes and swaps values until the simulation tells it to end.
-pub(crate) async fn of_registers(world: Rc<World>, client: usize, host: Host) {
-    while world.goes_on() {
+pub(crate) async fn run_register_client(world: Rc<SimulatedCluster>, client: usize, host: HostIndex) {
+    while world.is_active() {
         sleep(world.chance.millis(5, 400)).await;
-        let (register, kind) = (world.chance.below(REGISTERS) as u32, world.chance.below(3));
+        let (register, kind) = (world.chance.below(REGISTER_COUNT) as u32, world.chance.below(3));
         // Any manager can be read from.
-        let anywhere = kind == 0 && world.chance.is(500);
+        let anywhere = kind == 0 && world.chance.with_permille(500);
         let machine = if anywhere { world.chance.below(world.machines.len()) } else { some_manager(&world) };
         let value = world.next_value();
         let called = world.micros();
-        let answer = ask(&world, host, machine, async |manager: Reached| match kind {
+        let answer = send_request(&world, host, machine, async |manager: ManagerHandles| match kind {
             0 => {
                 manager.raft.barrier().await.map_err(StoreError::Propose)?;
                 Ok(manager
@@ -123,7 +124,7 @@ pub(crate) async fn of_registers(world: Rc<World>, client: usize, host: Host) {
                     let there = tx.configs().named(&name_of(register)).map(|config| (**config).clone());
                     let mut config = there.unwrap_or_else(|| Config {
                         id: ConfigId::random(),
-                        meta: Meta::default(),
+                        meta: RecordMeta::default(),
                         name: name_of(register),
                         labels: BTreeMap::new(),
                         data: Vec::new(),
@@ -139,14 +140,14 @@ pub(crate) async fn of_registers(world: Rc<World>, client: usize, host: Host) {
         .await;
         let now = world.micros();
         let (action, answered) = match (answer, kind) {
-            (Outcome::Refused, _) | (Outcome::Unknown, 0) => continue,
-            (Outcome::Done(saw), 0) => (Action::Read(saw), Some(now)),
-            (Outcome::Done(saw), 1) => (Action::Swap { saw, wrote: value }, Some(now)),
-            (Outcome::Done(_), _) => (Action::Write(value), Some(now)),
-            (Outcome::Unknown, _) => (Action::Write(value), None),
+            (RequestOutcome::Refused, _) | (RequestOutcome::Unknown, 0) => continue,
+            (RequestOutcome::Done(saw), 0) => (RegisterAction::Read(saw), Some(now)),
+            (RequestOutcome::Done(saw), 1) => (RegisterAction::Swap { saw, wrote: value }, Some(now)),
+            (RequestOutcome::Done(_), _) => (RegisterAction::Write(value), Some(now)),
+            (RequestOutcome::Unknown, _) => (RegisterAction::Write(value), None),
         };
-        world.note(|| format!("client {client} register {register}: {action:?} {answered:?}"));
-        world.known.borrow_mut().history.push(Operation { client, register, action, called, answered });
+        world.record_event(|| format!("client {client} register {register}: {action:?} {answered:?}"));
+        world.known.borrow_mut().history.push(RegisterOperation { client, register, action, called, answered });
     }
 }
 
@@ -161,9 +162,9 @@ fn number(data: &[u8]) -> u64 {
 /// Returns a container with this key.
 pub(crate) fn container(key: &str, ends_after: Option<u64>) -> ContainerSpec {
     let mut container = ContainerSpec { image: "worker".into(), ..ContainerSpec::default() };
-    container.labels.insert(KEY.into(), key.to_owned());
+    container.labels.insert(SIMULATION_KEY_LABEL.into(), key.to_owned());
     if let Some(millis) = ends_after {
-        container.labels.insert(ENDS_AFTER.into(), millis.to_string());
+        container.labels.insert(EXIT_AFTER_LABEL.into(), millis.to_string());
     }
     container
 }
@@ -172,13 +173,16 @@ pub(crate) fn service(name: &str, replicas: u32, with_device: bool) -> ServiceSp
     let mut spec = ServiceSpec {
         name: name.to_owned(),
         mode: ServiceMode::Replicated { replicas },
-        lifecycle: Lifecycle::Running,
+        lifecycle: ServiceLifecycle::Running,
         ..ServiceSpec::default()
     };
     spec.task.container = container(name, None);
     spec.task.restart = Some(ServiceRestart { delay: Duration::from_millis(500), ..ServiceRestart::default() });
     // The network has fewer addresses than there can be tasks, so that some of them have to wait.
-    spec.task.container.networks.push(NetworkAttachment { network: NETWORK.into(), ..NetworkAttachment::default() });
+    spec.task
+        .container
+        .networks
+        .push(NetworkAttachment { network: SERVICE_NETWORK_NAME.into(), ..NetworkAttachment::default() });
     if with_device {
         spec.task.container.resources.reserved_generic.insert("gpu".into(), 1);
     }
@@ -186,8 +190,8 @@ pub(crate) fn service(name: &str, replicas: u32, with_device: bool) -> ServiceSp
 }
 
 /// Creates, changes and removes services, and drains nodes and brings them back.
-pub(crate) async fn of_services(world: Rc<World>, host: Host) {
-    while world.goes_on() {
+pub(crate) async fn run_service_client(world: Rc<SimulatedCluster>, host: HostIndex) {
+    while world.is_active() {
         sleep(world.chance.millis(100, 2_000)).await;
         let machine = some_manager(&world);
         let there: Vec<String> = {
@@ -198,45 +202,50 @@ pub(crate) async fn of_services(world: Rc<World>, host: Host) {
         if what == 0 {
             // All of them are made available again in the end.
             let agent = world.agents[world.chance.below(world.agents.len())].clone();
-            let availability = *world.chance.one(&[Availability::Active, Availability::Active, Availability::Drain]);
+            let availability =
+                *world.chance.pick_one(&[Availability::Active, Availability::Active, Availability::Drain]);
             if availability == Availability::Drain {
                 world.known.borrow_mut().drained.insert(agent.number);
             }
-            let _ = ask(&world, host, machine, async |manager| set(&manager, &agent.node, availability).await).await;
+            let _ = send_request(&world, host, machine, async |manager| set(&manager, &agent.node, availability).await)
+                .await;
         } else if there.len() < 2 || (what < 4 && there.len() < 6) {
             let name = format!("service{}", world.next_value());
-            let (replicas, with_device) = (1 + world.chance.below(4) as u32, world.chance.is(200));
+            let (replicas, with_device) = (1 + world.chance.below(4) as u32, world.chance.with_permille(200));
             // Each node has two devices, and some nodes may be missing, so a service with a device gets only one
             // replica.
             let mut spec = service(&name, if with_device { 1 } else { replicas }, with_device);
-            if world.chance.is(300) {
-                spec.labels.insert(Rebalance::LABEL.into(), "auto".into());
+            if world.chance.with_permille(300) {
+                spec.labels.insert(RebalancePolicy::REBALANCE_LABEL.into(), "auto".into());
             }
             world.known.borrow_mut().services.insert(name.clone(), None);
-            let made = ask(&world, host, machine, async |manager: Reached| manager.control.create_service(spec).await);
+            let made = send_request(&world, host, machine, async |manager: ManagerHandles| {
+                manager.control.create_service(spec).await
+            });
             let is_there = match made.await {
-                Outcome::Done(_) => Some(true),
-                Outcome::Refused => Some(false),
-                Outcome::Unknown => None,
+                RequestOutcome::Done(_) => Some(true),
+                RequestOutcome::Refused => Some(false),
+                RequestOutcome::Unknown => None,
             };
-            world.note(|| format!("{name}: created {is_there:?}"));
+            world.record_event(|| format!("{name}: created {is_there:?}"));
             world.known.borrow_mut().services.insert(name, is_there);
         } else {
-            let name = world.chance.one(&there).clone();
+            let name = world.chance.pick_one(&there).clone();
             if what < 6 {
                 world.known.borrow_mut().services.insert(name.clone(), None);
-                let removed =
-                    ask(&world, host, machine, async |manager: Reached| manager.control.remove_service(&name).await);
+                let removed = send_request(&world, host, machine, async |manager: ManagerHandles| {
+                    manager.control.remove_service(&name).await
+                });
                 let is_there = match removed.await {
-                    Outcome::Done(_) => Some(false),
-                    Outcome::Refused => Some(true),
-                    Outcome::Unknown => None,
+                    RequestOutcome::Done(_) => Some(false),
+                    RequestOutcome::Refused => Some(true),
+                    RequestOutcome::Unknown => None,
                 };
-                world.note(|| format!("{name}: removed {is_there:?}"));
+                world.record_event(|| format!("{name}: removed {is_there:?}"));
                 world.known.borrow_mut().services.insert(name, is_there);
             } else {
-                let (replicas, scale) = (1 + world.chance.below(4) as u32, world.chance.is(500));
-                let changed = ask(&world, host, machine, async |manager: Reached| {
+                let (replicas, scale) = (1 + world.chance.below(4) as u32, world.chance.with_permille(500));
+                let changed = send_request(&world, host, machine, async |manager: ManagerHandles| {
                     let service = manager.control.service(&name)?;
                     let mut spec = service.spec.clone();
                     match &mut spec.mode {
@@ -257,51 +266,52 @@ pub(crate) async fn of_services(world: Rc<World>, host: Host) {
     }
 }
 
-async fn set(manager: &Reached, node: &NodeId, availability: Availability) -> Result<(), ControlError> {
+async fn set(manager: &ManagerHandles, node: &NodeId, availability: Availability) -> Result<(), ControlError> {
     let there = manager.control.node(node.as_str())?;
     let spec = NodeSpec { availability, ..there.spec.clone() };
     manager.control.update_node(node.as_str(), None, spec).await
 }
 
-/// Makes all nodes available for tasks again, whoever leads.
-pub(crate) async fn open_all(world: &World) {
+/// Makes all nodes available for tasks again, through the current leader.
+pub(crate) async fn activate_all_nodes(world: &SimulatedCluster) {
     for agent in &world.agents {
         as_leader(world, async |leader| set(&leader, &agent.node, Availability::Active).await).await;
     }
 }
 
 /// Submits jobs.
-pub(crate) async fn of_jobs(world: Rc<World>, host: Host) {
-    while world.goes_on() {
+pub(crate) async fn run_job_client(world: Rc<SimulatedCluster>, host: HostIndex) {
+    while world.is_active() {
         sleep(world.chance.millis(500, 4_000)).await;
         let machine = some_manager(&world);
         let name = format!("job{}", world.next_value());
         let mut each = JobResources { nano_cpus: 1_000_000_000, memory: 1 << 30, ..JobResources::default() };
-        if world.chance.is(300) {
+        if world.chance.with_permille(300) {
             each.devices.insert("gpu".into(), 1);
         }
         let millis = world.chance.below(4_000) as u64;
         let (mut container, tasks) = (container(&name, Some(millis)), 1 + world.chance.below(2) as u32);
-        container.labels.insert(data::TASKS.into(), tasks.to_string());
-        if world.chance.is(200) && data::exists(&world) {
+        container.labels.insert(data::TASK_COUNT_LABEL.into(), tasks.to_string());
+        if world.chance.with_permille(200) && data::exists(&world) {
             container.mounts.push(data::local_volume());
         }
         let spec = JobSpec { name: name.clone(), container, tasks, each, ..JobSpec::default() };
         let request = JobRequest { spec, ..JobRequest::default() };
-        let caller = Caller { user: format!("user{}", world.chance.below(3)), ..Caller::default() };
-        let submitted =
-            ask(&world, host, machine, async |manager: Reached| manager.control.submit(caller, request).await);
-        if let Outcome::Done(submitted) = submitted.await {
-            world.note(|| format!("{name}: submitted"));
+        let caller = QueueCaller { user: format!("user{}", world.chance.below(3)), ..QueueCaller::default() };
+        let submitted = send_request(&world, host, machine, async |manager: ManagerHandles| {
+            manager.control.submit(caller, request).await
+        });
+        if let RequestOutcome::Done(submitted) = submitted.await {
+            world.record_event(|| format!("{name}: submitted"));
             world.known.borrow_mut().jobs.extend(submitted.jobs);
         }
     }
 }
 
-impl World {
+impl SimulatedCluster {
     /// Returns a value that was not used before.
     pub(crate) fn next_value(&self) -> u64 {
-        let known: &RefCell<Known> = &self.known;
+        let known: &RefCell<ExpectedState> = &self.known;
         let mut known = known.borrow_mut();
         known.next += 1;
         known.next

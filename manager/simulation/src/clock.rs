@@ -9,12 +9,12 @@ const START_MILLIS: i64 = 1_700_000_000_000;
 
 /// A machine's clock: simulated time plus a deviation that can be set.
 #[derive(Debug)]
-pub(crate) struct WrongClock {
+pub(crate) struct SkewedClock {
     began: Instant,
     off_millis: AtomicI64,
 }
 
-impl WrongClock {
+impl SkewedClock {
     pub(crate) fn new(began: Instant) -> Self {
         Self { began, off_millis: AtomicI64::new(0) }
     }
@@ -24,7 +24,7 @@ impl WrongClock {
     }
 }
 
-impl Clock for WrongClock {
+impl Clock for SkewedClock {
     fn now(&self) -> Timestamp {
         let since = i64::try_from(self.began.elapsed().as_millis()).unwrap_or(i64::MAX);
         let millis = START_MILLIS + since + self.off_millis.load(Ordering::Relaxed);

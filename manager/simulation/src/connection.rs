@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_agent::Connection;
+use hoist_agent::ManagerConnection;
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Bytes, Frame};
@@ -22,39 +22,39 @@ use tokio::{
 use tonic::{Status, body::Body};
 use tower::Service;
 
-use crate::{agent::Agent, network::Host, world::World};
+use crate::{agent::SimulatedAgent, network::HostIndex, world::SimulatedCluster};
 
 /// After this long without an answer, a connection counts as broken.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How often a connection on which nothing is said is checked.
-const LOOK: Duration = Duration::from_millis(100);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often an idle connection is checked.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-type Answer = Result<Response<Body>, Status>;
+type GrpcCallResult = Result<Response<Body>, Status>;
 
 /// One call of an agent.
-pub(crate) struct Call {
+pub(crate) struct AgentCall {
     /// The connection that it belongs to.
     connection: u64,
     request: Request<Body>,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<GrpcCallResult>,
 }
 
 /// The agent's end of a connection. The other end is chosen with the first call.
 #[derive(Clone)]
-struct Caller {
+struct AgentChannel {
     connection: u64,
-    calls: UnboundedSender<Call>,
+    calls: UnboundedSender<AgentCall>,
 }
 
 /// Opens a connection.
-pub(crate) fn open(calls: UnboundedSender<Call>, connection: u64) -> Connection {
-    Connection::new(Caller { connection, calls })
+pub(crate) fn open(calls: UnboundedSender<AgentCall>, connection: u64) -> ManagerConnection {
+    ManagerConnection::new(AgentChannel { connection, calls })
 }
 
-impl Service<Request<Body>> for Caller {
+impl Service<Request<Body>> for AgentChannel {
     type Response = Response<Body>;
     type Error = Status;
-    type Future = Pin<Box<dyn Future<Output = Answer> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = GrpcCallResult> + Send>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
         Poll::Ready(Ok(()))
@@ -62,7 +62,7 @@ impl Service<Request<Body>> for Caller {
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let (answer, answered) = oneshot::channel();
-        let sent = self.calls.send(Call { connection: self.connection, request, answer });
+        let sent = self.calls.send(AgentCall { connection: self.connection, request, answer });
         Box::pin(async move {
             match sent {
                 Ok(()) => answered.await.unwrap_or_else(|_| Err(down())),
@@ -73,27 +73,37 @@ impl Service<Request<Body>> for Caller {
 }
 
 fn down() -> Status {
-    Status::unavailable("the manager is not reached")
+    Status::unavailable("the manager is unreachable")
 }
 
 /// A connection between an agent and a manager, both as they were when it was opened.
 #[derive(Clone)]
-struct Ends {
-    world: Rc<World>,
-    agent: Rc<Agent>,
+struct ConnectionEndpoints {
+    world: Rc<SimulatedCluster>,
+    agent: Rc<SimulatedAgent>,
     life: u64,
-    machine: Host,
+    machine: HostIndex,
     manager: u64,
 }
 
 /// Carries the calls of an agent to the managers; runs until the simulation ends.
-pub(crate) async fn carry(world: Rc<World>, agent: Rc<Agent>, mut calls: UnboundedReceiver<Call>) {
-    let mut connections: BTreeMap<u64, Ends> = BTreeMap::new();
-    while let Some(Call { connection, request, mut answer }) = calls.recv().await {
+pub(crate) async fn forward_calls(
+    world: Rc<SimulatedCluster>,
+    agent: Rc<SimulatedAgent>,
+    mut calls: UnboundedReceiver<AgentCall>,
+) {
+    let mut connections: BTreeMap<u64, ConnectionEndpoints> = BTreeMap::new();
+    while let Some(AgentCall { connection, request, mut answer }) = calls.recv().await {
         let ends = connections.entry(connection).or_insert_with(|| {
             let machine = world.chance.below(world.machines.len());
-            let manager = world.machines[machine].reached().map_or(0, |reached| reached.life);
-            Ends { world: world.clone(), agent: agent.clone(), life: agent.life(), machine, manager }
+            let manager = world.machines[machine].running_manager().map_or(0, |reached| reached.life);
+            ConnectionEndpoints {
+                world: world.clone(),
+                agent: agent.clone(),
+                life: agent.start_count(),
+                machine,
+                manager,
+            }
         });
         let ends = ends.clone();
         tokio::task::spawn_local(async move {
@@ -110,26 +120,26 @@ pub(crate) async fn carry(world: Rc<World>, agent: Rc<Agent>, mut calls: Unbound
     }
 }
 
-impl Ends {
+impl ConnectionEndpoints {
     fn is_up(&self) -> bool {
         self.agent.on.get()
-            && self.agent.life() == self.life
-            && self.world.machines[self.machine].still(self.manager).is_some()
+            && self.agent.start_count() == self.life
+            && self.world.machines[self.machine].manager_if_not_restarted(self.manager).is_some()
     }
 
-    /// Takes as long as a message; fails when it does not arrive.
-    async fn travel(&self, from: Host, to: Host) -> Result<(), Status> {
+    /// Waits for the simulated latency of a message; fails if the message is lost.
+    async fn travel(&self, from: HostIndex, to: HostIndex) -> Result<(), Status> {
         if self.world.network.travel(from, to).await && self.is_up() {
             return Ok(());
         }
-        sleep(PATIENCE).await;
+        sleep(CONNECTION_TIMEOUT).await;
         Err(down())
     }
 
     /// Calls the dispatcher, over the network in both directions.
-    async fn call(&self, request: Request<Body>) -> Answer {
+    async fn call(&self, request: Request<Body>) -> GrpcCallResult {
         self.travel(self.agent.host, self.machine).await?;
-        let manager = self.world.machines[self.machine].still(self.manager).ok_or_else(down)?;
+        let manager = self.world.machines[self.machine].manager_if_not_restarted(self.manager).ok_or_else(down)?;
         let Ok(answer) = manager.dispatcher.server().call(request).await;
         self.travel(self.machine, self.agent.host).await?;
         let (head, body) = answer.into_parts();
@@ -139,7 +149,7 @@ impl Ends {
         Ok(Response::from_parts(head, Body::new(StreamBody::new(parts))))
     }
 
-    /// Passes on what a dispatcher says, until it ends or the connection breaks.
+    /// Forwards a dispatcher's response stream until it ends or the connection breaks.
     async fn pass_on(self, mut body: Body, to: UnboundedSender<Result<Frame<Bytes>, Status>>) {
         let mut first = true;
         loop {
@@ -147,7 +157,7 @@ impl Ends {
                 biased;
                 () = to.closed() => return,
                 part = body.frame() => part,
-                () = sleep(LOOK) => {
+                () = sleep(IDLE_CHECK_INTERVAL) => {
                     if !self.is_up() {
                         let _ = to.send(Err(Status::unavailable("the connection is broken")));
                         return;
@@ -156,7 +166,7 @@ impl Ends {
                 }
             };
             let Some(part) = part else { return };
-            // The first part has come with the answer's head.
+            // The first frame arrived with the response headers.
             if !std::mem::take(&mut first)
                 && part.as_ref().is_ok_and(Frame::is_data)
                 && self.travel(self.machine, self.agent.host).await.is_err()

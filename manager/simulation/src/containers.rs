@@ -9,7 +9,7 @@ use std::{
 
 use hoist_agent::{
     Machine,
-    task::{self, Container, NotPrepared, NotStarted, Order, Seen},
+    task::{self, ContainerStartError, ObservedContainer, PrepareError, PrepareRequest, TaskContainer},
 };
 use hoist_proto::spec::{Mount, NodeDescription, Task, TaskCheckpoint, TaskState, TaskStatus};
 use hoist_proto::wire::Inventory;
@@ -18,24 +18,24 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// How often, in thousandths per step, a service's container ends by itself.
-const ENDS_PERMILLE: u32 = 1;
+/// The probability, in thousandths per step, that a service's container exits by itself.
+const SPONTANEOUS_EXIT_PERMILLE: u32 = 1;
 
-/// The label of a container that ends successfully after this many milliseconds.
-pub(crate) const ENDS_AFTER: &str = "simulation.ends-after";
+/// The label of a container that exits successfully after this many milliseconds.
+pub(crate) const EXIT_AFTER_LABEL: &str = "simulation.ends-after";
 
 /// The exit code of a process that was killed.
-const KILLED: i32 = 137;
+const KILLED_EXIT_CODE: i32 = 137;
 
 /// A machine's containers, and what its agent has saved on its disk.
-pub(crate) struct Containers {
+pub(crate) struct SimulatedContainers {
     description: NodeDescription,
-    inside: Mutex<Inside>,
+    inside: Mutex<SimulatedMachineState>,
 }
 
-struct Inside {
+struct SimulatedMachineState {
     chance: fastrand::Rng,
-    made: BTreeMap<String, Made>,
+    made: BTreeMap<String, SimulatedContainer>,
     saved: Option<Vec<u8>>,
     /// The named volumes that were created on this machine's own disk.
     volumes: BTreeSet<String>,
@@ -43,21 +43,20 @@ struct Inside {
     completed: Vec<Task>,
     /// The tasks whose running containers were stopped here.
     stopped: Vec<Task>,
-    /// Counts the starts of the agent's program.
+    /// The number of times that the agent was started.
     life: u64,
 }
 
-/// A container.
 #[derive(Debug, Clone)]
-pub(crate) struct Made {
+pub(crate) struct SimulatedContainer {
     /// The task that it was created for.
     pub(crate) task: Task,
-    state: State,
+    state: SimulatedContainerState,
     news: Arc<Notify>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum State {
+enum SimulatedContainerState {
     Created,
     Runs(Instant),
     Ended(i32),
@@ -65,19 +64,19 @@ enum State {
     Interrupted,
 }
 
-impl Made {
+impl SimulatedContainer {
     fn end(&mut self, code: i32) {
-        self.state = State::Ended(code);
+        self.state = SimulatedContainerState::Ended(code);
         self.news.notify_one();
     }
 }
 
-impl Containers {
+impl SimulatedContainers {
     pub(crate) fn new(description: NodeDescription, seed: u64) -> Self {
         let chance = fastrand::Rng::with_seed(seed);
         Self {
             description,
-            inside: Mutex::new(Inside {
+            inside: Mutex::new(SimulatedMachineState {
                 chance,
                 made: BTreeMap::new(),
                 saved: None,
@@ -89,12 +88,17 @@ impl Containers {
         }
     }
 
-    fn inside(&self) -> MutexGuard<'_, Inside> {
+    fn inside(&self) -> MutexGuard<'_, SimulatedMachineState> {
         self.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn running(&self) -> Vec<Made> {
-        self.inside().made.values().filter(|made| matches!(made.state, State::Runs(_))).cloned().collect()
+    pub(crate) fn running(&self) -> Vec<SimulatedContainer> {
+        self.inside()
+            .made
+            .values()
+            .filter(|made| matches!(made.state, SimulatedContainerState::Runs(_)))
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn volumes(&self) -> BTreeSet<String> {
@@ -111,129 +115,132 @@ impl Containers {
         std::mem::take(&mut self.inside().stopped)
     }
 
-    pub(crate) fn life(&self) -> u64 {
+    pub(crate) fn incarnation(&self) -> u64 {
         self.inside().life
     }
 
-    pub(crate) fn end_life(&self) {
+    pub(crate) fn end_incarnation(&self) {
         self.inside().life += 1;
     }
 
     /// Ends all containers, as a power failure does.
-    pub(crate) fn end_all(&self) {
-        for made in self.inside().made.values_mut().filter(|made| matches!(made.state, State::Runs(_))) {
-            made.state = State::Interrupted;
+    pub(crate) fn interrupt_all(&self) {
+        for made in
+            self.inside().made.values_mut().filter(|made| matches!(made.state, SimulatedContainerState::Runs(_)))
+        {
+            made.state = SimulatedContainerState::Interrupted;
         }
     }
-    /// Ends containers whose time has come, and some others.
+    /// Makes containers exit when their time is up, and some others at random.
     pub(crate) fn step(&self) {
         let mut inside = self.inside();
-        let Inside { made, chance, completed, .. } = &mut *inside;
+        let SimulatedMachineState { made, chance, completed, .. } = &mut *inside;
         for made in made.values_mut() {
-            let State::Runs(since) = made.state else { continue };
-            match made.task.spec.container.labels.get(ENDS_AFTER) {
+            let SimulatedContainerState::Runs(since) = made.state else { continue };
+            match made.task.spec.container.labels.get(EXIT_AFTER_LABEL) {
                 Some(millis) if since.elapsed() >= Duration::from_millis(millis.parse().unwrap_or_default()) => {
                     made.end(0);
                     completed.push(made.task.clone());
                 }
-                None if chance.u32(0..1000) < ENDS_PERMILLE => made.end(1),
+                None if chance.u32(0..1000) < SPONTANEOUS_EXIT_PERMILLE => made.end(1),
                 _ => {}
             }
         }
     }
 }
 
-/// The machine as one start of the agent's program has it: once the program is killed, nothing answers it.
+/// The machine as one run of the agent sees it: once that agent is killed, its calls never return.
 #[derive(Clone)]
-pub(crate) struct Life {
-    containers: Arc<Containers>,
+pub(crate) struct AgentIncarnation {
+    containers: Arc<SimulatedContainers>,
     number: u64,
 }
 
-impl Life {
-    pub(crate) fn new(containers: &Arc<Containers>) -> Self {
-        Self { containers: containers.clone(), number: containers.life() }
+impl AgentIncarnation {
+    pub(crate) fn new(containers: &Arc<SimulatedContainers>) -> Self {
+        Self { containers: containers.clone(), number: containers.incarnation() }
     }
 
     pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Returns the machine after some time, or never if the program has been killed meanwhile.
-    async fn after(&self, most_millis: u64) -> MutexGuard<'_, Inside> {
+    /// Returns the machine's state after a delay, or never if the agent has been killed meanwhile.
+    async fn after(&self, most_millis: u64) -> MutexGuard<'_, SimulatedMachineState> {
         let wait = self.containers.inside().chance.u64(1..=most_millis);
         sleep(Duration::from_millis(wait)).await;
-        if self.containers.life() != self.number {
+        if self.containers.incarnation() != self.number {
             std::future::pending::<()>().await;
         }
         self.containers.inside()
     }
 }
 
-fn container(id: &str, made: &Made) -> Container {
-    Container::new(id.to_owned(), made.news.clone())
+fn container(id: &str, made: &SimulatedContainer) -> TaskContainer {
+    TaskContainer::new(id.to_owned(), made.news.clone())
 }
 
 #[hoist_toolbox::boxed]
-impl task::Containers for Life {
-    async fn find(&self, task: &Task, id: Option<&str>) -> Option<Container> {
+impl task::Containers for AgentIncarnation {
+    async fn find(&self, task: &Task, id: Option<&str>) -> Option<TaskContainer> {
         let inside = self.after(5).await;
         let by_id = id.and_then(|id| inside.made.get_key_value(id));
         let found = by_id.or_else(|| inside.made.iter().find(|(_, made)| made.task.name == task.name));
         found.map(|(id, made)| container(id, made))
     }
 
-    async fn prepare(&self, order: Order) -> Result<Container, NotPrepared> {
+    async fn prepare(&self, order: PrepareRequest) -> Result<TaskContainer, PrepareError> {
         let mut inside = self.after(400).await;
         order.check()?;
         let task = order.task;
         inside.volumes.extend(task.spec.container.mounts.iter().filter_map(Mount::local_volume).map(str::to_owned));
-        let is_same = |made: &Made| made.task.name == task.name && made.task.spec_hash == task.spec_hash;
+        let is_same = |made: &SimulatedContainer| made.task.name == task.name && made.task.spec_hash == task.spec_hash;
         if let Some((id, made)) = inside.made.iter().find(|(_, made)| is_same(made)) {
             return Ok(container(id, made));
         }
         inside.made.retain(|_, made| made.task.name != task.name);
         let id = task.id.to_string();
-        let made = Made { task, state: State::Created, news: Arc::default() };
+        let made = SimulatedContainer { task, state: SimulatedContainerState::Created, news: Arc::default() };
         let container = container(&id, &made);
         inside.made.insert(id, made);
         Ok(container)
     }
 
-    async fn start(&self, id: &str) -> Result<(), NotStarted> {
+    async fn start(&self, id: &str) -> Result<(), ContainerStartError> {
         match self.after(200).await.made.get_mut(id) {
             Some(made) => {
-                if !matches!(made.state, State::Runs(_)) {
-                    made.state = State::Runs(Instant::now());
+                if !matches!(made.state, SimulatedContainerState::Runs(_)) {
+                    made.state = SimulatedContainerState::Runs(Instant::now());
                 }
                 Ok(())
             }
-            None => Err(NotStarted { why: "no such container".into(), exit_code: None, lacks_devices: false }),
+            None => Err(ContainerStartError { why: "no such container".into(), exit_code: None, lacks_devices: false }),
         }
     }
 
-    async fn look(&self, id: &str, before: &TaskStatus) -> Option<Seen> {
+    async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer> {
         let state = self.after(2).await.made.get(id)?.state;
         let mut status = TaskStatus {
             container_id: Some(id.to_owned()),
-            interrupted: matches!(state, State::Interrupted),
+            interrupted: matches!(state, SimulatedContainerState::Interrupted),
             ..before.clone()
         };
         let mut exit_code = None;
         match state {
-            State::Created => {}
-            State::Runs(_) => (status.state, status.exit_code) = (TaskState::Running, None),
-            State::Ended(code) => {
+            SimulatedContainerState::Created => {}
+            SimulatedContainerState::Runs(_) => (status.state, status.exit_code) = (TaskState::Running, None),
+            SimulatedContainerState::Ended(code) => {
                 exit_code = Some(code);
                 status.exit_code = exit_code;
                 status.state = if code == 0 { TaskState::Complete } else { TaskState::Failed };
             }
-            State::Interrupted => {
-                (status.state, status.exit_code, exit_code) = (TaskState::Failed, Some(KILLED), Some(KILLED))
+            SimulatedContainerState::Interrupted => {
+                (status.state, status.exit_code, exit_code) =
+                    (TaskState::Failed, Some(KILLED_EXIT_CODE), Some(KILLED_EXIT_CODE))
             }
         }
-        let is_up = matches!(state, State::Runs(_));
-        Some(Seen { status, is_up, exit_code, started: None, unhealthy: String::new() })
+        let is_up = matches!(state, SimulatedContainerState::Runs(_));
+        Some(ObservedContainer { status, is_up, exit_code, started: None, unhealthy: String::new() })
     }
 
     async fn signal(&self, _: &str, _: &str) -> Result<(), String> {
@@ -242,11 +249,11 @@ impl task::Containers for Life {
 
     async fn stop(&self, id: &str, _: &Task) -> Result<(), String> {
         let mut inside = self.after(500).await;
-        let Inside { made, stopped, .. } = &mut *inside;
+        let SimulatedMachineState { made, stopped, .. } = &mut *inside;
         if let Some(made) = made.get_mut(id)
-            && matches!(made.state, State::Runs(_))
+            && matches!(made.state, SimulatedContainerState::Runs(_))
         {
-            made.end(KILLED);
+            made.end(KILLED_EXIT_CODE);
             stopped.push(made.task.clone());
         }
         Ok(())
@@ -267,7 +274,7 @@ impl task::Containers for Life {
 }
 
 #[hoist_toolbox::boxed]
-impl Machine for Life {
+impl Machine for AgentIncarnation {
     async fn describe(&self) -> NodeDescription {
         self.containers.description.clone()
     }

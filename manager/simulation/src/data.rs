@@ -3,33 +3,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hoist_manager::control::{Control, ControlError};
+use hoist_manager::control::{ControlApi, ControlError};
 use hoist_proto::spec::{Mount, Task};
 
-use crate::{check::key_of, client::service, world::World};
+use crate::{check::key_of, client::service, world::SimulatedCluster};
 
 /// A service with a volume on its node's disk.
-const DATABASE: &str = "database";
-const VOLUME: &str = "data";
+const DATABASE_SERVICE: &str = "database";
+const DATABASE_VOLUME: &str = "data";
 /// A service that is the only writer of a volume that all nodes can mount.
-const WRITER: &str = "writer";
+const SINGLE_WRITER_SERVICE: &str = "writer";
 /// The label with the number of a job's tasks.
-pub(crate) const TASKS: &str = "simulation.tasks";
+pub(crate) const TASK_COUNT_LABEL: &str = "simulation.tasks";
 
 pub(crate) fn local_volume() -> Mount {
-    Mount { source: Some(VOLUME.into()), target: "/data".into(), ..Mount::default() }
+    Mount { source: Some(DATABASE_VOLUME.into()), target: "/data".into(), ..Mount::default() }
 }
 
 /// Whether the database has created its volume.
-pub(crate) fn exists(world: &World) -> bool {
-    world.agents.iter().any(|agent| agent.containers.volumes().contains(VOLUME))
+pub(crate) fn exists(world: &SimulatedCluster) -> bool {
+    world.agents.iter().any(|agent| agent.containers.volumes().contains(DATABASE_VOLUME))
 }
 
 /// Creates the two services.
-pub(crate) async fn create(control: &Control) -> Result<(), ControlError> {
+pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
     let driver_options = [("type".to_owned(), "nfs".to_owned())].into();
     let shared = Mount { source: Some("shared".into()), driver_options, ..local_volume() };
-    for (name, mount) in [(DATABASE, local_volume()), (WRITER, shared)] {
+    for (name, mount) in [(DATABASE_SERVICE, local_volume()), (SINGLE_WRITER_SERVICE, shared)] {
         let mut spec = service(name, 1, false);
         spec.task.container.mounts.push(mount);
         control.create_service(spec).await?;
@@ -39,13 +39,13 @@ pub(crate) async fn create(control: &Control) -> Result<(), ControlError> {
 
 /// Checks the rules from time to time.
 #[derive(Default)]
-pub(crate) struct Rules {
+pub(crate) struct DataSafetyChecker {
     /// The jobs of one task that have completed.
     completed: BTreeSet<String>,
 }
 
-impl Rules {
-    pub(crate) fn check(&mut self, world: &World) -> Result<(), String> {
+impl DataSafetyChecker {
+    pub(crate) fn check(&mut self, world: &SimulatedCluster) -> Result<(), String> {
         let mut running: BTreeMap<(String, u32), usize> = BTreeMap::new();
         let mut holder = None;
         for agent in &world.agents {
@@ -54,20 +54,17 @@ impl Rules {
                     return Err(format!("{} runs on agents {other} and {} at once", key_of(&task), agent.number));
                 }
             }
-            if agent.containers.volumes().contains(VOLUME)
+            if agent.containers.volumes().contains(DATABASE_VOLUME)
                 && let Some(other) = holder.replace(agent.number)
             {
                 return Err(format!("the volume was created on agents {other} and {}", agent.number));
             }
             let is_drained = world.known.borrow().drained.contains(&agent.number);
-            if agent.containers.take_stopped().iter().any(|task| key_of(task) == DATABASE) && !is_drained {
-                return Err(format!(
-                    "the database was stopped on agent {}, and nobody had asked for that",
-                    agent.number
-                ));
+            if agent.containers.take_stopped().iter().any(|task| key_of(task) == DATABASE_SERVICE) && !is_drained {
+                return Err(format!("the database was stopped on agent {} without a request to stop it", agent.number));
             }
             for task in agent.containers.take_completed() {
-                let is_single = task.spec.container.labels.get(TASKS).is_some_and(|tasks| tasks == "1");
+                let is_single = task.spec.container.labels.get(TASK_COUNT_LABEL).is_some_and(|tasks| tasks == "1");
                 // A drain stops a job, which may complete at that very moment.
                 if is_single && !is_drained && !self.completed.insert(key_of(&task)) {
                     return Err(format!("{} completed, and ran again", key_of(&task)));
@@ -79,5 +76,6 @@ impl Rules {
 }
 
 fn must_run_once(task: &Task) -> bool {
-    task.spec.container.labels.contains_key(TASKS) || [DATABASE, WRITER].contains(&key_of(task).as_str())
+    task.spec.container.labels.contains_key(TASK_COUNT_LABEL)
+        || [DATABASE_SERVICE, SINGLE_WRITER_SERVICE].contains(&key_of(task).as_str())
 }

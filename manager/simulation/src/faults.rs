@@ -1,4 +1,4 @@
-//! Causes one fault after the other, as chance decides.
+//! Injects random faults, one after the other.
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -6,16 +6,16 @@ use hoist_proto::{protocol::Protocol, spec::Role};
 use hoist_store::Tables;
 use tokio::time::sleep;
 
-use crate::{machine::Machine, world::World};
+use crate::{machine::ManagerMachine, world::SimulatedCluster};
 
 /// A request that was made this long ago has been carried out, or never will be.
-const SETTLED: Duration = Duration::from_secs(10);
+const REQUEST_SETTLE_TIME: Duration = Duration::from_secs(10);
 
 /// Causes faults until the simulation tells it to end.
-pub(crate) async fn run(world: Rc<World>) {
-    while world.goes_on() {
+pub(crate) async fn run(world: Rc<SimulatedCluster>) {
+    while world.is_active() {
         sleep(world.chance.millis(200, 5_000)).await;
-        if !world.goes_on() {
+        if !world.is_active() {
             return;
         }
         world.counts.borrow_mut().faults += 1;
@@ -23,14 +23,14 @@ pub(crate) async fn run(world: Rc<World>) {
         let (machine, agent) = (chance.below(world.machines.len()), chance.below(world.agents.len()));
         match chance.below(14) {
             0 => for_a_while(&world, 500, 6_000, machine).await,
-            // Long enough for the others to cut their logs in the meantime.
+            // Long enough for the others to compact their logs in the meantime.
             1 => for_a_while(&world, 15_000, 25_000, machine).await,
             2 => {
-                world.note(|| format!("manager {machine} loses its power while it writes"));
+                world.record_event(|| format!("manager {machine} loses its power while it writes"));
                 let disk = world.machines[machine].disk.borrow().clone();
-                disk.break_after(chance.below(30) as u32);
+                disk.fail_after_writes(chance.below(30) as u32);
                 for _ in 0..100 {
-                    if disk.fails() {
+                    if disk.is_failing() {
                         break;
                     }
                     sleep(Duration::from_millis(20)).await;
@@ -38,14 +38,14 @@ pub(crate) async fn run(world: Rc<World>) {
                 for_a_while(&world, 100, 2_000, machine).await;
             }
             3 => {
-                world.note(|| format!("the disk of manager {machine} is full"));
+                world.record_event(|| format!("the disk of manager {machine} is full"));
                 let disk = world.machines[machine].disk.borrow().clone();
-                disk.fill(true);
-                later(&world, 500, 8_000, move |_| disk.fill(false));
+                disk.set_full(true);
+                later(&world, 500, 8_000, move |_| disk.set_full(false));
             }
             4 | 5 => {
-                let side: Vec<bool> = (0..world.hosts()).map(|_| chance.is(400)).collect();
-                world.note(|| format!("the network falls in two: {side:?}"));
+                let side: Vec<bool> = (0..world.hosts()).map(|_| chance.with_permille(400)).collect();
+                world.record_event(|| format!("the network is partitioned: {side:?}"));
                 for from in 0..world.hosts() {
                     for to in (0..world.hosts()).filter(|to| side[from] != side[*to]) {
                         world.network.cut(from, to);
@@ -55,75 +55,77 @@ pub(crate) async fn run(world: Rc<World>) {
             }
             6 => {
                 let other = chance.below(world.hosts());
-                world.note(|| format!("nothing goes from manager {machine} to {other}"));
+                world.record_event(|| format!("the link from manager {machine} to {other} is cut"));
                 world.network.cut(machine, other);
                 later(&world, 1_000, 12_000, |world| world.network.heal());
             }
             7 => {
-                world.note(|| "the network is bad".into());
-                world.network.spoil(chance.below(300) as u32, chance.below(300) as u32, chance.millis(0, 150));
+                world.record_event(|| "the network is degraded".into());
+                world.network.degrade(chance.below(300) as u32, chance.below(300) as u32, chance.millis(0, 150));
                 later(&world, 2_000, 12_000, |world| world.network.heal());
             }
             8 => {
                 let off = chance.below(20 * 60_000) as i64 - 10 * 60_000;
-                world.note(|| format!("the clock of manager {machine} jumps by {off} ms"));
+                world.record_event(|| format!("the clock of manager {machine} jumps by {off} ms"));
                 world.machines[machine].clock.jump_to(off);
             }
             9 => {
-                world.note(|| format!("agent {agent} loses its power"));
+                world.record_event(|| format!("agent {agent} loses its power"));
                 world.agents[agent].power_off();
                 later(&world, 500, 25_000, move |world| world.agents[agent].power_on());
             }
             10 => {
-                world.note(|| format!("agent {agent} starts again"));
-                world.agents[agent].restart_program();
+                world.record_event(|| format!("agent {agent} starts again"));
+                world.agents[agent].restart_daemon();
             }
             11 => upgrade(&world, machine).await,
-            12 if is_whole(&world).await && world.demoted.get().elapsed() > SETTLED => {
-                world.note(|| format!("manager {machine} loses its log"));
+            12 if is_fully_replicated(&world).await && world.demoted.get().elapsed() > REQUEST_SETTLE_TIME => {
+                world.record_event(|| format!("manager {machine} loses its log"));
                 world.lacks_a_log.set(true);
                 world.machines[machine].power_off(&world.chance).await;
-                world.machines[machine].forget_log(&world).await;
+                world.machines[machine].discard_log(&world).await;
                 for_a_while(&world, 500, 6_000, machine).await;
             }
             _ => {
                 let off = chance.below(4 * 60_000) as i64 - 2 * 60_000;
-                world.note(|| format!("the clock of agent {agent} jumps by {off} ms"));
+                world.record_event(|| format!("the clock of agent {agent} jumps by {off} ms"));
                 world.agents[agent].clock.jump_to(off);
             }
         }
     }
 }
 
-/// Keeps changes from the loops of the managers, until the simulation tells it to end.
-pub(crate) async fn lose_notes(world: Rc<World>) {
-    while world.goes_on() {
+/// Drops change notifications to the managers' control loops, until the simulation ends.
+pub(crate) async fn drop_notifications(world: Rc<SimulatedCluster>) {
+    while world.is_active() {
         sleep(world.chance.millis(500, 5_000)).await;
         let commits = 1 + world.chance.below(3) as u32;
-        if let Some(reached) = world.machines.iter().filter_map(Machine::reached).find(|one| one.leadership.leads()) {
-            world.note(|| format!("the leader's loops do not hear of {commits} commits"));
+        if let Some(reached) =
+            world.machines.iter().filter_map(ManagerMachine::running_manager).find(|one| one.leadership.leads())
+        {
+            world.record_event(|| format!("the leader's loops miss the notifications of {commits} commits"));
             world.counts.borrow_mut().lost_notes += commits as usize;
-            reached.store.lose_notes(commits);
+            reached.store.drop_notifications(commits);
         }
     }
 }
 
-/// Gives a machine a newer program, if there is one.
-async fn upgrade(world: &Rc<World>, machine: usize) {
+/// Upgrades a machine to a newer version, if there is one.
+async fn upgrade(world: &Rc<SimulatedCluster>, machine: usize) {
     let program = &world.machines[machine].program;
     if program.get() < Protocol::NEWEST {
-        world.note(|| format!("machine {machine} gets a newer program"));
+        world.record_event(|| format!("machine {machine} is upgraded"));
         for_a_while(world, 100, 2_000, machine).await;
         program.set(Protocol::NEWEST);
     }
 }
 
 /// Whether acknowledged writes are on more than one disk: all managers are running, and they are raft's only voters.
-pub(crate) async fn is_whole(world: &World) -> bool {
-    let manage: Vec<&Machine> = world.machines.iter().filter(|machine| machine.manages.get()).collect();
+pub(crate) async fn is_fully_replicated(world: &SimulatedCluster) -> bool {
+    let manage: Vec<&ManagerMachine> = world.machines.iter().filter(|machine| machine.manages.get()).collect();
     let expected: BTreeSet<u64> = manage.iter().map(|machine| machine.raft_id()).collect();
     for machine in &manage {
-        let Some(reached) = machine.reached() else { return false };
+        let Some(reached) = machine.running_manager() else { return false };
         let members = reached.raft.members().await;
         let voters: BTreeSet<u64> = members.iter().filter(|member| member.voter).map(|member| member.id).collect();
         let is_clear = |tables: &Tables| {
@@ -137,8 +139,8 @@ pub(crate) async fn is_whole(world: &World) -> bool {
 }
 
 /// Cuts a manager's power for a while.
-async fn for_a_while(world: &Rc<World>, least: u64, most: u64, machine: usize) {
-    world.note(|| format!("manager {machine} loses its power"));
+async fn for_a_while(world: &Rc<SimulatedCluster>, least: u64, most: u64, machine: usize) {
+    world.record_event(|| format!("manager {machine} loses its power"));
     world.machines[machine].power_off(&world.chance).await;
     let world = world.clone();
     let wait = world.chance.millis(least, most);
@@ -148,7 +150,7 @@ async fn for_a_while(world: &Rc<World>, least: u64, most: u64, machine: usize) {
     });
 }
 
-fn later(world: &Rc<World>, least: u64, most: u64, what: impl FnOnce(&World) + 'static) {
+fn later(world: &Rc<SimulatedCluster>, least: u64, most: u64, what: impl FnOnce(&SimulatedCluster) + 'static) {
     let (world, wait) = (world.clone(), world.chance.millis(least, most));
     tokio::task::spawn_local(async move {
         sleep(wait).await;
@@ -157,20 +159,24 @@ fn later(world: &Rc<World>, least: u64, most: u64, what: impl FnOnce(&World) + '
 }
 
 /// Repairs everything.
-pub(crate) async fn end(world: &Rc<World>) {
-    world.note(|| "all is well again".into());
+pub(crate) async fn end(world: &Rc<SimulatedCluster>) {
+    world.record_event(|| "all faults are repaired".into());
     world.network.heal();
     for machine in &world.machines {
         let disk = machine.disk.borrow().clone();
-        disk.fill(false);
+        disk.set_full(false);
         let is_old = machine.program.replace(Protocol::NEWEST) != Protocol::NEWEST;
-        if (disk.fails() || is_old) && machine.is_on() {
+        if (disk.is_failing() || is_old) && machine.is_on() {
             machine.power_off(&world.chance).await;
         }
         machine.clock.jump_to(0);
         world.start(machine).await;
     }
-    world.machines.iter().filter_map(Machine::reached).for_each(|reached| reached.store.lose_notes(0));
+    world
+        .machines
+        .iter()
+        .filter_map(ManagerMachine::running_manager)
+        .for_each(|reached| reached.store.drop_notifications(0));
     for agent in &world.agents {
         agent.clock.jump_to(0);
         agent.power_on();

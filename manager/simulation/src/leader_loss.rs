@@ -1,6 +1,7 @@
-//! Takes the leader away, and notes when its successor declares which node down.
+//! Kills the leader, and measures when its successor declares each node down.
 //!
-//! No agent runs, so all other nodes are like machines that are too busy to call: their kernels answer, and nothing else.
+//! No agent runs, so all other nodes resemble machines that are too busy to send heartbeats: only their kernels
+//! respond.
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
@@ -8,39 +9,44 @@ use hoist_proto::spec::{Cluster, ClusterSpec, Node, NodeState};
 use hoist_store::StoreError;
 use tokio::time::{Instant, sleep};
 
-use crate::{Setup, world::World};
+use crate::{SimulationSetup, world::SimulatedCluster};
 
-const STEP: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Longer than any node may be silent.
-const LONGEST: Duration = Duration::from_secs(30);
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What happens to the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
+pub enum LeaderLossKind {
     /// Its machine loses its power.
     Machine,
-    /// Its program stops working, and its machine's kernel still answers.
+    /// Its daemon stops working, but its machine's kernel still responds.
     Program,
 }
 
 /// The simulated time from the loss until nodes were declared down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Declared {
+pub struct FailureDetectionTimes {
     pub leader: Duration,
     /// The first of all other nodes.
     pub another: Duration,
 }
 
-pub(crate) async fn run(setup: &Setup, seed: u64, loss: Loss) -> Result<Declared, String> {
-    let world = World::new(setup, seed);
+pub(crate) async fn run(
+    setup: &SimulationSetup,
+    seed: u64,
+    loss: LeaderLossKind,
+) -> Result<FailureDetectionTimes, String> {
+    let world = SimulatedCluster::new(setup, seed);
     let declared = lose(&world, loss).await;
-    hoist_proto::id::follow_from(None);
+    hoist_proto::id::set_thread_seed(None);
     declared
 }
 
-async fn lose(world: &Rc<World>, loss: Loss) -> Result<Declared, String> {
-    world.found().await?;
-    let leading = || world.machines.iter().find_map(|m| Some((m, m.reached().filter(|r| r.leadership.leads())?)));
+async fn lose(world: &Rc<SimulatedCluster>, loss: LeaderLossKind) -> Result<FailureDetectionTimes, String> {
+    world.bootstrap().await?;
+    let leading =
+        || world.machines.iter().find_map(|m| Some((m, m.running_manager().filter(|r| r.leadership.leads())?)));
     let (lost, reached) = leading().ok_or("no manager leads")?;
     let as_usual = reached.store.update(|tx| {
         if let Some(id) = tx.cluster().map(|cluster| cluster.id.clone()) {
@@ -50,16 +56,16 @@ async fn lose(world: &Rc<World>, loss: Loss) -> Result<Declared, String> {
         nodes.iter().try_for_each(|id| tx.modify::<Node>(id, |node| node.status.state = NodeState::Ready))
     });
     as_usual.await.map_err(|error: StoreError| error.to_string())?;
-    if loss == Loss::Machine {
-        for manager in world.machines.iter().filter_map(|machine| machine.reached()) {
+    if loss == LeaderLossKind::Machine {
+        for manager in world.machines.iter().filter_map(|machine| machine.running_manager()) {
             manager.dispatcher.simulate_lost(BTreeSet::from([lost.node.clone()]));
         }
     }
     lost.power_off(&world.chance).await;
     let began = Instant::now();
     let (mut leader, mut another) = (None, None);
-    while began.elapsed() < LONGEST {
-        sleep(STEP).await;
+    while began.elapsed() < DETECTION_TIMEOUT {
+        sleep(POLL_INTERVAL).await;
         let Some((_, successor)) = leading() else { continue };
         successor.store.view(|tables| {
             for node in tables.nodes().iter().filter(|node| node.status.state == NodeState::Down) {
@@ -68,7 +74,7 @@ async fn lose(world: &Rc<World>, loss: Loss) -> Result<Declared, String> {
             }
         });
         if let (Some(leader), Some(another)) = (leader, another) {
-            return Ok(Declared { leader, another });
+            return Ok(FailureDetectionTimes { leader, another });
         }
     }
     Err(format!("silent nodes are not declared down: the leader after {leader:?}, another one after {another:?}"))

@@ -5,7 +5,7 @@
 //! [`run`] simulates one seed. Everything happens on one thread whose only clock is tokio's paused one, and all
 //! randomness follows from the seed: a seed that fails will fail again, and its log shows why.
 //!
-//! Managers are demoted and promoted, lose their power, their disks and their logs, and are upgraded to newer programs
+//! Managers are demoted and promoted, lose their power, their disks and their logs, and are upgraded to newer versions
 //! one by one; sometimes most of them are destroyed, and the cluster is recovered from what the others have.
 //!
 //! These hold at every moment: there is one leader per term, no address and no device is assigned twice, and nothing
@@ -32,22 +32,23 @@ mod world;
 
 use std::time::Duration;
 
-pub use leader_loss::{Declared, Loss};
-pub use world::Counts;
+pub use leader_loss::{FailureDetectionTimes, LeaderLossKind};
+pub use world::SimulationCounts;
 
 /// The size of a cluster, and how long faults occur.
 #[derive(Debug, Clone)]
-pub struct Setup {
+pub struct SimulationSetup {
     pub managers: usize,
     pub agents: usize,
     pub faults: Duration,
     /// Whether disks report syncs that they did not make: such a run must fail.
     pub disks_lie: bool,
-    /// Whether the leader's loops are not told of some changes. They find them by themselves.
+    /// Whether some change notifications to the leader's control loops are dropped. The loops must find the changes by
+    /// themselves.
     pub notes_get_lost: bool,
 }
 
-impl Default for Setup {
+impl Default for SimulationSetup {
     fn default() -> Self {
         Self { managers: 3, agents: 4, faults: Duration::from_secs(60), disks_lie: false, notes_get_lost: false }
     }
@@ -55,28 +56,28 @@ impl Default for Setup {
 
 /// The results of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Report {
+pub struct SimulationReport {
     /// The same in every run of the seed.
     pub fingerprint: u64,
-    pub counts: Counts,
+    pub counts: SimulationCounts,
 }
 
 /// Simulates one seed.
 ///
 /// # Errors
-/// Says what did not hold.
-pub fn run(setup: &Setup, seed: u64) -> Result<Report, String> {
+/// Returns the invariant that was violated.
+pub fn run(setup: &SimulationSetup, seed: u64) -> Result<SimulationReport, String> {
     simulate(async {
-        let world = world::World::new(setup, seed);
-        world.run(setup).await.map(|(fingerprint, counts)| Report { fingerprint, counts })
+        let world = world::SimulatedCluster::new(setup, seed);
+        world.run(setup).await.map(|(fingerprint, counts)| SimulationReport { fingerprint, counts })
     })
 }
 
 /// Simulates the loss of the leader in a cluster with the default settings.
 ///
 /// # Errors
-/// If the cluster does not come together, or silent nodes are never declared down.
-pub fn lose_leader(setup: &Setup, seed: u64, loss: Loss) -> Result<Declared, String> {
+/// If the cluster does not form, or silent nodes are never declared down.
+pub fn lose_leader(setup: &SimulationSetup, seed: u64, loss: LeaderLossKind) -> Result<FailureDetectionTimes, String> {
     simulate(leader_loss::run(setup, seed, loss))
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 
 /// An operation on one register. No value is written twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum RegisterAction {
     /// Read this value; 0 is the initial one.
     Read(u64),
     /// Wrote this value.
@@ -15,7 +15,7 @@ pub enum Action {
     Swap { saw: u64, wrote: u64 },
 }
 
-impl Action {
+impl RegisterAction {
     fn saw(self) -> Option<u64> {
         match self {
             Self::Read(saw) | Self::Swap { saw, .. } => Some(saw),
@@ -33,10 +33,10 @@ impl Action {
 
 /// One operation of a client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Operation {
+pub struct RegisterOperation {
     pub client: usize,
     pub register: u32,
-    pub action: Action,
+    pub action: RegisterAction,
     /// When it was called, by the same clock as `answered`.
     pub called: u64,
     /// `None` when no response arrived: it may have happened at any later time, or never.
@@ -45,15 +45,15 @@ pub struct Operation {
 
 /// Shows that no order explains a history.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no order explains what was read of register {register}:\n{history}")]
-pub struct NotLinear {
+#[error("the history of register {register} is not linearizable:\n{history}")]
+pub struct NotLinearizable {
     pub register: u32,
     history: String,
 }
 
 /// Checks each register separately: a history is linearizable if that of every register is.
-pub fn check(history: &[Operation]) -> Result<(), NotLinear> {
-    let mut registers: BTreeMap<u32, Vec<&Operation>> = BTreeMap::new();
+pub fn check(history: &[RegisterOperation]) -> Result<(), NotLinearizable> {
+    let mut registers: BTreeMap<u32, Vec<&RegisterOperation>> = BTreeMap::new();
     for operation in history {
         registers.entry(operation.register).or_default().push(operation);
     }
@@ -69,7 +69,7 @@ pub fn check(history: &[Operation]) -> Result<(), NotLinear> {
                 let end = operation.answered.map_or("?".into(), |at| at.to_string());
                 format!("  {:>9} to {end:>9}  client {}  {:?}\n", operation.called, operation.client, operation.action)
             });
-            return Err(NotLinear { register, history: lines.collect() });
+            return Err(NotLinearizable { register, history: lines.collect() });
         }
     }
     Ok(())
@@ -77,12 +77,12 @@ pub fn check(history: &[Operation]) -> Result<(), NotLinear> {
 
 /// The operations that have been put in order, and the register's value after them.
 #[derive(Clone, PartialEq, Eq, Hash)]
-struct Place {
+struct LinearizationState {
     done: Vec<u64>,
     value: u64,
 }
 
-impl Place {
+impl LinearizationState {
     fn has(&self, index: usize) -> bool {
         self.done[index / 64] & (1 << (index % 64)) != 0
     }
@@ -95,8 +95,8 @@ impl Place {
     }
 }
 
-fn has_order(operations: &[&Operation]) -> bool {
-    let mut open = vec![Place { done: vec![0; operations.len().div_ceil(64)], value: 0 }];
+fn has_order(operations: &[&RegisterOperation]) -> bool {
+    let mut open = vec![LinearizationState { done: vec![0; operations.len().div_ceil(64)], value: 0 }];
     let mut seen = HashSet::new();
     while let Some(place) = open.pop() {
         let left = || operations.iter().enumerate().filter(|(index, _)| !place.has(*index));
@@ -107,10 +107,10 @@ fn has_order(operations: &[&Operation]) -> bool {
         let first_answer = left().filter_map(|(_, operation)| operation.answered).min().unwrap_or(u64::MAX);
         for (index, operation) in left().take_while(|(_, operation)| operation.called <= first_answer) {
             let value = match operation.action {
-                Action::Read(saw) if saw == place.value => saw,
-                Action::Write(wrote) => wrote,
-                Action::Swap { saw, wrote } if saw == place.value => wrote,
-                Action::Read(_) | Action::Swap { .. } => continue,
+                RegisterAction::Read(saw) if saw == place.value => saw,
+                RegisterAction::Write(wrote) => wrote,
+                RegisterAction::Swap { saw, wrote } if saw == place.value => wrote,
+                RegisterAction::Read(_) | RegisterAction::Swap { .. } => continue,
             };
             let next = place.with(index, value);
             if seen.insert(next.clone()) {
@@ -125,13 +125,13 @@ fn has_order(operations: &[&Operation]) -> bool {
 mod tests {
     use super::*;
 
-    fn operation(action: Action, called: u64, answered: impl Into<Option<u64>>) -> Operation {
-        Operation { client: 0, register: 1, action, called, answered: answered.into() }
+    fn operation(action: RegisterAction, called: u64, answered: impl Into<Option<u64>>) -> RegisterOperation {
+        RegisterOperation { client: 0, register: 1, action, called, answered: answered.into() }
     }
 
     #[test]
-    fn what_overlaps_may_be_in_any_order() {
-        use Action::{Read, Swap, Write};
+    fn overlapping_operations_may_be_in_any_order() {
+        use RegisterAction::{Read, Swap, Write};
         let history = [
             operation(Write(1), 0, 10),
             operation(Write(2), 1, 9),
@@ -144,46 +144,46 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_is_found() {
-        let history = [operation(Action::Write(1), 0, 1), operation(Action::Read(0), 2, 3)];
+    fn stale_read_is_detected() {
+        let history = [operation(RegisterAction::Write(1), 0, 1), operation(RegisterAction::Read(0), 2, 3)];
         assert!(check(&history).unwrap_err().to_string().contains("register 1"));
     }
 
     #[test]
-    fn a_lost_write_is_found() {
-        let swap = |saw, wrote, at| operation(Action::Swap { saw, wrote }, at, at + 1);
+    fn lost_write_is_detected() {
+        let swap = |saw, wrote, at| operation(RegisterAction::Swap { saw, wrote }, at, at + 1);
         assert!(check(&[swap(0, 1, 0), swap(0, 2, 10)]).is_err());
         assert!(check(&[swap(0, 1, 0), swap(1, 2, 10)]).is_ok());
     }
 
     #[test]
-    fn what_was_not_answered_may_have_happened_or_not() {
-        let pending = operation(Action::Write(1), 0, None);
-        assert!(check(&[pending.clone(), operation(Action::Read(1), 50, 51)]).is_ok());
-        assert!(check(&[pending.clone(), operation(Action::Read(0), 50, 51)]).is_ok());
+    fn unanswered_operation_may_or_may_not_take_effect() {
+        let pending = operation(RegisterAction::Write(1), 0, None);
+        assert!(check(&[pending.clone(), operation(RegisterAction::Read(1), 50, 51)]).is_ok());
+        assert!(check(&[pending.clone(), operation(RegisterAction::Read(0), 50, 51)]).is_ok());
         // But it cannot be undone.
-        let back = [pending, operation(Action::Read(1), 50, 51), operation(Action::Read(0), 60, 61)];
+        let back = [pending, operation(RegisterAction::Read(1), 50, 51), operation(RegisterAction::Read(0), 60, 61)];
         assert!(check(&back).is_err());
     }
 
     /// Contains as many missing responses as a bad network causes.
     #[test]
-    fn a_long_history_is_checked_at_once() {
+    fn long_history_is_checked_quickly() {
         let one = |at: u64| {
-            let lost = |n: u64| operation(Action::Write(1_000_000 + 10 * at + n), 10 * at, None);
-            let swap = Action::Swap { saw: at, wrote: at + 1 };
+            let lost = |n: u64| operation(RegisterAction::Write(1_000_000 + 10 * at + n), 10 * at, None);
+            let swap = RegisterAction::Swap { saw: at, wrote: at + 1 };
             [lost(0), lost(1), operation(swap, 10 * at, 10 * at + 15)]
         };
         let mut history: Vec<_> = (0..2_000).flat_map(one).collect();
         assert_eq!(check(&history), Ok(()));
-        history.push(operation(Action::Read(1_000), 30_000, 30_001));
+        history.push(operation(RegisterAction::Read(1_000), 30_000, 30_001));
         assert!(check(&history).is_err());
     }
 
     #[test]
-    fn registers_do_not_know_each_other() {
-        let mut other = operation(Action::Read(0), 2, 3);
+    fn registers_are_checked_independently() {
+        let mut other = operation(RegisterAction::Read(0), 2, 3);
         other.register = 2;
-        assert!(check(&[operation(Action::Write(1), 0, 1), other]).is_ok());
+        assert!(check(&[operation(RegisterAction::Write(1), 0, 1), other]).is_ok());
     }
 }

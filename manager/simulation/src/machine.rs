@@ -9,12 +9,13 @@ use std::{
 
 use hoist_manager::{
     Leadership, Manager,
-    control::{Control, NoImages},
+    control::{ControlApi, NoImages},
     dispatcher::Dispatcher,
 };
 use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
 use hoist_raft::{
-    Begin, Config, Disk, Hand, Raft, Simulated, TICK, Transport,
+    LogBootstrap, ManualRaftDriver, Raft, RaftNodeConfig, RaftTransport, SimulatedDisk, SimulatedEnvironment,
+    TICK_INTERVAL,
     messages::{Message, MessageType},
 };
 use hoist_store::Store;
@@ -25,24 +26,24 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{chance::Chance, clock::WrongClock, network::Host, world::World};
+use crate::{chance::SeededRng, clock::SkewedClock, network::HostIndex, world::SimulatedCluster};
 
 /// The number of log entries between snapshots. It is low, so that there are many snapshots.
 const SNAPSHOT_INTERVAL: u64 = 60;
 
 /// A manager's machine.
-pub(crate) struct Machine {
-    pub(crate) host: Host,
+pub(crate) struct ManagerMachine {
+    pub(crate) host: HostIndex,
     pub(crate) node: NodeId,
-    pub(crate) clock: Arc<WrongClock>,
-    pub(crate) disk: RefCell<Disk>,
-    running: RefCell<Option<Running>>,
+    pub(crate) clock: Arc<SkewedClock>,
+    pub(crate) disk: RefCell<SimulatedDisk>,
+    running: RefCell<Option<RunningManager>>,
     /// The raft ID of its manager, which changes when the manager has lost its log.
     raft_id: Cell<u64>,
     /// Whether its certificate has the role of a manager.
     pub(crate) manages: Cell<bool>,
     pub(crate) has_power: Cell<bool>,
-    /// The protocol that its version of the program supports.
+    /// The protocol version that its binary supports.
     pub(crate) program: Cell<Protocol>,
     /// Whether it is being started.
     pub(crate) starts: Cell<bool>,
@@ -52,31 +53,31 @@ pub(crate) struct Machine {
 
 /// The parts of a running manager that others may use.
 #[derive(Clone)]
-pub(crate) struct Reached {
+pub(crate) struct ManagerHandles {
     pub(crate) life: u64,
-    pub(crate) control: Control,
+    pub(crate) control: ControlApi,
     pub(crate) dispatcher: Dispatcher,
     pub(crate) leadership: Leadership,
     pub(crate) raft: Raft,
     pub(crate) store: Store,
 }
 
-struct Running {
-    reached: Reached,
+struct RunningManager {
+    reached: ManagerHandles,
     /// Aborting these drops the manager and its loops.
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Drop for Running {
+impl Drop for RunningManager {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
 /// Passes on the messages that raft sends.
-struct Out(UnboundedSender<Message>);
+struct SimulatedTransport(UnboundedSender<Message>);
 
-impl Transport for Out {
+impl RaftTransport for SimulatedTransport {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             // This fails if the manager has lost its power, and then nothing must be sent.
@@ -85,12 +86,12 @@ impl Transport for Out {
     }
 }
 
-impl Machine {
-    pub(crate) fn new(host: Host, began: Instant) -> Self {
+impl ManagerMachine {
+    pub(crate) fn new(host: HostIndex, began: Instant) -> Self {
         Self {
             host,
             node: NodeId::random(),
-            clock: Arc::new(WrongClock::new(began)),
+            clock: Arc::new(SkewedClock::new(began)),
             disk: RefCell::default(),
             running: RefCell::default(),
             raft_id: Cell::new(host as u64 + 1),
@@ -109,28 +110,28 @@ impl Machine {
 
     /// Deletes the manager's log and changes its raft ID. A daemon does the same when it is no longer a manager,
     /// becomes one again, or finds no log.
-    pub(crate) async fn forget_log(&self, world: &World) {
+    pub(crate) async fn discard_log(&self, world: &SimulatedCluster) {
         self.stop().await;
-        *self.disk.borrow_mut() = Disk::default();
+        *self.disk.borrow_mut() = SimulatedDisk::default();
         self.raft_id.set(world.next_raft_id());
     }
 
     async fn stop(&self) {
         while self.starts.get() {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(TICK_INTERVAL).await;
         }
         let running = self.running.borrow_mut().take();
         drop(running);
     }
 
     /// Returns its manager, if it is running.
-    pub(crate) fn reached(&self) -> Option<Reached> {
+    pub(crate) fn running_manager(&self) -> Option<ManagerHandles> {
         self.running.borrow().as_ref().map(|running| running.reached.clone())
     }
 
     /// Returns its manager, unless it has stopped or restarted since.
-    pub(crate) fn still(&self, life: u64) -> Option<Reached> {
-        self.reached().filter(|reached| reached.life == life)
+    pub(crate) fn manager_if_not_restarted(&self, life: u64) -> Option<ManagerHandles> {
+        self.running_manager().filter(|reached| reached.life == life)
     }
 
     pub(crate) fn is_on(&self) -> bool {
@@ -141,28 +142,28 @@ impl Machine {
     ///
     /// # Errors
     /// When the log cannot be opened although the disk is intact.
-    pub(crate) async fn start(&self, world: &Rc<World>) -> Result<(), String> {
+    pub(crate) async fn start(&self, world: &Rc<SimulatedCluster>) -> Result<(), String> {
         let first = self.raft_id() == 1;
-        self.start_as(world, if first { Begin::Alone } else { Begin::Joining(self.raft_id()) }).await
+        self.start_as(world, if first { LogBootstrap::Alone } else { LogBootstrap::Joining(self.raft_id()) }).await
     }
 
     /// Starts its manager in the way that `begin` defines.
-    pub(crate) async fn start_as(&self, world: &Rc<World>, begin: Begin) -> Result<(), String> {
+    pub(crate) async fn start_as(&self, world: &Rc<SimulatedCluster>, begin: LogBootstrap) -> Result<(), String> {
         self.starts.set(true);
         let started = self.start_now(world, begin).await;
         self.starts.set(false);
         started
     }
 
-    async fn start_now(&self, world: &Rc<World>, begin: Begin) -> Result<(), String> {
+    async fn start_now(&self, world: &Rc<SimulatedCluster>, begin: LogBootstrap) -> Result<(), String> {
         self.life.set(self.life.get() + 1);
         let clock: SharedClock = self.clock.clone();
-        let store = Store::speaking(clock, self.program.get());
+        let store = Store::with_protocol(clock, self.program.get());
         let (sender, out) = unbounded_channel();
         let disk = self.disk.borrow().clone();
-        let simulated = Simulated { disk, seed: world.seed, snapshot_interval: SNAPSHOT_INTERVAL };
-        let config = Config { begin, simulated: Some(simulated), ..Config::default() };
-        let (raft, hand) = Raft::by_hand(config, store.clone(), Out(sender))
+        let simulated = SimulatedEnvironment { disk, seed: world.seed, snapshot_interval: SNAPSHOT_INTERVAL };
+        let config = RaftNodeConfig { begin, simulated: Some(simulated), ..RaftNodeConfig::default() };
+        let (raft, hand) = Raft::start_manual(config, store.clone(), SimulatedTransport(sender))
             .map_err(|error| format!("manager {} does not start again: {}", self.host, chain(&error)))?;
         let mut tasks = vec![
             tokio::task::spawn_local(drive(hand, world.chance.clone())),
@@ -170,10 +171,10 @@ impl Machine {
         ];
         let hostname = format!("manager{}", self.host);
         let images = Arc::new(NoImages);
-        let mut manager = Manager::over(raft.clone(), store.clone(), self.node.clone(), hostname, images)
+        let mut manager = Manager::start_on_raft(raft.clone(), store.clone(), self.node.clone(), hostname, images)
             .await
             .map_err(|error| format!("manager {} does not start: {}", self.host, chain(&error)))?;
-        let reached = Reached {
+        let reached = ManagerHandles {
             life: self.life.get(),
             control: manager.control().clone(),
             dispatcher: manager.dispatcher().clone(),
@@ -186,12 +187,12 @@ impl Machine {
             let error = manager.failed().await;
             failed.fail(format!("manager {host} failed: {}", chain(&error)));
         }));
-        *self.running.borrow_mut() = Some(Running { reached, tasks });
+        *self.running.borrow_mut() = Some(RunningManager { reached, tasks });
         Ok(())
     }
 
     /// Turns the power off. Each write that was not synced is either kept or lost, at random.
-    pub(crate) async fn power_off(&self, chance: &Chance) {
+    pub(crate) async fn power_off(&self, chance: &SeededRng) {
         self.has_power.set(false);
         self.stop().await;
         let cut = self.disk.borrow().after_power_cut(&mut chance.bits());
@@ -200,18 +201,18 @@ impl Machine {
 }
 
 /// Takes the place of raft's thread: advances the time and handles requests, which the disk delays a little.
-async fn drive(mut hand: Hand, chance: Chance) {
-    let mut next = Instant::now() + TICK;
+async fn drive(mut hand: ManualRaftDriver, chance: SeededRng) {
+    let mut next = Instant::now() + TICK_INTERVAL;
     loop {
         let tick = tokio::select! {
             biased;
-            () = hand.asked() => false,
+            () = hand.wait_for_request() => false,
             () = tokio::time::sleep_until(next) => true,
         };
         if tick {
-            next = Instant::now() + TICK;
+            next = Instant::now() + TICK_INTERVAL;
         }
-        if !hand.turn(tick) {
+        if !hand.run_once(tick) {
             return;
         }
         tokio::time::sleep(chance.between(Duration::from_micros(50), Duration::from_millis(2))).await;
@@ -219,7 +220,7 @@ async fn drive(mut hand: Hand, chance: Chance) {
 }
 
 /// Delivers messages to the other managers. Each travels separately, so they can overtake each other.
-async fn carry(from: Host, mut out: UnboundedReceiver<Message>, world: Rc<World>) {
+async fn carry(from: HostIndex, mut out: UnboundedReceiver<Message>, world: Rc<SimulatedCluster>) {
     while let Some(message) = out.recv().await {
         let copies = world.network.copies();
         let (Some(to), true) = (world.host_of(message.to), copies > 0) else {
@@ -232,10 +233,10 @@ async fn carry(from: Host, mut out: UnboundedReceiver<Message>, world: Rc<World>
                 let arrived = world.network.travel(from, to).await;
                 // The address may belong to another manager by now.
                 let is_meant = world.host_of(message.to) == Some(to);
-                match world.machines[to].reached() {
+                match world.machines[to].running_manager() {
                     Some(reached) if arrived && is_meant => {
                         if message.get_msg_type() == MessageType::MsgSnapshot
-                            && let Some(sender) = world.machines[from].reached()
+                            && let Some(sender) = world.machines[from].running_manager()
                         {
                             sender.raft.snapshot_sent(message.to, true);
                         }
@@ -249,8 +250,8 @@ async fn carry(from: Host, mut out: UnboundedReceiver<Message>, world: Rc<World>
 }
 
 /// Reports a lost message to its sender, as a real transport would.
-fn told_lost(world: &World, from: Host, message: &Message) {
-    if let Some(sender) = world.machines[from].reached() {
+fn told_lost(world: &SimulatedCluster, from: HostIndex, message: &Message) {
+    if let Some(sender) = world.machines[from].running_manager() {
         if message.get_msg_type() == MessageType::MsgSnapshot {
             sender.raft.snapshot_sent(message.to, false);
         }

@@ -3,25 +3,25 @@
 
 use std::{rc::Rc, time::Duration};
 
-use hoist_manager::{control::ControlError, take_place};
+use hoist_manager::{control::ControlError, register_raft_member};
 use hoist_proto::{
     id::NodeId,
     spec::{Node, NodeSpec, Role},
 };
-use hoist_raft::Begin;
+use hoist_raft::LogBootstrap;
 use hoist_store::StoreError;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    client::{Outcome, PATIENCE, ask, some_manager},
+    client::{REQUEST_TIMEOUT, RequestOutcome, send_request, some_manager},
     faults,
-    machine::{Machine, Reached},
-    network::Host,
-    world::{CALM, World},
+    machine::{ManagerHandles, ManagerMachine},
+    network::HostIndex,
+    world::{CONVERGENCE_TIMEOUT, SimulatedCluster},
 };
 
 /// Follows the role of a machine's node, and acts on it until the simulation ends.
-pub(crate) async fn follow(world: Rc<World>, host: Host) {
+pub(crate) async fn follow(world: Rc<SimulatedCluster>, host: HostIndex) {
     let machine = &world.machines[host];
     loop {
         sleep(world.chance.millis(100, 900)).await;
@@ -29,41 +29,41 @@ pub(crate) async fn follow(world: Rc<World>, host: Host) {
             continue;
         }
         let leader = some_manager(&world);
-        let heard = ask(&world, host, leader, async |manager: Reached| {
+        let heard = send_request(&world, host, leader, async |manager: ManagerHandles| {
             if !manager.leadership.leads() {
-                return Err(ControlError::Precondition("another one leads".into()));
+                return Err(ControlError::Precondition("another manager is the leader".into()));
             }
             // As when a node asks for a new certificate.
             manager.raft.barrier().await.map_err(StoreError::Propose)?;
             manager.control.node(machine.node.as_str())
         });
-        let Outcome::Done(node) = heard.await else { continue };
+        let RequestOutcome::Done(node) = heard.await else { continue };
         if !machine.has_power.get() {
             continue;
         }
         match (machine.manages.get(), node.manager) {
             (true, false) => {
-                world.note(|| format!("machine {host} learns that it is no longer a manager"));
+                world.record_event(|| format!("machine {host} learns that it is no longer a manager"));
                 machine.manages.set(false);
-                machine.forget_log(&world).await;
+                machine.discard_log(&world).await;
             }
             (false, true) => {
-                world.note(|| format!("machine {host} learns that it is a manager"));
+                world.record_event(|| format!("machine {host} learns that it is a manager"));
                 machine.manages.set(true);
-                machine.forget_log(&world).await;
+                machine.discard_log(&world).await;
                 let world = world.clone();
                 tokio::task::spawn_local(async move { world.start(&world.machines[host]).await });
             }
             _ if node.description.protocol != machine.program.get() => {
                 let program = machine.program.get();
-                world.note(|| format!("machine {host} tells that it speaks version {program}"));
-                let told = ask(&world, host, leader, async |manager: Reached| {
+                world.record_event(|| format!("machine {host} reports protocol version {program}"));
+                let told = send_request(&world, host, leader, async |manager: ManagerHandles| {
                     let tell = |node: &mut Node| node.description.protocol = program;
                     let id = &machine.node;
                     Ok(manager.store.update(|tx| tx.modify::<Node>(id, tell)).await?)
                 });
                 // It is repeated until the leader knows.
-                let _: Outcome<()> = told.await;
+                let _: RequestOutcome<()> = told.await;
             }
             (true, true) if is_out_of_place(machine, &node) => enlist(&world, host, leader).await,
             _ => {}
@@ -71,38 +71,38 @@ pub(crate) async fn follow(world: Rc<World>, host: Host) {
     }
 }
 
-fn is_out_of_place(machine: &Machine, node: &Node) -> bool {
+fn is_out_of_place(machine: &ManagerMachine, node: &Node) -> bool {
     machine.is_on() && node.raft.as_ref().is_none_or(|raft| raft.id != machine.raft_id())
 }
 
-/// Requests a manager's place in raft.
-async fn enlist(world: &Rc<World>, host: Host, leader: Host) {
+/// Requests raft membership for a manager.
+async fn enlist(world: &Rc<SimulatedCluster>, host: HostIndex, leader: HostIndex) {
     let machine = &world.machines[host];
     let (node, raft_id) = (machine.node.clone(), machine.raft_id());
-    let placed = ask(world, host, leader, async |manager: Reached| {
+    let placed = send_request(world, host, leader, async |manager: ManagerHandles| {
         let cluster = manager.control.cluster()?;
-        manager.raft.welcome().await.map_err(|error| ControlError::Precondition(error.to_string()))?;
+        manager.raft.prepare_for_joiners().await.map_err(|error| ControlError::Precondition(error.to_string()))?;
         let address = "192.0.2.1:2377";
-        let placed = manager.store.update(|tx| take_place(tx, &cluster, &node, raft_id, address)).await?;
+        let placed = manager.store.update(|tx| register_raft_member(tx, &cluster, &node, raft_id, address)).await?;
         placed.map_err(ControlError::Precondition)
     });
-    if let Outcome::Done(()) = placed.await {
-        world.note(|| format!("machine {host} has its place as manager {raft_id}"));
+    if let RequestOutcome::Done(()) = placed.await {
+        world.record_event(|| format!("machine {host} has joined raft as manager {raft_id}"));
     }
 }
 
 /// Promotes and demotes managers until the simulation tells it to end.
-pub(crate) async fn of_roles(world: Rc<World>, host: Host) {
-    while world.goes_on() {
+pub(crate) async fn run_role_client(world: Rc<SimulatedCluster>, host: HostIndex) {
+    while world.is_active() {
         sleep(world.chance.millis(1_000, 12_000)).await;
-        if !world.goes_on() {
+        if !world.is_active() {
             return;
         }
         let target = &world.machines[world.chance.below(world.machines.len())];
-        let role = if world.chance.is(400) { Role::Worker } else { Role::Manager };
+        let role = if world.chance.with_permille(400) { Role::Worker } else { Role::Manager };
         if world.lacks_a_log.get() {
-            // Losing a log and a manager at the same time is more than three managers can bear.
-            world.lacks_a_log.set(!faults::is_whole(&world).await);
+            // Three managers cannot tolerate losing a log and a manager at the same time.
+            world.lacks_a_log.set(!faults::is_fully_replicated(&world).await);
             if world.lacks_a_log.get() {
                 continue;
             }
@@ -111,16 +111,18 @@ pub(crate) async fn of_roles(world: Rc<World>, host: Host) {
             world.demoted.set(Instant::now());
         }
         let through = some_manager(&world);
-        let changed = ask(&world, host, through, async |manager: Reached| set(&manager, &target.node, role).await);
-        if let Outcome::Done(true) = changed.await {
-            world.note(|| format!("machine {} is to be a {role:?}", target.host));
+        let changed = send_request(&world, host, through, async |manager: ManagerHandles| {
+            set(&manager, &target.node, role).await
+        });
+        if let RequestOutcome::Done(true) = changed.await {
+            world.record_event(|| format!("machine {} is to be a {role:?}", target.host));
             world.counts.borrow_mut().roles += 1;
         }
     }
 }
 
 /// Sets a node's role; returns whether it had another one.
-async fn set(manager: &Reached, node: &NodeId, role: Role) -> Result<bool, ControlError> {
+async fn set(manager: &ManagerHandles, node: &NodeId, role: Role) -> Result<bool, ControlError> {
     let there = manager.control.node(node.as_str())?;
     let spec = NodeSpec { role, ..there.spec.clone() };
     manager.control.update_node(node.as_str(), Some(there.meta.version), spec).await?;
@@ -129,26 +131,26 @@ async fn set(manager: &Reached, node: &NodeId, role: Role) -> Result<bool, Contr
 
 /// Destroys most managers, then recovers: the survivor with the longest log forms a new cluster, and the others rejoin
 /// it.
-pub(crate) async fn lose_most(world: &Rc<World>) {
-    let mut machines: Vec<&Machine> = world.machines.iter().collect();
+pub(crate) async fn lose_majority(world: &Rc<SimulatedCluster>) {
+    let mut machines: Vec<&ManagerMachine> = world.machines.iter().collect();
     let left = (machines.len() - 1) / 2;
     while machines.len() > left {
         let burnt = machines.remove(world.chance.below(machines.len()));
-        world.note(|| format!("machine {} burns", burnt.host));
+        world.record_event(|| format!("machine {} burns", burnt.host));
         burnt.power_off(&world.chance).await;
     }
     sleep(world.chance.millis(0, 20_000)).await;
-    let end = |machine: &Machine| machine.reached().map(|reached| reached.leadership.status().end);
+    let end = |machine: &ManagerMachine| machine.running_manager().map(|reached| reached.leadership.status().end);
     machines.sort_by_key(|machine| end(machine));
     let Some(chosen) = machines.pop() else { return };
     for machine in world.machines.iter().filter(|machine| machine.host != chosen.host) {
         machine.power_off(&world.chance).await;
         machine.manages.set(false);
-        machine.forget_log(world).await;
+        machine.discard_log(world).await;
     }
-    world.note(|| format!("a cluster is made of what machine {} knows", chosen.host));
+    world.record_event(|| format!("the cluster is recovered from the log of machine {}", chosen.host));
     chosen.power_off(&world.chance).await;
-    if let Err(error) = chosen.start_as(world, Begin::Forced).await {
+    if let Err(error) = chosen.start_as(world, LogBootstrap::Forced).await {
         return world.fail(error);
     }
     chosen.has_power.set(true);
@@ -160,8 +162,8 @@ pub(crate) async fn lose_most(world: &Rc<World>) {
     promote_all(world).await;
 }
 
-/// Makes all machines managers, whoever leads.
-pub(crate) async fn promote_all(world: &World) {
+/// Makes all machines managers, through the current leader.
+pub(crate) async fn promote_all(world: &SimulatedCluster) {
     for machine in &world.machines {
         let promoted = as_leader(world, async |leader| set(&leader, &machine.node, Role::Manager).await);
         promoted.await;
@@ -169,22 +171,33 @@ pub(crate) async fn promote_all(world: &World) {
 }
 
 /// Repeats a request to the leader, whoever that is, until it succeeds.
-pub(crate) async fn as_leader<T>(world: &World, what: impl AsyncFn(Reached) -> Result<T, ControlError>) {
-    let until = Instant::now() + CALM;
-    while world.is_well() {
-        let leader = world.machines.iter().filter_map(Machine::reached).find(|reached| reached.leadership.leads());
+pub(crate) async fn as_leader<T>(
+    world: &SimulatedCluster,
+    what: impl AsyncFn(ManagerHandles) -> Result<T, ControlError>,
+) {
+    let until = Instant::now() + CONVERGENCE_TIMEOUT;
+    while world.has_no_failure() {
+        let leader = world
+            .machines
+            .iter()
+            .filter_map(ManagerMachine::running_manager)
+            .find(|reached| reached.leadership.leads());
         if let Some(leader) = leader
-            && let Ok(Ok(_)) = timeout(PATIENCE, what(leader)).await
+            && let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, what(leader)).await
         {
             return;
         }
         if Instant::now() >= until {
             let states = world.machines.iter().map(|machine| {
-                let raft = machine.reached().map(|reached| reached.leadership.status());
+                let raft = machine.running_manager().map(|reached| reached.leadership.status());
                 format!("machine {} ({}): {raft:?}", machine.host, machine.raft_id())
             });
             let states: Vec<_> = states.collect();
-            world.fail(format!("{} s after all works again nobody leads: {}", CALM.as_secs(), states.join(", ")));
+            world.fail(format!(
+                "{} s after all faults were repaired, there is no leader: {}",
+                CONVERGENCE_TIMEOUT.as_secs(),
+                states.join(", ")
+            ));
         }
         sleep(Duration::from_millis(100)).await;
     }

@@ -2,47 +2,47 @@
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
-use crate::chance::Chance;
+use crate::chance::SeededRng;
 
-/// A machine, of managers, agents and clients alike.
-pub(crate) type Host = usize;
+/// Identifies the machine of a manager, an agent or a client.
+pub(crate) type HostIndex = usize;
 
 /// All connections. Clones share the same state.
 #[derive(Debug, Clone)]
-pub(crate) struct Network {
-    lines: Rc<RefCell<Lines>>,
-    chance: Chance,
+pub(crate) struct SimulatedNetwork {
+    lines: Rc<RefCell<LinkConditions>>,
+    chance: SeededRng,
 }
 
 #[derive(Debug, Default)]
-struct Lines {
+struct LinkConditions {
     /// Nothing arrives from the first host at the second.
-    cut: BTreeSet<(Host, Host)>,
+    cut: BTreeSet<(HostIndex, HostIndex)>,
     slow: Duration,
     lost_permille: u32,
     doubled_permille: u32,
 }
 
-impl Network {
-    pub(crate) fn new(chance: Chance) -> Self {
+impl SimulatedNetwork {
+    pub(crate) fn new(chance: SeededRng) -> Self {
         Self { lines: Rc::default(), chance }
     }
 
-    pub(crate) fn cut(&self, from: Host, to: Host) {
+    pub(crate) fn cut(&self, from: HostIndex, to: HostIndex) {
         self.lines.borrow_mut().cut.insert((from, to));
     }
 
     /// Sets how often raft's messages are lost and duplicated, and how much longer all messages take.
-    pub(crate) fn spoil(&self, lost_permille: u32, doubled_permille: u32, slow: Duration) {
+    pub(crate) fn degrade(&self, lost_permille: u32, doubled_permille: u32, slow: Duration) {
         let mut lines = self.lines.borrow_mut();
         (lines.lost_permille, lines.doubled_permille, lines.slow) = (lost_permille, doubled_permille, slow);
     }
 
     pub(crate) fn heal(&self) {
-        *self.lines.borrow_mut() = Lines::default();
+        *self.lines.borrow_mut() = LinkConditions::default();
     }
 
-    pub(crate) fn reaches(&self, from: Host, to: Host) -> bool {
+    pub(crate) fn reaches(&self, from: HostIndex, to: HostIndex) -> bool {
         !self.lines.borrow().cut.contains(&(from, to))
     }
 
@@ -52,15 +52,15 @@ impl Network {
             let lines = self.lines.borrow();
             (lines.lost_permille, lines.doubled_permille)
         };
-        match (self.chance.is(lost), self.chance.is(doubled)) {
+        match (self.chance.with_permille(lost), self.chance.with_permille(doubled)) {
             (true, _) => 0,
             (false, true) => 2,
             (false, false) => 1,
         }
     }
 
-    /// Takes as long as a message between the two machines; returns false when it does not arrive.
-    pub(crate) async fn travel(&self, from: Host, to: Host) -> bool {
+    /// Waits for the latency between the two machines; returns false if the message is lost.
+    pub(crate) async fn travel(&self, from: HostIndex, to: HostIndex) -> bool {
         if !self.reaches(from, to) {
             return false;
         }

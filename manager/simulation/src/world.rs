@@ -11,43 +11,43 @@ use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
     spec::{
-        Availability, Cluster, IpamPool, IpamSpec, Meta, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState,
-        NodeStatus, OVERLAY, Pki, RaftMember, Role,
+        Availability, Cluster, IpamPool, IpamSpec, NetworkSpec, Node, NodeDescription, NodeSpec, NodeState, NodeStatus,
+        OVERLAY_DRIVER, Pki, RaftMember, RecordMeta, Role,
     },
 };
 use hoist_store::StoreError;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    Setup,
-    agent::Agent,
-    chance::Chance,
+    SimulationSetup,
+    agent::SimulatedAgent,
+    chance::SeededRng,
     check,
-    client::{self, Known},
+    client::{self, ExpectedState},
     data, faults, linear,
-    machine::Machine,
+    machine::ManagerMachine,
     membership,
-    network::{Host, Network},
+    network::{HostIndex, SimulatedNetwork},
 };
 
 /// How many clients use registers.
 const REGISTER_CLIENTS: usize = 4;
 /// How often the checks run.
-const LOOK: Duration = Duration::from_millis(100);
-/// How long it may take until everything is as it should be, once all faults are repaired.
-pub(crate) const CALM: Duration = Duration::from_secs(120);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the cluster may take to converge once all faults are repaired.
+pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The clients' last requests have ended by then.
-const ENDED: Duration = Duration::from_secs(15);
+const CLIENT_DRAIN_TIME: Duration = Duration::from_secs(15);
 /// The time between an agent's heartbeats.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
 
-pub(crate) struct World {
+pub(crate) struct SimulatedCluster {
     pub(crate) seed: u64,
-    pub(crate) chance: Chance,
-    pub(crate) network: Network,
-    pub(crate) machines: Vec<Machine>,
-    pub(crate) agents: Vec<Rc<Agent>>,
-    pub(crate) known: RefCell<Known>,
+    pub(crate) chance: SeededRng,
+    pub(crate) network: SimulatedNetwork,
+    pub(crate) machines: Vec<ManagerMachine>,
+    pub(crate) agents: Vec<Rc<SimulatedAgent>>,
+    pub(crate) known: RefCell<ExpectedState>,
     clients: usize,
     raft_ids: Cell<u64>,
     /// Whether a manager has lost its log. No other manager may be lost before all of them are complete again.
@@ -58,18 +58,18 @@ pub(crate) struct World {
     goes_on: Cell<bool>,
     failure: RefCell<Option<String>>,
     trace: RefCell<DefaultHasher>,
-    pub(crate) counts: RefCell<Counts>,
+    pub(crate) counts: RefCell<SimulationCounts>,
 }
 
 /// Counts of what happened in a run.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub struct Counts {
+pub struct SimulationCounts {
     /// Operations on registers that were answered.
     pub operations: usize,
     pub services: usize,
     pub jobs: usize,
     pub faults: usize,
-    /// Commits of which the loops were not told.
+    /// Commits whose notifications to the control loops were dropped.
     pub lost_notes: usize,
     /// How often a manager became a worker, or a worker a manager.
     pub roles: usize,
@@ -79,7 +79,7 @@ pub struct Counts {
     pub writes: u64,
 }
 
-impl Counts {
+impl SimulationCounts {
     /// Adds the counts of another run.
     pub fn add(&mut self, other: Self) {
         self.operations += other.operations;
@@ -93,22 +93,22 @@ impl Counts {
     }
 }
 
-impl World {
-    pub(crate) fn new(setup: &Setup, seed: u64) -> Rc<Self> {
-        hoist_proto::id::follow_from(Some(seed));
-        let (chance, began) = (Chance::new(seed), Instant::now());
-        let machines: Vec<_> = (0..setup.managers).map(|host| Machine::new(host, began)).collect();
-        // Some clusters begin with an older program, which is replaced machine by machine.
-        if chance.is(500) {
-            let are_older = machines.iter().filter(|machine| machine.host == 0 || chance.is(700));
+impl SimulatedCluster {
+    pub(crate) fn new(setup: &SimulationSetup, seed: u64) -> Rc<Self> {
+        hoist_proto::id::set_thread_seed(Some(seed));
+        let (chance, began) = (SeededRng::new(seed), Instant::now());
+        let machines: Vec<_> = (0..setup.managers).map(|host| ManagerMachine::new(host, began)).collect();
+        // Some clusters begin with an older version, and are upgraded machine by machine.
+        if chance.with_permille(500) {
+            let are_older = machines.iter().filter(|machine| machine.host == 0 || chance.with_permille(700));
             are_older.for_each(|machine| machine.program.set(Protocol::OLDEST));
         }
         let agents = (0..setup.agents)
-            .map(|number| Rc::new(Agent::new(setup.managers + number, number, setup.managers, began, seed)))
+            .map(|number| Rc::new(SimulatedAgent::new(setup.managers + number, number, setup.managers, began, seed)))
             .collect();
         Rc::new(Self {
             seed,
-            network: Network::new(chance.clone()),
+            network: SimulatedNetwork::new(chance.clone()),
             chance,
             machines,
             agents,
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Returns the number of machines, including those of clients.
-    pub(crate) fn hosts(&self) -> Host {
+    pub(crate) fn hosts(&self) -> HostIndex {
         self.machines.len() + self.agents.len() + self.clients
     }
 
@@ -137,17 +137,17 @@ impl World {
     }
 
     /// Returns the machine of the manager with this raft id.
-    pub(crate) fn host_of(&self, raft_id: u64) -> Option<Host> {
+    pub(crate) fn host_of(&self, raft_id: u64) -> Option<HostIndex> {
         self.machines.iter().find(|machine| machine.raft_id() == raft_id).map(|machine| machine.host)
     }
 
     /// Whether clients still send requests and faults still occur.
-    pub(crate) fn goes_on(&self) -> bool {
-        self.goes_on.get() && self.is_well()
+    pub(crate) fn is_active(&self) -> bool {
+        self.goes_on.get() && self.has_no_failure()
     }
 
     /// Whether every check has succeeded so far.
-    pub(crate) fn is_well(&self) -> bool {
+    pub(crate) fn has_no_failure(&self) -> bool {
         self.failure.borrow().is_none()
     }
 
@@ -162,48 +162,48 @@ impl World {
     }
 
     /// Adds an event to the run's fingerprint and to its log.
-    pub(crate) fn note(&self, what: impl FnOnce() -> String) {
+    pub(crate) fn record_event(&self, what: impl FnOnce() -> String) {
         let (at, what) = (self.micros(), what());
         tracing::info!(at, "{what}");
         (at, what).hash(&mut *self.trace.borrow_mut());
     }
 
     /// Restores a machine's power, and starts its manager if it is one.
-    pub(crate) async fn start(self: &Rc<Self>, machine: &Machine) {
+    pub(crate) async fn start(self: &Rc<Self>, machine: &ManagerMachine) {
         machine.has_power.set(true);
         loop {
             while machine.starts.get() {
-                sleep(LOOK).await;
+                sleep(CHECK_INTERVAL).await;
             }
             if machine.is_on() || !machine.has_power.get() || !machine.manages.get() {
                 return;
             }
             match machine.start(self).await {
-                Ok(()) => return self.note(|| format!("manager {} is back", machine.host)),
+                Ok(()) => return self.record_event(|| format!("manager {} is back", machine.host)),
                 // It is started again and again, as a daemon would be.
-                Err(_) if machine.disk.borrow().fails() => sleep(LOOK * 5).await,
+                Err(_) if machine.disk.borrow().is_failing() => sleep(CHECK_INTERVAL * 5).await,
                 Err(error) => return self.fail(error),
             }
         }
     }
 
     /// Sets up the cluster, causes faults for as long as the setup says, and checks the result.
-    pub(crate) async fn run(self: &Rc<Self>, setup: &Setup) -> Result<(u64, Counts), String> {
+    pub(crate) async fn run(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(u64, SimulationCounts), String> {
         let outcome = self.run_through(setup).await;
-        hoist_proto::id::follow_from(None);
+        hoist_proto::id::set_thread_seed(None);
         match self.failure.take() {
             Some(failure) => Err(failure),
             None => outcome.map(|()| (self.trace.borrow().finish(), *self.counts.borrow())),
         }
     }
 
-    async fn run_through(self: &Rc<Self>, setup: &Setup) -> Result<(), String> {
-        self.found().await?;
-        let first = self.machines[0].reached().ok_or("the first manager does not run")?;
+    async fn run_through(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(), String> {
+        self.bootstrap().await?;
+        let first = self.machines[0].running_manager().ok_or("the first manager does not run")?;
         data::create(&first.control).await.map_err(|error| error.to_string())?;
         drop(first);
         if setup.disks_lie {
-            self.machines.iter().for_each(|machine| machine.disk.borrow().forget());
+            self.machines.iter().for_each(|machine| machine.disk.borrow().ignore_syncs());
         }
         for agent in &self.agents {
             tokio::task::spawn_local(agent.clone().run(self.clone()));
@@ -211,13 +211,13 @@ impl World {
         for machine in 0..self.machines.len() {
             tokio::task::spawn_local(membership::follow(self.clone(), machine));
         }
-        let mut watch = check::Watch::default();
+        let mut watch = check::InvariantChecker::default();
         if setup.notes_get_lost {
-            tokio::task::spawn_local(faults::lose_notes(self.clone()));
+            tokio::task::spawn_local(faults::drop_notifications(self.clone()));
         }
         self.live(setup.faults, &mut watch).await;
-        if self.machines.len() > 2 && self.chance.is(300) {
-            membership::lose_most(self).await;
+        if self.machines.len() > 2 && self.chance.with_permille(300) {
+            membership::lose_majority(self).await;
             self.live(setup.faults / 3, &mut watch).await;
         }
         let known = self.known.borrow();
@@ -228,55 +228,61 @@ impl World {
         counts.operations = known.history.len();
         counts.services = known.services.len();
         counts.jobs = known.jobs.len();
-        counts.writes = self.machines.iter().filter_map(Machine::reached).map(|r| r.store.index()).max().unwrap_or(0);
+        counts.writes = self
+            .machines
+            .iter()
+            .filter_map(ManagerMachine::running_manager)
+            .map(|r| r.store.index())
+            .max()
+            .unwrap_or(0);
         Ok(())
     }
 
     /// Causes faults for a while, then repairs everything and waits until the cluster is as it should be.
-    async fn live(self: &Rc<Self>, faults: Duration, watch: &mut check::Watch) {
+    async fn live(self: &Rc<Self>, faults: Duration, watch: &mut check::InvariantChecker) {
         self.goes_on.set(true);
         let first = self.machines.len() + self.agents.len();
         for client in 0..REGISTER_CLIENTS {
-            tokio::task::spawn_local(client::of_registers(self.clone(), client, first + client));
+            tokio::task::spawn_local(client::run_register_client(self.clone(), client, first + client));
         }
-        tokio::task::spawn_local(client::of_services(self.clone(), first + REGISTER_CLIENTS));
-        tokio::task::spawn_local(client::of_jobs(self.clone(), first + REGISTER_CLIENTS + 1));
-        tokio::task::spawn_local(membership::of_roles(self.clone(), first + REGISTER_CLIENTS + 2));
+        tokio::task::spawn_local(client::run_service_client(self.clone(), first + REGISTER_CLIENTS));
+        tokio::task::spawn_local(client::run_job_client(self.clone(), first + REGISTER_CLIENTS + 1));
+        tokio::task::spawn_local(membership::run_role_client(self.clone(), first + REGISTER_CLIENTS + 2));
         tokio::task::spawn_local(faults::run(self.clone()));
         let until = Instant::now() + faults;
-        while Instant::now() < until && self.is_well() {
-            sleep(LOOK).await;
-            watch.look(self);
+        while Instant::now() < until && self.has_no_failure() {
+            sleep(CHECK_INTERVAL).await;
+            watch.check_invariants(self);
         }
         self.goes_on.set(false);
-        sleep(ENDED).await;
+        sleep(CLIENT_DRAIN_TIME).await;
         faults::end(self).await;
-        client::open_all(self).await;
+        client::activate_all_nodes(self).await;
         membership::promote_all(self).await;
-        let until = Instant::now() + CALM;
-        while self.is_well() {
-            sleep(LOOK).await;
-            watch.look(self);
-            match check::at_rest(self) {
+        let until = Instant::now() + CONVERGENCE_TIMEOUT;
+        while self.has_no_failure() {
+            sleep(CHECK_INTERVAL).await;
+            watch.check_invariants(self);
+            match check::check_converged(self) {
                 Ok(()) => {
-                    check::have_votes(self).await;
-                    check::stay_reachable(self).await;
+                    check::check_voters(self).await;
+                    check::check_reachability(self).await;
                     return;
                 }
                 Err(wrong) if Instant::now() >= until => {
-                    self.fail(format!("{} s after all works again: {wrong}", CALM.as_secs()));
+                    self.fail(format!("{} s after all faults were repaired: {wrong}", CONVERGENCE_TIMEOUT.as_secs()));
                 }
-                Err(wrong) => tracing::debug!(at = self.micros(), "not at rest: {wrong}"),
+                Err(wrong) => tracing::debug!(at = self.micros(), "not converged: {wrong}"),
             }
         }
     }
 
     /// Sets up the cluster: first a single manager, then the others and the agents' nodes.
-    pub(crate) async fn found(self: &Rc<Self>) -> Result<(), String> {
+    pub(crate) async fn bootstrap(self: &Rc<Self>) -> Result<(), String> {
         self.machines[0].start(self).await?;
-        let first = self.machines[0].reached().ok_or("the first manager does not run")?;
-        first.raft.welcome().await.map_err(|error| error.to_string())?;
-        let manager = |machine: &Machine| {
+        let first = self.machines[0].running_manager().ok_or("the first manager does not run")?;
+        first.raft.prepare_for_joiners().await.map_err(|error| error.to_string())?;
+        let manager = |machine: &ManagerMachine| {
             let described = NodeDescription { protocol: machine.program.get(), ..NodeDescription::default() };
             let mut node = node(&machine.node, Role::Manager, described);
             node.description.hostname = format!("manager{}", machine.host);
@@ -293,7 +299,7 @@ impl World {
                 let id = tx.cluster().map(|cluster| cluster.id.clone());
                 if let Some(id) = id {
                     tx.modify::<Cluster>(&id, |cluster| {
-                        cluster.spec.heartbeat = HEARTBEAT;
+                        cluster.spec.heartbeat = HEARTBEAT_PERIOD;
                         // Marked as a cluster of several nodes, so that networks span them; nobody asks for
                         // certificates here.
                         cluster.pki = Some(Pki {
@@ -328,14 +334,14 @@ impl World {
         }
         let all = async {
             while first.raft.members().await.iter().filter(|member| member.voter).count() < self.machines.len() {
-                sleep(LOOK).await;
+                sleep(CHECK_INTERVAL).await;
             }
         };
-        timeout(CALM, all).await.map_err(|_| "the managers do not come together".to_owned())?;
+        timeout(CONVERGENCE_TIMEOUT, all).await.map_err(|_| "the managers did not form a cluster".to_owned())?;
         let pool = IpamPool { subnet: Some("10.9.0.0/26".into()), ..IpamPool::default() };
         let network = NetworkSpec {
-            name: client::NETWORK.into(),
-            driver: OVERLAY.into(),
+            name: client::SERVICE_NETWORK_NAME.into(),
+            driver: OVERLAY_DRIVER.into(),
             ipam: IpamSpec { pools: vec![pool], ..IpamSpec::default() },
             ..NetworkSpec::default()
         };
@@ -347,7 +353,7 @@ impl World {
 fn node(id: &NodeId, role: Role, description: NodeDescription) -> Node {
     Node {
         id: id.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NodeSpec { role, ..NodeSpec::default() },
         description,
         status: NodeStatus { state: NodeState::Unknown, ..NodeStatus::default() },

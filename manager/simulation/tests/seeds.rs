@@ -3,15 +3,15 @@
 
 use std::{ops::RangeInclusive, thread, time::Duration};
 
-use hoist_simulation::{Counts, Loss, Setup, lose_leader, run};
+use hoist_simulation::{LeaderLossKind, SimulationCounts, SimulationSetup, lose_leader, run};
 
-fn short() -> Setup {
-    Setup { faults: Duration::from_secs(10), ..Setup::default() }
+fn short() -> SimulationSetup {
+    SimulationSetup { faults: Duration::from_secs(10), ..SimulationSetup::default() }
 }
 
 /// Runs the seeds side by side, so that a test takes as long as one of them.
-fn all_hold(setup: &Setup, seeds: RangeInclusive<u64>) -> Counts {
-    let mut seen = Counts::default();
+fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCounts {
+    let mut seen = SimulationCounts::default();
     thread::scope(|scope| {
         let runs: Vec<_> = seeds.map(|seed| (seed, scope.spawn(move || run(setup, seed)))).collect();
         for (seed, run) in runs {
@@ -22,19 +22,19 @@ fn all_hold(setup: &Setup, seeds: RangeInclusive<u64>) -> Counts {
 }
 
 #[test]
-fn some_seeds_hold() {
+fn invariants_hold_for_sample_seeds() {
     let seen = all_hold(&short(), 4..=6);
     assert!(seen.faults > 0 && seen.forced > 0 && seen.jobs > 0 && seen.operations > 0, "{seen:?}");
 }
 
 #[test]
-fn five_managers_hold() {
-    let seen = all_hold(&Setup { managers: 5, ..short() }, 5..=6);
+fn invariants_hold_with_five_managers() {
+    let seen = all_hold(&SimulationSetup { managers: 5, ..short() }, 5..=6);
     assert!(seen.roles > 0 && seen.forced > 0, "{seen:?}");
 }
 
 #[test]
-fn a_seed_can_be_run_again() {
+fn same_seed_reproduces_the_run() {
     let [first, again, other] = thread::scope(|scope| {
         [4, 4, 5].map(|seed| scope.spawn(move || run(&short(), seed).unwrap())).map(|run| run.join().unwrap())
     });
@@ -42,29 +42,29 @@ fn a_seed_can_be_run_again() {
     assert_ne!(first.fingerprint, other.fingerprint);
 }
 
-/// The managers' loops follow the store's changes. What they do not hear of, they find when they look at everything.
+/// The managers' control loops follow the store's changes. A full scan finds the changes whose notifications were lost.
 #[test]
-fn changes_that_no_loop_hears_of_are_made_up_for() {
-    let seen = all_hold(&Setup { notes_get_lost: true, ..short() }, 4..=6);
+fn control_loops_recover_from_lost_notifications() {
+    let seen = all_hold(&SimulationSetup { notes_get_lost: true, ..short() }, 4..=6);
     assert!(seen.lost_notes > 10, "{seen:?}");
 }
 
 /// The times are simulated ones, and the same in every run. Starting the tasks elsewhere takes the rest of five seconds.
 #[test]
-fn a_lost_leader_is_down_in_time_and_busy_machines_are_not() {
+fn lost_leader_is_declared_down_quickly_but_busy_nodes_are_not() {
     let three_heartbeats = Duration::from_secs(15);
     for (managers, seed) in [(3, 1), (3, 2), (3, 3), (5, 4), (5, 5)] {
-        let setup = Setup { managers, ..Setup::default() };
-        let lost = lose_leader(&setup, seed, Loss::Machine).unwrap();
+        let setup = SimulationSetup { managers, ..SimulationSetup::default() };
+        let lost = lose_leader(&setup, seed, LeaderLossKind::Machine).unwrap();
         assert!(lost.leader < Duration::from_millis(4500) && lost.another >= three_heartbeats, "seed {seed}: {lost:?}");
-        let busy = lose_leader(&setup, seed, Loss::Program).unwrap();
+        let busy = lose_leader(&setup, seed, LeaderLossKind::Program).unwrap();
         assert!(busy.leader.min(busy.another) >= three_heartbeats, "seed {seed}: {busy:?}");
     }
 }
 
 /// A check that does not find a known fault would be worthless.
 #[test]
-fn disks_that_lie_are_found() {
-    let setup = Setup { disks_lie: true, faults: Duration::from_secs(30), ..Setup::default() };
+fn disks_that_ignore_syncs_are_detected() {
+    let setup = SimulationSetup { disks_lie: true, faults: Duration::from_secs(30), ..SimulationSetup::default() };
     assert!((1..=20).any(|seed| run(&setup, seed).is_err()), "twenty runs on disks that lie went well");
 }

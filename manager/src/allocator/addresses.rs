@@ -1,4 +1,4 @@
-//! The addresses of one network: who has which, and which one is next.
+//! The address pools of one network: which addresses are assigned to whom, and which is next.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -8,14 +8,14 @@ use std::{
 use hoist_proto::spec::{NetworkAllocation, NetworkAttachment};
 use ipnet::IpNet;
 
-/// Both families of a network.
+/// The IPv4 and IPv6 address pools of a network.
 #[derive(Debug, Default)]
-pub(super) struct Pools {
-    families: Vec<Family>,
+pub(super) struct NetworkAddressPools {
+    families: Vec<AddressFamilyPool>,
 }
 
 #[derive(Debug)]
-struct Family {
+struct AddressFamilyPool {
     v6: bool,
     subnet: IpNet,
     first: u128,
@@ -34,7 +34,7 @@ fn number(address: IpAddr) -> u128 {
     }
 }
 
-impl Family {
+impl AddressFamilyPool {
     fn address(&self, number: u128) -> IpAddr {
         if self.v6 {
             return Ipv6Addr::from_bits(number).into();
@@ -80,7 +80,7 @@ impl Family {
     }
 }
 
-impl Pools {
+impl NetworkAddressPools {
     pub(super) fn of(allocation: &NetworkAllocation) -> Self {
         let mut families = Vec::new();
         for pool in &allocation.pools {
@@ -96,7 +96,15 @@ impl Pools {
                 last -= 1;
             }
             let reserved = pool.gateway.iter().chain(pool.aux_addresses.values()).map(|a| number(*a)).collect();
-            families.push(Family { v6, subnet, first, last, reserved, holders: BTreeMap::new(), next: first });
+            families.push(AddressFamilyPool {
+                v6,
+                subnet,
+                first,
+                last,
+                reserved,
+                holders: BTreeMap::new(),
+                next: first,
+            });
         }
         Self { families }
     }
@@ -125,7 +133,7 @@ impl Pools {
     }
 
     /// Records addresses that were assigned earlier.
-    pub(super) fn note(&mut self, holder: &str, addresses: &[IpAddr]) {
+    pub(super) fn record_assigned(&mut self, holder: &str, addresses: &[IpAddr]) {
         for address in addresses {
             for family in self.families.iter_mut().filter(|family| family.v6 == address.is_ipv6()) {
                 family.holders.insert(number(*address), holder.to_owned());
@@ -157,18 +165,18 @@ mod tests {
 
     use super::*;
 
-    fn pools(subnet: &str, range: Option<&str>) -> Pools {
+    fn pools(subnet: &str, range: Option<&str>) -> NetworkAddressPools {
         let pool = IpamPool {
             subnet: Some(subnet.to_owned()),
             ip_range: range.map(str::to_owned),
             gateway: subnet.parse::<IpNet>().unwrap().hosts().next(),
             ..IpamPool::default()
         };
-        Pools::of(&NetworkAllocation { vni: 4096, port: 4789, pools: vec![pool] })
+        NetworkAddressPools::of(&NetworkAllocation { vni: 4096, port: 4789, pools: vec![pool] })
     }
 
     #[test]
-    fn addresses_rest_before_they_are_given_again() {
+    fn released_addresses_are_reused_last() {
         let mut pools = pools("10.1.0.0/29", None);
         let mut give = |holder: &str| pools.take(holder, None).map(|all| all[0].to_string());
         assert_eq!(give("a").unwrap(), "10.1.0.2");
@@ -184,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_has_is_neither_released_nor_given() {
+    fn address_of_another_holder_is_neither_released_nor_assigned() {
         let mut pools = pools("10.1.0.0/24", Some("10.1.0.128/25"));
         assert_eq!(pools.take("a", None).unwrap(), ["10.1.0.128".parse::<IpAddr>().unwrap()]);
         let wanted = NetworkAttachment { ipv4: Some("10.1.0.9".parse().unwrap()), ..NetworkAttachment::default() };

@@ -1,4 +1,4 @@
-//! The allocator's memory between passes, so that the cost of a pass depends on what has changed.
+//! The allocator's state between passes, so that the cost of a pass depends on what has changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -15,16 +15,16 @@ use hoist_proto::{
 };
 use hoist_store::{Commit, Tables};
 
-use super::addresses::Pools;
+use super::addresses::NetworkAddressPools;
 use crate::{
     networks::mesh,
     tasks::{holds_addresses, is_new},
 };
 
-/// The allocator's memory; follows the store.
+/// The allocator's in-memory state, kept up to date with the store.
 #[derive(Debug, Default)]
-pub(crate) struct Memory {
-    pools: HashMap<NetworkId, Pools>,
+pub(crate) struct AllocatorState {
+    pools: HashMap<NetworkId, NetworkAddressPools>,
     /// Whether a network may need an identifier or subnets.
     pub(super) networks: bool,
     /// Whether nodes may need addresses on the routing mesh's network.
@@ -41,7 +41,7 @@ pub(crate) struct Memory {
     pub(super) problems: BTreeMap<NetworkId, String>,
 }
 
-impl Memory {
+impl AllocatorState {
     pub(crate) fn of(tables: &Tables) -> Self {
         let mut memory = Self { networks: true, nodes: true, ..Self::default() };
         for network in tables.networks().iter() {
@@ -66,7 +66,7 @@ impl Memory {
         memory
     }
 
-    pub(super) fn has_fresh(&self) -> bool {
+    pub(super) fn has_pending_work(&self) -> bool {
         self.networks
             || self.nodes
             || !self.attachments.is_empty()
@@ -74,7 +74,7 @@ impl Memory {
             || !self.tasks.is_empty()
     }
 
-    pub(super) fn note(&mut self, commit: &Commit) {
+    pub(super) fn apply_commit(&mut self, commit: &Commit) {
         for event in &commit.events {
             if let Some((before, after)) = event.of::<Task>() {
                 self.note_task(before, after);
@@ -135,7 +135,7 @@ impl Memory {
         match (before, after) {
             (_, Some(attachment)) => {
                 if let Some(pools) = self.pools.get_mut(&attachment.network) {
-                    pools.note(attachment.id.as_str(), &attachment.addresses);
+                    pools.record_assigned(attachment.id.as_str(), &attachment.addresses);
                 }
                 if attachment.addresses.is_empty() && attachment.message.is_empty() {
                     self.attachments.insert(attachment.id.clone());
@@ -165,19 +165,19 @@ impl Memory {
 
     fn keep_node(&mut self, mesh: &NetworkId, node: &Node) {
         if let Some(pools) = self.pools.get_mut(mesh) {
-            pools.note(node.id.as_str(), &node.mesh_addresses());
+            pools.record_assigned(node.id.as_str(), &node.mesh_addresses());
         }
     }
 
     fn keep(&mut self, holder: &str, given: &[NetworkAddresses]) {
         for one in given {
             if let Some(pools) = self.pools.get_mut(&one.network) {
-                pools.note(holder, &one.addresses);
+                pools.record_assigned(holder, &one.addresses);
             }
         }
     }
 
-    /// Releases a holder's addresses, and has the tasks that wait for an address looked at again.
+    /// Releases a holder's addresses, and requeues the tasks that wait for an address.
     fn let_go(&mut self, holder: &str, given: &[NetworkAddresses]) {
         for one in given {
             if let Some(pools) = self.pools.get_mut(&one.network) {
@@ -188,7 +188,7 @@ impl Memory {
     }
 
     pub(super) fn open_network(&mut self, id: &NetworkId, allocation: &NetworkAllocation) {
-        self.pools.entry(id.clone()).or_insert_with(|| Pools::of(allocation));
+        self.pools.entry(id.clone()).or_insert_with(|| NetworkAddressPools::of(allocation));
     }
 
     pub(super) fn take(

@@ -14,48 +14,48 @@ mod stopped;
 use hoist_proto::{
     id::{NetworkId, TaskId},
     spec::{
-        Attachment, ClusterNetwork, EndpointMode, Lifecycle, NetworkAddresses, NetworkAttachment, Service, Task,
+        Attachment, ClusterNetwork, EndpointMode, NetworkAddresses, NetworkAttachment, Service, ServiceLifecycle, Task,
         TaskState,
     },
 };
-use hoist_store::{Index, Store, StoreError, Tables, Tx, Wake};
+use hoist_store::{RecordIndex, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use memory::Memory;
-use stopped::Stopped;
+use memory::AllocatorState;
+use stopped::StoppedTaskCache;
 
 use crate::{
     networks::{self, is_cluster, mesh},
-    sweep::Sweep,
+    sweep::SweepTimer,
     tasks::{holds_addresses, is_lost, is_new},
 };
 
 /// The most tasks in one transaction: more might not fit into one entry of the log.
-const BATCH: usize = 2000;
+const MAX_TASKS_PER_TRANSACTION: usize = 2000;
 
 /// Runs until cancelled; fails only when the store does.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
-    let (mut memory, mut watch) = store.watch(Memory::of);
-    let mut sweep = Sweep::new("allocator");
+    let (mut memory, mut watch) = store.watch(AllocatorState::of);
+    let mut sweep = SweepTimer::new("allocator");
     loop {
         if crate::retry::wait_for_log(give(&store, &mut memory, &mut sweep).await, "allocator").await?.is_none() {
             // The addresses that this pass took were not written: start again from the store.
-            memory = store.view(Memory::of);
+            memory = store.view(AllocatorState::of);
             continue;
         }
-        if memory.has_fresh() && !cancel.is_cancelled() {
+        if memory.has_pending_work() && !cancel.is_cancelled() {
             continue;
         }
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
             wake = watch.next() => match wake {
-                Wake::Commits(commits) => commits.iter().for_each(|commit| memory.note(commit)),
-                Wake::Resync => memory = store.view(Memory::of),
-                Wake::Closed => return Ok(()),
+                WatchWakeup::Commits(commits) => commits.iter().for_each(|commit| memory.apply_commit(commit)),
+                WatchWakeup::Resync => memory = store.view(AllocatorState::of),
+                WatchWakeup::Closed => return Ok(()),
             },
             () = sweep.due() => {
-                memory = store.view(Memory::of);
+                memory = store.view(AllocatorState::of);
                 sweep.begin(&store, &watch);
             }
         }
@@ -64,13 +64,13 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
 
 #[cfg(test)]
 pub(crate) async fn pass(store: &Store) -> Result<(), StoreError> {
-    let mut memory = store.view(Memory::of);
-    give(store, &mut memory, &mut Sweep::new("test")).await
+    let mut memory = store.view(AllocatorState::of);
+    give(store, &mut memory, &mut SweepTimer::new("test")).await
 }
 
 /// Allocates everything that is asked for, in one transaction.
-async fn give(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> Result<(), StoreError> {
-    if !memory.has_fresh() {
+async fn give(store: &Store, memory: &mut AllocatorState, sweep: &mut SweepTimer) -> Result<(), StoreError> {
+    if !memory.has_pending_work() {
         return Ok(());
     }
     store
@@ -82,11 +82,11 @@ async fn give(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> Result<(
             services(tx, memory)?;
             attachments(tx, memory)?;
             let mut tasks = std::mem::take(&mut memory.tasks);
-            if tasks.len() > BATCH {
-                let nth = tasks.iter().nth(BATCH).cloned();
+            if tasks.len() > MAX_TASKS_PER_TRANSACTION {
+                let nth = tasks.iter().nth(MAX_TASKS_PER_TRANSACTION).cloned();
                 memory.tasks = nth.map(|nth| tasks.split_off(&nth)).unwrap_or_default();
             }
-            let mut stopped = Stopped::default();
+            let mut stopped = StoppedTaskCache::default();
             for id in tasks {
                 task(tx, memory, &mut stopped, &id)?;
             }
@@ -96,7 +96,7 @@ async fn give(store: &Store, memory: &mut Memory, sweep: &mut Sweep) -> Result<(
         .await
 }
 
-fn open_networks(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
+fn open_networks(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), StoreError> {
     if !std::mem::take(&mut memory.networks) || !is_cluster(tx) {
         return Ok(());
     }
@@ -129,7 +129,7 @@ fn open_networks(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError>
     Ok(())
 }
 
-fn services(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
+fn services(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), StoreError> {
     for id in std::mem::take(&mut memory.services) {
         let Some(service) = tx.services().get(&id).cloned() else { continue };
         let wanted = virtual_networks(tx, &service);
@@ -142,14 +142,14 @@ fn services(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
             kept
         });
         for network in &wanted {
-            let names = names::of_service(&service.spec, network);
+            let names = names::service_dns_names(&service.spec, network);
             if let Some(there) = given.iter_mut().find(|one| one.network == *network) {
                 there.names = names;
                 continue;
             }
             match memory.take(network, id.as_str(), None) {
                 Ok(addresses) => given.push(NetworkAddresses { network: network.clone(), addresses, names }),
-                Err(why) => tracing::warn!(service = service.spec.name, "no virtual address can be given: {why}"),
+                Err(why) => tracing::warn!(service = service.spec.name, "cannot allocate a virtual IP: {why}"),
             }
         }
         let mesh = mesh::ports(tx, &service);
@@ -163,7 +163,7 @@ fn services(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
     Ok(())
 }
 
-fn attachments(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
+fn attachments(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), StoreError> {
     for id in std::mem::take(&mut memory.attachments) {
         let Some(attachment) = tx.attachments().get(&id).cloned() else { continue };
         let given = memory.take(&attachment.network, id.as_str(), Some(&attachment.wanted));
@@ -178,14 +178,19 @@ fn attachments(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
 /// The networks on which a service has a virtual address.
 fn virtual_networks(tables: &Tables, service: &Service) -> Vec<NetworkId> {
     let spec = &service.spec;
-    if spec.endpoint_mode != EndpointMode::Vip || spec.mode.is_job() || spec.lifecycle == Lifecycle::Removed {
+    if spec.endpoint_mode != EndpointMode::Vip || spec.mode.is_job() || spec.lifecycle == ServiceLifecycle::Removed {
         return Vec::new();
     }
     let spans = |id: &&NetworkId| tables.networks().get(id).is_some_and(|n| n.spans_nodes() && n.allocation.is_some());
     spec.task.networks.iter().filter(spans).cloned().collect()
 }
 
-fn task(tx: &mut Tx<'_>, memory: &mut Memory, stopped: &mut Stopped, id: &TaskId) -> Result<(), StoreError> {
+fn task(
+    tx: &mut Tx<'_>,
+    memory: &mut AllocatorState,
+    stopped: &mut StoppedTaskCache,
+    id: &TaskId,
+) -> Result<(), StoreError> {
     let now = tx.now();
     let Some(task) = tx.tasks().get(id).filter(|task| is_new(task)).cloned() else { return Ok(()) };
     let (given, is_error) = match missing(tx, memory, &task) {
@@ -214,18 +219,19 @@ fn task(tx: &mut Tx<'_>, memory: &mut Memory, stopped: &mut Stopped, id: &TaskId
 
 /// Whether a task that is stopping is about to release an address on one of this task's networks.
 fn is_address_coming(tables: &Tables, task: &Task) -> bool {
-    let mut others = task.spec.networks.iter().flat_map(|network| tables.tasks().by(Index::Network, network.as_str()));
+    let mut others =
+        task.spec.networks.iter().flat_map(|network| tables.tasks().by(RecordIndex::Network, network.as_str()));
     others.any(|other| other.desired > TaskState::Running && holds_addresses(other) && !is_lost(tables, other))
 }
 
 /// Takes all of a task's addresses, or none; those of its `stopped` predecessor if they are still free.
 fn task_addresses(
     tables: &Tables,
-    memory: &mut Memory,
+    memory: &mut AllocatorState,
     task: &Task,
     stopped: Option<&Task>,
 ) -> Result<Vec<NetworkAddresses>, String> {
-    let take = |memory: &mut Memory, network: &NetworkId, wanted: Option<&NetworkAttachment>| {
+    let take = |memory: &mut AllocatorState, network: &NetworkId, wanted: Option<&NetworkAttachment>| {
         let before = stopped.and_then(|stopped| stopped::addresses_of(stopped, network));
         let again = before.and_then(|before| memory.take(network, task.id.as_str(), Some(&before)).ok());
         again.map_or_else(|| memory.take(network, task.id.as_str(), wanted), Ok)
@@ -243,7 +249,7 @@ fn task_addresses(
         let wanted = task.spec.container.networks.get(position);
         match take(memory, id, wanted) {
             Ok(addresses) => {
-                let names = names::of_task(tables, task, position, id);
+                let names = names::task_dns_names(tables, task, position, id);
                 given.push(NetworkAddresses { network: id.clone(), addresses, names });
             }
             Err(why) => {
@@ -256,7 +262,7 @@ fn task_addresses(
 }
 
 /// Returns what the task is waiting for, if anything is missing.
-fn missing(tables: &Tables, memory: &Memory, task: &Task) -> Option<String> {
+fn missing(tables: &Tables, memory: &AllocatorState, task: &Task) -> Option<String> {
     let cluster = is_cluster(tables);
     let service = tables.services().get(&task.service).map(|service| &service.spec);
     if cluster
@@ -266,7 +272,7 @@ fn missing(tables: &Tables, memory: &Memory, task: &Task) -> Option<String> {
         return Some(if mesh::network(tables).is_some() {
             "waits for the routing mesh".into()
         } else {
-            mesh::MISSING.to_owned()
+            mesh::MISSING_INGRESS_MESSAGE.to_owned()
         });
     }
     for id in &task.spec.networks {
@@ -287,15 +293,15 @@ mod tests {
     use hoist_proto::id::NodeId;
 
     use super::*;
-    use crate::{tasks::holds_addresses, testing::World};
+    use crate::{tasks::holds_addresses, testing::TestControlPlane};
 
-    async fn cluster() -> World {
-        let world = World::new(2).await;
+    async fn cluster() -> TestControlPlane {
+        let world = TestControlPlane::new(2).await;
         world.become_swarm().await;
         world
     }
 
-    fn all_addresses(world: &World) -> HashMap<String, Vec<String>> {
+    fn all_addresses(world: &TestControlPlane) -> HashMap<String, Vec<String>> {
         world.store.view(|tables| {
             let tasks = tables.tasks().iter().filter(|task| holds_addresses(task));
             let tasks = tasks.flat_map(|task| task.addresses.iter().map(|one| (task.name.clone(), one)));
@@ -309,7 +315,7 @@ mod tests {
         })
     }
 
-    const SHOP: &str = "
+    const SHOP_COMPOSE_FILE: &str = "
 services:
   web: { image: busybox, deploy: { replicas: 3 } }
   db: { image: busybox, deploy: { endpoint_mode: dnsrr } }
@@ -318,9 +324,9 @@ networks:
 ";
 
     #[tokio::test]
-    async fn tasks_and_services_get_addresses_and_nobody_the_same() {
+    async fn tasks_and_services_get_unique_addresses() {
         let world = cluster().await;
-        world.up(SHOP).await;
+        world.up(SHOP_COMPOSE_FILE).await;
         world.settle().await;
         let all = all_addresses(&world);
         let mut flat: Vec<_> = all.values().flatten().cloned().collect();
@@ -344,7 +350,7 @@ networks:
     }
 
     #[tokio::test]
-    async fn an_address_that_is_full_or_taken_is_waited_for() {
+    async fn task_waits_if_the_subnet_is_full_or_its_address_is_taken() {
         let world = cluster().await;
         let yaml = "
 services:
@@ -363,9 +369,9 @@ networks:
     }
 
     #[tokio::test]
-    async fn a_machine_alone_gives_nothing_out() {
-        let world = World::new(1).await;
-        world.up(SHOP).await;
+    async fn standalone_node_allocates_no_addresses() {
+        let world = TestControlPlane::new(1).await;
+        world.up(SHOP_COMPOSE_FILE).await;
         world.settle().await;
         assert!(all_addresses(&world).is_empty());
         let nodes: Vec<Option<NodeId>> =

@@ -10,7 +10,7 @@ use hoist_proto::{
 use hoist_store::Tables;
 
 /// The names of a service on a network: its own and its aliases.
-pub(super) fn of_service(spec: &ServiceSpec, network: &NetworkId) -> Vec<String> {
+pub(super) fn service_dns_names(spec: &ServiceSpec, network: &NetworkId) -> Vec<String> {
     let position = spec.task.networks.iter().position(|id| id == network);
     let attachment = position.and_then(|position| spec.task.container.networks.get(position));
     let mut names = vec![spec.name.clone()];
@@ -21,11 +21,11 @@ pub(super) fn of_service(spec: &ServiceSpec, network: &NetworkId) -> Vec<String>
 }
 
 /// The names of a task on the network at `position` of its networks, besides its container's own.
-pub(super) fn of_task(tables: &Tables, task: &Task, position: usize, network: &NetworkId) -> Vec<String> {
+pub(super) fn task_dns_names(tables: &Tables, task: &Task, position: usize, network: &NetworkId) -> Vec<String> {
     let own = task.spec.container.networks.get(position).map(|attachment| attachment.aliases.as_slice());
     let own = own.unwrap_or_default();
     let service = tables.services().get(&task.service);
-    let of_service = service.map(|service| of_service(&service.spec, network)).unwrap_or_default();
+    let of_service = service.map(|service| service_dns_names(&service.spec, network)).unwrap_or_default();
     let behind = service.is_some_and(|service| service.virtual_ips.iter().any(|given| given.network == *network));
     let mut names = Vec::new();
     for alias in own.iter().filter(|alias| !behind || !of_service.contains(alias)) {

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use hoist_proto::{id::NodeId, spec::Node};
 use hoist_store::{StoreError, Tx};
 
-use super::Memory;
+use super::AllocatorState;
 use crate::networks::mesh::network;
 
 /// Assigns each node its own addresses on the mesh's network.
-pub(super) fn allocate(tx: &mut Tx<'_>, memory: &mut Memory) -> Result<(), StoreError> {
+pub(super) fn allocate(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), StoreError> {
     let Some(network) = network(tx).filter(|network| network.allocation.is_some()).map(|n| n.id.clone()) else {
         return Ok(());
     };

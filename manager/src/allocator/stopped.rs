@@ -20,9 +20,9 @@ type SlotKey = (u32, Option<NodeId>);
 
 /// The last task with a container in each slot; computed once for each service in a pass.
 #[derive(Default)]
-pub(super) struct Stopped(HashMap<ServiceId, BTreeMap<SlotKey, Arc<Task>>>);
+pub(super) struct StoppedTaskCache(HashMap<ServiceId, BTreeMap<SlotKey, Arc<Task>>>);
 
-impl Stopped {
+impl StoppedTaskCache {
     /// Returns the stopped task whose container this one can take over.
     pub(super) fn predecessor(&mut self, tables: &Tables, task: &Task) -> Option<Arc<Task>> {
         task.project.as_ref()?;

@@ -8,6 +8,6 @@ pub(crate) mod rotate;
 mod service;
 
 pub use crate::peers::host;
-pub use pki::{PkiError, begin, rotate_tokens};
+pub use pki::{PkiError, initialize, rotate_tokens};
 pub(crate) use pki::{bundle, issue, signing_key, token};
 pub(crate) use service::MembershipService;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_link::{Authority, JoinToken, LinkError, Subject, Trust};
+use hoist_link::{CertificateSubject, JoinToken, LinkError, RootAuthority, TrustedRoot};
 use hoist_proto::{
     clock::Timestamp,
     spec::{Cluster, Pki, Role},
@@ -22,8 +22,8 @@ pub enum PkiError {
 ///
 /// # Errors
 /// When the system provides no randomness.
-pub fn begin(now: Timestamp) -> Result<Pki, PkiError> {
-    let authority = Authority::generate(now)?;
+pub fn initialize(now: Timestamp) -> Result<Pki, PkiError> {
+    let authority = RootAuthority::generate(now)?;
     Ok(Pki {
         root: authority.trust().pem().to_owned(),
         key: authority.key_pem(),
@@ -50,7 +50,7 @@ pub(crate) fn token(pki: &Pki, role: Role) -> Result<String, PkiError> {
         Role::Worker => &pki.worker_secret,
         Role::Manager => &pki.manager_secret,
     };
-    let fingerprint = Trust::from_pem(&pki.root)?.fingerprint();
+    let fingerprint = TrustedRoot::from_pem(&pki.root)?.fingerprint();
     Ok(JoinToken { fingerprint, secret: secret.clone() }.to_string())
 }
 
@@ -63,24 +63,24 @@ pub(crate) fn bundle(pki: &Pki) -> String {
 /// Returns the id of the key that signs certificates now.
 pub(crate) fn signing_key(pki: &Pki) -> Result<Vec<u8>, PkiError> {
     let root = pki.rotation.as_ref().map_or(&pki.root, |rotation| &rotation.root);
-    Ok(Trust::from_pem(root)?.key_id().to_vec())
+    Ok(TrustedRoot::from_pem(root)?.key_id().to_vec())
 }
 
 /// Issues a certificate for the key of `request`.
 pub(crate) fn issue(
     cluster: &Cluster,
     request: &[u8],
-    subject: &Subject,
+    subject: &CertificateSubject,
     now: Timestamp,
 ) -> Result<Certificate, PkiError> {
     let pki = cluster.pki.as_ref().ok_or(PkiError::Alone)?;
-    // With a shorter life than the nodes' clocks differ, a certificate would never be valid.
+    // A certificate whose lifetime is shorter than the nodes' clock skew would never be valid.
     let life = cluster.spec.certificate_life.max(Duration::from_secs(60));
     let mut chain;
     match &pki.rotation {
-        None => chain = Authority::from_pem(&pki.root, &pki.key)?.issue(request, subject, now, life)?,
+        None => chain = RootAuthority::from_pem(&pki.root, &pki.key)?.issue(request, subject, now, life)?,
         Some(rotation) => {
-            chain = Authority::from_pem(&rotation.root, &rotation.key)?.issue(request, subject, now, life)?;
+            chain = RootAuthority::from_pem(&rotation.root, &rotation.key)?.issue(request, subject, now, life)?;
             // Nodes that know only the previous root trust the new one because of this certificate.
             chain.push_str(&rotation.vouched);
         }

@@ -1,35 +1,35 @@
 //! Replaces the cluster's root while everything keeps running.
 //!
-//! The current root vouches for the next one, and nodes trust both. The nodes are asked to renew their certificates;
+//! The current root cross-signs the next one, and nodes trust both. The nodes are asked to renew their certificates;
 //! once all that are reachable have one from the next root, the old root is dropped.
 
-use hoist_link::Authority;
+use hoist_link::RootAuthority;
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Cluster, NodeState, Pki, Rotation},
+    spec::{Cluster, NodeState, Pki, RootCaRotation},
 };
-use hoist_store::{Store, StoreError, Tables, Wake};
+use hoist_store::{Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use super::{PkiError, pki::signing_key};
-use crate::sweep::Sweep;
+use crate::sweep::SweepTimer;
 
 /// Begins to replace the root by `next`, or by a newly generated one. A rotation that is under way starts over.
 pub(crate) fn start(pki: &mut Pki, next: Option<(&str, &str)>, now: Timestamp) -> Result<(), PkiError> {
-    let before = Authority::from_pem(&pki.root, &pki.key)?;
+    let before = RootAuthority::from_pem(&pki.root, &pki.key)?;
     let next = match next {
-        Some((certificate, key)) => Authority::from_pem(certificate, key)?,
-        None => Authority::generate(now)?,
+        Some((certificate, key)) => RootAuthority::from_pem(certificate, key)?,
+        None => RootAuthority::generate(now)?,
     };
-    let vouched = before.vouch_for(&next, now)?;
-    pki.rotation = Some(Rotation { root: next.trust().pem().to_owned(), key: next.key_pem(), vouched });
+    let vouched = before.cross_sign(&next, now)?;
+    pki.rotation = Some(RootCaRotation { root: next.trust().pem().to_owned(), key: next.key_pem(), vouched });
     Ok(())
 }
 
 /// Ends a rotation once all nodes have followed; runs until cancelled.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
-    let mut sweep = Sweep::new("root's rotation");
+    let mut sweep = SweepTimer::new("root's rotation");
     loop {
         if store.view(|tables| tables.cluster().is_some_and(|cluster| is_done(tables, cluster))) {
             let ended = store
@@ -56,7 +56,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
-            wake = watch.next() => if matches!(wake, Wake::Closed) { return Ok(()) },
+            wake = watch.next() => if matches!(wake, WatchWakeup::Closed) { return Ok(()) },
             () = sweep.due() => sweep.begin(&store, &watch),
         }
     }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use hoist_link::{Identity, Peer, Subject};
+use hoist_link::{CertificateSubject, NodeIdentity, PeerInfo};
 use hoist_proto::{
     id::NodeId,
     protocol::Protocol,
-    spec::{Availability, Cluster, Meta, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, Role},
+    spec::{Availability, Cluster, Node, NodeDescription, NodeSpec, NodeState, NodeStatus, RecordMeta, Role},
     wire::{
         Admission, Certificate, EnlistRequest, EnlistResponse, JoinRequest, LeaveRequest, LeaveResponse, RenewRequest,
         membership_server::{self, MembershipServer},
@@ -20,11 +20,11 @@ use super::issue;
 use crate::{caller, leader::Leadership, members, peers, protocol_version};
 
 /// The maximum size of a message in bytes.
-const MAX_MESSAGE: usize = 256 << 10;
+const MAX_MESSAGE_BYTES: usize = 256 << 10;
 /// How long to wait for a majority of managers.
-const PATIENCE: Duration = Duration::from_secs(10);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
-type Answer<T> = Result<Response<T>, Status>;
+type GrpcResult<T> = Result<Response<T>, Status>;
 
 /// The gRPC service for membership.
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct MembershipService {
     pub(crate) leadership: Leadership,
 }
 
-/// Compares two texts in a time that does not reveal how much of them is equal.
+/// Compares two strings in constant time, so that timing does not reveal how much of them is equal.
 fn same(one: &str, other: &str) -> bool {
     one.len() == other.len() && one.bytes().zip(other.bytes()).fold(0, |odd, (a, b)| odd | (a ^ b)) == 0
 }
@@ -49,7 +49,7 @@ fn refused(error: impl std::fmt::Display) -> Status {
 
 impl MembershipService {
     pub(crate) fn server(self) -> MembershipServer<Self> {
-        MembershipServer::new(self).max_decoding_message_size(MAX_MESSAGE)
+        MembershipServer::new(self).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Runs a transaction with a timeout, as it would wait forever without a majority.
@@ -57,7 +57,7 @@ impl MembershipService {
         &self,
         write: impl FnOnce(&mut hoist_store::Tx<'_>) -> Result<R, StoreError> + Send,
     ) -> Result<R, Status> {
-        match tokio::time::timeout(PATIENCE, self.store.update(write)).await {
+        match tokio::time::timeout(QUORUM_TIMEOUT, self.store.update(write)).await {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(StoreError::Propose(error))) => Err(Status::unavailable(error.to_string())),
             Ok(Err(error @ StoreError::NotFound { .. })) => Err(Status::not_found(error.to_string())),
@@ -69,7 +69,7 @@ impl MembershipService {
     /// Waits until this manager has applied everything that was acknowledged before, and confirms that it is still the
     /// leader.
     async fn barrier(&self) -> Result<(), Status> {
-        match tokio::time::timeout(PATIENCE, self.raft.barrier()).await {
+        match tokio::time::timeout(QUORUM_TIMEOUT, self.raft.barrier()).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(Status::unavailable(error.to_string())),
             Err(_) => Err(too_few()),
@@ -82,7 +82,7 @@ impl MembershipService {
     }
 
     /// Returns the caller's record. A node that was removed is refused, even if its certificate is still valid.
-    fn record(&self, identity: &Identity) -> Result<Node, Status> {
+    fn record(&self, identity: &NodeIdentity) -> Result<Node, Status> {
         let id = &identity.subject.node;
         self.store.view(|tables| tables.get::<Node>(id).map(|node| (**node).clone())).ok_or_else(|| {
             tracing::warn!(node = %id, "refused a request from a node that is not in this cluster");
@@ -91,7 +91,7 @@ impl MembershipService {
     }
 
     /// Returns the role that a secret grants.
-    fn role(&self, cluster: &Cluster, secret: &str, from: Option<&Peer>) -> Result<Role, Status> {
+    fn role(&self, cluster: &Cluster, secret: &str, from: Option<&PeerInfo>) -> Result<Role, Status> {
         let pki = cluster.pki.as_ref().ok_or_else(|| Status::failed_precondition("no nodes can join this cluster"))?;
         if same(secret, &pki.manager_secret) {
             return Ok(Role::Manager);
@@ -105,7 +105,7 @@ impl MembershipService {
 }
 
 /// Returns `host:port`, with the caller's host if it was omitted.
-fn complete(address: &str, from: Option<&Peer>) -> Result<String, Status> {
+fn complete(address: &str, from: Option<&PeerInfo>) -> Result<String, Status> {
     let (host, port) = address.rsplit_once(':').ok_or_else(|| refused("the node's address is not HOST:PORT"))?;
     let port: u16 = port.parse().map_err(|_| refused("the node's address is not HOST:PORT"))?;
     if !host.is_empty() {
@@ -117,14 +117,15 @@ fn complete(address: &str, from: Option<&Peer>) -> Result<String, Status> {
 
 #[hoist_toolbox::boxed]
 impl membership_server::Membership for MembershipService {
-    async fn join(&self, request: Request<JoinRequest>) -> Answer<Admission> {
+    async fn join(&self, request: Request<JoinRequest>) -> GrpcResult<Admission> {
         self.leadership.require()?;
-        let peer = request.extensions().get::<Peer>().cloned();
+        let peer = request.extensions().get::<PeerInfo>().cloned();
         let request = request.into_inner();
         let cluster = self.cluster()?;
         let role = self.role(&cluster, &request.secret, peer.as_ref())?;
         let (oldest, newest) = (request.protocol, request.newest.max(request.protocol));
-        let spoken = protocol_version::Spoken { oldest: Protocol::new(oldest), newest: Protocol::new(newest) };
+        let spoken =
+            protocol_version::SupportedProtocols { oldest: Protocol::new(oldest), newest: Protocol::new(newest) };
         let availability = match request.availability.as_str() {
             "" | "active" => Availability::Active,
             "pause" => Availability::Pause,
@@ -133,12 +134,12 @@ impl membership_server::Membership for MembershipService {
         };
         let address = complete(&request.address, peer.as_ref())?;
         let id = NodeId::random();
-        let subject = Subject { node: id.clone(), cluster: cluster.id.clone(), role };
+        let subject = CertificateSubject { node: id.clone(), cluster: cluster.id.clone(), role };
         let certificate = issue(&cluster, &request.request, &subject, self.store.clock().now()).map_err(refused)?;
         let managers = self.store.view(peers::managers);
         let record = Node {
             id: id.clone(),
-            meta: Meta::default(),
+            meta: RecordMeta::default(),
             spec: NodeSpec { role, availability, ..NodeSpec::default() },
             description: NodeDescription {
                 hostname: request.hostname.clone(),
@@ -155,7 +156,7 @@ impl membership_server::Membership for MembershipService {
             mesh_address6: None,
         };
         // This must be checked within the transaction, as the managers may switch to a newer protocol at any moment.
-        let leader = self.store.spoken();
+        let leader = self.store.supported_protocol();
         let admitted = self
             .update(|tx| {
                 let may =
@@ -174,19 +175,19 @@ impl membership_server::Membership for MembershipService {
         Ok(Response::new(Admission { node_id: id.to_string(), certificate: Some(certificate), managers, address }))
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Answer<Certificate> {
+    async fn renew(&self, request: Request<RenewRequest>) -> GrpcResult<Certificate> {
         let identity = caller::renewing(&request)?;
         self.leadership.require()?;
         // A manager that learns that it is no longer one deletes its log, so this must not come from a former leader.
         self.barrier().await?;
         let (node, cluster) = (self.record(&identity)?, self.cluster()?);
         let role = if node.manager { Role::Manager } else { Role::Worker };
-        let subject = Subject { node: node.id, cluster: cluster.id.clone(), role };
+        let subject = CertificateSubject { node: node.id, cluster: cluster.id.clone(), role };
         let request = request.into_inner().request;
         issue(&cluster, &request, &subject, self.store.clock().now()).map(Response::new).map_err(refused)
     }
 
-    async fn enlist(&self, request: Request<EnlistRequest>) -> Answer<EnlistResponse> {
+    async fn enlist(&self, request: Request<EnlistRequest>) -> GrpcResult<EnlistResponse> {
         let identity = caller::with_role(&request, Role::Manager)?;
         self.leadership.require()?;
         let node = self.record(&identity)?;
@@ -198,14 +199,15 @@ impl membership_server::Membership for MembershipService {
             return Err(refused("0 is not a valid raft id"));
         }
         let address = complete(&request.address, None)?;
-        self.raft.welcome().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        self.raft.prepare_for_joiners().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let cluster = self.cluster()?;
-        let enlisted = self.update(|tx| members::take_place(tx, &cluster, &node.id, request.raft_id, &address));
+        let enlisted =
+            self.update(|tx| members::register_raft_member(tx, &cluster, &node.id, request.raft_id, &address));
         enlisted.await?.map_err(Status::failed_precondition)?;
         Ok(Response::new(EnlistResponse { managers: self.store.view(peers::managers) }))
     }
 
-    async fn leave(&self, request: Request<LeaveRequest>) -> Answer<LeaveResponse> {
+    async fn leave(&self, request: Request<LeaveRequest>) -> GrpcResult<LeaveResponse> {
         let identity = caller::node(&request)?;
         self.leadership.require()?;
         let node = self.record(&identity)?;

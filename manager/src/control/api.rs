@@ -8,23 +8,23 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::ImageSource;
-use crate::Progress;
+use crate::ProgressBroadcaster;
 
 /// The progress of a request, line by line; the last line is [`ProjectEvent::Done`] or [`ProjectEvent::Error`].
 pub type EventStream = ReceiverStream<ProjectEvent>;
 
 /// How long to wait for this manager to catch up with the leader before a query is answered anyway.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The control plane's API for clients. Clones share the same state.
 #[derive(Clone)]
-pub struct Control {
-    pub(crate) inner: Arc<Inner>,
+pub struct ControlApi {
+    pub(crate) inner: Arc<ControlApiInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct ControlApiInner {
     pub(crate) store: Store,
-    pub(crate) progress: Progress,
+    pub(crate) progress: ProgressBroadcaster,
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
@@ -33,21 +33,21 @@ pub(crate) struct Inner {
     pub(crate) cancel: CancellationToken,
 }
 
-impl std::fmt::Debug for Control {
+impl std::fmt::Debug for ControlApi {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Control").finish_non_exhaustive()
     }
 }
 
-impl Control {
+impl ControlApi {
     pub(crate) fn new(
         store: Store,
-        progress: Progress,
+        progress: ProgressBroadcaster,
         node: NodeId,
         images: Arc<dyn ImageSource>,
         cancel: CancellationToken,
     ) -> Self {
-        let inner = Inner { store, progress, node, images, requests: TaskTracker::new(), cancel };
+        let inner = ControlApiInner { store, progress, node, images, requests: TaskTracker::new(), cancel };
         Self { inner: Arc::new(inner) }
     }
 
@@ -59,10 +59,10 @@ impl Control {
     /// Waits until this manager has applied that log entry, or a short time has passed.
     #[hoist_toolbox::boxed]
     pub async fn caught_up(&self, index: u64) {
-        let _ = tokio::time::timeout(PATIENCE, self.inner.store.applied(index)).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.inner.store.applied(index)).await;
     }
 
-    /// Waits for the requests that are under way to end; they have been told to.
+    /// Waits for the requests in progress to end; they have already been cancelled.
     pub(crate) async fn drain(&self) {
         self.inner.requests.close();
         self.inner.requests.wait().await;

@@ -1,6 +1,6 @@
 //! Reads and changes the settings of the cluster itself.
 
-use hoist_link::Subject;
+use hoist_link::CertificateSubject;
 use hoist_proto::{
     clock::Timestamp,
     id::NodeId,
@@ -9,19 +9,19 @@ use hoist_proto::{
 };
 use hoist_store::{StoreError, Tx};
 
-use super::{Control, ControlError};
+use super::{ControlApi, ControlError};
 use crate::ca;
 
 /// The tokens with which nodes can join.
 #[derive(Debug, Clone)]
-pub struct Tokens {
+pub struct ClusterJoinTokens {
     pub worker: String,
     pub manager: String,
 }
 
 /// The data that the first manager needs so that others can join it.
 #[derive(Debug, Clone)]
-pub struct Opened {
+pub struct OpenedCluster {
     pub cluster: Cluster,
     pub certificate: Certificate,
 }
@@ -50,7 +50,7 @@ pub(crate) fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), St
     Ok(())
 }
 
-impl Control {
+impl ControlApi {
     /// Returns the cluster's record.
     ///
     /// # Errors
@@ -65,9 +65,9 @@ impl Control {
     ///
     /// # Errors
     /// When the cluster has none.
-    pub fn tokens(&self) -> Result<Tokens, ControlError> {
+    pub fn tokens(&self) -> Result<ClusterJoinTokens, ControlError> {
         let pki = self.cluster()?.pki.ok_or(ca::PkiError::Alone)?;
-        Ok(Tokens { worker: ca::token(&pki, Role::Worker)?, manager: ca::token(&pki, Role::Manager)? })
+        Ok(ClusterJoinTokens { worker: ca::token(&pki, Role::Worker)?, manager: ca::token(&pki, Role::Manager)? })
     }
 
     /// Issues a certificate for this manager itself, with the root key in its own log. If the certificates of all
@@ -75,7 +75,11 @@ impl Control {
     ///
     /// # Errors
     /// While the log is not available, and when it does not list this node as a manager.
-    pub fn renew_own(&self, subject: &Subject, request: &[u8]) -> Result<Certificate, ControlError> {
+    pub fn renew_own_certificate(
+        &self,
+        subject: &CertificateSubject,
+        request: &[u8],
+    ) -> Result<Certificate, ControlError> {
         let is_manager =
             self.inner.store.view(|tables| tables.get::<Node>(&subject.node).is_some_and(|node| node.manager));
         if !is_manager {
@@ -94,8 +98,8 @@ impl Control {
         request: &[u8],
         address: &str,
         change: impl FnOnce(&mut Cluster, &mut Node) + Send,
-    ) -> Result<Opened, ControlError> {
-        let pki = ca::begin(self.inner.store.clock().now())?;
+    ) -> Result<OpenedCluster, ControlError> {
+        let pki = ca::initialize(self.inner.store.clock().now())?;
         let cluster = self
             .inner
             .store
@@ -120,9 +124,10 @@ impl Control {
                 Ok::<_, ControlError>(cluster)
             })
             .await?;
-        let subject = hoist_link::Subject { node: node.clone(), cluster: cluster.id.clone(), role: Role::Manager };
+        let subject =
+            hoist_link::CertificateSubject { node: node.clone(), cluster: cluster.id.clone(), role: Role::Manager };
         let certificate = ca::issue(&cluster, request, &subject, self.inner.store.clock().now())?;
-        Ok(Opened { cluster, certificate })
+        Ok(OpenedCluster { cluster, certificate })
     }
 
     /// Removes all other managers from the cluster's managers: they are lost, or have to join again.

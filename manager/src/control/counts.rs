@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{JobState, NodeState, TaskState};
-use hoist_store::Commits;
+use hoist_store::CommitStats;
 
-use super::Control;
+use super::ControlApi;
 use crate::tasks::displayed;
 
 /// Counts of the cluster's records.
 #[derive(Debug, Clone, Default)]
-pub struct Census {
+pub struct RecordCounts {
     pub nodes: BTreeMap<NodeState, usize>,
     pub tasks: BTreeMap<TaskState, usize>,
     pub jobs: BTreeMap<JobState, usize>,
@@ -21,17 +21,17 @@ pub struct Census {
     pub configs: usize,
 }
 
-impl Control {
+impl ControlApi {
     /// Counts all records.
-    pub fn census(&self) -> Census {
+    pub fn record_counts(&self) -> RecordCounts {
         self.inner.store.view(|tables| {
-            let mut census = Census {
+            let mut census = RecordCounts {
                 services: tables.services().len(),
                 networks: tables.networks().len(),
                 volumes: tables.volumes().iter().filter(|volume| !volume.noted).count(),
                 secrets: tables.secrets().len(),
                 configs: tables.configs().len(),
-                ..Census::default()
+                ..RecordCounts::default()
             };
             tables.nodes().iter().for_each(|node| *census.nodes.entry(node.status.state).or_default() += 1);
             for task in tables.tasks().iter() {
@@ -43,7 +43,7 @@ impl Control {
     }
 
     /// Returns what this manager has committed since it started.
-    pub fn commits(&self) -> Commits {
+    pub fn commits(&self) -> CommitStats {
         self.inner.store.commits()
     }
 }

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{Caller, Cron, CronSpec, Queue};
+use hoist_proto::spec::{CronSpec, Queue, QueueCaller, RecurringJob};
 use hoist_store::Tx;
 
-use super::{Control, ControlError, jobs::confine};
-use crate::jobs::{check, is_admin, owner, queue, read_schedule, sees};
+use super::{ControlApi, ControlError, jobs::confine};
+use crate::jobs::{can_see, check, is_admin, owner, queue, read_schedule};
 
-impl Control {
+impl ControlApi {
     /// Adds a job that runs on a schedule; returns its name.
     ///
     /// # Errors
     /// For invalid schedules, time zones and jobs, and for names that are taken.
     #[hoist_toolbox::boxed]
-    pub async fn add_cron(&self, caller: Caller, mut spec: CronSpec) -> Result<String, ControlError> {
+    pub async fn add_cron(&self, caller: QueueCaller, mut spec: CronSpec) -> Result<String, ControlError> {
         if let Some(run_as) = &caller.run_as {
             confine(&mut spec.request, &caller.user, run_as)?;
         }
@@ -31,12 +31,12 @@ impl Control {
                 check(tx, &mut spec.request.spec.clone(), &user)?;
                 let (queue, now) = (queue(tx)?, tx.now());
                 if let Some(known) = queue.crons.get(&name) {
-                    let whose = if sees(tx, &caller, &known.user) { known.user.as_str() } else { "another user" };
+                    let whose = if can_see(tx, &caller, &known.user) { known.user.as_str() } else { "another user" };
                     return Err(ControlError::Conflict(format!(
                         "{whose}'s cron {name:?} already exists: choose another --name, or remove it with hoist job cron rm {name}"
                     )));
                 }
-                let cron = Cron {
+                let cron = RecurringJob {
                     spec: spec.clone(),
                     user,
                     uid: caller.uid,
@@ -58,10 +58,10 @@ impl Control {
     }
 
     /// Returns the scheduled jobs that the caller may see, by name.
-    pub fn crons(&self, caller: &Caller) -> BTreeMap<String, Cron> {
+    pub fn crons(&self, caller: &QueueCaller) -> BTreeMap<String, RecurringJob> {
         let mut crons = self.inner.store.view(|tables| {
             let mut crons = tables.queue().map(|queue| queue.crons.clone()).unwrap_or_default();
-            crons.retain(|_, cron| sees(tables, caller, &cron.user));
+            crons.retain(|_, cron| can_see(tables, caller, &cron.user));
             crons
         });
         // Credentials are only for the nodes.
@@ -71,7 +71,7 @@ impl Control {
 
     /// Pauses or resumes a scheduled job. Runs that were missed during a pause are not made up for.
     #[hoist_toolbox::boxed]
-    pub async fn pause_cron(&self, caller: Caller, name: &str, paused: bool) -> Result<(), ControlError> {
+    pub async fn pause_cron(&self, caller: QueueCaller, name: &str, paused: bool) -> Result<(), ControlError> {
         self.change_cron(caller, name, |tx, queue, name, cron| {
             let now = tx.now();
             let next = match read_schedule(&cron.spec.schedule, &cron.spec.zone) {
@@ -90,7 +90,7 @@ impl Control {
 
     /// Removes a scheduled job; the jobs that it has created stay.
     #[hoist_toolbox::boxed]
-    pub async fn remove_cron(&self, caller: Caller, name: &str) -> Result<(), ControlError> {
+    pub async fn remove_cron(&self, caller: QueueCaller, name: &str) -> Result<(), ControlError> {
         self.change_cron(caller, name, |tx, queue, name, _| {
             tx.modify::<Queue>(&queue.id, |queue| {
                 queue.crons.remove(name);
@@ -102,15 +102,15 @@ impl Control {
 
     async fn change_cron(
         &self,
-        caller: Caller,
+        caller: QueueCaller,
         name: &str,
-        change: impl Fn(&mut Tx<'_>, &Queue, &str, &Cron) -> Result<(), ControlError> + Sync,
+        change: impl Fn(&mut Tx<'_>, &Queue, &str, &RecurringJob) -> Result<(), ControlError> + Sync,
     ) -> Result<(), ControlError> {
         self.inner
             .store
             .update(|tx| {
                 let queue = queue(tx)?;
-                let cron = queue.crons.get(name).filter(|cron| sees(tx, &caller, &cron.user));
+                let cron = queue.crons.get(name).filter(|cron| can_see(tx, &caller, &cron.user));
                 let Some(cron) = cron else { return Err(ControlError::NoSuchCron(name.to_owned())) };
                 if !is_admin(tx, &caller) && caller.user != cron.user {
                     return Err(ControlError::Forbidden(format!("cron {name} is {}'s", cron.user)));

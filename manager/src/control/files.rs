@@ -5,19 +5,19 @@ use std::{collections::BTreeMap, sync::Arc};
 use hoist_proto::{
     id::{ConfigId, SecretId, ServiceId},
     label::PROJECT,
-    spec::{Config, DriverChoice, FileContent, Meta, Secret, Service},
+    spec::{Config, DriverChoice, FileContent, RecordMeta, Secret, Service},
 };
 use hoist_store::{Record, StoreError, Tables};
 
-use super::{Control, ControlError, RegistryAuthFrom, services};
-use crate::marks::REPLACED;
+use super::{ControlApi, ControlError, RegistryAuthFrom, services};
+use crate::marks::REPLACED_LABEL;
 
 /// Maximum length of a secret's or config's name, in bytes.
-const LONGEST: usize = 64;
+const MAX_NAME_BYTES: usize = 64;
 /// Maximum size of a secret, in bytes.
-const LARGEST_SECRET: usize = 500 << 10;
+const MAX_SECRET_BYTES: usize = 500 << 10;
 /// Maximum size of a config, in bytes.
-const LARGEST_CONFIG: usize = 1000 << 10;
+const MAX_CONFIG_BYTES: usize = 1000 << 10;
 
 /// Changes to a secret or config, whose content is fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ macro_rules! stored_file {
                 data: Vec<u8>,
                 templating: Option<DriverChoice>,
             ) -> Self {
-                Self { id: <$id>::random(), meta: Meta::default(), name, labels, data, templating }
+                Self { id: <$id>::random(), meta: RecordMeta::default(), name, labels, data, templating }
             }
             fn name(&self) -> &str {
                 &self.name
@@ -81,10 +81,10 @@ macro_rules! stored_file {
     };
 }
 
-stored_file!(Secret, SecretId, "secret", LARGEST_SECRET, false);
-stored_file!(Config, ConfigId, "config", LARGEST_CONFIG, true);
+stored_file!(Secret, SecretId, "secret", MAX_SECRET_BYTES, false);
+stored_file!(Config, ConfigId, "config", MAX_CONFIG_BYTES, true);
 
-impl Control {
+impl ControlApi {
     /// Returns all secrets or configs, sorted by name.
     pub fn files<T: StoredFile>(&self) -> Vec<Arc<T>> {
         let mut files: Vec<Arc<T>> = self.inner.store.view(|tables| tables.of::<T>().iter().cloned().collect());
@@ -108,7 +108,7 @@ impl Control {
         data: Vec<u8>,
         templating: Option<DriverChoice>,
     ) -> Result<T::Id, ControlError> {
-        services::check_name(&name, LONGEST, T::WORD)?;
+        services::check_name(&name, MAX_NAME_BYTES, T::WORD)?;
         check_size::<T>(&data)?;
         check_templating(templating.as_ref())?;
         let record = T::make(name.clone(), labels, data, templating);
@@ -173,7 +173,7 @@ impl Control {
             .store
             .update(|tx| {
                 let old = find::<T>(tx, name)?.clone();
-                if old.labels().contains_key(REPLACED) || old.labels().contains_key(PROJECT) {
+                if old.labels().contains_key(REPLACED_LABEL) || old.labels().contains_key(PROJECT) {
                     return Err(ControlError::Refused(format!(
                         "{} {} cannot be changed on its own: {}",
                         T::WORD,
@@ -191,7 +191,7 @@ impl Control {
                     // it.
                     let id = file.id().to_string();
                     file.set_name(format!("{name}.{}", &id[..12]));
-                    file.labels_mut().insert(REPLACED.into(), name.clone());
+                    file.labels_mut().insert(REPLACED_LABEL.into(), name.clone());
                 })?;
                 let new = T::make(name, old.labels().clone(), data, old.templating().cloned());
                 let (old_id, new_id) = (old.id().to_string(), new.id().clone());
@@ -199,7 +199,7 @@ impl Control {
                 let users: Vec<Service> = tx
                     .services()
                     .iter()
-                    .filter(|service| services::is_kept(service) && uses(service, &old_id))
+                    .filter(|service| services::is_visible_to_clients(service) && uses(service, &old_id))
                     .map(|service| (**service).clone())
                     .collect();
                 let ids = users.iter().map(|service| service.id.clone()).collect();
@@ -231,7 +231,7 @@ impl Control {
                 let users: Vec<String> = tx
                     .services()
                     .iter()
-                    .filter(|service| services::is_kept(service) && uses(service, &id))
+                    .filter(|service| services::is_visible_to_clients(service) && uses(service, &id))
                     .map(|service| service.spec.name.clone())
                     .collect();
                 if !users.is_empty() {

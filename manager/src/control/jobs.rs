@@ -6,45 +6,46 @@ mod nodes;
 use std::sync::Arc;
 
 use hoist_proto::spec::{
-    Caller, DeviceUse, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
-    QueueSpec, RunAs, Submitted, Task, TaskState, UsageRow,
+    DeviceUsageTotals, FileContent, Job, JobChange, JobRequest, JobSpec, JobStartProgress, JobState, JobStatus, Queue,
+    QueueCaller, QueueSpec, RunAs, SubmittedJob, Task, TaskState, UsageRow,
 };
 use hoist_proto::{id::JobId, protocol::Protocol};
-use hoist_store::{Tables, Tx, Wake};
+use hoist_store::{Tables, Tx, WatchWakeup};
 
 pub(super) use confine::confine;
 
-use super::{Control, ControlError, query};
+use super::{ControlApi, ControlError, query};
 use crate::{
     jobs::{
-        JOB, Refusal, check, check_priority, check_rules, drop_service, end, is_admin, queue, sees, submit, usage_of,
+        JOB, JobRequestError, can_see, check, check_priority, check_rules, drop_service, end, is_admin, queue, submit,
+        usage_of,
     },
     protocol_version,
     tasks::node_name,
 };
 
-impl From<Refusal> for ControlError {
-    fn from(refusal: Refusal) -> Self {
+impl From<JobRequestError> for ControlError {
+    fn from(refusal: JobRequestError) -> Self {
         match refusal {
-            Refusal::NoSuchJob(name) => Self::NoSuchJob(name),
-            Refusal::Forbidden(why) => Self::Forbidden(why),
-            Refusal::Invalid(why) => Self::invalid(why),
-            Refusal::Precondition(why) => Self::Precondition(why),
-            Refusal::Store(error) => Self::Store(error),
+            JobRequestError::NoSuchJob(name) => Self::NoSuchJob(name),
+            JobRequestError::Forbidden(why) => Self::Forbidden(why),
+            JobRequestError::Invalid(why) => Self::invalid(why),
+            JobRequestError::Precondition(why) => Self::Precondition(why),
+            JobRequestError::Store(error) => Self::Store(error),
         }
     }
 }
 
 /// A start that takes longer than this is reported with its reason.
-const SLOW: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
+const SLOW_START_THRESHOLD: jiff::SignedDuration = jiff::SignedDuration::from_secs(2);
 
-impl Control {
+impl ControlApi {
     /// Adds a job, or an array of jobs, to the queue.
     ///
     /// # Errors
     /// A job that can never run is refused at once; the error names the closest request that could.
     #[hoist_toolbox::boxed]
-    pub async fn submit(&self, caller: Caller, mut request: JobRequest) -> Result<Submitted, ControlError> {
+    pub async fn submit(&self, caller: QueueCaller, mut request: JobRequest) -> Result<SubmittedJob, ControlError> {
         if let Some(run_as) = &caller.run_as {
             confine(&mut request, &caller.user, run_as)?;
         }
@@ -52,10 +53,10 @@ impl Control {
     }
 
     /// Returns the jobs that the caller may see, sorted by number.
-    pub fn jobs(&self, caller: &Caller) -> Vec<Job> {
+    pub fn jobs(&self, caller: &QueueCaller) -> Vec<Job> {
         self.inner.store.view(|tables| {
             let mut last = None;
-            let seen = tables.jobs().iter().filter(|job| sees(tables, caller, &job.user));
+            let seen = tables.jobs().iter().filter(|job| can_see(tables, caller, &job.user));
             let mut jobs: Vec<Job> = seen.map(|job| shown_like(tables, job, &mut last)).collect();
             jobs.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
             jobs
@@ -63,17 +64,18 @@ impl Control {
     }
 
     /// Returns the jobs with that name: `12` (all jobs of an array), `12_3`, a job's name, or its id.
-    pub fn jobs_called(&self, caller: &Caller, name: &str) -> Result<Vec<Job>, ControlError> {
+    pub fn jobs_named(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Job>, ControlError> {
         self.inner.store.view(|tables| Ok(find(tables, caller, name)?.iter().map(|job| shown(tables, job)).collect()))
     }
 
     /// Returns the tasks of these jobs' last attempts, by rank.
-    pub fn job_tasks(&self, caller: &Caller, name: &str) -> Result<Vec<Task>, ControlError> {
+    pub fn job_tasks(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Task>, ControlError> {
         self.inner.store.view(|tables| {
             let services = find(tables, caller, name)?.into_iter().filter_map(|job| job.status.service.clone());
             let mut tasks: Vec<Task> = Vec::new();
             for service in services {
-                let mut of_job: Vec<_> = tables.tasks_of(&service).map(|task| query::told(task)).collect();
+                let mut of_job: Vec<_> =
+                    tables.tasks_of(&service).map(|task| query::without_credentials(task)).collect();
                 of_job.sort_by_key(|task| task.slot);
                 tasks.extend(of_job);
             }
@@ -82,28 +84,28 @@ impl Control {
     }
 
     /// Returns whether a container, given by its full id, belongs to a job.
-    pub fn is_of_job(&self, container: &str) -> bool {
+    pub fn is_job_container(&self, container: &str) -> bool {
         self.inner.store.view(|tables| job_of(tables, container).is_some())
     }
 
     /// Returns whether the caller may read the output of a job's container, which is given by its full id. To `enter`
-    /// it, with a command or with input, the caller must be the person that it runs as.
-    pub fn may_use(&self, caller: &Caller, container: &str, enter: bool) -> bool {
+    /// it, with a command or with input, the caller must be the user that it runs as.
+    pub fn may_use(&self, caller: &QueueCaller, container: &str, enter: bool) -> bool {
         self.inner.store.view(|tables| {
             let Some(job) = job_of(tables, container) else { return false };
             let runs_as = |id: &RunAs| job.spec.container.run_as.as_ref().is_some_and(|own| own.uid == id.uid);
-            sees(tables, caller, &job.user) && (!enter || caller.run_as.as_ref().is_none_or(runs_as))
+            can_see(tables, caller, &job.user) && (!enter || caller.run_as.as_ref().is_none_or(runs_as))
         })
     }
 
     /// Returns whether the caller may see what belongs to all users of the queue.
-    pub fn sees_all(&self, caller: &Caller) -> bool {
+    pub fn can_see_all_users(&self, caller: &QueueCaller) -> bool {
         caller.run_as.is_none() || self.inner.store.view(|tables| is_admin(tables, caller))
     }
 
     /// Cancels jobs: stops those that run, and keeps those that wait from starting.
     #[hoist_toolbox::boxed]
-    pub async fn cancel_jobs(&self, caller: Caller, name: &str) -> Result<Vec<String>, ControlError> {
+    pub async fn cancel_jobs(&self, caller: QueueCaller, name: &str) -> Result<Vec<String>, ControlError> {
         self.change_jobs(caller, name, |tx, job| {
             if job.status.state.is_final() {
                 return Ok(false);
@@ -122,7 +124,7 @@ impl Control {
     #[hoist_toolbox::boxed]
     pub async fn update_jobs(
         &self,
-        caller: Caller,
+        caller: QueueCaller,
         name: &str,
         change: JobChange,
     ) -> Result<Vec<String>, ControlError> {
@@ -178,7 +180,7 @@ impl Control {
 
     /// Holds waiting jobs, or releases them.
     #[hoist_toolbox::boxed]
-    pub async fn hold_jobs(&self, caller: Caller, name: &str, held: bool) -> Result<Vec<String>, ControlError> {
+    pub async fn hold_jobs(&self, caller: QueueCaller, name: &str, held: bool) -> Result<Vec<String>, ControlError> {
         self.change_jobs(caller, name, |tx, job| {
             if job.status.state != JobState::Pending || job.status.held == held {
                 return Ok(false);
@@ -191,7 +193,7 @@ impl Control {
 
     /// Stops running jobs and puts them back in the queue; jobs that have ended run once more.
     #[hoist_toolbox::boxed]
-    pub async fn requeue_jobs(&self, caller: Caller, name: &str) -> Result<Vec<String>, ControlError> {
+    pub async fn requeue_jobs(&self, caller: QueueCaller, name: &str) -> Result<Vec<String>, ControlError> {
         self.change_jobs(caller, name, |tx, job| match job.status.state {
             JobState::Pending => Ok(false),
             JobState::Running => {
@@ -212,7 +214,7 @@ impl Control {
 
     /// Removes jobs that have ended, with their containers and logs.
     #[hoist_toolbox::boxed]
-    pub async fn remove_jobs(&self, caller: Caller, name: &str) -> Result<Vec<String>, ControlError> {
+    pub async fn remove_jobs(&self, caller: QueueCaller, name: &str) -> Result<Vec<String>, ControlError> {
         self.change_jobs(caller, name, |tx, job| {
             if !job.status.state.is_final() {
                 return Err(ControlError::Conflict(format!(
@@ -236,7 +238,7 @@ impl Control {
     #[hoist_toolbox::boxed]
     pub async fn wait_for_start(
         &self,
-        caller: &Caller,
+        caller: &QueueCaller,
         name: &str,
         told: &str,
     ) -> Result<JobStartProgress, ControlError> {
@@ -252,7 +254,7 @@ impl Control {
             let status = shown(tables, &job).status;
             let now = self.inner.store.clock().now();
             let quick = status.state == JobState::Running
-                && status.started.is_some_and(|started| now.duration_since(started) < SLOW);
+                && status.started.is_some_and(|started| now.duration_since(started) < SLOW_START_THRESHOLD);
             let reason = if quick { String::new() } else { status.reason };
             Ok(JobStartProgress { state: status.state, reason, container })
         };
@@ -264,11 +266,11 @@ impl Control {
                 return Ok(started);
             }
             tokio::select! {
-                () = self.inner.cancel.cancelled() => return Err(ControlError::Conflict("the manager ends".into())),
+                () = self.inner.cancel.cancelled() => return Err(ControlError::Conflict("the manager is shutting down".into())),
                 // After this long, the start counts as slow and its reason is reported.
-                () = tokio::time::sleep(SLOW.unsigned_abs()), if started.state == JobState::Running => {}
-                wake = watch.next() => if matches!(wake, Wake::Closed) {
-                    return Err(ControlError::Conflict("the manager ends".into()));
+                () = tokio::time::sleep(SLOW_START_THRESHOLD.unsigned_abs()), if started.state == JobState::Running => {}
+                wake = watch.next() => if matches!(wake, WatchWakeup::Closed) {
+                    return Err(ControlError::Conflict("the manager is shutting down".into()));
                 }
             }
             now = self.inner.store.view(look);
@@ -277,7 +279,7 @@ impl Control {
 
     /// Waits until all these jobs have ended.
     #[hoist_toolbox::boxed]
-    pub async fn wait_for_jobs(&self, caller: &Caller, name: &str) -> Result<Vec<Job>, ControlError> {
+    pub async fn wait_for_jobs(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Job>, ControlError> {
         let (found, mut watch) = self.inner.store.watch(|tables| find(tables, caller, name));
         let ids: Vec<JobId> = found?.iter().map(|job| job.id.clone()).collect();
         loop {
@@ -290,9 +292,9 @@ impl Control {
                 return Ok(jobs);
             }
             tokio::select! {
-                () = self.inner.cancel.cancelled() => return Err(ControlError::Conflict("the manager ends".into())),
-                wake = watch.next() => if matches!(wake, Wake::Closed) {
-                    return Err(ControlError::Conflict("the manager ends".into()));
+                () = self.inner.cancel.cancelled() => return Err(ControlError::Conflict("the manager is shutting down".into())),
+                wake = watch.next() => if matches!(wake, WatchWakeup::Closed) {
+                    return Err(ControlError::Conflict("the manager is shutting down".into()));
                 }
             }
         }
@@ -308,7 +310,7 @@ impl Control {
     /// # Errors
     /// Fails for invalid constraints, duplicate names, and callers who are not admins.
     #[hoist_toolbox::boxed]
-    pub async fn set_queue_spec(&self, caller: Caller, spec: QueueSpec) -> Result<(), ControlError> {
+    pub async fn set_queue_spec(&self, caller: QueueCaller, spec: QueueSpec) -> Result<(), ControlError> {
         check_rules(&spec)?;
         self.inner
             .store
@@ -318,7 +320,7 @@ impl Control {
                 }
                 for (given, what) in [(spec.workers, "workers: true"), (spec.max_priority.is_some(), "max_priority")] {
                     if given {
-                        protocol_version::require(tx, Protocol::QUEUE_BOUNDS, what)
+                        protocol_version::require(tx, Protocol::QUEUE_ACCESS_RULES, what)
                             .map_err(ControlError::Precondition)?;
                     }
                 }
@@ -332,7 +334,7 @@ impl Control {
                 }
                 for (given, what) in [(spec.max_array, "max_array"), (spec.max_tasks, "max_tasks")] {
                     if given.is_some() {
-                        protocol_version::require(tx, Protocol::QUEUE_SIZES, what)
+                        protocol_version::require(tx, Protocol::QUEUE_SIZE_LIMITS, what)
                             .map_err(ControlError::Precondition)?;
                     }
                 }
@@ -345,7 +347,7 @@ impl Control {
 
     /// Returns the recorded usage that the caller may see, one row for each day and account; running jobs count towards
     /// today.
-    pub fn usage(&self, caller: &Caller) -> Vec<UsageRow> {
+    pub fn usage(&self, caller: &QueueCaller) -> Vec<UsageRow> {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
             let mut rows = tables.queue().map(|queue| queue.used.clone()).unwrap_or_default();
@@ -358,17 +360,17 @@ impl Control {
                     jobs: 1,
                     device_millis: used.device_millis,
                     cpu_millis: used.cpu_millis,
-                    used: DeviceUse::default(),
+                    used: DeviceUsageTotals::default(),
                 });
             }
-            rows.retain(|row| sees(tables, caller, &row.user));
+            rows.retain(|row| can_see(tables, caller, &row.user));
             rows
         })
     }
 
     async fn change_jobs(
         &self,
-        caller: Caller,
+        caller: QueueCaller,
         name: &str,
         change: impl Fn(&mut Tx<'_>, &Arc<Job>) -> Result<bool, ControlError> + Sync,
     ) -> Result<Vec<String>, ControlError> {
@@ -434,7 +436,7 @@ fn job_of<'a>(tables: &'a Tables, container: &str) -> Option<&'a Arc<Job>> {
 }
 
 /// Finds jobs as [`find`] does, and fails unless the caller owns them or is an admin.
-fn find_own(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
+fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
     let found = find(tables, caller, name)?;
     let other = found.iter().find(|job| job.user != caller.user).filter(|_| !is_admin(tables, caller));
     match other {
@@ -444,11 +446,11 @@ fn find_own(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>
 }
 
 /// Finds the jobs with this name among those that the caller may see.
-fn find(tables: &Tables, caller: &Caller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
+fn find(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job>>, ControlError> {
     let named = |job: &&Arc<Job>| {
         job.label() == name || job.id.as_str() == name || job.number.to_string() == name || job.spec.name == name
     };
-    let seen = tables.jobs().iter().filter(named).filter(|job| sees(tables, caller, &job.user));
+    let seen = tables.jobs().iter().filter(named).filter(|job| can_see(tables, caller, &job.user));
     let mut found: Vec<Arc<Job>> = seen.cloned().collect();
     if found.is_empty() {
         return Err(ControlError::NoSuchJob(name.to_owned()));

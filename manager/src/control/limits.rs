@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use hoist_proto::spec::{Lifecycle, ServiceMode, ServiceSpec};
+use hoist_proto::spec::{ServiceLifecycle, ServiceMode, ServiceSpec};
 use hoist_store::Tables;
 
 use super::ControlError;
 
 /// The most tasks that all services of a cluster can ask for together.
-pub const MOST_TASKS: u64 = 500_000;
+pub const MAX_CLUSTER_TASKS: u64 = 500_000;
 
 /// Returns how many tasks a service asks for by itself; 0 for a global one, which has one per node.
 fn asked(mode: ServiceMode) -> u64 {
@@ -30,13 +30,13 @@ pub(super) fn check_tasks<'a>(
     let names: BTreeSet<&str> = wanted.clone().map(|spec| spec.name.as_str()).collect();
     let is_replaced = |name: &str| names.contains(name);
     let (mut before, mut others) = (0, 0);
-    for service in tables.services().iter().filter(|service| service.spec.lifecycle != Lifecycle::Removed) {
+    for service in tables.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed) {
         let tasks = asked(service.spec.mode);
         *if is_replaced(&service.spec.name) { &mut before } else { &mut others } += tasks;
     }
     let now: u64 = wanted.clone().map(|spec| asked(spec.mode)).sum();
     // A request for no more tasks than before is accepted even above the limit.
-    if now + others <= MOST_TASKS || now <= before {
+    if now + others <= MAX_CLUSTER_TASKS || now <= before {
         return Ok(());
     }
     let largest = wanted.max_by_key(|spec| asked(spec.mode));
@@ -46,6 +46,6 @@ pub(super) fn check_tasks<'a>(
         rest => format!(", other services for {rest}"),
     };
     Err(ControlError::Refused(format!(
-        "service {name} asks for {tasks} tasks{rest}: a cluster can have at most {MOST_TASKS}"
+        "service {name} asks for {tasks} tasks{rest}: a cluster can have at most {MAX_CLUSTER_TASKS}"
     )))
 }

@@ -5,22 +5,25 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use hoist_proto::{
     id::{NetworkId, ServiceId},
     protocol::Protocol,
-    spec::{Cluster, ClusterNetwork, ENCRYPTED, Lifecycle, Meta, NetworkSpec, OVERLAY, Service, TaskState, encrypted},
+    spec::{
+        Cluster, ClusterNetwork, ENCRYPTED_OPTION, NetworkSpec, OVERLAY_DRIVER, RecordMeta, Service, ServiceLifecycle,
+        TaskState, encrypted,
+    },
 };
-use hoist_store::{StoreError, Tables, Wake};
+use hoist_store::{StoreError, Tables, WatchWakeup};
 
-use super::{Control, ControlError, services};
+use super::{ControlApi, ControlError, services};
 use crate::{
     networks::{self, mesh},
     protocol_version,
 };
 
 /// The longest name of a network.
-const LONGEST: usize = 255;
+const MAX_NETWORK_NAME_LEN: usize = 255;
 /// How long to wait for containers that are stopping: a little more than they usually get.
-const LEAVING: Duration = Duration::from_secs(15);
+const CONTAINER_STOP_WAIT: Duration = Duration::from_secs(15);
 
-impl Control {
+impl ControlApi {
     /// Returns every network that spans nodes and is not being removed.
     pub fn networks(&self) -> Vec<Arc<ClusterNetwork>> {
         self.inner.store.view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect())
@@ -32,39 +35,40 @@ impl Control {
     }
 
     /// Returns a warning if a service publishes ports that nobody can reach, as the network for them was removed.
-    pub fn missing_mesh(&self, service: &ServiceId) -> Option<String> {
+    pub fn missing_ingress_warning(&self, service: &ServiceId) -> Option<String> {
         self.inner.store.view(|tables| {
             let service = tables.services().get(service)?;
             let missed = mesh::is_missed_by(tables, &service.spec);
-            missed.then(|| format!("service {} {}", service.spec.name, mesh::MISSING))
+            missed.then(|| format!("service {} {}", service.spec.name, mesh::MISSING_INGRESS_MESSAGE))
         })
     }
 
     /// Creates a network that spans nodes. It is set up on each node when a task there first needs it.
     #[hoist_toolbox::boxed]
     pub async fn create_network(&self, spec: NetworkSpec) -> Result<NetworkId, ControlError> {
-        services::check_name(&spec.name, LONGEST, "network")?;
+        services::check_name(&spec.name, MAX_NETWORK_NAME_LEN, "network")?;
         let id = NetworkId::random();
         self.inner
             .store
             .update(|tx| {
-                if spec.driver != OVERLAY {
+                if spec.driver != OVERLAY_DRIVER {
                     return Err(ControlError::Refused(format!("driver {:?} does not span nodes", spec.driver)));
                 }
                 if spec.ingress {
                     let what = "a manually created network for the routing mesh";
-                    protocol_version::require(tx, Protocol::MESH_BY_HAND, what).map_err(ControlError::Precondition)?;
+                    protocol_version::require(tx, Protocol::CUSTOM_INGRESS_NETWORK, what)
+                        .map_err(ControlError::Precondition)?;
                     may_be_mesh(tx, &spec)?;
                 }
-                if let Some(value) = spec.options.get(ENCRYPTED).filter(|value| encrypted(value).is_none()) {
-                    let reason = format!("driver option {ENCRYPTED}={value:?}: expected true or false");
+                if let Some(value) = spec.options.get(ENCRYPTED_OPTION).filter(|value| encrypted(value).is_none()) {
+                    let reason = format!("driver option {ENCRYPTED_OPTION}={value:?}: expected true or false");
                     return Err(ControlError::Refused(reason));
                 }
                 // Impossible settings are refused now; what is left open is filled in by the allocator.
                 networks::plan(tx, &spec, None, 0).map_err(ControlError::Refused)?;
                 let network = ClusterNetwork {
                     id: id.clone(),
-                    meta: Meta::default(),
+                    meta: RecordMeta::default(),
                     spec: spec.clone(),
                     project: None,
                     key: None,
@@ -93,17 +97,19 @@ impl Control {
             let users = find(tables, name).map(|network| users(tables, &network.id)).unwrap_or_default();
             !users.is_empty() && users.values().all(|leaves| *leaves)
         };
-        let left =
-            async { while self.inner.store.view(is_being_left) && !matches!(changes.next().await, Wake::Closed) {} };
+        let left = async {
+            while self.inner.store.view(is_being_left) && !matches!(changes.next().await, WatchWakeup::Closed) {}
+        };
         // Containers that take longer to stop are reported as users.
-        let _ = tokio::time::timeout(LEAVING, left).await;
+        let _ = tokio::time::timeout(CONTAINER_STOP_WAIT, left).await;
         self.inner
             .store
             .update(|tx| {
                 let network = find(tx, name)?.clone();
                 if network.spec.ingress {
                     let what = "removing the routing mesh's network";
-                    protocol_version::require(tx, Protocol::MESH_BY_HAND, what).map_err(ControlError::Precondition)?;
+                    protocol_version::require(tx, Protocol::CUSTOM_INGRESS_NETWORK, what)
+                        .map_err(ControlError::Precondition)?;
                 }
                 let users = users(tx, &network.id);
                 if !users.is_empty() {
@@ -116,7 +122,7 @@ impl Control {
                 }
                 tx.remove::<ClusterNetwork>(&network.id)?;
                 if network.spec.ingress {
-                    mesh::forget(tx)?;
+                    mesh::clear_node_addresses(tx)?;
                     if let Some(cluster) = tx.cluster().cloned() {
                         tx.put(Cluster { mesh_by_hand: true, ..(*cluster).clone() })?;
                     }
@@ -174,10 +180,10 @@ fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
     };
     let services = tables.services().iter().filter(on_it);
     let services = services
-        .map(|service| (format!("service {}", service.spec.name), service.spec.lifecycle == Lifecycle::Removed));
-    let tasks = tables.tasks().by(hoist_store::Index::Network, id.as_str());
+        .map(|service| (format!("service {}", service.spec.name), service.spec.lifecycle == ServiceLifecycle::Removed));
+    let tasks = tables.tasks().by(hoist_store::RecordIndex::Network, id.as_str());
     let tasks = tasks.filter(|task| !task.status.state.is_final());
-    let by_hand = tables.attachments().by(hoist_store::Index::Network, id.as_str());
+    let by_hand = tables.attachments().by(hoist_store::RecordIndex::Network, id.as_str());
     let by_hand = by_hand.map(|attachment| {
         let name = attachment.names.first().unwrap_or(&attachment.container);
         (format!("container {name}"), false)

@@ -6,19 +6,19 @@ use hoist_proto::{
     id::NodeId,
     spec::{ActiveTask, Attachment, Node, NodeSpec, NodeState, Role, Task},
 };
-use hoist_store::{Index, Tables, Wake};
+use hoist_store::{RecordIndex, Tables, WatchWakeup};
 
-use super::{Control, ControlError};
+use super::{ControlApi, ControlError};
 use crate::{
     networks::mesh,
     placement::why_bound,
     protocol_version,
-    tasks::{displayed, give_up, may_be_running},
+    tasks::{displayed, may_be_running, orphan_tasks},
 };
 
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Control {
+impl ControlApi {
     /// All nodes.
     pub fn nodes(&self) -> Vec<Node> {
         self.inner.store.view(|tables| tables.nodes().iter().map(|node| (**node).clone()).collect())
@@ -47,7 +47,7 @@ impl Control {
         while !now {
             tokio::select! {
                 () = self.inner.cancel.cancelled() => return,
-                wake = watch.next() => if matches!(wake, Wake::Closed) { return },
+                wake = watch.next() => if matches!(wake, WatchWakeup::Closed) { return },
             }
             now = self.inner.store.view(takes_part);
         }
@@ -80,7 +80,7 @@ impl Control {
         };
         let (mut leaving, mut watch) = self.inner.store.watch(is_leaving);
         let left = async {
-            while leaving && !matches!(watch.next().await, Wake::Closed) {
+            while leaving && !matches!(watch.next().await, WatchWakeup::Closed) {
                 leaving = self.inner.store.view(is_leaving);
             }
         };
@@ -136,8 +136,8 @@ impl Control {
                 if node.status.state == NodeState::Ready && !force {
                     return Err(ControlError::Precondition(format!("node {id} is not down and can't be removed")));
                 }
-                give_up(tx, id, "its node was removed", |_, _| true)?;
-                let by_hand = tx.attachments().by(Index::Node, id.as_str()).map(|one| one.id.clone());
+                orphan_tasks(tx, id, "its node was removed", |_, _| true)?;
+                let by_hand = tx.attachments().by(RecordIndex::Node, id.as_str()).map(|one| one.id.clone());
                 for attachment in by_hand.collect::<Vec<_>>() {
                     tx.remove::<Attachment>(&attachment)?;
                 }
@@ -153,11 +153,11 @@ fn find(tables: &Tables, name: &str) -> Result<Node, ControlError> {
     if let Some(node) = name.parse().ok().and_then(|id: NodeId| tables.nodes().get(&id).cloned()) {
         return Ok((*node).clone());
     }
-    let mut named = tables.nodes().by(Index::Name, name);
+    let mut named = tables.nodes().by(RecordIndex::Name, name);
     match (named.next(), named.next()) {
         (Some(node), None) => return Ok((**node).clone()),
         (Some(_), Some(_)) => {
-            let ids: Vec<&str> = tables.nodes().by(Index::Name, name).map(|node| node.id.as_str()).collect();
+            let ids: Vec<&str> = tables.nodes().by(RecordIndex::Name, name).map(|node| node.id.as_str()).collect();
             return Err(ControlError::Conflict(format!(
                 "several nodes are named {name}: use one of their ids, {}",
                 ids.join(" or ")
@@ -200,11 +200,11 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::{Progress, control::NoImages, testing::World};
+    use crate::{ProgressBroadcaster, control::NoImages, testing::TestControlPlane};
 
     #[tokio::test]
-    async fn tasks_of_a_node_that_is_removed_are_made_elsewhere() {
-        let world = World::new(2).await;
+    async fn tasks_of_a_removed_node_are_rescheduled() {
+        let world = TestControlPlane::new(2).await;
         world.up("services: { web: { image: busybox, deploy: { replicas: 4 } } }").await;
         world.settle().await;
         let lost = world.store.view(|tables| tables.nodes().iter().find(|node| !node.manager).unwrap().id.clone());
@@ -214,8 +214,13 @@ mod tests {
         });
         down.await.unwrap();
         let cancel = CancellationToken::new();
-        let control =
-            Control::new(world.store.clone(), Progress::default(), NodeId::random(), Arc::new(NoImages), cancel);
+        let control = ControlApi::new(
+            world.store.clone(),
+            ProgressBroadcaster::default(),
+            NodeId::random(),
+            Arc::new(NoImages),
+            cancel,
+        );
         control.remove_node(lost.as_str(), false).await.unwrap();
         world.store.view(|tables| {
             let states: Vec<_> = tables.tasks_on(&lost).map(|task| task.status.state).collect();

@@ -9,7 +9,7 @@ mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hoist_convert::{Desired, pre_start};
+use hoist_convert::{DesiredProject, pre_start};
 use hoist_proto::{
     id::{ConfigId, NodeId, SecretId, ServiceId, TaskId},
     spec::{
@@ -17,13 +17,13 @@ use hoist_proto::{
         Service, Task, TaskState, UpOptions,
     },
 };
-use hoist_store::{Index, StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::ControlError;
 
 /// The writes of a plan, in the order in which they are made.
 #[derive(Debug, Default)]
-pub(crate) struct Writes {
+pub(crate) struct PlanWrites {
     pub(crate) remove_networks: Vec<ClusterNetwork>,
     pub(crate) networks: Vec<ClusterNetwork>,
     pub(crate) volumes: Vec<ClusterVolume>,
@@ -38,9 +38,9 @@ pub(crate) struct Writes {
 
 /// A plan with the writes that carry it out.
 #[derive(Debug, Default)]
-pub(crate) struct Planned {
+pub(crate) struct PreparedPlan {
     pub(crate) plan: Plan,
-    pub(crate) writes: Writes,
+    pub(crate) writes: PlanWrites,
     /// The services that are started, in order; `removed` has those that are removed.
     pub(crate) services: Vec<ServiceId>,
     pub(crate) removed: Vec<ServiceId>,
@@ -48,7 +48,7 @@ pub(crate) struct Planned {
 
 /// Facts that planning needs besides the records.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Known {
+pub(crate) struct PlanningFacts {
     /// The node that has these images.
     pub(crate) node: Option<NodeId>,
     /// Ids of the images on that node, by the name that services use.
@@ -56,29 +56,29 @@ pub(crate) struct Known {
     /// The node that received the request; `own_paths` are the paths that exist only on its disks.
     pub(crate) asked: Option<NodeId>,
     pub(crate) own_paths: Vec<String>,
-    /// What the client read the compose files with.
+    /// The inputs with which the client read the compose files.
     pub(crate) inputs: Option<ProjectInputs>,
     /// External networks and volumes that this node does not have; `None` if that could not be determined.
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
 }
 
-impl Known {
+impl PlanningFacts {
     /// Returns whether the node that received the request is known to lack the network or volume.
     pub(crate) fn lacks(&self, kind: ResourceKind, name: &str) -> bool {
         self.missing.as_ref().is_some_and(|missing| missing.contains(&(kind, name.to_owned())))
     }
 }
 
-/// A plan in the making, with everything that it is made from.
-pub(crate) struct Planner<'a> {
+/// A plan under construction, with all its inputs.
+pub(crate) struct ProjectPlanner<'a> {
     pub(crate) tables: &'a Tables,
-    pub(crate) desired: &'a Desired,
+    pub(crate) desired: &'a DesiredProject,
     pub(crate) options: &'a UpOptions,
-    pub(crate) known: &'a Known,
-    pub(crate) planned: Planned,
+    pub(crate) known: &'a PlanningFacts,
+    pub(crate) planned: PreparedPlan,
 }
 
-impl Planner<'_> {
+impl ProjectPlanner<'_> {
     fn step(&mut self, action: PlanAction, resource: ResourceKind, name: &str, service: Option<&str>, cause: &str) {
         self.planned.plan.steps.push(PlanStep {
             action,
@@ -97,11 +97,11 @@ impl Planner<'_> {
 /// Plans `up`.
 pub(crate) fn plan(
     tables: &Tables,
-    desired: &Desired,
+    desired: &DesiredProject,
     options: &UpOptions,
-    known: &Known,
-) -> Result<Planned, ControlError> {
-    let mut planner = Planner { tables, desired, options, known, planned: Planned::default() };
+    known: &PlanningFacts,
+) -> Result<PreparedPlan, ControlError> {
+    let mut planner = ProjectPlanner { tables, desired, options, known, planned: PreparedPlan::default() };
     planner.planned.plan.project.clone_from(&desired.project);
     conflicts::check(&planner)?;
     let networks = resources::networks(&mut planner)?;
@@ -114,18 +114,18 @@ pub(crate) fn plan(
 }
 
 /// Removes the project's services that are no longer in its file, or warns of them.
-fn orphans(planner: &mut Planner<'_>) {
+fn orphans(planner: &mut ProjectPlanner<'_>) {
     let (tables, desired) = (planner.tables, planner.desired);
     let is_desired = |name: &String| desired.services.iter().any(|service| service.key == *name);
     let orphans: Vec<_> = tables
         .services()
-        .by(Index::Project, &desired.project)
+        .by(RecordIndex::Project, &desired.project)
         .filter(|service| service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service)))
         // Steps of a service that this request does not touch stay with it.
         .filter(|service| {
             pre_start::owner(service).is_none_or(|owner| is_desired(owner) || !desired.known.contains(owner))
         })
-        .filter(|service| service.spec.lifecycle != hoist_proto::spec::Lifecycle::Removed)
+        .filter(|service| service.spec.lifecycle != hoist_proto::spec::ServiceLifecycle::Removed)
         .cloned()
         .collect();
     let mut left = Vec::new();
@@ -147,7 +147,7 @@ fn orphans(planner: &mut Planner<'_>) {
             );
         }
         let mut removed = (*service).clone();
-        removed.spec.lifecycle = hoist_proto::spec::Lifecycle::Removed;
+        removed.spec.lifecycle = hoist_proto::spec::ServiceLifecycle::Removed;
         removed.spec.stop_timeout = planner.options.timeout;
         planner.planned.removed.push(removed.id.clone());
         planner.planned.writes.services.push(removed);
@@ -173,7 +173,7 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
     names
 }
 
-impl Writes {
+impl PlanWrites {
     /// Makes all of the plan's writes.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         for network in &self.remove_networks {

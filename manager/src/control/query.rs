@@ -7,15 +7,15 @@ use std::{
 
 use hoist_proto::{
     id::NodeId,
-    spec::{Health, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
+    spec::{HealthState, Node, NodeState, ProjectDetail, ProjectEvent, ProjectSummary, Service, Task, TaskState},
 };
-use hoist_store::{Index, Tables, Wake};
+use hoist_store::{RecordIndex, Tables, WatchWakeup};
 use tokio::sync::mpsc;
 
-use super::{Control, ControlError, EventStream, watch::task_event};
+use super::{ControlApi, ControlError, EventStream, watch::task_event};
 use crate::tasks::displayed;
 
-impl Control {
+impl ControlApi {
     /// Returns a summary of every project, by name.
     pub fn projects(&self) -> Vec<ProjectSummary> {
         self.inner.store.view(|tables| {
@@ -34,7 +34,7 @@ impl Control {
     pub fn project(&self, name: &str) -> Result<ProjectDetail, ControlError> {
         self.inner.store.view(|tables| {
             let mut services: Vec<Service> =
-                tables.services().by(Index::Project, name).map(|service| (**service).clone()).collect();
+                tables.services().by(RecordIndex::Project, name).map(|service| (**service).clone()).collect();
             for service in &mut services {
                 service.spec.task.registry_auth = None;
                 if let Some(previous) = &mut service.previous {
@@ -42,13 +42,17 @@ impl Control {
                 }
             }
             let networks: Vec<_> =
-                tables.networks().by(Index::Project, name).map(|network| (**network).clone()).collect();
-            let volumes: Vec<_> = tables.volumes().by(Index::Project, name).map(|volume| (**volume).clone()).collect();
+                tables.networks().by(RecordIndex::Project, name).map(|network| (**network).clone()).collect();
+            let volumes: Vec<_> =
+                tables.volumes().by(RecordIndex::Project, name).map(|volume| (**volume).clone()).collect();
             if services.is_empty() && networks.is_empty() && volumes.is_empty() {
                 return Err(ControlError::NoSuchProject(name.to_owned()));
             }
-            let mut tasks: Vec<Task> =
-                tables.tasks().by(Index::Project, name).map(|task| told(&displayed(tables, task))).collect();
+            let mut tasks: Vec<Task> = tables
+                .tasks()
+                .by(RecordIndex::Project, name)
+                .map(|task| without_credentials(&displayed(tables, task)))
+                .collect();
             tasks.sort_by(|a, b| {
                 (&a.service_name, a.slot, a.meta.created).cmp(&(&b.service_name, b.slot, b.meta.created))
             });
@@ -62,7 +66,7 @@ impl Control {
         self.inner.store.view(|tables| {
             let is_there = |task: &&Arc<Task>| task.status.state != TaskState::Remove;
             let to_run = |id: &NodeId| tables.tasks_on(id).any(|task| task.desired <= TaskState::Running);
-            let tasks = tables.tasks().by(Index::Project, name).filter(is_there);
+            let tasks = tables.tasks().by(RecordIndex::Project, name).filter(is_there);
             let ids: BTreeSet<&NodeId> = tasks.filter_map(|task| task.node.as_ref()).collect();
             let nodes = ids.into_iter().filter_map(|id| tables.get::<Node>(id));
             nodes
@@ -77,7 +81,7 @@ impl Control {
         self.inner.store.view(|tables| {
             let mut found = tables.tasks().iter().filter(|task| task.id.as_str().starts_with(id));
             match (found.next(), found.next()) {
-                (Some(task), None) if !id.is_empty() => Ok(told(&displayed(tables, task))),
+                (Some(task), None) if !id.is_empty() => Ok(without_credentials(&displayed(tables, task))),
                 (Some(_), Some(_)) => Err(ControlError::Conflict(format!("several tasks begin with {id}"))),
                 _ => Err(ControlError::NoSuchTask(id.to_owned())),
             }
@@ -97,9 +101,9 @@ impl Control {
                     wake = watch.next() => wake,
                 };
                 let commits = match wake {
-                    Wake::Commits(commits) => commits,
-                    Wake::Resync => continue,
-                    Wake::Closed => return,
+                    WatchWakeup::Commits(commits) => commits,
+                    WatchWakeup::Resync => continue,
+                    WatchWakeup::Closed => return,
                 };
                 let events: Vec<ProjectEvent> = commits
                     .iter()
@@ -118,7 +122,7 @@ impl Control {
 }
 
 /// Returns a task as callers may see it: without the credentials for its image, which are only for its node.
-pub(super) fn told(task: &Task) -> Task {
+pub(super) fn without_credentials(task: &Task) -> Task {
     let mut task = task.clone();
     if task.spec.registry_auth.is_some() {
         Arc::make_mut(&mut task.spec).registry_auth = None;
@@ -128,13 +132,15 @@ pub(super) fn told(task: &Task) -> Task {
 
 fn summary(tables: &Tables, name: &str) -> ProjectSummary {
     let mut summary = ProjectSummary { name: name.to_owned(), ..ProjectSummary::default() };
-    if let Some(origin) = tables.services().by(Index::Project, name).find_map(|service| service.spec.compose.as_ref()) {
+    if let Some(origin) =
+        tables.services().by(RecordIndex::Project, name).find_map(|service| service.spec.compose.as_ref())
+    {
         summary.working_dir.clone_from(&origin.working_dir);
         summary.config_files.clone_from(&origin.config_files);
     }
     // Only the newest task of each container counts.
     let mut containers: BTreeMap<&str, &Arc<Task>> = BTreeMap::new();
-    for task in tables.tasks().by(Index::Project, name) {
+    for task in tables.tasks().by(RecordIndex::Project, name) {
         let newest = containers.entry(&task.name).or_insert(task);
         if (task.meta.created, task.meta.version) > (newest.meta.created, newest.meta.version) {
             *newest = task;
@@ -150,7 +156,7 @@ fn summary(tables: &Tables, name: &str) -> ProjectSummary {
 fn word(task: &Task) -> &'static str {
     match task.status.state {
         TaskState::Running if task.status.is_restarting() => "restarting",
-        TaskState::Running if task.status.health == Health::Unhealthy => "unhealthy",
+        TaskState::Running if task.status.health == HealthState::Unhealthy => "unhealthy",
         TaskState::Running => "running",
         state if state < TaskState::Running => "created",
         _ => "exited",

@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{Lifecycle, Meta, Service, ServiceMode, ServiceSpec, Task, UpdateState, UpdateStatus},
+    spec::{RecordMeta, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, UpdateState, UpdateStatus},
 };
-use hoist_scheduler::{Explanation, Snapshot};
-use hoist_store::{Kind, StoreError, Tables, Tx};
+use hoist_scheduler::{PlacementExplanation, SchedulerSnapshot};
+use hoist_store::{RecordKind, StoreError, Tables, Tx};
 
-use super::{Control, ControlError, devices, limits};
+use super::{ControlApi, ControlError, devices, limits};
 use crate::{
     hash::spec_hash,
     networks::mesh,
-    placement::{Homes, rebalance},
+    placement::{AffinityResolver, rebalance},
     tasks::displayed,
 };
 
@@ -41,10 +41,12 @@ pub enum RegistryAuthFrom {
     PreviousSpec,
 }
 
-impl Control {
+impl ControlApi {
     /// Returns every service that is not being removed.
     pub fn services(&self) -> Vec<Arc<Service>> {
-        self.inner.store.view(|tables| tables.services().iter().filter(|service| is_kept(service)).cloned().collect())
+        self.inner
+            .store
+            .view(|tables| tables.services().iter().filter(|service| is_visible_to_clients(service)).cloned().collect())
     }
 
     /// Returns a service by its id, its name, or the beginning of its id.
@@ -91,7 +93,7 @@ impl Control {
                 mesh::check(tx, &id, &spec).map_err(ControlError::Refused)?;
                 let service = Service {
                     id: id.clone(),
-                    meta: Meta::default(),
+                    meta: RecordMeta::default(),
                     spec_hash: spec_hash(&spec),
                     spec,
                     previous: None,
@@ -105,11 +107,11 @@ impl Control {
         Ok(id)
     }
 
-    /// Returns why none of today's nodes can ever run the service's tasks, which then wait for a node that can.
+    /// Returns why none of the current nodes can ever run the service's tasks, which then wait for a node that can.
     pub fn unmet_devices(&self, service: &ServiceId) -> Option<String> {
         self.inner.store.view(|tables| {
             let spec = &tables.services().get(service)?.spec;
-            devices::unmet(tables, spec).map(|why| format!("service {} has to wait: {why}", spec.name))
+            devices::why_unsatisfiable(tables, spec).map(|why| format!("service {} has to wait: {why}", spec.name))
         })
     }
 
@@ -129,7 +131,7 @@ impl Control {
                 let there = tx
                     .services()
                     .get(id)
-                    .filter(|service| is_kept(service))
+                    .filter(|service| is_visible_to_clients(service))
                     .cloned()
                     .ok_or_else(|| ControlError::NoSuchService(id.to_string()))?;
                 if there.meta.version != version {
@@ -150,7 +152,7 @@ impl Control {
     }
 
     /// Explains for each node whether it can take a task, and why the task prefers one node.
-    pub fn explain(&self, id: &str) -> Result<(Task, Explanation, Option<String>), ControlError> {
+    pub fn explain(&self, id: &str) -> Result<(Task, PlacementExplanation, Option<String>), ControlError> {
         let task = self.task(id)?;
         let mut asked = task.clone();
         if asked.slot != 0 {
@@ -159,8 +161,8 @@ impl Control {
             asked.node = None;
         }
         let (explanation, home) = self.inner.store.view(|tables| {
-            let home = Homes::default().find(tables, &asked).explain(tables);
-            (Snapshot::of(tables).explain(&asked), home)
+            let home = AffinityResolver::default().find(tables, &asked).explain(tables);
+            (SchedulerSnapshot::of(tables).explain(&asked), home)
         });
         Ok((task, explanation, home))
     }
@@ -175,7 +177,7 @@ impl Control {
                 let service = find(tx, name)?.clone();
                 if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
                     return Err(ControlError::Refused(format!(
-                        "service {name} is not replicated: only replicated services have tasks that could be elsewhere"
+                        "service {name} is not replicated: only replicated services can be rebalanced"
                     )));
                 }
                 Ok(rebalance(tx, &service)?)
@@ -199,7 +201,7 @@ impl Control {
 
 /// Marks a service as removed, and frees its name.
 pub(crate) fn retire(spec: &mut ServiceSpec, id: &ServiceId) {
-    spec.lifecycle = Lifecycle::Removed;
+    spec.lifecycle = ServiceLifecycle::Removed;
     // Compose services keep their names: they are found by their project until they are gone.
     if spec.compose.is_none() {
         spec.name = format!("{}~{id}", spec.name);
@@ -207,19 +209,23 @@ pub(crate) fn retire(spec: &mut ServiceSpec, id: &ServiceId) {
 }
 
 /// Returns whether a service exists as far as clients are concerned.
-pub(crate) fn is_kept(service: &Service) -> bool {
-    service.spec.lifecycle != Lifecycle::Removed
+pub(crate) fn is_visible_to_clients(service: &Service) -> bool {
+    service.spec.lifecycle != ServiceLifecycle::Removed
 }
 
 /// Returns a service by its id, its name, or the beginning of its id.
 pub(crate) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Service>, ControlError> {
     let missing = || ControlError::NoSuchService(name.to_owned());
     let by_id = name.parse().ok().and_then(|id| tables.services().get(&id));
-    if let Some(service) = by_id.or_else(|| tables.services().named(name)).filter(|service| is_kept(service)) {
+    if let Some(service) =
+        by_id.or_else(|| tables.services().named(name)).filter(|service| is_visible_to_clients(service))
+    {
         return Ok(service);
     }
-    let mut found =
-        tables.services().iter().filter(|service| is_kept(service) && service.id.as_str().starts_with(name));
+    let mut found = tables
+        .services()
+        .iter()
+        .filter(|service| is_visible_to_clients(service) && service.id.as_str().starts_with(name));
     match (found.next(), found.next()) {
         (Some(service), None) if !name.is_empty() => Ok(service),
         (Some(_), Some(_)) if !name.is_empty() => {
@@ -232,7 +238,7 @@ pub(crate) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Service
 fn put(tx: &mut Tx<'_>, service: Service) -> Result<(), ControlError> {
     let name = service.spec.name.clone();
     tx.put(service).map_err(|error| match error {
-        StoreError::NameTaken { kind: Kind::Service, .. } => {
+        StoreError::NameTaken { kind: RecordKind::Service, .. } => {
             ControlError::Conflict(format!("name conflicts with an existing object: service {name} already exists"))
         }
         other => other.into(),
@@ -254,7 +260,7 @@ pub(super) fn changed(
     // Keep what the Engine API has no field for.
     spec.compose.clone_from(&there.spec.compose);
     spec.depends_on.clone_from(&there.spec.depends_on);
-    // A compose file's digest no longer says what the service is.
+    // The compose file's digest no longer describes the service.
     let own = spec_hash(&ServiceSpec { compose: None, ..spec.clone() });
     if let Some(origin) = &mut spec.compose
         && own != spec_hash(&ServiceSpec { compose: None, ..there.spec.clone() })

@@ -1,10 +1,10 @@
-//! Where the volumes of the cluster are.
+//! Tracks which nodes have the cluster's volumes.
 
 use hoist_proto::{id::NodeId, spec::ClusterVolume};
 
-use super::{Control, ControlError};
+use super::{ControlApi, ControlError};
 
-impl Control {
+impl ControlApi {
     /// Returns the names of the volumes that a node had when it last reported them.
     pub fn volumes_on(&self, node: &NodeId) -> Vec<String> {
         self.inner.store.view(|tables| {
@@ -20,7 +20,7 @@ impl Control {
     /// Forgets that these volumes are on a node, so that tasks no longer have to run there.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Fails if the store does.
     #[hoist_toolbox::boxed]
     pub async fn forget_volumes(&self, names: &[String], node: &NodeId) -> Result<(), ControlError> {
         let is_there = |volume: &ClusterVolume| names.contains(&volume.spec.name) && volume.nodes.contains(node);

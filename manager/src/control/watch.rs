@@ -14,9 +14,9 @@ use std::{
 use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, ServiceId, TaskId},
-    spec::{Health, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
+    spec::{HealthState, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
 };
-use hoist_store::{Index, Store, Tables, Wake, Watch};
+use hoist_store::{CommitWatch, RecordIndex, Store, Tables, WatchWakeup};
 use tokio::{
     sync::{broadcast, mpsc},
     time::Instant,
@@ -27,23 +27,23 @@ use crate::ProgressEvent;
 
 pub(crate) use label::label;
 use order::StartOrder;
-pub(crate) use outcome::{Outcome, all_gone, all_stopped, all_up, is_stuck, out_of_reach};
+pub(crate) use outcome::{OperationProgress, all_gone, all_stopped, all_up, is_stuck, out_of_reach};
 
 /// Each check reads all services of a request. The next one waits this many times as long as it took, so that following
 /// a large project costs little compared with starting it.
-const SHARE: u32 = 10;
+const CHECK_BACKOFF_FACTOR: u32 = 10;
 
 /// A failure that ends a request early.
 #[derive(Debug)]
-pub(crate) struct Failure(pub(crate) String);
+pub(crate) struct OperationFailure(pub(crate) String);
 
 /// The state of a task as last reported.
-type Told = (TaskState, TaskState, Health, Option<i32>, Option<String>);
+type ReportedTaskState = (TaskState, TaskState, HealthState, Option<i32>, Option<String>);
 
 /// Watches services until a request has ended.
-pub(crate) struct Watcher {
+pub(crate) struct ProgressWatcher {
     pub(crate) store: Store,
-    pub(crate) watch: Watch,
+    pub(crate) watch: CommitWatch,
     pub(crate) progress: broadcast::Receiver<ProgressEvent>,
     pub(crate) events: mpsc::Sender<ProjectEvent>,
     pub(crate) cancel: CancellationToken,
@@ -53,7 +53,7 @@ pub(crate) struct Watcher {
     order: StartOrder,
     /// When the latest task of each container was created, also if that task is gone.
     latest: HashMap<(Option<NodeId>, String), Timestamp>,
-    told: BTreeMap<TaskId, (Told, Arc<Task>)>,
+    told: BTreeMap<TaskId, (ReportedTaskState, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
     pub(crate) removed: BTreeSet<String>,
     /// The project's networks and volumes; those of other projects are not reported.
@@ -62,7 +62,7 @@ pub(crate) struct Watcher {
     heard: BTreeSet<(String, String)>,
 }
 
-impl Watcher {
+impl ProgressWatcher {
     pub(crate) fn new(
         store: &Store,
         progress: broadcast::Receiver<ProgressEvent>,
@@ -90,7 +90,7 @@ impl Watcher {
     /// Records the current state of the services' tasks, so that only later changes are reported.
     ///
     /// Call it in the request's transaction: by the time that has returned, tasks may already have changed.
-    pub(crate) fn know(&mut self, tables: &Tables, services: impl IntoIterator<Item = ServiceId>) {
+    pub(crate) fn record_baseline(&mut self, tables: &Tables, services: impl IntoIterator<Item = ServiceId>) {
         self.services.extend(services);
         self.order = StartOrder::new(tables, &self.services);
         let tasks = self.services.iter().flat_map(|service| tables.tasks_of(service));
@@ -98,17 +98,18 @@ impl Watcher {
     }
 
     /// Reports changes of the project's networks and volumes as well. Call it in the request's transaction.
-    pub(crate) fn know_resources(&mut self, tables: &Tables, project: &str) {
-        let networks = tables.networks().by(Index::Project, project).map(|one| format!("Network {}", one.spec.name));
-        let volumes = tables.volumes().by(Index::Project, project).map(|one| format!("Volume {}", one.spec.name));
+    pub(crate) fn watch_resources(&mut self, tables: &Tables, project: &str) {
+        let networks =
+            tables.networks().by(RecordIndex::Project, project).map(|one| format!("Network {}", one.spec.name));
+        let volumes = tables.volumes().by(RecordIndex::Project, project).map(|one| format!("Volume {}", one.spec.name));
         self.resources.extend(networks.chain(volumes));
     }
 
     /// Reports changes until `outcome` says that the request has ended.
-    pub(crate) async fn until(
+    pub(crate) async fn watch_until(
         &mut self,
-        mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> Outcome,
-    ) -> Result<(), Failure> {
+        mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> OperationProgress,
+    ) -> Result<(), OperationFailure> {
         let (mut next, mut changed) = (Instant::now(), true);
         loop {
             if changed && Instant::now() >= next {
@@ -118,23 +119,23 @@ impl Watcher {
                 let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removed)));
                 self.report_changes(tasks).await;
                 match outcome {
-                    Outcome::Done => return Ok(()),
-                    Outcome::Failed(why) => return Err(Failure(why)),
-                    Outcome::Pending(_) => {}
+                    OperationProgress::Done => return Ok(()),
+                    OperationProgress::Failed(why) => return Err(OperationFailure(why)),
+                    OperationProgress::Pending(_) => {}
                 }
-                next = Instant::now() + began.elapsed() * SHARE;
+                next = Instant::now() + began.elapsed() * CHECK_BACKOFF_FACTOR;
             }
             tokio::select! {
-                () = self.cancel.cancelled() => return Err(Failure("the daemon is stopping".into())),
+                () = self.cancel.cancelled() => return Err(OperationFailure("the daemon is stopping".into())),
                 () = tokio::time::sleep_until(next), if changed => continue,
-                wake = self.watch.next() => if matches!(wake, Wake::Closed) {
-                    return Err(Failure("the daemon is stopping".into()));
+                wake = self.watch.next() => if matches!(wake, WatchWakeup::Closed) {
+                    return Err(OperationFailure("the daemon is stopping".into()));
                 },
                 event = self.progress.recv() => match event {
                     Ok(event) => self.hear(event).await,
                     // The missed events were only for display; removals are visible in the tables as well.
                     Err(broadcast::error::RecvError::Lagged(_)) => {}
-                    Err(broadcast::error::RecvError::Closed) => return Err(Failure("the daemon is stopping".into())),
+                    Err(broadcast::error::RecvError::Closed) => return Err(OperationFailure("the daemon is stopping".into())),
                 },
             }
             changed = true;
@@ -240,17 +241,17 @@ fn container_of(task: &Task) -> (Option<NodeId>, String) {
     (task.node.clone(), task.name.clone())
 }
 
-fn state_of(task: &Task) -> Told {
+fn state_of(task: &Task) -> ReportedTaskState {
     let status = &task.status;
     (status.state, task.desired, status.health, status.exit_code, status.error.clone())
 }
 
-/// Returns whether a container that exited was only started again: the restart has been reported, and whether this
-/// attempt goes better is not known yet.
-fn is_another_try(before: &Told, now: &Told) -> bool {
+/// Returns whether an exited container was merely restarted: the restart has been reported, and the result of this
+/// attempt is not known yet.
+fn is_another_try(before: &ReportedTaskState, now: &ReportedTaskState) -> bool {
     let ((state_before, _, _, exit_code, _), (state, _, health, None, _)) = (before, now) else { return false };
     let running = *state_before == TaskState::Running && *state == TaskState::Running;
-    running && exit_code.is_some() && *health != Health::Healthy
+    running && exit_code.is_some() && *health != HealthState::Healthy
 }
 
 /// Converts a task to an event for the client.

@@ -4,53 +4,53 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use hoist_proto::{
     id::{NodeId, ServiceId, TaskId},
-    spec::{ClusterNetwork, ClusterVolume, Config, FileContent, Meta, Secret, Task, TaskState, TaskStatus},
+    spec::{ClusterNetwork, ClusterVolume, Config, FileContent, RecordMeta, Secret, Task, TaskState, TaskStatus},
     text::Text,
     wire::{AssignmentChange, AssignmentsMessage, assignment_change, assignments_message},
 };
-use hoist_store::{Kind, Object, Record, Store, Tables};
+use hoist_store::{AnyRecord, Record, RecordKind, Store, Tables};
 use tokio::sync::mpsc::Sender;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     json,
-    router::Mail,
-    topology::{self, Stale, Topology},
+    router::StreamSubscription,
+    topology::{self, SentTopology, StaleRecords},
 };
 
 /// Everything that an agent should hold.
 #[derive(Default)]
-struct Set {
-    tasks: BTreeMap<TaskId, (Mark, Arc<Task>)>,
-    others: Others,
+struct NodeAssignments {
+    tasks: BTreeMap<TaskId, (TaskFingerprint, Arc<Task>)>,
+    others: TaskDependencies,
 }
 
 /// The records that tasks need, each with its fingerprint.
-type Others = BTreeMap<(Kind, String), (u64, Object)>;
+type TaskDependencies = BTreeMap<(RecordKind, String), (u64, AnyRecord)>;
 
 /// The most changes in a message. Both ends of the connection keep buffers as large as the largest one.
-const AT_ONCE: usize = 32;
+const MAX_CHANGES_PER_MESSAGE: usize = 32;
 
 /// A task's fingerprint: the parts of its record that an agent acts on and that can change.
-type Mark = u32;
+type TaskFingerprint = u32;
 
 /// What an agent was last sent. Of tasks only the fingerprint is kept: the record is soon outdated, and would stay in
 /// memory for this alone.
-struct Sent {
+struct SentAssignments {
     /// In the order of their ids.
-    tasks: Box<[(TaskId, Mark)]>,
-    others: Others,
+    tasks: Box<[(TaskId, TaskFingerprint)]>,
+    others: TaskDependencies,
 }
 
-impl Sent {
-    fn mark(&self, task: &TaskId) -> Option<Mark> {
+impl SentAssignments {
+    fn mark(&self, task: &TaskId) -> Option<TaskFingerprint> {
         let place = self.tasks.binary_search_by(|(id, _)| id.cmp(task)).ok()?;
         Some(self.tasks[place].1)
     }
 }
 
-impl From<Set> for Sent {
-    fn from(set: Set) -> Self {
+impl From<NodeAssignments> for SentAssignments {
+    fn from(set: NodeAssignments) -> Self {
         let tasks = set.tasks.into_iter().map(|(id, (mark, _))| (id, mark)).collect();
         Self { tasks, others: set.others }
     }
@@ -60,15 +60,15 @@ impl From<Set> for Sent {
 pub(super) async fn feed(
     store: Store,
     node: NodeId,
-    mail: Mail,
+    mail: StreamSubscription,
     sender: Sender<AssignmentsMessage>,
     cancel: CancellationToken,
 ) {
     let (first, mut topology) = store.view(|tables| {
-        let mut topology = Topology::default();
+        let mut topology = SentTopology::default();
         let networks = topology::networks_of(tables, &node);
         mail.follow(topology.networks(), &networks);
-        topology.refresh(tables, networks, Stale::everything());
+        topology.refresh(tables, networks, StaleRecords::everything());
         (assigned(tables, &node), topology)
     });
     let mut number = 0_u64;
@@ -78,11 +78,11 @@ pub(super) async fn feed(
         results_in: number.to_string(),
         changes: (first.others.values().map(|(_, object)| update(item(object))))
             .chain(first.tasks.values().map(|(_, task)| update(task_item(task))))
-            .chain(topology.told())
+            .chain(topology.initial_changes())
             .collect(),
         ticket: None,
     };
-    let mut sent = Sent::from(first);
+    let mut sent = SentAssignments::from(first);
     if sender.send(complete).await.is_err() {
         return;
     }
@@ -96,7 +96,7 @@ pub(super) async fn feed(
         if !news.own && news.stale.is_empty() && news.ticket.is_none() {
             continue;
         }
-        let mut stale = Stale::default();
+        let mut stale = StaleRecords::default();
         news.stale.iter().for_each(|one| stale.merge(one));
         let (changes, index) = store.view_at(|tables, index| {
             let mut changes = Vec::new();
@@ -123,7 +123,7 @@ pub(super) async fn feed(
                 kind: assignments_message::Kind::Incremental.into(),
                 applies_to: number.to_string(),
                 results_in: (number + 1).to_string(),
-                changes: changes.by_ref().take(AT_ONCE).collect(),
+                changes: changes.by_ref().take(MAX_CHANGES_PER_MESSAGE).collect(),
                 ticket: ticket.take_if(|_| changes.peek().is_none()),
             };
             number += 1;
@@ -150,7 +150,7 @@ fn task_item(task: &Task) -> assignment_change::Item {
 fn gone(id: &TaskId) -> assignment_change::Item {
     task_item(&Task {
         id: id.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: ServiceId::random(),
         service_name: Text::default(),
         project: None,
@@ -174,19 +174,19 @@ fn gone(id: &TaskId) -> assignment_change::Item {
 }
 
 /// Encodes a record that tasks need, for the message.
-fn item(object: &Object) -> assignment_change::Item {
+fn item(object: &AnyRecord) -> assignment_change::Item {
     match object {
-        Object::Network(network) => assignment_change::Item::Network(json(&**network)),
-        Object::Volume(volume) => assignment_change::Item::Volume(json(&**volume)),
-        Object::Secret(secret) => assignment_change::Item::Secret(json(&**secret)),
-        Object::Config(config) => assignment_change::Item::Config(json(&**config)),
-        Object::Task(_)
-        | Object::Cluster(_)
-        | Object::Node(_)
-        | Object::Service(_)
-        | Object::Job(_)
-        | Object::Queue(_)
-        | Object::Attachment(_) => {
+        AnyRecord::Network(network) => assignment_change::Item::Network(json(&**network)),
+        AnyRecord::Volume(volume) => assignment_change::Item::Volume(json(&**volume)),
+        AnyRecord::Secret(secret) => assignment_change::Item::Secret(json(&**secret)),
+        AnyRecord::Config(config) => assignment_change::Item::Config(json(&**config)),
+        AnyRecord::Task(_)
+        | AnyRecord::Cluster(_)
+        | AnyRecord::Node(_)
+        | AnyRecord::Service(_)
+        | AnyRecord::Job(_)
+        | AnyRecord::Queue(_)
+        | AnyRecord::Attachment(_) => {
             unreachable!("`assigned` collects no other kinds")
         }
     }
@@ -194,12 +194,13 @@ fn item(object: &Object) -> assignment_change::Item {
 
 /// Returns the changes in a safe order: resources before the tasks that use them, and removals of tasks before those of
 /// their resources.
-fn difference(before: &Sent, now: &Set) -> Vec<AssignmentChange> {
+fn difference(before: &SentAssignments, now: &NodeAssignments) -> Vec<AssignmentChange> {
     let gone_tasks = before.tasks.iter().map(|(id, _)| id).filter(|id| !now.tasks.contains_key(*id));
     let gone_tasks = gone_tasks.map(|id| remove(gone(id)));
     let gone_others = before.others.iter().filter(|(key, _)| !now.others.contains_key(*key));
     let gone_others = gone_others.map(|(_, (_, object))| remove(item(object)));
-    let is_new = |key: &(Kind, String), mark: u64| before.others.get(key).is_none_or(|(earlier, _)| *earlier != mark);
+    let is_new =
+        |key: &(RecordKind, String), mark: u64| before.others.get(key).is_none_or(|(earlier, _)| *earlier != mark);
     let others = now.others.iter().filter(|(key, (mark, _))| is_new(key, *mark));
     let others = others.map(|(_, (_, object))| update(item(object)));
     let tasks = now.tasks.iter().filter(|(id, (mark, _))| before.mark(id) != Some(*mark));
@@ -208,8 +209,8 @@ fn difference(before: &Sent, now: &Set) -> Vec<AssignmentChange> {
 }
 
 /// Returns everything that a node has to know.
-fn assigned(tables: &Tables, node: &NodeId) -> Set {
-    let mut all = Set::default();
+fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
+    let mut all = NodeAssignments::default();
     let set = &mut all.others;
     for task in tables.tasks_on(node).filter(|task| task.status.state < TaskState::Remove) {
         if task.status.state < TaskState::Assigned {
@@ -249,17 +250,17 @@ fn assigned(tables: &Tables, node: &NodeId) -> Set {
 
 /// Returns a task's fingerprint. It leaves out the status, which the agent itself reports, and what the task runs,
 /// which never changes.
-fn mark(task: &Task) -> Mark {
-    let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as Mark + 1);
-    Mark::from(task.checkpoint_on_stop) << 22
-        | Mark::from(task.signal.is_some()) << 21
-        | (task.desired as Mark) << 17
-        | Mark::from(task.spec.remove_volumes) << 16
+fn mark(task: &Task) -> TaskFingerprint {
+    let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
+    TaskFingerprint::from(task.checkpoint_on_stop) << 22
+        | TaskFingerprint::from(task.signal.is_some()) << 21
+        | (task.desired as TaskFingerprint) << 17
+        | TaskFingerprint::from(task.spec.remove_volumes) << 16
         | stop_timeout
 }
 
 /// Adds the secrets and configs of a task whose container has yet to be created.
-fn files(tables: &Tables, task: &Task, set: &mut Others) {
+fn files(tables: &Tables, task: &Task, set: &mut TaskDependencies) {
     for file in &task.spec.container.files {
         let FileContent::Stored(id) = &file.content else { continue };
         let secret = id.parse().ok().and_then(|id| tables.get::<Secret>(&id));
@@ -272,6 +273,6 @@ fn files(tables: &Tables, task: &Task, set: &mut Others) {
     }
 }
 
-fn put<T: Record>(set: &mut Others, record: &Arc<T>, mark: u64) {
+fn put<T: Record>(set: &mut TaskDependencies, record: &Arc<T>, mark: u64) {
     set.insert((T::KIND, record.id().to_string()), (mark, T::wrap(record.clone())));
 }

@@ -4,16 +4,16 @@ use std::{net::IpAddr, time::Duration};
 
 use hoist_proto::{
     id::{AttachmentId, NodeId},
-    spec::{Attachment, ClusterNetwork, Meta, NetworkAttachment},
+    spec::{Attachment, ClusterNetwork, NetworkAttachment, RecordMeta},
     wire::AttachRequest,
 };
-use hoist_store::{Index, Store, StoreError, Tables, Wake};
+use hoist_store::{RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tonic::Status;
 
 use super::unavailable;
 
 /// A working allocator assigns an address long before this.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ADDRESS_ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Finds a network that containers may be attached to by hand, by its name or id.
 pub(super) fn find<'a>(tables: &'a Tables, name: &str) -> Result<Option<&'a ClusterNetwork>, Status> {
@@ -48,7 +48,7 @@ pub(super) async fn attach(store: &Store, node: &NodeId, asked: AttachRequest) -
     let id = AttachmentId::random();
     let attachment = Attachment {
         id: id.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         network,
         node: node.clone(),
         container: asked.container.clone(),
@@ -81,12 +81,12 @@ pub(super) async fn attach(store: &Store, node: &NodeId, asked: AttachRequest) -
             if !found.message.is_empty() {
                 return Err(found.message.clone());
             }
-            if matches!(watch.next().await, Wake::Closed) {
+            if matches!(watch.next().await, WatchWakeup::Closed) {
                 return Err("the manager is being stopped".to_owned());
             }
         }
     };
-    let answer = tokio::time::timeout(PATIENCE, answer).await;
+    let answer = tokio::time::timeout(ADDRESS_ALLOCATION_TIMEOUT, answer).await;
     match answer.unwrap_or_else(|_| Err("no address was assigned in time".into())) {
         Ok(addresses) => Ok(addresses),
         Err(why) => {
@@ -97,7 +97,7 @@ pub(super) async fn attach(store: &Store, node: &NodeId, asked: AttachRequest) -
 }
 
 fn of_node<'a>(tables: &'a Tables, node: &NodeId) -> impl Iterator<Item = &'a std::sync::Arc<Attachment>> {
-    tables.attachments().by(Index::Node, node.as_str())
+    tables.attachments().by(RecordIndex::Node, node.as_str())
 }
 
 /// Removes a container's attachment to one network, or to all when none is named.
@@ -115,7 +115,7 @@ pub(super) async fn detach(store: &Store, node: &NodeId, container: &str, networ
 }
 
 /// Removes the attachments of a node's containers, except for these containers, which still exist.
-pub(super) async fn keep(store: &Store, node: &NodeId, containers: &[String]) -> Result<(), StoreError> {
+pub(super) async fn retain_attachments(store: &Store, node: &NodeId, containers: &[String]) -> Result<(), StoreError> {
     let gone = store.view(|tables| {
         let all = of_node(tables, node).filter(|attachment| !containers.contains(&attachment.container));
         all.map(|attachment| attachment.id.clone()).collect()

@@ -9,13 +9,13 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-/// One of them is enough; the others are there in case it fails.
-const MOST: usize = 4;
-const MOST_AFTER_REJECTION: usize = 16;
+/// The maximum number of nodes that are returned. One is enough; the others are fallbacks.
+const MAX_IMAGE_HOLDERS: usize = 4;
+const MAX_HOLDERS_AFTER_REJECTION: usize = 16;
 
 /// Returns nodes that run the same image, and the one that had it when the service was created, but never the node that
 /// asks.
-pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAddress> {
+pub(super) fn nodes_with_image(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAddress> {
     let Some(task) = tables.tasks().get(task).filter(|task| task.node.as_ref() == Some(asks)) else {
         return Vec::new();
     };
@@ -39,7 +39,10 @@ pub(super) fn of(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAd
         up.then(|| ManagerAddress { node_id: id.to_string(), address: node.address.clone(), ..Default::default() })
     };
     let others = nodes.iter().filter(|id| *id != asks && seen.insert((*id).clone()));
-    others.filter_map(reachable).take(if task.rejected_on.is_empty() { MOST } else { MOST_AFTER_REJECTION }).collect()
+    others
+        .filter_map(reachable)
+        .take(if task.rejected_on.is_empty() { MAX_IMAGE_HOLDERS } else { MAX_HOLDERS_AFTER_REJECTION })
+        .collect()
 }
 
 fn rotate(nodes: &mut [NodeId], task: &TaskId) {

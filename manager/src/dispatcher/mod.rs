@@ -1,4 +1,4 @@
-//! Talks to the agents: which nodes are there, what each of them has to do, and what became of it.
+//! Communicates with the agents: tracks which nodes are connected, sends their assignments, and records task statuses.
 //!
 //! A node is ready while it has a session that sends heartbeats; one that misses three is down, and one whose machine
 //! does not even answer a connection is down sooner. A node's assignments follow from the store; an agent first gets all of them and then the differences.
@@ -45,50 +45,51 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    Progress, ProgressEvent, caller, device_use::Uses, leader::Leadership, placement::inventory, tasks::node_name,
+    ProgressBroadcaster, ProgressEvent, caller, device_use::DeviceUsageTracker, leader::Leadership,
+    placement::inventory, tasks::node_name,
 };
-use registration::Registration;
-use session::Session;
+use registration::NodeRegistration;
+use session::AgentSession;
 
 /// A node that misses this many heartbeats is down.
-const MISSED: u32 = 3;
+const MAX_MISSED_HEARTBEATS: u32 = 3;
 /// The shortest time between two heartbeats.
-const MIN_PERIOD: Duration = Duration::from_millis(100);
+const MIN_HEARTBEAT_PERIOD: Duration = Duration::from_millis(100);
 /// The time between heartbeats in a small cluster: short, so that a node that is gone is soon replaced.
-const SOON: Duration = Duration::from_secs(1);
-/// The same for a machine alone, where nobody waits for them.
-const ALONE: Duration = Duration::from_secs(2);
-/// In a large cluster that time grows by this much for each node, so that the managers have time for other things.
-const PER_NODE: Duration = Duration::from_millis(5);
+const SMALL_CLUSTER_HEARTBEAT: Duration = Duration::from_secs(1);
+/// The time between heartbeats on a standalone node, where failure detection is not urgent.
+const STANDALONE_HEARTBEAT: Duration = Duration::from_secs(2);
+/// In a large cluster the heartbeat period grows by this much for each node, to limit the load on the managers.
+const HEARTBEAT_INCREASE_PER_NODE: Duration = Duration::from_millis(5);
 
-type Answer<T> = Result<Response<T>, Status>;
-type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type GrpcResult<T> = Result<Response<T>, Status>;
+type GrpcMessageStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The dispatcher. Clones share the same state.
 #[derive(Debug, Clone)]
 pub struct Dispatcher {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<DispatcherInner>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub(crate) struct DispatcherInner {
     pub(crate) store: Store,
-    progress: Progress,
-    uses: Uses,
-    sessions: Mutex<BTreeMap<SessionId, Session>>,
-    /// Nodes that have called although they are recorded as late or down.
+    progress: ProgressBroadcaster,
+    uses: DeviceUsageTracker,
+    sessions: Mutex<BTreeMap<SessionId, AgentSession>>,
+    /// Nodes that have contacted this manager although they are recorded as late or down.
     returned: Mutex<BTreeSet<NodeId>>,
     /// In a simulation, the nodes whose machines do not answer.
     lost: Mutex<BTreeSet<NodeId>>,
     changed: tokio::sync::Notify,
-    router: router::Router,
+    router: router::CommitRouter,
     leadership: Leadership,
-    callers: Callers,
+    callers: CallerPolicy,
 }
 
 /// Who may act as a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Callers {
+pub(crate) enum CallerPolicy {
     /// Every caller: requests can only come from inside this process.
     Own,
     /// Callers that present the node's certificate.
@@ -96,13 +97,19 @@ pub(crate) enum Callers {
 }
 
 impl Dispatcher {
-    pub(crate) fn new(store: Store, progress: Progress, leadership: Leadership, callers: Callers) -> Self {
-        let (sessions, changed, router) = (Mutex::default(), tokio::sync::Notify::new(), router::Router::default());
+    pub(crate) fn new(
+        store: Store,
+        progress: ProgressBroadcaster,
+        leadership: Leadership,
+        callers: CallerPolicy,
+    ) -> Self {
+        let (sessions, changed, router) =
+            (Mutex::default(), tokio::sync::Notify::new(), router::CommitRouter::default());
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(DispatcherInner {
                 store,
                 progress,
-                uses: Uses::default(),
+                uses: DeviceUsageTracker::default(),
                 sessions,
                 returned: Mutex::default(),
                 lost: Mutex::default(),
@@ -120,38 +127,37 @@ impl Dispatcher {
     }
 
     /// Returns what the agents report about the tasks' devices.
-    pub(crate) fn uses(&self) -> Uses {
+    pub(crate) fn device_usage(&self) -> DeviceUsageTracker {
         self.inner.uses.clone()
     }
 
     /// Returns the configured time between heartbeats.
     fn period(&self) -> Duration {
         let set = self.inner.store.view(|tables| tables.cluster().map(|cluster| cluster.spec.heartbeat));
-        set.unwrap_or(Duration::from_secs(5)).max(MIN_PERIOD)
+        set.unwrap_or(Duration::from_secs(5)).max(MIN_HEARTBEAT_PERIOD)
     }
 
-    /// Returns the time between heartbeats that agents are told: the configured one, or a shorter one in a small
-    /// cluster.
-    fn call_every(&self) -> Duration {
+    /// Returns the heartbeat period that is sent to agents: the configured one, or a shorter one in a small cluster.
+    fn effective_heartbeat_period(&self) -> Duration {
         let nodes = self.inner.store.view(|tables| tables.nodes().len());
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-        let least = if nodes > 1 { SOON } else { ALONE };
-        self.period().min(least.max(PER_NODE.saturating_mul(nodes)))
+        let least = if nodes > 1 { SMALL_CLUSTER_HEARTBEAT } else { STANDALONE_HEARTBEAT };
+        self.period().min(least.max(HEARTBEAT_INCREASE_PER_NODE.saturating_mul(nodes)))
     }
 
     /// Returns how long a node may be silent before it has missed a heartbeat.
     fn late_after(&self) -> Duration {
-        self.call_every() * 2 + SOON / 2
+        self.effective_heartbeat_period() * 2 + SMALL_CLUSTER_HEARTBEAT / 2
     }
 
     /// Returns how long a node may be silent before it is down.
-    fn bound(&self) -> Duration {
-        self.period() * MISSED
+    fn down_after(&self) -> Duration {
+        self.period() * MAX_MISSED_HEARTBEATS
     }
 
     /// Checks that the caller is that node.
     fn must_be<T>(&self, request: &Request<T>, node: &NodeId) -> Result<(), Status> {
-        if self.inner.callers == Callers::Own {
+        if self.inner.callers == CallerPolicy::Own {
             return Ok(());
         }
         let identity = caller::node(request)?;
@@ -170,7 +176,7 @@ impl Dispatcher {
         Ok((session, node))
     }
 
-    /// Tells the streams what was committed; runs until cancelled.
+    /// Notifies the streams of commits; runs until cancelled.
     pub(crate) async fn route(&self, cancel: CancellationToken) {
         self.inner.router.run(self.inner.store.clone(), cancel).await;
     }
@@ -180,7 +186,7 @@ impl Dispatcher {
         DispatcherServer::new(self.clone()).max_decoding_message_size(64 << 20)
     }
 
-    fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, Session>> {
+    fn sessions(&self) -> std::sync::MutexGuard<'_, BTreeMap<SessionId, AgentSession>> {
         self.inner.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -188,7 +194,7 @@ impl Dispatcher {
     fn touch(&self, id: &str) -> Result<(SessionId, NodeId), Status> {
         let unknown = || Status::not_found("no such session: register again");
         let id: SessionId = id.parse().map_err(|_| unknown())?;
-        let (bound, late_after) = (self.bound(), self.late_after());
+        let (bound, late_after) = (self.down_after(), self.late_after());
         let mut sessions = self.sessions();
         let session = sessions.get_mut(&id).ok_or_else(unknown)?;
         let now = Instant::now();
@@ -199,22 +205,22 @@ impl Dispatcher {
 
 #[hoist_toolbox::boxed]
 impl dispatcher_server::Dispatcher for Dispatcher {
-    type SessionStream = Messages<SessionMessage>;
-    type AssignmentsStream = Messages<AssignmentsMessage>;
+    type SessionStream = GrpcMessageStream<SessionMessage>;
+    type AssignmentsStream = GrpcMessageStream<AssignmentsMessage>;
 
-    async fn session(&self, request: Request<SessionRequest>) -> Answer<Self::SessionStream> {
+    async fn session(&self, request: Request<SessionRequest>) -> GrpcResult<Self::SessionStream> {
         let leads = self.inner.leadership.require()?;
         let node: NodeId =
             request.get_ref().node_id.parse().map_err(|err| Status::invalid_argument(format!("{err}")))?;
         self.must_be(&request, &node)?;
-        let (id, closed) = self.open_session(&node, Registration::decode(request.into_inner())?).await?;
+        let (id, closed) = self.open_session(&node, NodeRegistration::decode(request.into_inner())?).await?;
         let dispatcher = self.clone();
         Ok(Response::new(Box::pin(async_stream::stream! {
             // Dropping the stream, when the agent goes away, ends the session.
-            let guard = session::Guard { dispatcher, session: id };
+            let guard = session::SessionGuard { dispatcher, session: id };
             let store = &guard.dispatcher.inner.store;
             let mail = guard.dispatcher.inner.router.open(&node);
-            let mut told = store.view(|tables| session_message::of(tables, &node, &guard.session));
+            let mut told = store.view(|tables| session_message::build_message(tables, &node, &guard.session));
             yield Ok(told.clone());
             loop {
                 tokio::select! {
@@ -223,7 +229,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                     () = closed.cancelled() => break,
                     news = mail.next() => if !news.session { continue },
                 }
-                let now = store.view(|tables| session_message::of(tables, &node, &guard.session));
+                let now = store.view(|tables| session_message::build_message(tables, &node, &guard.session));
                 if now != told {
                     told = now;
                     yield Ok(told.clone());
@@ -232,14 +238,14 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         })))
     }
 
-    async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> Answer<HeartbeatResponse> {
+    async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> GrpcResult<HeartbeatResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
-        self.believe(&node);
-        self.inner.uses.note(&request.get_ref().uses, tokio::time::Instant::now());
-        Ok(Response::new(HeartbeatResponse { period_millis: self.call_every().as_millis() as u64 }))
+        self.schedule_mark_ready(&node);
+        self.inner.uses.record_report(&request.get_ref().uses, tokio::time::Instant::now());
+        Ok(Response::new(HeartbeatResponse { period_millis: self.effective_heartbeat_period().as_millis() as u64 }))
     }
 
-    async fn assignments(&self, request: Request<AssignmentsRequest>) -> Answer<Self::AssignmentsStream> {
+    async fn assignments(&self, request: Request<AssignmentsRequest>) -> GrpcResult<Self::AssignmentsStream> {
         let leads = self.inner.leadership.require()?;
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let (sender, receiver) = mpsc::channel(8);
@@ -276,7 +282,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn confirm_assignments(
         &self,
         request: Request<ConfirmAssignmentsRequest>,
-    ) -> Answer<ConfirmAssignmentsResponse> {
+    ) -> GrpcResult<ConfirmAssignmentsResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         self.inner.router.confirm(&node, request.get_ref().ticket);
         Ok(Response::new(ConfirmAssignmentsResponse {}))
@@ -285,7 +291,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
     async fn wait_for_withdrawal(
         &self,
         request: Request<WaitForWithdrawalRequest>,
-    ) -> Answer<WaitForWithdrawalResponse> {
+    ) -> GrpcResult<WaitForWithdrawalResponse> {
         self.session_of(&request, &request.get_ref().session_id)?;
         let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
         withdrawal::wait(&self.inner.store, &self.inner.router, &task).await;
@@ -294,7 +300,10 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(WaitForWithdrawalResponse {}))
     }
 
-    async fn update_task_status(&self, request: Request<UpdateTaskStatusRequest>) -> Answer<UpdateTaskStatusResponse> {
+    async fn update_task_status(
+        &self,
+        request: Request<UpdateTaskStatusRequest>,
+    ) -> GrpcResult<UpdateTaskStatusResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let request = request.into_inner();
         let updates = status::decode(request.updates)?;
@@ -302,40 +311,42 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(UpdateTaskStatusResponse {}))
     }
 
-    async fn find_network(&self, request: Request<FindNetworkRequest>) -> Answer<FindNetworkResponse> {
+    async fn find_network(&self, request: Request<FindNetworkRequest>) -> GrpcResult<FindNetworkResponse> {
         self.session_of(&request, &request.get_ref().session_id)?;
         let name = &request.get_ref().name;
         let network = self.inner.store.view(|tables| attach::find(tables, name).map(|found| found.map(json)))?;
         Ok(Response::new(FindNetworkResponse { network: network.unwrap_or_default() }))
     }
 
-    async fn attach(&self, request: Request<AttachRequest>) -> Answer<AttachResponse> {
+    async fn attach(&self, request: Request<AttachRequest>) -> GrpcResult<AttachResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let addresses = attach::attach(&self.inner.store, &node, request.into_inner()).await?;
         Ok(Response::new(AttachResponse { addresses: addresses.iter().map(ToString::to_string).collect() }))
     }
 
-    async fn detach(&self, request: Request<DetachRequest>) -> Answer<DetachResponse> {
+    async fn detach(&self, request: Request<DetachRequest>) -> GrpcResult<DetachResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let DetachRequest { container, network, .. } = request.get_ref();
         attach::detach(&self.inner.store, &node, container, network).await.map_err(unavailable)?;
         Ok(Response::new(DetachResponse {}))
     }
 
-    async fn keep_attachments(&self, request: Request<KeepAttachmentsRequest>) -> Answer<KeepAttachmentsResponse> {
+    async fn keep_attachments(&self, request: Request<KeepAttachmentsRequest>) -> GrpcResult<KeepAttachmentsResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
-        attach::keep(&self.inner.store, &node, &request.get_ref().containers).await.map_err(unavailable)?;
+        attach::retain_attachments(&self.inner.store, &node, &request.get_ref().containers)
+            .await
+            .map_err(unavailable)?;
         Ok(Response::new(KeepAttachmentsResponse {}))
     }
 
-    async fn find_image(&self, request: Request<FindImageRequest>) -> Answer<FindImageResponse> {
+    async fn find_image(&self, request: Request<FindImageRequest>) -> GrpcResult<FindImageResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let task = request.get_ref().task_id.parse().map_err(|error| Status::invalid_argument(format!("{error}")))?;
-        let nodes = self.inner.store.view(|tables| holders::of(tables, &task, &node));
+        let nodes = self.inner.store.view(|tables| holders::nodes_with_image(tables, &task, &node));
         Ok(Response::new(FindImageResponse { nodes }))
     }
 
-    async fn report_inventory(&self, request: Request<ReportInventoryRequest>) -> Answer<ReportInventoryResponse> {
+    async fn report_inventory(&self, request: Request<ReportInventoryRequest>) -> GrpcResult<ReportInventoryResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let found =
             request.into_inner().inventory.ok_or_else(|| Status::invalid_argument("the inventory is missing"))?;
@@ -343,7 +354,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(ReportInventoryResponse {}))
     }
 
-    async fn find_volume(&self, request: Request<FindVolumeRequest>) -> Answer<FindVolumeResponse> {
+    async fn find_volume(&self, request: Request<FindVolumeRequest>) -> GrpcResult<FindVolumeResponse> {
         let (_, node) = self.session_of(&request, &request.get_ref().session_id)?;
         let nodes = self.inner.store.view(|tables| {
             let others = inventory::holders(tables, &request.get_ref().name).filter(|other| **other != node);
@@ -352,16 +363,16 @@ impl dispatcher_server::Dispatcher for Dispatcher {
         Ok(Response::new(FindVolumeResponse { nodes }))
     }
 
-    async fn list_in_use(&self, request: Request<ListInUseRequest>) -> Answer<ListInUseResponse> {
+    async fn list_in_use(&self, request: Request<ListInUseRequest>) -> GrpcResult<ListInUseResponse> {
         self.session_of(&request, &request.get_ref().session_id)?;
         Ok(Response::new(ListInUseResponse { in_use: json(&self.inner.store.view(inventory::in_use)) }))
     }
 
-    async fn progress(&self, request: Request<Streaming<ProgressReport>>) -> Answer<ProgressSummary> {
+    async fn progress(&self, request: Request<Streaming<ProgressReport>>) -> GrpcResult<ProgressSummary> {
         // All reports on a stream come from one caller, and each names its session.
         let caller = match self.inner.callers {
-            Callers::Own => None,
-            Callers::Certified => Some(caller::node(&request)?.subject.node),
+            CallerPolicy::Own => None,
+            CallerPolicy::Certified => Some(caller::node(&request)?.subject.node),
         };
         let mut reports = request.into_inner();
         while let Some(report) = reports.next().await {
@@ -372,17 +383,17 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                 return Err(Status::permission_denied("the session belongs to another node"));
             }
             let Ok(event) = json::from_slice::<ProjectEvent>(&report.event) else {
-                // A newer agent may report things that this program does not know.
+                // A newer agent may report things that this version does not know.
                 continue;
             };
-            self.inner.progress.tell(ProgressEvent { task: report.task_id.parse().ok(), event });
+            self.inner.progress.publish(ProgressEvent { task: report.task_id.parse().ok(), event });
         }
         Ok(Response::new(ProgressSummary {}))
     }
 }
 
 fn json(value: &impl serde::Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("records have string keys and memory takes the bytes")
+    serde_json::to_vec(value).expect("records have string keys and writing to memory cannot fail")
 }
 
 fn unavailable(error: StoreError) -> Status {

@@ -1,4 +1,4 @@
-//! Gives up tasks whose node has been gone for too long.
+//! Marks tasks as orphaned when their node has been down for too long.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,11 +10,11 @@ use hoist_store::{Store, StoreError, Tables};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::tasks::{give_up, is_exclusive};
+use crate::tasks::{is_exclusive, orphan_tasks};
 
 /// How long a node may be gone before its addresses, ports and devices are given to others.
-const PATIENCE: Duration = Duration::from_secs(24 * 3600);
-const LOOK: Duration = Duration::from_secs(60);
+const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Gives up the replaced tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
 /// monotonic clock, which nobody can set.
@@ -24,7 +24,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         tokio::select! {
             biased;
             () = cancel.cancelled() => return Ok(()),
-            () = sleep(LOOK) => {}
+            () = sleep(ORPHAN_CHECK_INTERVAL) => {}
         }
         let now = Instant::now();
         let are_down = store.view(|tables| {
@@ -36,7 +36,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             down.entry(id).or_insert(now);
         }
         let for_good = |tables: &Tables| {
-            let late = down.iter().filter(|(_, since)| now - **since >= PATIENCE).map(|(id, _)| id);
+            let late = down.iter().filter(|(_, since)| now - **since >= ORPHAN_TIMEOUT).map(|(id, _)| id);
             late.filter(|id| tables.tasks_on(id).any(|task| is_dispensable(tables, task))).cloned().collect::<Vec<_>>()
         };
         if store.view(for_good).is_empty() {
@@ -46,7 +46,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             .update(|tx| {
                 for node in for_good(tx) {
                     tracing::warn!(%node, "a node has been down for a day: giving up its tasks");
-                    give_up(tx, &node, "its node has been gone for too long", is_dispensable)?;
+                    orphan_tasks(tx, &node, "its node has been gone for too long", is_dispensable)?;
                 }
                 Ok(())
             })
@@ -65,11 +65,11 @@ mod tests {
     use hoist_proto::spec::TaskState;
 
     use super::*;
-    use crate::testing::World;
+    use crate::testing::TestControlPlane;
 
     #[tokio::test(start_paused = true)]
-    async fn tasks_of_a_node_that_is_gone_for_a_day_are_given_up() {
-        let world = World::new(2).await;
+    async fn tasks_are_orphaned_after_their_node_is_down_for_a_day() {
+        let world = TestControlPlane::new(2).await;
         world.up("services: {web: {image: web, deploy: {replicas: 2}}}").await;
         world.run().await;
         let cancel = CancellationToken::new();
@@ -92,7 +92,7 @@ mod tests {
         assert_eq!(orphaned(), 0);
         // A jump of the clock orphans no task.
         world.clock.advance(Duration::from_secs(48 * 3600));
-        sleep(LOOK * 2).await;
+        sleep(ORPHAN_CHECK_INTERVAL * 2).await;
         assert_eq!(orphaned(), 0);
         sleep(Duration::from_secs(2 * 3600)).await;
         assert_eq!(orphaned(), 1);

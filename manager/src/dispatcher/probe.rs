@@ -11,17 +11,17 @@ use tokio::{
 };
 
 /// Number of connections that are tried: a single packet may get lost.
-const TRIES: u32 = 3;
-/// Time for each of them.
-const EACH: Duration = Duration::from_millis(450);
+const PROBE_ATTEMPTS: u32 = 3;
+/// The timeout of each connection attempt.
+const PROBE_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(450);
 
-/// How long it takes to find that nothing answers.
-pub(super) const IN_VAIN: Duration = EACH.saturating_mul(TRIES);
+/// The total duration of a probe that gets no response.
+pub(super) const TOTAL_PROBE_TIMEOUT: Duration = PROBE_ATTEMPT_TIMEOUT.saturating_mul(PROBE_ATTEMPTS);
 
 /// Returns whether anything at this address answers.
-pub(super) async fn answers(address: &str) -> bool {
-    for _ in 0..TRIES {
-        let end = tokio::time::Instant::now() + EACH;
+pub(super) async fn is_reachable(address: &str) -> bool {
+    for _ in 0..PROBE_ATTEMPTS {
+        let end = tokio::time::Instant::now() + PROBE_ATTEMPT_TIMEOUT;
         match timeout_at(end, TcpStream::connect(address)).await {
             Ok(Ok(_)) => return true,
             Ok(Err(error)) if matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => {
@@ -40,12 +40,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_kernel_that_refuses_is_alive() {
+    async fn refused_connection_counts_as_reachable() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        assert!(answers(&address).await);
+        assert!(is_reachable(&address).await);
         drop(listener);
-        assert!(answers(&address).await);
-        assert!(!answers("not an address").await);
+        assert!(is_reachable(&address).await);
+        assert!(!is_reachable("not an address").await);
     }
 }

@@ -1,4 +1,4 @@
-//! What a node says about itself when it registers, and the refusals that make it stop its tasks.
+//! The information that a node sends when it registers, and the refusals that make it stop its tasks.
 
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ use super::session::set_down;
 use crate::{peers, placement::inventory};
 
 /// A node's request for a session.
-pub(crate) struct Registration {
+pub(crate) struct NodeRegistration {
     pub(super) description: NodeDescription,
     /// Empty for older agents.
     pub(super) instance: String,
@@ -24,7 +24,7 @@ pub(crate) struct Registration {
     pub(super) former_ids: Vec<NodeId>,
 }
 
-impl Registration {
+impl NodeRegistration {
     pub(super) fn decode(request: SessionRequest) -> Result<Self, Status> {
         let description = json::from_slice(&request.description)
             .map_err(|err| Status::invalid_argument(format!("malformed description of the node: {err}")))?;

@@ -1,5 +1,5 @@
-//! Decides which streams have to hear of a commit: each wakes only for what concerns its node, so that the cost of a
-//! commit depends on its changes and not on the number of nodes.
+//! Decides which streams are notified of a commit: each wakes only for changes that concern its node, so that the cost
+//! of a commit depends on its changes and not on the number of nodes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,37 +11,38 @@ use hoist_proto::{
     id::{NetworkId, NodeId},
     spec::{Attachment, Cluster, Config, Node, Secret, Service, Task, TaskState},
 };
-use hoist_store::{Commit, Event, Kind, Object, Store, Tables, Wake};
+use hoist_store::{AnyRecord, Commit, RecordEvent, RecordKind, Store, Tables, WatchWakeup};
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::topology::{self, Stale};
-use crate::{networks::mesh, sweep::EVERY};
+use super::topology::{self, StaleRecords};
+use crate::{networks::mesh, sweep::MIN_SWEEP_INTERVAL};
 
-/// The most nodes that look at everything at once. With thousands, all together would keep the manager busy.
-const SWEPT: usize = 50;
+/// The maximum number of nodes that do a full resync at once. With thousands of nodes, resyncing all together would
+/// overload the manager.
+const MAX_NODES_PER_SWEEP: usize = 50;
 
 /// The parts of the tables that a stream has to read again.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct PendingUpdates {
     /// What every session reports: the node's record, the managers, the roots.
     pub(super) session: bool,
     /// The node's own tasks, and what they need.
     pub(super) own: bool,
     /// Changes to other members of the node's networks.
-    pub(super) stale: Vec<Arc<Stale>>,
-    /// Set if the stream has heard of everything up to this write, and is to look at everything all the same.
+    pub(super) stale: Vec<Arc<StaleRecords>>,
+    /// Set if the stream was notified of everything up to this write, and must do a full resync anyway.
     pub(super) heard: Option<u64>,
     /// The ticket that the agent is to confirm when it has applied these changes.
     pub(super) ticket: Option<u64>,
 }
 
-impl News {
+impl PendingUpdates {
     fn everything() -> Self {
-        Self { session: true, own: true, stale: vec![Arc::new(Stale::everything())], ..Self::default() }
+        Self { session: true, own: true, stale: vec![Arc::new(StaleRecords::everything())], ..Self::default() }
     }
 
     fn is_empty(&self) -> bool {
@@ -49,15 +50,15 @@ impl News {
     }
 }
 
-/// Passes news to the streams. Clones share the same state.
+/// Passes updates to the streams. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Router {
-    boxes: Arc<Mutex<Boxes>>,
+pub(super) struct CommitRouter {
+    boxes: Arc<Mutex<CommitRouterState>>,
 }
 
 #[derive(Debug, Default)]
-struct Boxes {
-    of: BTreeMap<NodeId, Vec<Arc<Letterbox>>>,
+struct CommitRouterState {
+    of: BTreeMap<NodeId, Vec<Arc<StreamMailbox>>>,
     /// The nodes on each network that spans nodes.
     on: BTreeMap<NetworkId, BTreeSet<NodeId>>,
     /// Whether a service uses the routing mesh, which puts every node on its network.
@@ -69,22 +70,22 @@ struct Boxes {
 }
 
 #[derive(Debug, Default)]
-struct Letterbox {
-    news: Mutex<News>,
+struct StreamMailbox {
+    news: Mutex<PendingUpdates>,
     arrived: Notify,
 }
 
-/// A stream's letterbox; dropping it removes it from the router.
+/// A stream's subscription; dropping it removes its mailbox from the router.
 #[derive(Debug)]
-pub(super) struct Mail {
-    router: Router,
+pub(super) struct StreamSubscription {
+    router: CommitRouter,
     node: NodeId,
-    letterbox: Arc<Letterbox>,
+    letterbox: Arc<StreamMailbox>,
 }
 
-impl Mail {
-    /// Waits for news. Cancel-safe.
-    pub(super) async fn next(&self) -> News {
+impl StreamSubscription {
+    /// Waits for updates. Cancel-safe.
+    pub(super) async fn next(&self) -> PendingUpdates {
         loop {
             let news = std::mem::take(&mut *self.letterbox.news.lock().unwrap_or_else(PoisonError::into_inner));
             if !news.is_empty() {
@@ -107,7 +108,7 @@ impl Mail {
     }
 }
 
-impl Drop for Mail {
+impl Drop for StreamSubscription {
     fn drop(&mut self) {
         let mut boxes = self.router.boxes();
         let Some(of_node) = boxes.of.get_mut(&self.node) else { return };
@@ -122,7 +123,7 @@ impl Drop for Mail {
     }
 }
 
-impl Boxes {
+impl CommitRouterState {
     fn leave(&mut self, network: &NetworkId, node: &NodeId) {
         if let Some(nodes) = self.on.get_mut(network) {
             nodes.remove(node);
@@ -132,24 +133,24 @@ impl Boxes {
         }
     }
 
-    fn tell(&self, node: &NodeId, tell: impl Fn(&mut News)) {
+    fn tell(&self, node: &NodeId, tell: impl Fn(&mut PendingUpdates)) {
         self.of.get(node).into_iter().flatten().for_each(|letterbox| put(letterbox, &tell));
     }
 
-    /// Has the streams of some nodes look at everything: of those that follow the node `after`. Returns the last of them
-    /// if there are more.
+    /// Triggers a full resync of the streams of a batch of nodes: those that follow the node `after`. Returns the last
+    /// of them if there are more.
     fn sweep(&self, after: Option<&NodeId>, heard: Option<u64>) -> Option<NodeId> {
-        let look = |news: &mut News| {
+        let look = |news: &mut PendingUpdates| {
             let heard = heard.filter(|_| news.is_empty());
-            *news = News { heard, ticket: news.ticket, ..News::everything() };
+            *news = PendingUpdates { heard, ticket: news.ticket, ..PendingUpdates::everything() };
         };
         let next = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let nodes: Vec<_> = self.of.range::<NodeId, _>(next).take(SWEPT).collect();
+        let nodes: Vec<_> = self.of.range::<NodeId, _>(next).take(MAX_NODES_PER_SWEEP).collect();
         nodes.iter().flat_map(|(_, letterboxes)| *letterboxes).for_each(|letterbox| put(letterbox, &look));
-        nodes.get(SWEPT - 1).map(|(node, _)| (*node).clone())
+        nodes.get(MAX_NODES_PER_SWEEP - 1).map(|(node, _)| (*node).clone())
     }
 
-    fn tell_all(&self, tell: impl Fn(&mut News)) {
+    fn tell_all(&self, tell: impl Fn(&mut PendingUpdates)) {
         self.of.values().flatten().for_each(|letterbox| put(letterbox, &tell));
     }
 
@@ -202,7 +203,7 @@ impl Boxes {
     }
 }
 
-/// Whether an agent has to hear of a task's change. It does not get its own reports back.
+/// Whether an agent must be notified of a task's change. It does not get its own reports back.
 fn is_told(before: &Task, after: &Task) -> bool {
     let stage = |task: &Task| {
         let state = task.status.state;
@@ -217,36 +218,41 @@ fn is_told(before: &Task, after: &Task) -> bool {
 }
 
 /// Whether tasks that nodes already have may need what has changed. No existing task uses a new secret or config.
-fn has_users(event: &Event) -> bool {
+fn has_users(event: &RecordEvent) -> bool {
     let is_new = event.before.is_none();
     if event.of::<Secret>().is_some() || event.of::<Config>().is_some() {
         return !is_new;
     }
-    event.before.iter().chain(&event.after).map(Object::kind).any(|kind| matches!(kind, Kind::Network | Kind::Volume))
+    event
+        .before
+        .iter()
+        .chain(&event.after)
+        .map(AnyRecord::kind)
+        .any(|kind| matches!(kind, RecordKind::Network | RecordKind::Volume))
 }
 
-fn put(letterbox: &Letterbox, tell: &impl Fn(&mut News)) {
+fn put(letterbox: &StreamMailbox, tell: &impl Fn(&mut PendingUpdates)) {
     tell(&mut letterbox.news.lock().unwrap_or_else(PoisonError::into_inner));
     letterbox.arrived.notify_one();
 }
 
-impl Router {
-    fn boxes(&self) -> std::sync::MutexGuard<'_, Boxes> {
+impl CommitRouter {
+    fn boxes(&self) -> std::sync::MutexGuard<'_, CommitRouterState> {
         self.boxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a letterbox for a stream of a node. It receives whatever is committed from now on.
-    pub(super) fn open(&self, node: &NodeId) -> Mail {
+    /// Opens a mailbox for a stream of a node. It receives whatever is committed from now on.
+    pub(super) fn open(&self, node: &NodeId) -> StreamSubscription {
         let mut boxes = self.boxes();
-        // Somebody may be waiting for this node to come back.
-        let news = Mutex::new(News { ticket: boxes.last_ticket, ..News::default() });
-        let letterbox = Arc::new(Letterbox { news, arrived: Notify::new() });
+        // A caller may be waiting for this node to reconnect.
+        let news = Mutex::new(PendingUpdates { ticket: boxes.last_ticket, ..PendingUpdates::default() });
+        let letterbox = Arc::new(StreamMailbox { news, arrived: Notify::new() });
         boxes.of.entry(node.clone()).or_default().push(letterbox.clone());
-        Mail { router: self.clone(), node: node.clone(), letterbox }
+        StreamSubscription { router: self.clone(), node: node.clone(), letterbox }
     }
 
     /// Has the nodes' streams send the current state of `stale`, and returns when all of the nodes have applied it.
-    pub(super) async fn request_confirmation(&self, nodes: &BTreeSet<NodeId>, stale: Stale) {
+    pub(super) async fn request_confirmation(&self, nodes: &BTreeSet<NodeId>, stale: StaleRecords) {
         let (stale, mut waiting) = (Arc::new(stale), Vec::new());
         let ticket = {
             let mut boxes = self.boxes();
@@ -274,31 +280,31 @@ impl Router {
         }
     }
 
-    /// Follows the store until cancelled. Streams that already have a letterbox are told to look at everything.
+    /// Follows the store until cancelled. Streams that already have a mailbox do a full resync.
     pub(super) async fn run(&self, store: Store, cancel: CancellationToken) {
         let everything = |tables: &Tables| {
             let mut boxes = self.boxes();
             boxes.meshed = topology::is_meshed(tables);
-            boxes.tell_all(|news| *news = News { ticket: news.ticket, ..News::everything() });
+            boxes.tell_all(|news| *news = PendingUpdates { ticket: news.ticket, ..PendingUpdates::everything() });
         };
         let ((), mut watch) = store.watch(everything);
-        let (mut next, mut last) = (Instant::now() + EVERY, None);
+        let (mut next, mut last) = (Instant::now() + MIN_SWEEP_INTERVAL, None);
         loop {
             let wake = tokio::select! {
                 biased;
                 () = cancel.cancelled() => return,
                 wake = watch.next() => wake,
                 () = sleep_until(next) => {
-                    next = Instant::now() + EVERY;
+                    next = Instant::now() + MIN_SWEEP_INTERVAL;
                     let index = store.index();
                     last = self.boxes().sweep(last.as_ref(), watch.is_up_to_date().then_some(index));
                     continue;
                 }
             };
             match wake {
-                Wake::Commits(commits) => store.view(|tables| self.boxes().route(tables, &commits)),
-                Wake::Resync => store.view(everything),
-                Wake::Closed => return,
+                WatchWakeup::Commits(commits) => store.view(|tables| self.boxes().route(tables, &commits)),
+                WatchWakeup::Resync => store.view(everything),
+                WatchWakeup::Closed => return,
             }
         }
     }
@@ -312,11 +318,11 @@ mod tests {
 
     #[test]
     fn confirmation_waits_for_every_node_including_one_that_connects_later() {
-        let (router, early, late) = (Router::default(), NodeId::random(), NodeId::random());
-        let ticket = |mail: &Mail| mail.next().now_or_never().unwrap().ticket.unwrap();
+        let (router, early, late) = (CommitRouter::default(), NodeId::random(), NodeId::random());
+        let ticket = |mail: &StreamSubscription| mail.next().now_or_never().unwrap().ticket.unwrap();
         let mail = router.open(&early);
         let nodes = BTreeSet::from([early.clone(), late.clone()]);
-        let mut confirmed = Box::pin(router.request_confirmation(&nodes, Stale::default()));
+        let mut confirmed = Box::pin(router.request_confirmation(&nodes, StaleRecords::default()));
         assert!(confirmed.as_mut().now_or_never().is_none());
 
         router.confirm(&early, ticket(&mail));

@@ -1,4 +1,4 @@
-//! Keeps track of which nodes are there, by their sessions.
+//! Tracks which nodes are connected, by their sessions.
 
 use std::sync::PoisonError;
 
@@ -15,21 +15,21 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::{
-    Callers, Dispatcher, SOON, probe,
-    registration::{Registration, expel},
+    CallerPolicy, Dispatcher, SMALL_CLUSTER_HEARTBEAT, probe,
+    registration::{NodeRegistration, expel},
     unavailable,
 };
-use crate::protocol_version::{self, Spoken};
+use crate::protocol_version::{self, SupportedProtocols};
 
 /// An agent that has registered.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub(crate) struct AgentSession {
     pub(crate) node: NodeId,
     pub(crate) deadline: Instant,
     /// When the node has missed a heartbeat; `None` once that has been recorded.
     pub(crate) late: Option<Instant>,
     closed: CancellationToken,
-    /// The start of the agent that has the session.
+    /// Identifies the run of the agent that holds the session.
     instance: String,
     /// Another instance that has asked for the node's session, and this one's deadline at that time.
     rival: Option<(String, Instant)>,
@@ -44,28 +44,28 @@ fn whose_key(tables: &Tables, node: &NodeId, description: &NodeDescription) -> O
 }
 
 /// Why a node of the cluster does not get a session.
-enum Refusal {
+enum SessionRefusal {
     /// It announces the tunnel key of this other node as its own.
     Key(NodeId),
-    /// Its program and the managers' do not support the same protocol versions.
+    /// Its binary and the managers' do not support the same protocol versions.
     Protocol(String),
 }
 
-/// Returns why a node whose program was replaced can no longer take part, if it cannot.
+/// Returns why a node whose binary was replaced can no longer take part, if it cannot.
 fn cannot_speak(tables: &Tables, node: &NodeId, description: &NodeDescription, leader: Protocol) -> Option<String> {
     let (cluster, record) = (tables.cluster()?, tables.get::<Node>(node)?);
-    let spoken = Spoken { oldest: description.oldest_protocol, newest: description.protocol };
+    let spoken = SupportedProtocols { oldest: description.oldest_protocol, newest: description.protocol };
     protocol_version::may_take_part(cluster, leader, spoken, record.spec.role).err()
 }
 
 /// Ends a session when its stream is dropped.
 #[derive(Debug)]
-pub(crate) struct Guard {
+pub(crate) struct SessionGuard {
     pub(crate) dispatcher: Dispatcher,
     pub(crate) session: SessionId,
 }
 
-impl Drop for Guard {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         if let Some(session) = self.dispatcher.sessions().get_mut(&self.session) {
             // The node has until its deadline to come back before it counts as down.
@@ -87,7 +87,7 @@ impl Dispatcher {
     pub(crate) async fn open_session(
         &self,
         node: &NodeId,
-        mut registration: Registration,
+        mut registration: NodeRegistration,
     ) -> Result<(SessionId, CancellationToken), Status> {
         self.refuse_duplicate(node, &registration)?;
         // A former id that is still connected belongs to the machine of which this one is a copy.
@@ -96,11 +96,11 @@ impl Dispatcher {
         });
         let instance = registration.instance.clone();
         let store = &self.inner.store;
-        let leader = store.spoken();
+        let leader = store.supported_protocol();
         let written = store
             .update(|tx| {
                 if let Some(other) = whose_key(tx, node, &registration.description) {
-                    return Ok(Err(Refusal::Key(other)));
+                    return Ok(Err(SessionRefusal::Key(other)));
                 }
                 let now = tx.now();
                 if let Some(why) = cannot_speak(tx, node, &registration.description, leader) {
@@ -108,7 +108,7 @@ impl Dispatcher {
                     if tx.get::<Node>(node).is_some_and(|node| node.status.message != why) {
                         tx.modify::<Node>(node, |node| node.status.message.clone_from(&why))?;
                     }
-                    return Ok(Err(Refusal::Protocol(why)));
+                    return Ok(Err(SessionRefusal::Protocol(why)));
                 }
                 registration.write(tx, node)?;
                 tx.modify::<Node>(node, |node| {
@@ -122,13 +122,13 @@ impl Dispatcher {
             .await;
         match written {
             Ok(Ok(())) => {}
-            Ok(Err(Refusal::Key(other))) => {
+            Ok(Err(SessionRefusal::Key(other))) => {
                 tracing::warn!(%node, "refused a node that announced the tunnel key of node {other} as its own");
                 return Err(Status::permission_denied(format!(
                     "the node has the same tunnel key as node {other}: if both are the same machine, remove the old one with hoist node rm {other}"
                 )));
             }
-            Ok(Err(Refusal::Protocol(why))) => {
+            Ok(Err(SessionRefusal::Protocol(why))) => {
                 tracing::warn!(%node, "refused a node: {why}");
                 return Err(Status::permission_denied(why));
             }
@@ -157,10 +157,10 @@ impl Dispatcher {
                 other
             });
             let now = Instant::now();
-            let (deadline, late) = (now + self.bound(), Some(now + self.late_after()));
+            let (deadline, late) = (now + self.down_after(), Some(now + self.late_after()));
             sessions.insert(
                 id.clone(),
-                Session { node: node.clone(), deadline, late, closed: closed.clone(), instance, rival: None },
+                AgentSession { node: node.clone(), deadline, late, closed: closed.clone(), instance, rival: None },
             );
         }
         self.inner.changed.notify_one();
@@ -171,11 +171,11 @@ impl Dispatcher {
     ///
     /// After a quick reboot, the old session only looks alive. So the newcomer is asked to wait, and is expelled only if the
     /// other one has called since.
-    fn refuse_duplicate(&self, node: &NodeId, registration: &Registration) -> Result<(), Status> {
+    fn refuse_duplicate(&self, node: &NodeId, registration: &NodeRegistration) -> Result<(), Status> {
         // Longer than a call of the old agent could have been under way.
-        let proof = self.call_every() * 2;
+        let proof = self.effective_heartbeat_period() * 2;
         let mut sessions = self.sessions();
-        let is_other = |session: &&mut Session| {
+        let is_other = |session: &&mut AgentSession| {
             session.node == *node
                 && session.instance != registration.instance
                 && !session.closed.is_cancelled()
@@ -202,10 +202,10 @@ impl Dispatcher {
         ))
     }
 
-    /// Has a node that calls marked as ready, whatever its record says: it may have been marked as down at the very
-    /// moment it came back. Does not wait for that, as the log may be slow on a busy machine, and the node's next
-    /// heartbeat would be late in turn.
-    pub(crate) fn believe(&self, node: &NodeId) {
+    /// Schedules a node that has made contact to be marked as ready, whatever its record says: it may have been marked
+    /// as down at the very moment it came back. Does not wait for the write, as the log may be slow on a busy machine,
+    /// which would delay the node's next heartbeat.
+    pub(crate) fn schedule_mark_ready(&self, node: &NodeId) {
         let there = |node: &Node| node.status.state == NodeState::Ready && !node.status.late;
         if !self.inner.store.view(|tables| tables.get::<Node>(node).is_none_or(|node| there(node))) {
             self.inner.returned.lock().unwrap_or_else(PoisonError::into_inner).insert(node.clone());
@@ -213,7 +213,7 @@ impl Dispatcher {
         }
     }
 
-    /// Marks the nodes as ready that have called meanwhile.
+    /// Marks the nodes that have made contact in the meantime as ready.
     async fn mark_returned(&self) -> Result<(), StoreError> {
         let returned = std::mem::take(&mut *self.inner.returned.lock().unwrap_or_else(PoisonError::into_inner));
         let is_known = |tables: &Tables, id: &NodeId| tables.get::<Node>(id).is_some();
@@ -236,10 +236,10 @@ impl Dispatcher {
     /// heartbeat, this also checks whether its machine answers at all; if it does not, the node is down before the
     /// grace period is over. Other managers are checked first: the loss of one is the usual reason for a new leader.
     pub(crate) async fn watch_nodes(&self, cancel: CancellationToken) -> Result<(), StoreError> {
-        let started = Instant::now() + self.bound();
+        let started = Instant::now() + self.down_after();
         let mut first_look = Some((Instant::now() + self.late_after()).min(started));
         // A lost leader has already been silent for as long as the election took.
-        let mut managers_look = Some((Instant::now() + self.late_after() - SOON / 2).min(started));
+        let mut managers_look = Some((Instant::now() + self.late_after() - SMALL_CLUSTER_HEARTBEAT / 2).min(started));
         let mut graced = false;
         let mut probes: JoinSet<(NodeId, bool)> = JoinSet::new();
         loop {
@@ -266,7 +266,7 @@ impl Dispatcher {
                         && !graced
                     {
                         // After a change of leaders, the other nodes call one after the other.
-                        first_look = Some(Instant::now() + SOON);
+                        first_look = Some(Instant::now() + SMALL_CLUSTER_HEARTBEAT);
                     }
                     continue;
                 }
@@ -301,7 +301,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the nodes that have not called since this manager began to lead.
+    /// Returns the nodes that have not contacted this manager since it became the leader.
     fn silent(&self) -> Vec<NodeId> {
         let called: Vec<NodeId> = self.sessions().values().map(|session| session.node.clone()).collect();
         let silent = |node: &Node| node.status.state == NodeState::Unknown && !called.contains(&node.id);
@@ -310,7 +310,7 @@ impl Dispatcher {
             .view(|tables| tables.nodes().iter().filter(|node| silent(node)).map(|node| node.id.clone()).collect())
     }
 
-    /// Returns whether a node is another manager, and has not called since this one began to lead.
+    /// Returns whether a node is another manager that has not contacted this one since it became the leader.
     fn is_silent_manager(&self, id: &NodeId) -> bool {
         let own = self.inner.leadership.status().id;
         let is_other = |node: &Node| node.raft.as_ref().is_some_and(|member| member.id != own);
@@ -321,11 +321,11 @@ impl Dispatcher {
 
     /// Finds out in the background whether the machines of these nodes answer at all.
     fn probe(&self, nodes: &[NodeId], probes: &mut JoinSet<(NodeId, bool)>) {
-        if self.inner.callers == Callers::Own {
+        if self.inner.callers == CallerPolicy::Own {
             let lost = self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner);
             for id in nodes.iter().filter(|id| lost.contains(*id)).cloned() {
                 probes.spawn(async move {
-                    tokio::time::sleep(probe::IN_VAIN).await;
+                    tokio::time::sleep(probe::TOTAL_PROBE_TIMEOUT).await;
                     (id, false)
                 });
             }
@@ -335,13 +335,14 @@ impl Dispatcher {
             let address = self.inner.store.view(|tables| tables.get::<Node>(id).map(|node| node.address.clone()));
             if let Some(address) = address.filter(|address| !address.is_empty()) {
                 let id = id.clone();
-                probes.spawn(async move { (id, probe::answers(&address).await) });
+                probes.spawn(async move { (id, probe::is_reachable(&address).await) });
             }
         }
     }
 
-    /// Marks a node as down whose machine does not answer, unless it has called meanwhile. If most nodes are silent, the
-    /// fault is more likely this manager's own network, and they get their whole time: then returns false.
+    /// Marks a node whose machine does not respond as down, unless it has made contact meanwhile. If most nodes are
+    /// silent, this manager's own network is the more likely cause: they get their full grace period, and this returns
+    /// false.
     ///
     /// A manager that has not called since the election does not get that time. The other nodes may still be looking for
     /// the new leader, and the votes that it has just received show that it reaches the managers.
@@ -354,7 +355,7 @@ impl Dispatcher {
         let all = self.inner.store.view(|tables| tables.nodes().iter().filter(|node| is_there(node)).count());
         {
             let mut sessions = self.sessions();
-            let calls = |session: &Session| session.late.is_some();
+            let calls = |session: &AgentSession| session.late.is_some();
             let calling = sessions.values().filter(|session| calls(session)).count();
             if sessions.values().any(|session| session.node == *node && calls(session)) {
                 return Ok(true);

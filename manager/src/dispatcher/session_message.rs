@@ -11,7 +11,7 @@ use super::json;
 use crate::{ca, peers};
 
 /// Returns the node's record, the managers, and whether the node has to renew its certificate.
-pub(crate) fn of(tables: &Tables, node: &NodeId, session: &SessionId) -> SessionMessage {
+pub(crate) fn build_message(tables: &Tables, node: &NodeId, session: &SessionId) -> SessionMessage {
     let record = tables.get::<Node>(node);
     let pki = tables.cluster().and_then(|cluster| cluster.pki.as_ref());
     let renew = pki.filter(|pki| pki.rotation.is_some()).is_some_and(|pki| {

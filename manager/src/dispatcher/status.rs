@@ -68,11 +68,11 @@ mod tests {
     use hoist_proto::clock::Clock;
 
     use super::*;
-    use crate::testing::World;
+    use crate::testing::TestControlPlane;
 
     #[tokio::test]
-    async fn a_clock_that_is_ahead_moves_nothing_into_the_future() {
-        let world = World::new(1).await;
+    async fn future_timestamps_in_task_status_are_clamped() {
+        let world = TestControlPlane::new(1).await;
         world.up("services: {web: {image: web}}").await;
         world.settle().await;
         let task = || world.store.view(|tables| (**tables.tasks().iter().next().unwrap()).clone());

@@ -15,19 +15,19 @@ use hoist_proto::{
     },
     wire::{AssignmentChange, assignment_change},
 };
-use hoist_store::{Event, Index, Tables};
+use hoist_store::{RecordEvent, RecordIndex, Tables};
 
 use super::json;
 use crate::{networks::mesh, tasks::holds_addresses};
 
 /// The prefix of nodes' ids among the members.
-const NODE: &str = "node-";
-/// The prefix of the ids of containers that were attached by hand.
-const BY_HAND: &str = "attachment-";
+const NODE_MEMBER_PREFIX: &str = "node-";
+/// The prefix of the ids of manually attached containers.
+const ATTACHMENT_MEMBER_PREFIX: &str = "attachment-";
 
 /// An agent's networks as they were last sent.
 #[derive(Debug, Default)]
-pub(super) struct Topology {
+pub(super) struct SentTopology {
     /// The node's networks that span nodes.
     networks: BTreeSet<NetworkId>,
     members: BTreeMap<(NetworkId, String), NetworkMember>,
@@ -36,7 +36,7 @@ pub(super) struct Topology {
 
 /// Records that may differ from what was sent.
 #[derive(Debug, Default)]
-pub(super) struct Stale {
+pub(super) struct StaleRecords {
     everything: bool,
     tasks: BTreeSet<TaskId>,
     services: BTreeSet<ServiceId>,
@@ -46,7 +46,7 @@ pub(super) struct Stale {
     attachments: BTreeSet<AttachmentId>,
 }
 
-impl Stale {
+impl StaleRecords {
     pub(super) fn everything() -> Self {
         Self { everything: true, ..Self::default() }
     }
@@ -69,21 +69,21 @@ impl Stale {
 pub(super) fn stale<'a>(
     tables: &'a Tables,
     mesh: Option<&NetworkId>,
-    events: impl Iterator<Item = &'a Event>,
-) -> BTreeMap<NetworkId, Stale> {
-    let mut all = BTreeMap::<NetworkId, Stale>::new();
-    let note_task = |all: &mut BTreeMap<NetworkId, Stale>, task: &Task| {
+    events: impl Iterator<Item = &'a RecordEvent>,
+) -> BTreeMap<NetworkId, StaleRecords> {
+    let mut all = BTreeMap::<NetworkId, StaleRecords>::new();
+    let note_task = |all: &mut BTreeMap<NetworkId, StaleRecords>, task: &Task| {
         for given in &task.addresses {
             all.entry(given.network.clone()).or_default().tasks.insert(task.id.clone());
         }
     };
-    // Services in which another task may have to stand in for one on a silent node, or no longer.
+    // Services in which another task may have to start or stop standing in for one on a silent node.
     let mut affected: BTreeSet<&ServiceId> = BTreeSet::new();
     for event in events {
         if let Some((before, after)) = event.of::<Task>() {
             before.into_iter().chain(after).for_each(|task| note_task(&mut all, task));
             let serves = |task: Option<&Arc<Task>>| {
-                task.is_some_and(|task| task.status.serves() && task.desired <= TaskState::Running)
+                task.is_some_and(|task| task.status.is_serving() && task.desired <= TaskState::Running)
             };
             if serves(before) != serves(after) {
                 affected.extend(after.or(before).map(|task| &task.service));
@@ -120,7 +120,7 @@ pub(super) fn stale<'a>(
             let Some(node) = after.or(before) else { continue };
             tables.tasks_on(&node.id).for_each(|task| note_task(&mut all, task));
             affected.extend(tables.tasks_on(&node.id).map(|task| &task.service));
-            for attachment in tables.attachments().by(Index::Node, node.id.as_str()) {
+            for attachment in tables.attachments().by(RecordIndex::Node, node.id.as_str()) {
                 all.entry(attachment.network.clone()).or_default().attachments.insert(attachment.id.clone());
             }
             if let Some(mesh) = mesh {
@@ -139,23 +139,28 @@ pub(super) fn stale<'a>(
 /// Whether any service is on the routing mesh.
 pub(super) fn is_meshed(tables: &Tables) -> bool {
     mesh::network(tables)
-        .is_some_and(|network| tables.services().by(Index::Network, network.id.as_str()).next().is_some())
+        .is_some_and(|network| tables.services().by(RecordIndex::Network, network.id.as_str()).next().is_some())
 }
 
-impl Topology {
+impl SentTopology {
     /// The node's networks that span nodes, as of the last refresh.
     pub(super) fn networks(&self) -> &BTreeSet<NetworkId> {
         &self.networks
     }
 
     /// Returns everything, for the first message.
-    pub(super) fn told(&self) -> Vec<AssignmentChange> {
+    pub(super) fn initial_changes(&self) -> Vec<AssignmentChange> {
         let services = self.services.values().map(|service| change(service_item(service), false));
         services.chain(self.members.values().map(|member| change(member_item(member), false))).collect()
     }
 
     /// Updates itself from the tables, and returns the changes to send. `own` are the networks of the node's tasks.
-    pub(super) fn refresh(&mut self, tables: &Tables, own: BTreeSet<NetworkId>, stale: Stale) -> Vec<AssignmentChange> {
+    pub(super) fn refresh(
+        &mut self,
+        tables: &Tables,
+        own: BTreeSet<NetworkId>,
+        stale: StaleRecords,
+    ) -> Vec<AssignmentChange> {
         let mut changes = Vec::new();
         let (mut tasks, mut services, mut nodes) = (stale.tasks, stale.services, stale.nodes);
         let mut attachments = stale.attachments;
@@ -164,7 +169,7 @@ impl Topology {
             own.iter().filter(|id| stale.everything || !self.networks.contains(*id)).cloned().collect();
         if stale.everything {
             for (_, id) in self.members.keys() {
-                match (id.strip_prefix(NODE), id.strip_prefix(BY_HAND)) {
+                match (id.strip_prefix(NODE_MEMBER_PREFIX), id.strip_prefix(ATTACHMENT_MEMBER_PREFIX)) {
                     (Some(node), _) => nodes.extend(node.parse()),
                     (_, Some(attachment)) => attachments.extend(attachment.parse()),
                     _ => tasks.extend(id.parse()),
@@ -173,9 +178,10 @@ impl Topology {
             services.extend(self.services.keys().map(|(_, service)| service.clone()));
         }
         for network in come {
-            tasks.extend(tables.tasks().by(Index::Network, network.as_str()).map(|task| task.id.clone()));
-            services.extend(tables.services().by(Index::Network, network.as_str()).map(|service| service.id.clone()));
-            let by_hand = tables.attachments().by(Index::Network, network.as_str());
+            tasks.extend(tables.tasks().by(RecordIndex::Network, network.as_str()).map(|task| task.id.clone()));
+            services
+                .extend(tables.services().by(RecordIndex::Network, network.as_str()).map(|service| service.id.clone()));
+            let by_hand = tables.attachments().by(RecordIndex::Network, network.as_str());
             attachments.extend(by_hand.map(|attachment| attachment.id.clone()));
             if mesh.as_ref() == Some(&network) {
                 nodes.extend(tables.nodes().iter().map(|node| node.id.clone()));
@@ -209,14 +215,20 @@ impl Topology {
             let attachment = tables.attachments().get(&id);
             for network in &self.networks {
                 let now = attachment.filter(|a| a.network == *network).and_then(|a| by_hand(tables, a));
-                let key = (network.clone(), format!("{BY_HAND}{id}"));
+                let key = (network.clone(), format!("{ATTACHMENT_MEMBER_PREFIX}{id}"));
                 differ(&mut self.members, key, now, member_item, &mut changes);
             }
         }
         for id in nodes {
             let Some(network) = mesh.as_ref().filter(|mesh| self.networks.contains(*mesh)) else { break };
             let now = tables.nodes().get(&id).and_then(|node| node_member(tables, node, network));
-            differ(&mut self.members, (network.clone(), format!("{NODE}{id}")), now, member_item, &mut changes);
+            differ(
+                &mut self.members,
+                (network.clone(), format!("{NODE_MEMBER_PREFIX}{id}")),
+                now,
+                member_item,
+                &mut changes,
+            );
         }
         changes
     }
@@ -229,7 +241,7 @@ fn by_hand(tables: &Tables, attachment: &Attachment) -> Option<NetworkMember> {
         return None;
     }
     Some(NetworkMember {
-        id: format!("{BY_HAND}{}", attachment.id),
+        id: format!("{ATTACHMENT_MEMBER_PREFIX}{}", attachment.id),
         network: attachment.network.clone(),
         node: node.id.clone(),
         node_address: node.data_path()?,
@@ -248,7 +260,7 @@ fn by_hand(tables: &Tables, attachment: &Attachment) -> Option<NetworkMember> {
 fn node_member(tables: &Tables, node: &Node, network: &NetworkId) -> Option<NetworkMember> {
     let address = node.mesh_address?;
     Some(NetworkMember {
-        id: format!("{NODE}{}", node.id),
+        id: format!("{NODE_MEMBER_PREFIX}{}", node.id),
         network: network.clone(),
         node: node.id.clone(),
         node_address: node.data_path()?,
@@ -306,7 +318,8 @@ pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId>
     let own = tasks.flat_map(|task| task.addresses.iter().map(|given| given.network.clone()));
     // Every node is on the routing mesh as soon as a service uses it.
     let mesh = mesh::network(tables).filter(|_| is_meshed(tables)).map(|network| network.id.clone());
-    let by_hand = tables.attachments().by(Index::Node, node.as_str()).map(|attachment| attachment.network.clone());
+    let by_hand =
+        tables.attachments().by(RecordIndex::Node, node.as_str()).map(|attachment| attachment.network.clone());
     own.chain(by_hand).chain(mesh).collect()
 }
 
@@ -366,8 +379,8 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
         names,
         service: behind.map(|service| service.id.clone()),
         via: node.mesh_address.filter(|_| mesh),
-        serving: status.serves() && is_offered,
-        starting: status.is_coming_up() && is_offered,
+        serving: status.is_serving() && is_offered,
+        starting: status.is_awaiting_healthcheck() && is_offered,
         lost: is_down && !is_offered,
     })
 }
@@ -378,6 +391,6 @@ fn is_served_elsewhere(tables: &Tables, task: &Task) -> bool {
         tables.get::<Node>(id).is_some_and(|node| node.status.state != NodeState::Down && !node.status.late)
     };
     tables.tasks_of(&task.service).any(|other| {
-        other.status.serves() && other.desired <= TaskState::Running && other.node.as_ref().is_some_and(answers)
+        other.status.is_serving() && other.desired <= TaskState::Running && other.node.as_ref().is_some_and(answers)
     })
 }

@@ -11,18 +11,18 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{ClusterNetwork, NodeState, Task},
 };
-use hoist_store::{Index, Store, Tables};
+use hoist_store::{RecordIndex, Store, Tables};
 
-use super::{router::Router, topology::Stale};
+use super::{router::CommitRouter, topology::StaleRecords};
 use crate::tasks::holds_addresses;
 
 /// How long a silent node can delay a stop. It is twice the longest pause of an agent that is looking for the leader.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns when the nodes that may send connections to the task have applied its current state.
-pub(super) async fn wait(store: &Store, router: &Router, task: &TaskId) {
+pub(super) async fn wait(store: &Store, router: &CommitRouter, task: &TaskId) {
     let nodes = store.view(|tables| tables.tasks().get(task).map(|task| senders(tables, task))).unwrap_or_default();
-    let confirmed = router.request_confirmation(&nodes, Stale::task(task.clone()));
+    let confirmed = router.request_confirmation(&nodes, StaleRecords::task(task.clone()));
     if tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed).await.is_err() {
         tracing::info!(%task, "stopping the task although not every node has confirmed that it sends no connections");
     }
@@ -36,9 +36,10 @@ fn senders(tables: &Tables, task: &Task) -> BTreeSet<NodeId> {
             nodes.extend(tables.nodes().iter().map(|node| &node.id));
             break;
         }
-        let tasks = tables.tasks().by(Index::Network, network.as_str()).filter(|task| holds_addresses(task));
+        let tasks = tables.tasks().by(RecordIndex::Network, network.as_str()).filter(|task| holds_addresses(task));
         nodes.extend(tasks.filter_map(|task| task.node.as_ref()));
-        nodes.extend(tables.attachments().by(Index::Network, network.as_str()).map(|attachment| &attachment.node));
+        nodes
+            .extend(tables.attachments().by(RecordIndex::Network, network.as_str()).map(|attachment| &attachment.node));
     }
     let responds = |id: &&NodeId| {
         tables.nodes().get(id).is_some_and(|node| node.status.state != NodeState::Down && !node.status.late)

@@ -2,26 +2,26 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUse, Fading, Job, Queue, UsageRow},
+    spec::{DeviceUsageTotals, FairShareRecord, Job, Queue, UsageRow},
 };
-use hoist_queue::Usage;
+use hoist_queue::DecayingUsage;
 
 use super::{machines::devices_of, view::millis};
 
 /// The resources that a job has used since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Used {
+pub(crate) struct JobResourceUsage {
     pub(crate) device_millis: u64,
     pub(crate) cpu_millis: u64,
 }
 
 /// Returns a job's usage up to `now`, or to its end. A clock that was set back does not reduce it.
-pub(crate) fn usage_of(job: &Job, now: Timestamp) -> Used {
-    let Some(started) = job.status.started else { return Used::default() };
+pub(crate) fn usage_of(job: &Job, now: Timestamp) -> JobResourceUsage {
+    let Some(started) = job.status.started else { return JobResourceUsage::default() };
     let span = millis(job.status.ended.unwrap_or(now)).saturating_sub(millis(started));
     let tasks = u64::from(job.spec.tasks.max(1));
     let devices = devices_of(&job.spec.each) * tasks as f64;
-    Used {
+    JobResourceUsage {
         device_millis: (span as f64 * devices).round() as u64,
         cpu_millis: span.saturating_mul(job.spec.each.nano_cpus.saturating_mul(tasks)) / 1_000_000_000,
     }
@@ -29,7 +29,7 @@ pub(crate) fn usage_of(job: &Job, now: Timestamp) -> Used {
 
 /// Adds an ended attempt to the account's rows. `measured` is its measured device usage. The number of jobs only
 /// increases with the last attempt.
-pub(crate) fn count(queue: &mut Queue, job: &Job, now: Timestamp, measured: DeviceUse, last: bool) {
+pub(crate) fn record_attempt(queue: &mut Queue, job: &Job, now: Timestamp, measured: DeviceUsageTotals, last: bool) {
     let jobs = u64::from(last);
     let used = usage_of(job, now);
     let (user, project) = (job.user.clone(), job.spec.project.clone());
@@ -56,10 +56,11 @@ pub(crate) fn count(queue: &mut Queue, job: &Job, now: Timestamp, measured: Devi
     // Jobs without devices count a little, so that fair share applies to them as well.
     let amount = used.device_millis as f64 + used.cpu_millis as f64 / 32.0;
     let found = queue.fading.iter_mut().find(|row| row.user == user && row.project == project);
-    let mut usage = found.as_ref().map_or(Usage::default(), |row| Usage { amount: row.amount, at: row.at });
+    let mut usage =
+        found.as_ref().map_or(DecayingUsage::default(), |row| DecayingUsage { amount: row.amount, at: row.at });
     usage.add(amount, millis(now), half_life);
     match found {
         Some(row) => (row.amount, row.at) = (usage.amount, usage.at),
-        None => queue.fading.push(Fading { user, project, amount: usage.amount, at: usage.at }),
+        None => queue.fading.push(FairShareRecord { user, project, amount: usage.amount, at: usage.at }),
     }
 }

@@ -1,11 +1,11 @@
-//! Attempts that were given up, and whose containers may still be running on a node that is down.
+//! Abandoned attempts whose containers may still be running on a node that is down.
 
 use std::collections::HashMap;
 
 use hoist_proto::{
     id::NodeId,
     label::JOB,
-    spec::{Job, Lifecycle},
+    spec::{Job, ServiceLifecycle},
 };
 use hoist_store::Tables;
 
@@ -19,7 +19,7 @@ pub(crate) fn is_active(tables: &Tables, job: &Job) -> bool {
 
 /// Returns, by the job's id, a node on which an earlier attempt has not provably stopped.
 pub(super) fn unconfirmed(tables: &Tables) -> HashMap<&str, &NodeId> {
-    let removed = tables.services().iter().filter(|service| service.spec.lifecycle == Lifecycle::Removed);
+    let removed = tables.services().iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Removed);
     removed
         .filter_map(|service| {
             let job = service.spec.labels.get(JOB)?;

@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 use hoist_proto::{
     protocol::Protocol,
     signal::Signal,
-    spec::{Caller, Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueSpec},
+    spec::{Constraint, JobCondition, JobLayout, JobSpec, PartitionSpec, QueueCaller, QueueSpec},
     unit,
 };
-use hoist_queue::Never;
+use hoist_queue::UnsatisfiableRequest;
 use hoist_store::{Tables, Tx};
 
-use super::{Refusal, View, is_admin};
+use super::{JobRequestError, QueuePassView, is_admin};
 use crate::protocol_version;
 
 /// Fills in the partition's defaults and refuses invalid requests.
-pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), Refusal> {
+pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), JobRequestError> {
     if spec.container.image.is_empty() {
-        return Err(Refusal::invalid("a job needs an image"));
+        return Err(JobRequestError::invalid("a job needs an image"));
     }
     let is_new = |needed: &hoist_proto::spec::JobDependency| {
         needed.delay.is_some()
@@ -25,22 +25,22 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
             || matches!(needed.when, JobCondition::Start | JobCondition::Same)
     };
     if spec.batch.is_some() || spec.singleton || spec.depends_on_any || spec.depends.iter().any(is_new) {
-        let what = if spec.batch.is_some() { "a job with a script" } else { "this way to wait for other jobs" };
-        protocol_version::require(tx, Protocol::BATCH_SCRIPTS, what).map_err(Refusal::Precondition)?;
+        let what = if spec.batch.is_some() { "a job with a script" } else { "this kind of job dependency" };
+        protocol_version::require(tx, Protocol::BATCH_SCRIPTS, what).map_err(JobRequestError::Precondition)?;
     }
     if spec.container.run_as.is_some() {
         protocol_version::require(tx, Protocol::RUN_AS, "a job of a user without root")
-            .map_err(Refusal::Precondition)?;
+            .map_err(JobRequestError::Precondition)?;
     }
     constraints(&spec.constraints)?;
     devices(spec)?;
     spec.tasks = spec.tasks.max(1);
     let numbers: Vec<u64> = tx.jobs().iter().map(|job| job.number).collect();
     if let Some(unknown) = spec.depends.iter().find(|needed| !numbers.contains(&needed.job)) {
-        return Err(Refusal::NoSuchJob(unknown.job.to_string()));
+        return Err(JobRequestError::NoSuchJob(unknown.job.to_string()));
     }
-    let mut view = View::of(tx, tx.now(), Some(spec));
-    let partition = view.partition(spec.partition.as_deref()).map_err(Refusal::invalid)?;
+    let mut view = QueuePassView::of(tx, tx.now(), Some(spec));
+    let partition = view.partition(spec.partition.as_deref()).map_err(JobRequestError::invalid)?;
     let partition = view.specs[partition].clone();
     admit(&partition, spec, user)?;
     let hours = |hours: u32| std::time::Duration::from_secs(u64::from(hours) * 3600);
@@ -53,21 +53,23 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
         && limit > most
     {
         let most = partition.max_time_hours.unwrap_or_default();
-        return Err(Refusal::invalid(format!("partition {} allows {most} hours at most", partition.name)));
+        return Err(JobRequestError::invalid(format!("partition {} allows {most} hours at most", partition.name)));
     }
     if let Some(checkpoint) = &spec.checkpoint {
         protocol_version::require(tx, Protocol::CHECKPOINTS, "a job with a checkpoint")
-            .map_err(Refusal::Precondition)?;
+            .map_err(JobRequestError::Precondition)?;
         if spec.tasks > 1 {
-            return Err(Refusal::invalid(
+            return Err(JobRequestError::invalid(
                 "a job with a checkpoint can only have one task, because connections between tasks cannot be restored",
             ));
         }
         if spec.container.tty {
-            return Err(Refusal::invalid("a job with a terminal cannot have a checkpoint: submit it without -t"));
+            return Err(JobRequestError::invalid(
+                "a job with a terminal cannot have a checkpoint: submit it without -t",
+            ));
         }
         if let Some(dir) = checkpoint.dir.as_ref().filter(|dir| !dir.starts_with('/')) {
-            return Err(Refusal::invalid(format!("the checkpoint directory {dir:?} is not an absolute path")));
+            return Err(JobRequestError::invalid(format!("the checkpoint directory {dir:?} is not an absolute path")));
         }
     }
     if let (Some(_), Some(warning)) = (&spec.batch, &mut spec.warning) {
@@ -75,16 +77,18 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
         // warned as soon as it has started.
         match spec.time_limit {
             None => spec.warning = None,
-            Some(limit) => warning.before = warning.before.min(limit.saturating_sub(FIRST_MOMENT)),
+            Some(limit) => warning.before = warning.before.min(limit.saturating_sub(MIN_WARNING_DELAY)),
         }
     }
     if let Some(warning) = &spec.warning {
-        warning.signal.parse::<Signal>().map_err(|error| Refusal::invalid(error.to_string()))?;
+        warning.signal.parse::<Signal>().map_err(|error| JobRequestError::invalid(error.to_string()))?;
         match spec.time_limit {
-            None => return Err(Refusal::invalid("a signal before the time limit needs a time limit: set --time")),
+            None => {
+                return Err(JobRequestError::invalid("a signal before the time limit needs a time limit: set --time"));
+            }
             Some(limit) if warning.before >= limit => {
-                return Err(Refusal::invalid(format!(
-                    "the signal is to come {} before the time limit, which is {} after the start",
+                return Err(JobRequestError::invalid(format!(
+                    "cannot send the signal {} before the time limit: the limit is only {}",
                     unit::format_duration(warning.before),
                     unit::format_duration(limit)
                 )));
@@ -95,35 +99,40 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), R
     match give_processors(tx, &mut view, spec, user) {
         None => Ok(()),
         Some(never) => {
-            let nearest = never.nearest.map(|nearest| format!("; the most that could be had: {nearest}"));
-            Err(Refusal::invalid(format!("{}{}", never.reason, nearest.unwrap_or_default())))
+            let nearest = never.nearest.map(|nearest| format!("; the largest possible request: {nearest}"));
+            Err(JobRequestError::invalid(format!("{}{}", never.reason, nearest.unwrap_or_default())))
         }
     }
 }
 
 /// The earliest moment of a warning: by then the job has started.
-const FIRST_MOMENT: std::time::Duration = std::time::Duration::from_secs(1);
+const MIN_WARNING_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Assigns one processor per task to a job that asks for none, so that a long array does not start all at once. Jobs
-/// with devices are already limited by these, and their data loaders need more than one processor. Where no node has
-/// enough processors, tasks share them. Returns why the job can never run, if that is so.
-fn give_processors(tables: &Tables, view: &mut View, spec: &mut JobSpec, user: &str) -> Option<Never> {
-    const PROCESSOR: u64 = 1_000_000_000;
-    const LEAST: u64 = PROCESSOR / 64;
+/// Assigns one CPU per task to a job that asks for none, so that a long array does not start all at once. Jobs with
+/// devices are already limited by these, and their data loaders need more than one CPU. Where no node has enough CPUs,
+/// tasks share them. Returns why the job can never run, if that is so.
+fn give_processors(
+    tables: &Tables,
+    view: &mut QueuePassView,
+    spec: &mut JobSpec,
+    user: &str,
+) -> Option<UnsatisfiableRequest> {
+    const NANOS_PER_CPU: u64 = 1_000_000_000;
+    const MIN_NANO_CPUS: u64 = NANOS_PER_CPU / 64;
     let bounded = spec.each.nano_cpus > 0 || spec.layout == JobLayout::WholeNodes;
     if bounded || !spec.each.all_requests().is_empty() {
-        return view.never(tables, spec, user);
+        return view.why_unsatisfiable(tables, spec, user);
     }
-    // If it does not fit without processors, it does not fit with them either.
-    if let Some(never) = view.never(tables, spec, user) {
+    // If it does not fit without CPUs, it does not fit with them either.
+    if let Some(never) = view.why_unsatisfiable(tables, spec, user) {
         return Some(never);
     }
-    // Each step of a script has one.
+    // Each step of a script gets one CPU.
     let steps = spec.batch.as_ref().map_or(1, |batch| batch.tasks.div_ceil(spec.tasks).max(1));
-    let mut each = PROCESSOR.saturating_mul(u64::from(steps));
-    while each >= LEAST {
+    let mut each = NANOS_PER_CPU.saturating_mul(u64::from(steps));
+    while each >= MIN_NANO_CPUS {
         spec.each.nano_cpus = each;
-        view.never(tables, spec, user)?;
+        view.why_unsatisfiable(tables, spec, user)?;
         each /= 2;
     }
     spec.each.nano_cpus = 0;
@@ -131,18 +140,19 @@ fn give_processors(tables: &Tables, view: &mut View, spec: &mut JobSpec, user: &
 }
 
 /// Moves all device requests to `each`, where the queue counts them.
-fn devices(spec: &mut JobSpec) -> Result<(), Refusal> {
+fn devices(spec: &mut JobSpec) -> Result<(), JobRequestError> {
     let resources = &mut spec.container.resources;
     spec.each.requests.append(&mut resources.all_requests());
     resources.device_requests.clear();
     resources.reserved_generic.clear();
     for request in spec.each.all_requests() {
-        let looked_at = hoist_choice::Request::of(&request).map_err(|error| Refusal::invalid(error.to_string()))?;
+        let looked_at = hoist_choice::ParsedDeviceRequest::of(&request)
+            .map_err(|error| JobRequestError::invalid(error.to_string()))?;
         let all = |name: &String| name == "all" || name.ends_with("=all");
         let names_all = request.device_ids.iter().any(all);
-        if names_all || looked_at.which == hoist_choice::Which::All {
-            return Err(Refusal::invalid(
-                "a job asks for a number of devices or for these ones, not for all: layout whole-nodes takes nodes with \
+        if names_all || looked_at.which == hoist_choice::DeviceSelector::All {
+            return Err(JobRequestError::invalid(
+                "a job cannot request all devices: give a number or names, or use layout whole-nodes to get nodes with \
                  all their devices",
             ));
         }
@@ -150,54 +160,57 @@ fn devices(spec: &mut JobSpec) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), Refusal> {
+fn admit(partition: &PartitionSpec, spec: &JobSpec, user: &str) -> Result<(), JobRequestError> {
     let open = partition.users.is_empty() && partition.projects.is_empty();
     let listed = partition.users.iter().any(|known| known == user)
         || spec.project.as_ref().is_some_and(|project| partition.projects.contains(project));
     if open || listed {
         return Ok(());
     }
-    Err(Refusal::Forbidden(format!("partition {} is not for {user}", partition.name)))
+    Err(JobRequestError::Forbidden(format!("partition {} does not allow user {user}", partition.name)))
 }
 
-fn constraints(texts: &[String]) -> Result<(), Refusal> {
+fn constraints(texts: &[String]) -> Result<(), JobRequestError> {
     for text in texts {
-        text.parse::<Constraint>().map_err(|error| Refusal::invalid(error.to_string()))?;
+        text.parse::<Constraint>().map_err(|error| JobRequestError::invalid(error.to_string()))?;
     }
     Ok(())
 }
 
-pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), Refusal> {
+pub(crate) fn check_rules(spec: &QueueSpec) -> Result<(), JobRequestError> {
     let mut names = BTreeSet::new();
     for partition in &spec.partitions {
         if partition.name.is_empty() || !names.insert(&partition.name) {
-            return Err(Refusal::invalid(format!("partition {:?} needs a unique name", partition.name)));
+            return Err(JobRequestError::invalid(format!("partition {:?} needs a unique name", partition.name)));
         }
         constraints(&partition.constraints)?;
         if partition.idle_percent.is_some() != partition.idle_minutes.is_some() {
-            return Err(Refusal::invalid(format!(
+            return Err(JobRequestError::invalid(format!(
                 "partition {}: idle_percent and idle_minutes must both be set",
                 partition.name
             )));
         }
         if partition.idle_percent.is_some_and(|percent| percent == 0 || percent > 100) {
-            return Err(Refusal::invalid(format!("partition {}: idle_percent must be from 1 to 100", partition.name)));
+            return Err(JobRequestError::invalid(format!(
+                "partition {}: idle_percent must be from 1 to 100",
+                partition.name
+            )));
         }
     }
     for reservation in &spec.reservations {
         constraints(&reservation.constraints)?;
         if reservation.from >= reservation.until {
-            return Err(Refusal::invalid(format!("reservation {:?} ends before it begins", reservation.name)));
+            return Err(JobRequestError::invalid(format!("reservation {:?} ends before it begins", reservation.name)));
         }
     }
     Ok(())
 }
 
 /// Refuses a priority above the maximum that the rules allow to users who are not admins.
-pub(crate) fn check_priority(tables: &Tables, caller: &Caller, spec: &JobSpec) -> Result<(), Refusal> {
+pub(crate) fn check_priority(tables: &Tables, caller: &QueueCaller, spec: &JobSpec) -> Result<(), JobRequestError> {
     let most = tables.queue().and_then(|queue| queue.spec.max_priority);
     match most.filter(|most| spec.priority > *most && !is_admin(tables, caller)) {
-        Some(most) => Err(Refusal::Forbidden(format!(
+        Some(most) => Err(JobRequestError::Forbidden(format!(
             "only an admin can set priority {}; the maximum for others is {most}",
             spec.priority
         ))),

@@ -13,7 +13,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 /// The checkpoint of an attempt that has ended.
 #[derive(Debug, Default)]
-pub(crate) struct Kept {
+pub(crate) struct AttemptCheckpoint {
     /// The checkpoint's name, if there is one.
     pub(crate) name: Option<String>,
     /// The only node that has it, unless it is in a directory that all nodes share.
@@ -27,7 +27,7 @@ fn tasks(tables: &Tables, job: &Job) -> Vec<Arc<Task>> {
 }
 
 /// Requests a checkpoint from the tasks when they are stopped.
-pub(crate) fn ask(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+pub(crate) fn request_checkpoint(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     for task in tasks(tx, job).iter().filter(|task| !task.status.state.is_final()) {
         tx.modify::<Task>(&task.id, |task| task.checkpoint_on_stop = true)?;
     }
@@ -35,24 +35,28 @@ pub(crate) fn ask(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
 }
 
 /// Returns the result of the checkpoint.
-pub(crate) fn made(tables: &Tables, job: &Job) -> Kept {
-    let Some(checkpoint) = &job.spec.checkpoint else { return Kept::default() };
+pub(crate) fn checkpoint_result(tables: &Tables, job: &Job) -> AttemptCheckpoint {
+    let Some(checkpoint) = &job.spec.checkpoint else { return AttemptCheckpoint::default() };
     let task = tasks(tables, job).into_iter().next();
     match task.as_ref().and_then(|task| task.status.checkpoint.clone()) {
-        Some(CheckpointOutcome::Made) => Kept {
+        Some(CheckpointOutcome::Made) => AttemptCheckpoint {
             name: Some(checkpoint_name(job, job.status.attempts)),
             node: task.and_then(|task| task.node.clone()).filter(|_| checkpoint.dir.is_none()),
             words: format!("created when attempt {} ended", job.status.attempts),
         },
-        Some(CheckpointOutcome::NotMade(why)) => {
-            Kept { words: format!("not created, so the job starts from the beginning: {why}"), ..Kept::default() }
-        }
-        _ => Kept { words: "not created, so the job starts from the beginning".into(), ..Kept::default() },
+        Some(CheckpointOutcome::NotMade(why)) => AttemptCheckpoint {
+            words: format!("not created, so the job starts from the beginning: {why}"),
+            ..AttemptCheckpoint::default()
+        },
+        _ => AttemptCheckpoint {
+            words: "not created, so the job starts from the beginning".into(),
+            ..AttemptCheckpoint::default()
+        },
     }
 }
 
 /// Records whether a running job was restored or has started from the beginning.
-pub(crate) fn tell(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
+pub(crate) fn record_restore_outcome(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError> {
     if job.spec.checkpoint.is_none() {
         return Ok(());
     }

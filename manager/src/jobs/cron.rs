@@ -6,14 +6,14 @@ use hoist_proto::clock::Timestamp;
 use jiff::{ToSpan, civil::DateTime, tz::TimeZone};
 
 /// A schedule without any date in this many years never matches.
-const YEARS: i64 = 9;
+const MAX_SEARCH_YEARS: i64 = 9;
 
-const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
-const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
+const MONTH_NAMES: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+const WEEKDAY_NAMES: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
 /// The values that each field allows, as bits.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Schedule {
+pub(crate) struct CronSchedule {
     minutes: u64,
     hours: u64,
     days: u64,
@@ -25,28 +25,28 @@ pub(crate) struct Schedule {
 
 /// The problem with a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Malformed(String);
+pub(crate) struct InvalidSchedule(String);
 
 /// Parses a schedule and its time zone; without a zone, it is UTC.
 ///
 /// # Errors
 /// The message describes the problem for users.
-pub(crate) fn read_schedule(schedule: &str, zone: &str) -> Result<(Schedule, TimeZone), String> {
-    let parsed = schedule.parse::<Schedule>().map_err(|error| error.to_string())?;
+pub(crate) fn read_schedule(schedule: &str, zone: &str) -> Result<(CronSchedule, TimeZone), String> {
+    let parsed = schedule.parse::<CronSchedule>().map_err(|error| error.to_string())?;
     let found = if zone.is_empty() { Ok(TimeZone::UTC) } else { TimeZone::get(zone) };
     Ok((parsed, found.map_err(|_| format!("no such time zone: {zone:?}"))?))
 }
 
-impl fmt::Display for Malformed {
+impl fmt::Display for InvalidSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl FromStr for Schedule {
-    type Err = Malformed;
+impl FromStr for CronSchedule {
+    type Err = InvalidSchedule;
 
-    fn from_str(text: &str) -> Result<Self, Malformed> {
+    fn from_str(text: &str) -> Result<Self, InvalidSchedule> {
         let fields: Vec<&str> = match text.trim() {
             "@hourly" => "0 * * * *",
             "@daily" | "@midnight" => "0 0 * * *",
@@ -54,7 +54,7 @@ impl FromStr for Schedule {
             "@monthly" => "0 0 1 * *",
             "@yearly" | "@annually" => "0 0 1 1 *",
             word if word.starts_with('@') => {
-                return Err(Malformed(format!(
+                return Err(InvalidSchedule(format!(
                     "schedule {word:?} is not supported: there are @hourly, @daily, @midnight, @weekly, @monthly, @yearly \
                      and @annually"
                 )));
@@ -64,34 +64,34 @@ impl FromStr for Schedule {
         .split_whitespace()
         .collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
-            return Err(Malformed(format!(
+            return Err(InvalidSchedule(format!(
                 "schedule {text:?} has {} fields, not the five of cron: minute, hour, day of the month, month, day of the \
                  week",
                 fields.len()
             )));
         };
-        let mut weekdays = field("day of the week", weekday, 0, 7, &DAYS)?;
+        let mut weekdays = field("day of the week", weekday, 0, 7, &WEEKDAY_NAMES)?;
         // Sunday is 0 and 7.
         weekdays |= weekdays >> 7 & 1;
         let schedule = Self {
             minutes: field("minute", minute, 0, 59, &[])?,
             hours: field("hour", hour, 0, 23, &[])?,
             days: field("day of the month", day, 1, 31, &[])?,
-            months: field("month", month, 1, 12, &MONTHS)?,
+            months: field("month", month, 1, 12, &MONTH_NAMES)?,
             weekdays,
             either: !day.starts_with(['*', '?']) && !weekday.starts_with(['*', '?']),
         };
         // A leap day occurs at least every eight years, but the 30th of February never does.
         if schedule.after(Timestamp::UNIX_EPOCH, &TimeZone::UTC).is_none() {
-            return Err(Malformed(format!("schedule {text:?} never matches: there is no such day")));
+            return Err(InvalidSchedule(format!("schedule {text:?} never matches: there is no such day")));
         }
         Ok(schedule)
     }
 }
 
 /// Parses `*`, `5`, `1-5`, `*/15`, `1-30/2`, `mon-fri`, and lists of these.
-fn field(name: &str, text: &str, first: u32, last: u32, names: &[&str]) -> Result<u64, Malformed> {
-    let wrong = |part: &str| Malformed(format!("{name} {part:?} is not within {first}-{last}"));
+fn field(name: &str, text: &str, first: u32, last: u32, names: &[&str]) -> Result<u64, InvalidSchedule> {
+    let wrong = |part: &str| InvalidSchedule(format!("{name} {part:?} is not within {first}-{last}"));
     let value = |text: &str| -> Option<u32> {
         let named = names.iter().position(|name| text.eq_ignore_ascii_case(name));
         // Months are counted from 1, days of the week from 0.
@@ -123,12 +123,12 @@ fn field(name: &str, text: &str, first: u32, last: u32, names: &[&str]) -> Resul
     Ok(bits)
 }
 
-impl Schedule {
+impl CronSchedule {
     /// Returns the first time after `from`, in the schedule's time zone. A time in the hour that is skipped when clocks
     /// are set forward is moved to the end of that hour. A time that occurs twice counts once.
     pub(crate) fn after(&self, from: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let mut at = zone.to_datetime(from);
-        let last = at.checked_add(YEARS.years()).ok()?;
+        let last = at.checked_add(MAX_SEARCH_YEARS.years()).ok()?;
         loop {
             at = self.next(at, last)?;
             let moment = zone.to_timestamp(at).ok()?;
@@ -172,11 +172,11 @@ mod tests {
 
     fn next(schedule: &str, from: &str, zone: &str) -> String {
         let zone = TimeZone::get(zone).unwrap();
-        schedule.parse::<Schedule>().unwrap().after(from.parse().unwrap(), &zone).unwrap().to_string()
+        schedule.parse::<CronSchedule>().unwrap().after(from.parse().unwrap(), &zone).unwrap().to_string()
     }
 
     #[test]
-    fn moments_are_found_in_their_zone() {
+    fn next_run_is_computed_in_the_schedules_time_zone() {
         for (schedule, from, expected) in [
             ("0 3 * * *", "2026-11-28T02:59:59Z", "2026-11-28T03:00:00Z"),
             ("0 3 * * *", "2026-11-28T03:00:00Z", "2026-11-29T03:00:00Z"),
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn an_hour_that_is_left_out_is_made_up_for_and_one_that_comes_twice_counts_once() {
+    fn skipped_dst_hour_runs_late_and_repeated_hour_runs_once() {
         assert_eq!(next("30 2 * * *", "2026-03-28T12:00:00Z", "Europe/Berlin"), "2026-03-29T01:30:00Z");
         let first = next("30 2 * * *", "2026-10-24T12:00:00Z", "Europe/Berlin");
         assert_eq!(first, "2026-10-25T00:30:00Z");
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_schedule_is_told() {
+    fn invalid_schedules_are_rejected_with_a_reason() {
         for (text, words) in [
             ("0 3 * *", "has 4 fields"),
             ("60 * * * *", "minute \"60\" is not within 0-59"),
@@ -211,7 +211,7 @@ mod tests {
             ("@reboot", "@reboot\" is not supported"),
             ("0 0 30 2 *", "never matches"),
         ] {
-            let error = text.parse::<Schedule>().unwrap_err().to_string();
+            let error = text.parse::<CronSchedule>().unwrap_err().to_string();
             assert!(error.contains(words), "{text}: {error}");
         }
     }

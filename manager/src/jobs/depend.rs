@@ -10,7 +10,7 @@ use hoist_store::Tables;
 
 /// The result of checking a job's dependencies.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Depends {
+pub(crate) enum DependencyStatus {
     /// The job may start.
     Met,
     /// Not yet, for this reason; with the time from which it may start, if that is known.
@@ -21,7 +21,7 @@ pub(crate) enum Depends {
 
 /// The combined state of all jobs with one number.
 #[derive(Debug, Clone, Copy)]
-struct Known {
+struct CombinedJobState {
     over: bool,
     well: bool,
     ill: bool,
@@ -30,7 +30,7 @@ struct Known {
     last_start: Option<Timestamp>,
 }
 
-impl Known {
+impl CombinedJobState {
     fn add(&mut self, other: Self) {
         self.over &= other.over;
         self.well &= other.well;
@@ -41,15 +41,15 @@ impl Known {
 }
 
 /// The states of all jobs, for those that depend on them.
-pub(crate) struct Others<'a> {
-    numbers: HashMap<u64, Known>,
+pub(crate) struct JobStateIndex<'a> {
+    numbers: HashMap<u64, CombinedJobState>,
     /// Jobs of arrays that others depend on one by one.
-    indices: HashMap<(u64, u32), Known>,
+    indices: HashMap<(u64, u32), CombinedJobState>,
     /// The lowest number of the jobs that have not ended, by name and user.
     open: HashMap<(&'a str, &'a str), u64>,
 }
 
-impl<'a> Others<'a> {
+impl<'a> JobStateIndex<'a> {
     pub(crate) fn of(tables: &'a Tables) -> Self {
         let mut others = Self { numbers: HashMap::new(), indices: HashMap::new(), open: HashMap::new() };
         let waiting = || tables.jobs().iter().filter(|job| job.status.state == JobState::Pending);
@@ -59,7 +59,7 @@ impl<'a> Others<'a> {
         let any_singleton = waiting().any(|job| job.spec.singleton);
         for job in tables.jobs().iter() {
             let state = job.status.state;
-            let this = Known {
+            let this = CombinedJobState {
                 over: state.is_final(),
                 well: state == JobState::Completed,
                 ill: state.is_final() && state != JobState::Completed,
@@ -79,22 +79,22 @@ impl<'a> Others<'a> {
     }
 
     /// Checks all dependencies of a waiting job.
-    pub(crate) fn look(&self, job: &Job, now: Timestamp) -> Depends {
+    pub(crate) fn check_dependencies(&self, job: &Job, now: Timestamp) -> DependencyStatus {
         if job.spec.singleton
             && let Some(first) = self.open.get(&(job.spec.name.as_str(), job.user.as_str()))
             && *first < job.number
         {
-            return Depends::Waits(format!("waits for the end of job {first}, which has the same name"), None);
+            return DependencyStatus::Waits(format!("waits for the end of job {first}, which has the same name"), None);
         }
         let mut waits = None;
         let mut never = None;
         for needed in &job.spec.depends {
             match self.one(job, needed, now) {
-                Depends::Met if job.spec.depends_on_any => return Depends::Met,
-                Depends::Met => {}
-                Depends::Never(other) if !job.spec.depends_on_any => return Depends::Never(other),
-                Depends::Never(other) => never = Some(other),
-                Depends::Waits(why, until) => {
+                DependencyStatus::Met if job.spec.depends_on_any => return DependencyStatus::Met,
+                DependencyStatus::Met => {}
+                DependencyStatus::Never(other) if !job.spec.depends_on_any => return DependencyStatus::Never(other),
+                DependencyStatus::Never(other) => never = Some(other),
+                DependencyStatus::Waits(why, until) => {
                     waits = Some(match waits {
                         Some((first, earlier)) => (first, [earlier, until].into_iter().flatten().min()),
                         None => (why, until),
@@ -103,18 +103,18 @@ impl<'a> Others<'a> {
             }
         }
         match (waits, never) {
-            (Some((why, until)), _) => Depends::Waits(why, until),
-            (None, Some(other)) => Depends::Never(other),
-            (None, None) => Depends::Met,
+            (Some((why, until)), _) => DependencyStatus::Waits(why, until),
+            (None, Some(other)) => DependencyStatus::Never(other),
+            (None, None) => DependencyStatus::Met,
         }
     }
 
-    fn one(&self, job: &Job, needed: &JobDependency, now: Timestamp) -> Depends {
+    fn one(&self, job: &Job, needed: &JobDependency, now: Timestamp) -> DependencyStatus {
         let number = needed.job;
         let own = job.array.map(|array| array.index).filter(|_| needed.when == JobCondition::Same);
         let one = needed.index.or(own).and_then(|index| self.indices.get(&(number, index)));
         // A job without a record ended long ago, and its result is unknown: do not let others wait for it.
-        let Some(known) = one.or_else(|| self.numbers.get(&number)) else { return Depends::Met };
+        let Some(known) = one.or_else(|| self.numbers.get(&number)) else { return DependencyStatus::Met };
         let (met, over, how) = match needed.when {
             JobCondition::Success | JobCondition::Same => (known.over && known.well, known.over, "success"),
             JobCondition::Failure => (known.over && known.ill, known.over, "failure"),
@@ -122,16 +122,19 @@ impl<'a> Others<'a> {
             JobCondition::Start => (known.started, known.started, "start"),
         };
         match (met, over) {
-            (false, true) => Depends::Never(number),
+            (false, true) => DependencyStatus::Never(number),
             (false, false) => {
                 let index = needed.index.map(|index| format!("_{index}")).unwrap_or_default();
-                Depends::Waits(format!("waits for the {how} of job {number}{index}"), None)
+                DependencyStatus::Waits(format!("waits for the {how} of job {number}{index}"), None)
             }
             (true, _) => {
                 let delay = needed.delay.zip(known.last_start);
                 let until = delay.and_then(|(delay, start)| start.checked_add(delay).ok()).filter(|until| *until > now);
-                until.map_or(Depends::Met, |until| {
-                    Depends::Waits(format!("not before {}", until.strftime("%Y-%m-%d %H:%M:%S UTC")), Some(until))
+                until.map_or(DependencyStatus::Met, |until| {
+                    DependencyStatus::Waits(
+                        format!("not before {}", until.strftime("%Y-%m-%d %H:%M:%S UTC")),
+                        Some(until),
+                    )
                 })
             }
         }

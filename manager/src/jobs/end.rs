@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterNetwork, DeviceUse, Job, JobState, Lifecycle, Queue, Service},
+    spec::{ClusterNetwork, DeviceUsageTotals, Job, JobState, Queue, Service, ServiceLifecycle},
 };
 use hoist_store::{StoreError, Tx};
 
@@ -19,12 +19,12 @@ pub(crate) fn end(tx: &mut Tx<'_>, job: &Arc<Job>, into: JobState, reason: Strin
     }
     if let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) {
         tx.modify::<Service>(&service, |service| {
-            service.spec.lifecycle = Lifecycle::Stopped;
+            service.spec.lifecycle = ServiceLifecycle::Stopped;
             service.spec.stop_timeout = job.spec.grace;
         })?;
     }
     if into == JobState::Pending && job.spec.checkpoint.is_some() {
-        checkpoint::ask(tx, job)?;
+        checkpoint::request_checkpoint(tx, job)?;
     }
     tx.modify::<Job>(&job.id, |job| {
         job.status.leaving = Some(into);
@@ -33,11 +33,11 @@ pub(crate) fn end(tx: &mut Tx<'_>, job: &Arc<Job>, into: JobState, reason: Strin
 }
 
 /// The result of an attempt.
-pub(crate) struct Ended {
+pub(crate) struct AttemptOutcome {
     pub(crate) into: JobState,
     pub(crate) code: Option<i32>,
     pub(crate) reason: String,
-    pub(crate) used: DeviceUse,
+    pub(crate) used: DeviceUsageTotals,
 }
 
 /// Ends a job that does not run.
@@ -49,19 +49,24 @@ pub(crate) fn close(
     code: Option<i32>,
     now: Timestamp,
 ) -> Result<(), StoreError> {
-    close_used(tx, job, Ended { into: state, code, reason, used: DeviceUse::default() }, now)
+    close_with_usage(tx, job, AttemptOutcome { into: state, code, reason, used: DeviceUsageTotals::default() }, now)
 }
 
 /// Ends a job, and records what its last attempt used.
-pub(crate) fn close_used(tx: &mut Tx<'_>, job: &Arc<Job>, ended: Ended, now: Timestamp) -> Result<(), StoreError> {
-    let Ended { into: state, code, reason, used } = ended;
+pub(crate) fn close_with_usage(
+    tx: &mut Tx<'_>,
+    job: &Arc<Job>,
+    ended: AttemptOutcome,
+    now: Timestamp,
+) -> Result<(), StoreError> {
+    let AttemptOutcome { into: state, code, reason, used } = ended;
     if job.status.started.is_some() {
         count(tx, job, now, used, true)?;
     }
     drop_network(tx, job)?;
     // Keep the containers for their logs.
     if let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) {
-        tx.modify::<Service>(&service, |service| service.spec.lifecycle = Lifecycle::Stopped)?;
+        tx.modify::<Service>(&service, |service| service.spec.lifecycle = ServiceLifecycle::Stopped)?;
     }
     tx.modify::<Job>(&job.id, |job| {
         job.status.state = state;
@@ -74,9 +79,15 @@ pub(crate) fn close_used(tx: &mut Tx<'_>, job: &Arc<Job>, ended: Ended, now: Tim
 }
 
 /// Adds an attempt that has ended to its account.
-pub(crate) fn count(tx: &mut Tx<'_>, job: &Job, now: Timestamp, used: DeviceUse, last: bool) -> Result<(), StoreError> {
+pub(crate) fn count(
+    tx: &mut Tx<'_>,
+    job: &Job,
+    now: Timestamp,
+    used: DeviceUsageTotals,
+    last: bool,
+) -> Result<(), StoreError> {
     let Some(queue) = tx.queue().map(|queue| queue.id.clone()) else { return Ok(()) };
-    tx.modify::<Queue>(&queue, |queue| account::count(queue, job, now, used, last))
+    tx.modify::<Queue>(&queue, |queue| account::record_attempt(queue, job, now, used, last))
 }
 
 /// Removes a job's containers and its network.
@@ -84,7 +95,7 @@ pub(crate) fn drop_service(tx: &mut Tx<'_>, job: &Job) -> Result<(), StoreError>
     drop_network(tx, job)?;
     let Some(service) = job.status.service.clone().filter(|id| tx.services().get(id).is_some()) else { return Ok(()) };
     tx.modify::<Service>(&service, |service| {
-        service.spec.lifecycle = Lifecycle::Removed;
+        service.spec.lifecycle = ServiceLifecycle::Removed;
         service.spec.remove_volumes = true;
     })
 }

@@ -6,20 +6,20 @@ use std::{
     sync::Arc,
 };
 
-use hoist_choice::{Request, StandIns, Which, offer, stand_ins};
+use hoist_choice::{DeviceSelector, GpuFallbacks, ParsedDeviceRequest, gpu_fallbacks, offer};
 use hoist_proto::spec::{AssignedDevice, DeviceKind, DeviceRequest, JobResources, Node};
-use hoist_queue::{Choice, Machine, Pick, Room, Want};
+use hoist_queue::{DeviceCandidates, DeviceDemand, DevicePick, NodeCapacity, NodeDevices};
 
 /// The device requests of all jobs, without duplicates.
 #[derive(Debug, Default)]
-pub(crate) struct Wants {
+pub(crate) struct DeviceDemandSet {
     places: HashMap<DeviceRequest, usize>,
     requests: Vec<DeviceRequest>,
     /// Whether a request names devices: names differ from node to node.
     named: bool,
 }
 
-impl Wants {
+impl DeviceDemandSet {
     pub(crate) fn add(&mut self, each: &JobResources) {
         for request in each.all_requests() {
             if !self.places.contains_key(&request) {
@@ -37,7 +37,7 @@ impl Wants {
     pub(crate) fn of(&self, each: &JobResources) -> Result<Vec<usize>, String> {
         let mut places = Vec::new();
         for request in each.all_requests() {
-            Request::of(&request).map_err(|error| error.to_string())?;
+            ParsedDeviceRequest::of(&request).map_err(|error| error.to_string())?;
             places.extend(self.places.get(&request).copied());
         }
         Ok(places)
@@ -47,21 +47,21 @@ impl Wants {
         self.requests.get(want)
     }
 
-    pub(crate) fn all(&self) -> Vec<Want> {
+    pub(crate) fn all(&self) -> Vec<DeviceDemand> {
         self.requests.iter().map(want).collect()
     }
 }
 
-fn want(request: &DeviceRequest) -> Want {
-    let looked_at = Request::of(request).unwrap_or_default();
+fn want(request: &DeviceRequest) -> DeviceDemand {
+    let looked_at = ParsedDeviceRequest::of(request).unwrap_or_default();
     // Several names may mean one device, so a request by name counts as one choice, weighted by the number of names.
     let (count, devices) = match &looked_at.which {
-        Which::Count(count) => (*count, 1),
-        Which::Names(names) => (1, names.iter().collect::<BTreeSet<_>>().len()),
-        Which::All => (1, 1),
+        DeviceSelector::Count(count) => (*count, 1),
+        DeviceSelector::Names(names) => (1, names.iter().collect::<BTreeSet<_>>().len()),
+        DeviceSelector::All => (1, 1),
     };
     let part = looked_at.share.map_or(1.0, |share| share.fraction);
-    Want { count, what: request.what(), weight: devices as f64 * part }
+    DeviceDemand { count, what: request.describe(), weight: devices as f64 * part }
 }
 
 /// Returns the number of requested devices; a share of a device counts as that fraction.
@@ -71,26 +71,26 @@ pub(crate) fn devices_of(each: &JobResources) -> f64 {
 
 /// The properties of a node's devices that matter to requests; names are left out if no request uses them.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Looks<'a> {
-    kinds: Vec<KindLooks<'a>>,
+struct NodeDeviceSignature<'a> {
+    kinds: Vec<DeviceKindSignature<'a>>,
     links: Vec<Vec<u32>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct KindLooks<'a> {
+struct DeviceKindSignature<'a> {
     name: &'a str,
     source: u8,
     open: bool,
     capabilities: &'a [String],
-    devices: Vec<DeviceLooks<'a>>,
+    devices: Vec<DeviceSignature<'a>>,
 }
 
-type DeviceLooks<'a> = (u32, &'a str, Option<u64>, [&'a str; 3], Vec<&'a str>);
+type DeviceSignature<'a> = (u32, &'a str, Option<u64>, [&'a str; 3], Vec<&'a str>);
 
-/// The nodes' devices by index. Nodes with equal devices share one [`Machine`].
+/// The nodes' devices by index. Nodes with equal devices share one [`NodeDevices`].
 #[derive(Debug, Default)]
-pub(crate) struct Machines {
-    machines: Vec<Machine>,
+pub(crate) struct NodeDeviceTable {
+    machines: Vec<NodeDevices>,
     /// For each node: the index of its machine.
     of: Vec<usize>,
     /// For each node: the index of each device, by kind and name.
@@ -99,11 +99,11 @@ pub(crate) struct Machines {
     shares: Vec<Vec<u32>>,
 }
 
-impl Machines {
-    pub(crate) fn of(nodes: &[Arc<Node>], wants: &Wants) -> Self {
+impl NodeDeviceTable {
+    pub(crate) fn of(nodes: &[Arc<Node>], wants: &DeviceDemandSet) -> Self {
         let mut machines = Self::default();
-        let mut known: HashMap<Looks<'_>, usize> = HashMap::new();
-        let stand_ins = stand_ins(nodes.iter().map(|node| node.description.devices.as_slice()));
+        let mut known: HashMap<NodeDeviceSignature<'_>, usize> = HashMap::new();
+        let stand_ins = gpu_fallbacks(nodes.iter().map(|node| node.description.devices.as_slice()));
         for node in nodes {
             let kinds = &node.description.devices;
             let machine = *known.entry(looks(kinds, wants.named)).or_insert_with(|| {
@@ -120,7 +120,7 @@ impl Machines {
         machines
     }
 
-    pub(crate) fn all(&self) -> Vec<Machine> {
+    pub(crate) fn all(&self) -> Vec<NodeDevices> {
         self.machines.clone()
     }
 
@@ -129,7 +129,7 @@ impl Machines {
     }
 
     /// Returns whether no node has a device that could meet this request.
-    pub(crate) fn none(&self, want: usize) -> bool {
+    pub(crate) fn is_unsatisfiable(&self, want: usize) -> bool {
         self.machines.iter().all(|machine| machine.most.get(want).copied().unwrap_or(0) == 0)
     }
 
@@ -141,7 +141,7 @@ impl Machines {
     }
 
     /// Adds the shares of a device that are in use; `None` is the whole device.
-    pub(crate) fn add(&self, node: usize, kind: &str, name: &str, parts: Option<u32>, to: &mut Room) {
+    pub(crate) fn add(&self, node: usize, kind: &str, name: &str, parts: Option<u32>, to: &mut NodeCapacity) {
         let key = (kind.to_owned(), name.to_owned());
         let Some(place) = self.places.get(node).and_then(|places| places.get(&key)).copied() else { return };
         let Some(shares) = self.shares.get(node).and_then(|shares| shares.get(place)) else { return };
@@ -154,7 +154,7 @@ impl Machines {
     }
 
     /// Converts a pick of the queue to the device's name on its node.
-    pub(crate) fn assigned(&self, node: &Node, place: usize, pick: &Pick) -> Option<AssignedDevice> {
+    pub(crate) fn assigned(&self, node: &Node, place: usize, pick: &DevicePick) -> Option<AssignedDevice> {
         let devices = node.description.devices.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one)));
         let (kind, device) = devices.into_iter().nth(pick.device)?;
         let shares = *self.shares.get(place)?.get(pick.device)?;
@@ -169,7 +169,7 @@ impl Machines {
     }
 }
 
-fn machine(kinds: &[DeviceKind], wants: &Wants, stand_ins: StandIns) -> Machine {
+fn machine(kinds: &[DeviceKind], wants: &DeviceDemandSet, stand_ins: GpuFallbacks) -> NodeDevices {
     let mut first = Vec::with_capacity(kinds.len());
     let mut count = 0;
     for kind in kinds {
@@ -179,14 +179,14 @@ fn machine(kinds: &[DeviceKind], wants: &Wants, stand_ins: StandIns) -> Machine 
     let place = |kind: usize, device: usize| first.get(kind).copied().unwrap_or(0) + device;
     let choices = |request: &DeviceRequest| {
         let offer = offer(kinds, request, stand_ins).unwrap_or_default();
-        offer.alternatives.iter().map(|one| Choice::of(one, place)).collect::<Vec<Choice>>()
+        offer.alternatives.iter().map(|one| DeviceCandidates::of(one, place)).collect::<Vec<DeviceCandidates>>()
     };
     let most = |request: &DeviceRequest| {
         let all = DeviceRequest { count: Some(-1), device_ids: Vec::new(), ..request.clone() };
         let most = choices(&all).iter().map(|choice| choice.parts.len()).max().unwrap_or(0);
         u32::try_from(most).unwrap_or(u32::MAX)
     };
-    Machine {
+    NodeDevices {
         shares: kinds.iter().flat_map(|kind| kind.devices.iter().map(|device| device.shares.max(1))).collect(),
         links: links(kinds),
         offers: wants.requests.iter().map(choices).collect(),
@@ -210,11 +210,11 @@ fn links(kinds: &[DeviceKind]) -> Vec<Vec<u32>> {
     devices.iter().map(of).collect()
 }
 
-fn looks(kinds: &[DeviceKind], named: bool) -> Looks<'_> {
-    Looks {
+fn looks(kinds: &[DeviceKind], named: bool) -> NodeDeviceSignature<'_> {
+    NodeDeviceSignature {
         kinds: kinds
             .iter()
-            .map(|kind| KindLooks {
+            .map(|kind| DeviceKindSignature {
                 name: &kind.name,
                 source: kind.source as u8,
                 open: kind.open,

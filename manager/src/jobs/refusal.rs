@@ -4,7 +4,7 @@ use hoist_store::StoreError;
 
 /// A request about jobs that was not carried out. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum JobRequestError {
     #[error("no such job: {0}")]
     NoSuchJob(String),
     /// The caller may not do this.
@@ -19,7 +19,7 @@ pub(crate) enum Refusal {
     Store(#[from] StoreError),
 }
 
-impl Refusal {
+impl JobRequestError {
     pub(crate) fn invalid(what: impl Into<String>) -> Self {
         Self::Invalid(what.into())
     }

@@ -1,20 +1,26 @@
-//! Adds jobs to the queue, for people and for schedules.
+//! Adds jobs to the queue, for users and for schedules.
 
 use std::sync::Arc;
 
 use hoist_proto::{
     id::{ClusterId, JobId},
-    spec::{ArrayBounds, ArrayIndex, Caller, Job, JobRequest, JobStatus, Meta, Queue, QueueSpec, Submitted},
+    spec::{
+        ArrayBounds, ArrayIndex, Job, JobRequest, JobStatus, Queue, QueueCaller, QueueSpec, RecordMeta, SubmittedJob,
+    },
 };
 use hoist_store::{Tables, Tx};
 
-use super::{Refusal, check, check_priority, limits};
+use super::{JobRequestError, check, check_priority, limits};
 
 /// Adds a job, or an array of jobs, to the queue.
 ///
 /// # Errors
 /// A job that can never run is refused; the error names the closest request that could.
-pub(crate) fn submit(tx: &mut Tx<'_>, caller: &Caller, request: &JobRequest) -> Result<Submitted, Refusal> {
+pub(crate) fn submit(
+    tx: &mut Tx<'_>,
+    caller: &QueueCaller,
+    request: &JobRequest,
+) -> Result<SubmittedJob, JobRequestError> {
     let user = owner(tx, caller, request.user.as_deref())?;
     let array = request.array.as_ref();
     limits::check(tx, request.spec.tasks, array)?;
@@ -38,40 +44,40 @@ pub(crate) fn submit(tx: &mut Tx<'_>, caller: &Caller, request: &JobRequest) -> 
         jobs.push(id.clone());
         let status = JobStatus { held: request.hold, ..JobStatus::default() };
         let (user, uid) = (user.clone(), caller.uid);
-        tx.put(Job { id, meta: Meta::default(), number, array, user, uid, spec: spec.clone(), status })?;
+        tx.put(Job { id, meta: RecordMeta::default(), number, array, user, uid, spec: spec.clone(), status })?;
     }
-    Ok(Submitted { number, jobs })
+    Ok(SubmittedJob { number, jobs })
 }
 
 /// Returns the user whom the job belongs to. Only an admin can submit jobs for others.
-pub(crate) fn owner(tables: &Tables, caller: &Caller, wanted: Option<&str>) -> Result<String, Refusal> {
+pub(crate) fn owner(tables: &Tables, caller: &QueueCaller, wanted: Option<&str>) -> Result<String, JobRequestError> {
     match wanted {
         Some(user) if user != caller.user && !is_admin(tables, caller) => {
-            Err(Refusal::Forbidden(format!("{} cannot submit jobs for {user}", caller.user)))
+            Err(JobRequestError::Forbidden(format!("{} cannot submit jobs for {user}", caller.user)))
         }
         Some(user) => Ok(user.to_owned()),
         None => Ok(caller.user.clone()),
     }
 }
 
-pub(crate) fn is_admin(tables: &Tables, caller: &Caller) -> bool {
+pub(crate) fn is_admin(tables: &Tables, caller: &QueueCaller) -> bool {
     caller.uid == Some(0) || tables.queue().is_some_and(|queue| queue.spec.admins.contains(&caller.user))
 }
 
-/// Returns whether the caller may see what belongs to a user: people without root see only what is theirs.
-pub(crate) fn sees(tables: &Tables, caller: &Caller, owner: &str) -> bool {
+/// Returns whether the caller may see what belongs to a user: non-root users see only their own.
+pub(crate) fn can_see(tables: &Tables, caller: &QueueCaller, owner: &str) -> bool {
     caller.run_as.is_none() || caller.user == owner || is_admin(tables, caller)
 }
 
 /// Returns the queue's record, and creates it with the first job.
-pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, Refusal> {
+pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, JobRequestError> {
     if let Some(queue) = tx.queue() {
         return Ok((**queue).clone());
     }
     let id = tx.cluster().map(|cluster| cluster.id.clone()).unwrap_or_else(ClusterId::random);
     let queue = Queue {
         id,
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: QueueSpec::default(),
         last: 0,
         used: Vec::new(),
@@ -82,7 +88,7 @@ pub(crate) fn queue(tx: &mut Tx<'_>) -> Result<Queue, Refusal> {
     Ok(queue)
 }
 
-fn next_number(tx: &mut Tx<'_>) -> Result<u64, Refusal> {
+fn next_number(tx: &mut Tx<'_>) -> Result<u64, JobRequestError> {
     let queue = queue(tx)?;
     let number = queue.last + 1;
     tx.modify::<Queue>(&queue.id, |queue| queue.last = number)?;

@@ -15,17 +15,18 @@ use hoist_proto::{
     },
 };
 use hoist_queue::{
-    Account, Amount, Array, Booking, Input, Lab, Millis, Never, Partition, Placement, Policy, Preemption, Quota,
-    Quotas, Room, Running, Shape, Spread, Usages, Waiting, never,
+    Account, AccountUsages, ArrayLimit, JobShape, Millis, NodeBooking, NodeCapacity, NodeInventory, NodePlacement,
+    Partition, PassInput, Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread,
+    UnsatisfiableRequest, WaitingJob, why_unsatisfiable,
 };
-use hoist_scheduler::{holds_devices, never_met};
+use hoist_scheduler::{holds_devices, why_devices_unsatisfiable};
 use hoist_store::Tables;
 
 use super::{
     account::usage_of,
     attempts,
-    depend::{Depends, Others},
-    machines::{Machines, Wants},
+    depend::{DependencyStatus, JobStateIndex},
+    machines::{DeviceDemandSet, NodeDeviceTable},
 };
 use crate::placement::inventory::{DataNodes, data_nodes};
 use crate::tasks::{node_name, unreachable_hint};
@@ -41,30 +42,30 @@ pub(crate) fn millis(at: Timestamp) -> Millis {
 }
 
 /// What jobs demand of a node: constraints, whether it must be able to run them for users without root, and their data.
-type Demand = (Vec<String>, bool, Option<DataNodes>);
+type NodeEligibilityKey = (Vec<String>, bool, Option<DataNodes>);
 
 /// The input of a pass, with the ids that lead back to the tables.
-pub(crate) struct View {
+pub(crate) struct QueuePassView {
     pub(crate) now: Timestamp,
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) partitions: Vec<(Partition, Vec<bool>)>,
     pub(crate) specs: Vec<PartitionSpec>,
-    lab: Lab,
-    machines: Machines,
-    wants: Wants,
-    shapes: Vec<Shape>,
-    known: HashMap<Shape, usize>,
-    eligible: HashMap<Demand, Option<Arc<Vec<bool>>>>,
-    waiting: Vec<Waiting<String>>,
-    running: Vec<Running<String>>,
+    lab: NodeInventory,
+    machines: NodeDeviceTable,
+    wants: DeviceDemandSet,
+    shapes: Vec<JobShape>,
+    known: HashMap<JobShape, usize>,
+    eligible: HashMap<NodeEligibilityKey, Option<Arc<Vec<bool>>>>,
+    waiting: Vec<WaitingJob<String>>,
+    running: Vec<RunningJob<String>>,
     pub(crate) jobs: HashMap<String, JobId>,
-    usages: Usages,
+    usages: AccountUsages,
     quotas: Quotas,
-    bookings: Vec<Booking>,
-    policy: Policy,
+    bookings: Vec<NodeBooking>,
+    policy: QueuePolicy,
 }
 
-impl View {
+impl QueuePassView {
     /// Builds the input; `new` is a job that is not in the tables yet.
     pub(crate) fn of(tables: &Tables, now: Timestamp, new: Option<&JobSpec>) -> Self {
         let empty = QueueSpec::default();
@@ -79,11 +80,11 @@ impl View {
         let mut open: Vec<&Arc<Job>> = tables.jobs().iter().filter(|job| !job.status.state.is_final()).collect();
         // Jobs that were submitted at the same time are ordered by number.
         open.sort_by_key(|job| (job.number, job.array.map(|array| array.index)));
-        let mut wants = Wants::default();
+        let mut wants = DeviceDemandSet::default();
         for spec in open.iter().map(|job| &*job.spec).chain(new) {
             wants.add(&spec.each);
         }
-        let machines = Machines::of(&nodes, &wants);
+        let machines = NodeDeviceTable::of(&nodes, &wants);
         let lab = lab(tables, &nodes, &machines, &wants);
         let mut view = Self {
             now,
@@ -98,10 +99,10 @@ impl View {
             waiting: Vec::new(),
             running: Vec::new(),
             jobs: HashMap::new(),
-            usages: Usages::default(),
+            usages: AccountUsages::default(),
             quotas: Quotas::default(),
             bookings: bookings(spec, &nodes),
-            policy: Policy { aging: u64::from(spec.aging_hours) * 3_600_000, ..Policy::default() },
+            policy: QueuePolicy { aging: u64::from(spec.aging_hours) * 3_600_000, ..QueuePolicy::default() },
             nodes,
         };
         view.accounts(queue.map(|queue| &**queue), spec);
@@ -110,7 +111,7 @@ impl View {
     }
 
     /// Returns the devices of each task of a placement, by their names on the node.
-    pub(crate) fn assigned(&self, placement: &Placement) -> Vec<Vec<AssignedDevice>> {
+    pub(crate) fn assigned(&self, placement: &NodePlacement) -> Vec<Vec<AssignedDevice>> {
         let node = &self.nodes[placement.node];
         let of = |task: u32| {
             let picks = placement.picks.iter().filter(|pick| pick.task == task);
@@ -120,8 +121,8 @@ impl View {
     }
 
     /// Returns the input of [`hoist_queue::plan`].
-    pub(crate) fn input(&self) -> Input<'_, String> {
-        Input {
+    pub(crate) fn input(&self) -> PassInput<'_, String> {
+        PassInput {
             now: millis(self.now),
             lab: self.lab.clone(),
             partitions: &self.partitions,
@@ -136,7 +137,12 @@ impl View {
     }
 
     /// Returns why a job like this can never start, no matter which jobs end.
-    pub(crate) fn never(&mut self, tables: &Tables, spec: &JobSpec, user: &str) -> Option<Never> {
+    pub(crate) fn why_unsatisfiable(
+        &mut self,
+        tables: &Tables,
+        spec: &JobSpec,
+        user: &str,
+    ) -> Option<UnsatisfiableRequest> {
         let data = data_nodes(tables, spec);
         let never = self.never_with(spec, data.clone(), user)?;
         let Some(data) = data.filter(|_| self.never_with(spec, None, user).is_none()) else { return Some(never) };
@@ -144,30 +150,30 @@ impl View {
             "{}, where it cannot run: {}; to start elsewhere with an empty volume, add the label {}=anywhere",
             describe_data(tables, &data),
             never.reason,
-            VolumePolicy::LABEL
+            VolumePolicy::VOLUMES_LABEL
         );
-        Some(Never { reason, nearest: None })
+        Some(UnsatisfiableRequest { reason, nearest: None })
     }
 
-    fn never_with(&mut self, spec: &JobSpec, data: Option<DataNodes>, user: &str) -> Option<Never> {
+    fn never_with(&mut self, spec: &JobSpec, data: Option<DataNodes>, user: &str) -> Option<UnsatisfiableRequest> {
         let shape = match self.shape(spec, data) {
             Ok(shape) => shape,
-            Err(reason) => return Some(Never { reason, nearest: None }),
+            Err(reason) => return Some(UnsatisfiableRequest { reason, nearest: None }),
         };
         let account = Account { user: user.to_owned(), project: spec.project.clone() };
         let shape = &self.shapes[shape];
-        if let Some(reason) = self.quotas.forbid(&account, shape, &self.lab) {
-            return Some(Never { reason, nearest: None });
+        if let Some(reason) = self.quotas.why_never_allowed(&account, shape, &self.lab) {
+            return Some(UnsatisfiableRequest { reason, nearest: None });
         }
         let members = &self.partitions[shape.partition].1;
-        let reason = never(&self.lab, shape, members)?;
+        let reason = why_unsatisfiable(&self.lab, shape, members)?;
         if spec.each.requests.is_empty() {
             return Some(reason);
         }
         // For requests with more than a number of devices, the scheduler can give a better reason.
         let nodes = self.nodes.iter().zip(members).filter(|(_, member)| **member).map(|(node, _)| &**node);
-        let why = never_met(&spec.each.all_requests(), &nodes.collect::<Vec<_>>());
-        Some(why.map_or(reason, |reason| Never { reason, nearest: None }))
+        let why = why_devices_unsatisfiable(&spec.each.all_requests(), &nodes.collect::<Vec<_>>());
+        Some(why.map_or(reason, |reason| UnsatisfiableRequest { reason, nearest: None }))
     }
 
     /// Returns the index of the partition with this name; without a name, that of the first one.
@@ -182,11 +188,14 @@ impl View {
     fn shape(&mut self, spec: &JobSpec, data: Option<DataNodes>) -> Result<usize, String> {
         let wants = self.wants.of(&spec.each)?;
         let plain = |request: &&DeviceRequest| request.options.is_empty() && request.device_ids.is_empty();
-        let none = wants.iter().filter(|want| self.machines.none(**want)).filter_map(|want| self.wants.request(*want));
+        let none = wants
+            .iter()
+            .filter(|want| self.machines.is_unsatisfiable(**want))
+            .filter_map(|want| self.wants.request(*want));
         if let Some(unknown) = none.into_iter().find(plain) {
-            return Err(format!("no node has a device of the kind {:?}", unknown.what()));
+            return Err(format!("no node has a device of the kind {:?}", unknown.describe()));
         }
-        let each = Amount { nano_cpus: spec.each.nano_cpus, memory: spec.each.memory };
+        let each = ResourceAmount { nano_cpus: spec.each.nano_cpus, memory: spec.each.memory };
         let partition = self.partition(spec.partition.as_deref())?;
         let nodes = &self.nodes;
         let confined = spec.container.run_as.is_some();
@@ -205,11 +214,11 @@ impl View {
             Some(Arc::new(members))
         });
         let spread = match spec.layout {
-            JobLayout::Packed => Spread::Packed,
-            JobLayout::OneNode => Spread::OneNode,
-            JobLayout::WholeNodes => Spread::WholeNodes,
+            JobLayout::Packed => TaskSpread::Packed,
+            JobLayout::OneNode => TaskSpread::OneNode,
+            JobLayout::WholeNodes => TaskSpread::WholeNodes,
         };
-        let shape = Shape { tasks: spec.tasks.max(1), each, wants, spread, partition, eligible: eligible.clone() };
+        let shape = JobShape { tasks: spec.tasks.max(1), each, wants, spread, partition, eligible: eligible.clone() };
         Ok(*self.known.entry(shape.clone()).or_insert_with(|| {
             self.shapes.push(shape);
             self.shapes.len() - 1
@@ -232,7 +241,7 @@ impl View {
         }
         for row in queue.iter().flat_map(|queue| &queue.fading) {
             let account = Account { user: row.user.clone(), project: row.project.clone() };
-            let used = hoist_queue::Usage { amount: row.amount, at: row.at };
+            let used = hoist_queue::DecayingUsage { amount: row.amount, at: row.at };
             let half_life = u64::from(spec.half_life_hours) * 3_600_000;
             let used = used.at(millis(self.now), half_life);
             self.usages.add(&account, used);
@@ -241,7 +250,7 @@ impl View {
     }
 
     fn jobs(&mut self, tables: &Tables, open: &[&Arc<Job>]) {
-        let others = Others::of(tables);
+        let others = JobStateIndex::of(tables);
         // All jobs of an array share one spec, so there are fewer of these than jobs.
         let mut of_spec = HashMap::new();
         let unconfirmed = attempts::unconfirmed(tables);
@@ -250,7 +259,7 @@ impl View {
             self.jobs.insert(label.clone(), job.id.clone());
             let account = Account { user: job.user.clone(), project: job.spec.project.clone() };
             let array = job.array.filter(|array| array.at_once > 0);
-            let array = array.map(|array| Array { of: job.number.to_string(), at_once: array.at_once });
+            let array = array.map(|array| ArrayLimit { of: job.number.to_string(), at_once: array.at_once });
             let limit = job.spec.time_limit.map(|limit| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
             let (shape, without_data) = of_spec
                 .entry(Arc::as_ptr(&job.spec))
@@ -267,7 +276,17 @@ impl View {
                 self.usages.add(&account, used.device_millis as f64);
                 let on = self.placements(tables, job);
                 let leaving = job.status.leaving.is_some();
-                self.running.push(Running { id: label, account, priority, started, limit, shape, on, leaving, array });
+                self.running.push(RunningJob {
+                    id: label,
+                    account,
+                    priority,
+                    started,
+                    limit,
+                    shape,
+                    on,
+                    leaving,
+                    array,
+                });
                 continue;
             }
             let blocked = match &shape {
@@ -286,16 +305,26 @@ impl View {
             // If no node has the job's kind of device any longer, the job is blocked, and its shape does not matter.
             let shape = shape.unwrap_or_else(|_| self.any_shape());
             let home = job.status.checkpoint_node.as_ref().and_then(|node| self.place_of(node));
-            self.waiting.push(Waiting { id: label, account, priority, submitted, shape, limit, blocked, array, home });
+            self.waiting.push(WaitingJob {
+                id: label,
+                account,
+                priority,
+                submitted,
+                shape,
+                limit,
+                blocked,
+                array,
+                home,
+            });
         }
     }
 
     fn any_shape(&mut self) -> usize {
-        let shape = Shape {
+        let shape = JobShape {
             tasks: 1,
-            each: Amount::default(),
+            each: ResourceAmount::default(),
             wants: Vec::new(),
-            spread: Spread::Packed,
+            spread: TaskSpread::Packed,
             partition: 0,
             eligible: None,
         };
@@ -305,18 +334,18 @@ impl View {
         })
     }
 
-    fn blocked(&self, job: &Job, others: &Others<'_>) -> Option<String> {
+    fn blocked(&self, job: &Job, others: &JobStateIndex<'_>) -> Option<String> {
         if job.status.held {
             return Some("held".into());
         }
         if let Some(begin) = job.spec.begin.filter(|begin| *begin > self.now) {
             return Some(format!("not before {}", begin.strftime("%Y-%m-%d %H:%M:%S UTC")));
         }
-        match others.look(job, self.now) {
-            Depends::Met => None,
-            Depends::Waits(why, _) => Some(why),
+        match others.check_dependencies(job, self.now) {
+            DependencyStatus::Met => None,
+            DependencyStatus::Waits(why, _) => Some(why),
             // `settle` cancels such a job.
-            Depends::Never(other) => Some(format!("job {other} did not end as this one needs it")),
+            DependencyStatus::Never(other) => Some(format!("the dependency on job {other} can never be satisfied")),
         }
     }
 
@@ -325,13 +354,13 @@ impl View {
     }
 
     /// Returns the resources that the job's tasks hold, by node.
-    fn placements(&self, tables: &Tables, job: &Job) -> Vec<Placement> {
-        let mut on: BTreeMap<usize, Placement> = BTreeMap::new();
+    fn placements(&self, tables: &Tables, job: &Job) -> Vec<NodePlacement> {
+        let mut on: BTreeMap<usize, NodePlacement> = BTreeMap::new();
         let place = |id: &NodeId| self.place_of(id);
         for node in job.status.nodes.iter().filter_map(place) {
-            let placement = on.entry(node).or_insert_with(|| Placement { node, ..Placement::default() });
+            let placement = on.entry(node).or_insert_with(|| NodePlacement { node, ..NodePlacement::default() });
             placement.tasks += 1;
-            let each = Amount { nano_cpus: job.spec.each.nano_cpus, memory: job.spec.each.memory };
+            let each = ResourceAmount { nano_cpus: job.spec.each.nano_cpus, memory: job.spec.each.memory };
             placement.takes.amount = placement.takes.amount.plus(&each);
         }
         for task in job.status.service.iter().flat_map(|service| tables.tasks_of(service)) {
@@ -375,10 +404,10 @@ fn members(nodes: &[Arc<Node>], constraints: &[String]) -> Vec<bool> {
     nodes.iter().map(|node| meets(node)).collect()
 }
 
-fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<Booking> {
+fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
     spec.reservations
         .iter()
-        .map(|reservation| Booking {
+        .map(|reservation| NodeBooking {
             name: reservation.name.clone(),
             nodes: members(nodes, &reservation.constraints)
                 .iter()
@@ -394,13 +423,13 @@ fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<Booking> {
 }
 
 /// Returns the nodes' resources, and how much of them is free of everything but jobs.
-fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &Machines, wants: &Wants) -> Lab {
+fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &NodeDeviceTable, wants: &DeviceDemandSet) -> NodeInventory {
     let state = |(place, node): (usize, &Arc<Node>)| {
         let description = &node.description;
-        let amount = Amount { nano_cpus: description.nano_cpus, memory: description.memory };
-        let total = Room { amount, parts: machines.usable(node, place) };
+        let amount = ResourceAmount { nano_cpus: description.nano_cpus, memory: description.memory };
+        let total = NodeCapacity { amount, parts: machines.usable(node, place) };
         let others = tables.tasks_on(&node.id).filter(|task| !is_of_job(tables, task)).collect::<Vec<_>>();
-        let mut taken = Room::default();
+        let mut taken = NodeCapacity::default();
         for task in others.iter().filter(|task| !task.status.state.is_final() && !task.desired.is_final()) {
             taken.amount = taken.amount.plus(&held(task));
         }
@@ -416,19 +445,22 @@ fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &Machines, wants: &Wants)
         }
         let free = total.minus(&taken);
         let ready = node.status.state == NodeState::Ready && node.spec.availability == Availability::Active;
-        let name = node.called().to_owned();
+        let name = node.display_name().to_owned();
         hoist_queue::Node { name, total, free, ready, machine: machines.machine(place) }
     };
     let states = nodes.iter().enumerate().map(state).collect();
-    Lab::new(wants.all(), machines.all(), states)
+    NodeInventory::new(wants.all(), machines.all(), states)
 }
 
 fn is_of_job(tables: &Tables, task: &Task) -> bool {
     tables.services().get(&task.service).is_some_and(|service| service.spec.labels.contains_key(super::JOB))
 }
 
-/// Returns the processors and memory that a service's task has reserved.
-fn held(task: &Task) -> Amount {
+/// Returns the CPUs and memory that a service's task has reserved.
+fn held(task: &Task) -> ResourceAmount {
     let resources = &task.spec.container.resources;
-    Amount { nano_cpus: resources.reserved_nano_cpus.unwrap_or(0), memory: resources.reserved_memory.unwrap_or(0) }
+    ResourceAmount {
+        nano_cpus: resources.reserved_nano_cpus.unwrap_or(0),
+        memory: resources.reserved_memory.unwrap_or(0),
+    }
 }

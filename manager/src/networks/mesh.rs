@@ -6,8 +6,8 @@ use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId},
     protocol::Protocol as Version,
     spec::{
-        ClusterNetwork, EndpointMode, Lifecycle, MeshPort, MeshPorts, Meta, NetworkMode, NetworkSpec, Node, OVERLAY,
-        Protocol, Service, ServiceSpec,
+        ClusterNetwork, EndpointMode, MeshPort, MeshPorts, NetworkMode, NetworkSpec, Node, OVERLAY_DRIVER, Protocol,
+        RecordMeta, Service, ServiceLifecycle, ServiceSpec,
     },
 };
 use hoist_store::{StoreError, Tables, Tx};
@@ -15,16 +15,17 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::is_cluster;
 
 /// Docker's name for the mesh's network.
-pub(crate) const NAME: &str = "ingress";
+pub(crate) const INGRESS_NETWORK_NAME: &str = "ingress";
 /// Why a published port waits in a cluster whose mesh network was removed.
-pub(crate) const MISSING: &str =
+pub(crate) const MISSING_INGRESS_MESSAGE: &str =
     "waits for a network for published ports: create one with hoist network create -d overlay --ingress ingress";
 /// The range that a published port is taken from when the service names none; the same as in Docker's cluster.
-const OPEN: std::ops::RangeInclusive<u16> = 30_000..=32_767;
+const DYNAMIC_PORT_RANGE: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 
 /// Returns the mesh's network, if there is one.
 pub(crate) fn network(tables: &Tables) -> Option<&std::sync::Arc<ClusterNetwork>> {
-    let usual = tables.networks().named(NAME).filter(|network| network.spec.ingress && !network.removing);
+    let usual =
+        tables.networks().named(INGRESS_NETWORK_NAME).filter(|network| network.spec.ingress && !network.removing);
     // A network that a user created may have any name.
     let by_hand = tables.cluster().is_some_and(|cluster| cluster.mesh_by_hand);
     usual.or_else(|| tables.networks().iter().find(|network| by_hand && network.spec.ingress && !network.removing))
@@ -48,17 +49,17 @@ pub(crate) fn ensure(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let Some(cluster) = tx.cluster().filter(|cluster| cluster.pki.is_some() && !cluster.mesh_by_hand) else {
         return Ok(());
     };
-    if tx.networks().named(NAME).is_some() {
+    if tx.networks().named(INGRESS_NETWORK_NAME).is_some() {
         return Ok(());
     }
-    // Programs before that version support only IPv4 on the mesh.
-    let enable_ipv6 = cluster.protocol >= Version::MESH_BY_HAND;
+    // Earlier protocol versions support only IPv4 on the mesh.
+    let enable_ipv6 = cluster.protocol >= Version::CUSTOM_INGRESS_NETWORK;
     tx.put(ClusterNetwork {
         id: NetworkId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NetworkSpec {
-            name: NAME.into(),
-            driver: OVERLAY.into(),
+            name: INGRESS_NETWORK_NAME.into(),
+            driver: OVERLAY_DRIVER.into(),
             ingress: true,
             enable_ipv6,
             ..NetworkSpec::default()
@@ -72,7 +73,7 @@ pub(crate) fn ensure(tx: &mut Tx<'_>) -> Result<(), StoreError> {
 }
 
 /// Removes the nodes' addresses on the mesh's network, so that they get new ones on the next one.
-pub(crate) fn forget(tx: &mut Tx<'_>) -> Result<(), StoreError> {
+pub(crate) fn clear_node_addresses(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let with: Vec<NodeId> =
         tx.nodes().iter().filter(|node| !node.mesh_addresses().is_empty()).map(|node| node.id.clone()).collect();
     for id in with {
@@ -87,7 +88,7 @@ fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
     let meshed = container.network_mode == NetworkMode::Networks
         && spec.endpoint_mode == EndpointMode::Vip
         && !spec.mode.is_job()
-        && spec.lifecycle != Lifecycle::Removed;
+        && spec.lifecycle != ServiceLifecycle::Removed;
     let ports = container.ports.iter().filter(|port| meshed && port.is_meshed());
     let mut all = Vec::new();
     for port in ports {
@@ -156,10 +157,10 @@ pub(crate) fn ports(tables: &Tables, service: &Service) -> Option<MeshPorts> {
         let published = published.or_else(|| {
             let kept = before.iter().find(|port| {
                 (port.protocol, port.target) == (protocol, target)
-                    && OPEN.contains(&port.published)
+                    && DYNAMIC_PORT_RANGE.contains(&port.published)
                     && !taken.contains_key(&(protocol, port.published))
             });
-            let free = || OPEN.clone().find(|port| !taken.contains_key(&(protocol, *port)));
+            let free = || DYNAMIC_PORT_RANGE.clone().find(|port| !taken.contains_key(&(protocol, *port)));
             kept.map(|port| port.published).or_else(free)
         });
         let Some(published) = published.filter(|published| !taken.contains_key(&(protocol, *published))) else {

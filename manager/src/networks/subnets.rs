@@ -9,7 +9,7 @@ use ipnet::{IpNet, Ipv6Net};
 /// The same as Docker's: lower identifiers are left for users to choose.
 const FIRST_VNI: u32 = 4096;
 const LAST_VNI: u32 = (1 << 24) - 1;
-const VXLAN_LIST: &str = "com.docker.network.driver.overlay.vxlanid_list";
+const VXLAN_ID_LIST_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// Decides everything that a network's definition leaves open. The error is for users.
 pub(crate) fn allocate(tables: &Tables, network: &ClusterNetwork) -> Result<NetworkAllocation, String> {
@@ -22,10 +22,11 @@ pub(crate) fn allocate(tables: &Tables, network: &ClusterNetwork) -> Result<Netw
 fn identifier(tables: &Tables, network: &ClusterNetwork) -> Result<u32, String> {
     let others = tables.networks().iter().filter(|other| other.id != network.id);
     let used: BTreeSet<u32> = others.filter_map(|other| other.allocation.as_ref()).map(|a| a.vni).collect();
-    if let Some(list) = network.spec.options.get(VXLAN_LIST) {
+    if let Some(list) = network.spec.options.get(VXLAN_ID_LIST_OPTION) {
         let first = list.split(',').next().unwrap_or_default().trim();
         let vni = first.parse().ok().filter(|vni| (1..=LAST_VNI).contains(vni));
-        let vni = vni.ok_or_else(|| format!("{VXLAN_LIST}={list}: {first:?} is not between 1 and {LAST_VNI}"))?;
+        let vni =
+            vni.ok_or_else(|| format!("{VXLAN_ID_LIST_OPTION}={list}: {first:?} is not between 1 and {LAST_VNI}"))?;
         return if used.contains(&vni) {
             Err(format!("VXLAN identifier {vni} belongs to another network"))
         } else {
@@ -38,7 +39,7 @@ fn identifier(tables: &Tables, network: &ClusterNetwork) -> Result<u32, String> 
 /// Returns a network's subnets with everything open filled in; `of` is the network itself when it has a record.
 ///
 /// # Errors
-/// Says for users which part of the request is impossible.
+/// Returns a message for users that names the part of the request that cannot be met.
 pub(crate) fn plan(
     tables: &Tables,
     spec: &NetworkSpec,
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pool_is_completed_or_refused() {
+    fn ipam_pool_gets_defaults_or_is_rejected() {
         let pool = |range: Option<&str>, gateway: Option<&str>| IpamPool {
             ip_range: range.map(str::to_owned),
             gateway: gateway.map(|text| text.parse().unwrap()),

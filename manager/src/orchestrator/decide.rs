@@ -5,23 +5,23 @@ use std::time::Duration;
 use hoist_proto::{
     clock::Timestamp,
     id::TaskId,
-    spec::{Availability, Constraint, Lifecycle, Service, ServiceMode, Task, TaskState},
+    spec::{Availability, Constraint, Service, ServiceLifecycle, ServiceMode, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::Tables;
 
-use super::{Decision, Step, job, reaper, slot, update};
+use super::{ReconcileDecision, ReconcileStep, job, reaper, slot, update};
 use crate::{
     placement,
-    tasks::{self, Verdict, later, verdict},
+    tasks::{self, RestartVerdict, saturating_add_time, verdict},
 };
 
 /// The input of a pass, and what it has decided so far.
-pub(crate) struct Context<'a> {
+pub(crate) struct ReconcileContext<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) now: Timestamp,
     pub(crate) new_id: &'a mut dyn FnMut() -> TaskId,
-    pub(crate) decision: Decision,
+    pub(crate) decision: ReconcileDecision,
 }
 
 /// Decides what to do about one service.
@@ -30,12 +30,12 @@ pub(crate) fn decide(
     service: &Service,
     now: Timestamp,
     new_id: &mut dyn FnMut() -> TaskId,
-) -> Decision {
-    let mut context = Context { tables, now, new_id, decision: Decision::default() };
+) -> ReconcileDecision {
+    let mut context = ReconcileContext { tables, now, new_id, decision: ReconcileDecision::default() };
     match service.spec.lifecycle {
-        Lifecycle::Removed => remove(&mut context, service),
-        Lifecycle::Stopped => stop(&mut context, service),
-        Lifecycle::Created | Lifecycle::Running => match service.spec.mode {
+        ServiceLifecycle::Removed => remove(&mut context, service),
+        ServiceLifecycle::Stopped => stop(&mut context, service),
+        ServiceLifecycle::Created | ServiceLifecycle::Running => match service.spec.mode {
             ServiceMode::Replicated { replicas } => {
                 let slots = slot::replicated(tables, service, replicas);
                 update::run(&mut context, service, slots);
@@ -56,13 +56,13 @@ pub(crate) fn decide(
 }
 
 /// Removes everything: containers, then records, then the service itself.
-fn remove(context: &mut Context<'_>, service: &Service) {
+fn remove(context: &mut ReconcileContext<'_>, service: &Service) {
     let tables = context.tables;
     if tables.tasks_of(&service.id).next().is_none() {
         context
             .decision
             .steps
-            .push(Step::RemoveService { service: service.id.clone(), name: service.spec.name.clone() });
+            .push(ReconcileStep::RemoveService { service: service.id.clone(), name: service.spec.name.clone() });
         return;
     }
     if tasks::stops_after_others(tables, service) {
@@ -70,25 +70,25 @@ fn remove(context: &mut Context<'_>, service: &Service) {
     }
     for task in tables.tasks_of(&service.id) {
         if task.desired != TaskState::Remove {
-            context.decision.desire(task, TaskState::Remove, "the service is removed");
+            context.decision.set_desired_state(task, TaskState::Remove, "the service is removed");
         }
     }
 }
 
-fn stop(context: &mut Context<'_>, service: &Service) {
+fn stop(context: &mut ReconcileContext<'_>, service: &Service) {
     if tasks::stops_after_others(context.tables, service) {
         return;
     }
     for task in context.tables.tasks_of(&service.id) {
         if task.desired <= TaskState::Running {
-            context.decision.desire(task, TaskState::Shutdown, "the service is stopped");
+            context.decision.set_desired_state(task, TaskState::Shutdown, "the service is stopped");
         }
     }
 }
 
 /// Starts tasks that have waited long enough and whose dependencies are met.
-fn start_waiting(context: &mut Context<'_>, service: &Service) {
-    if service.spec.lifecycle != Lifecycle::Running {
+fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
+    if service.spec.lifecycle != ServiceLifecycle::Running {
         return;
     }
     let (tables, now) = (context.tables, context.now);
@@ -98,14 +98,14 @@ fn start_waiting(context: &mut Context<'_>, service: &Service) {
         .steps
         .iter()
         .filter_map(|step| match step {
-            Step::Desire { task, .. } | Step::Forget { task, .. } => Some(task.clone()),
+            ReconcileStep::Desire { task, .. } | ReconcileStep::Forget { task, .. } => Some(task.clone()),
             _ => None,
         })
         .collect();
     // A start time later than that was written by a clock that was ahead.
     let delay = service.spec.task.restart.as_ref().map_or(Duration::ZERO, |policy| policy.delay);
     let mut start = |task: &Task, decision_wake: &mut Option<Timestamp>| {
-        if let Some(at) = task.start_after.filter(|at| *at > now && *at <= later(now, delay)) {
+        if let Some(at) = task.start_after.filter(|at| *at > now && *at <= saturating_add_time(now, delay)) {
             *decision_wake = Some(decision_wake.map_or(at, |wake| wake.min(at)));
             return false;
         }
@@ -119,7 +119,7 @@ fn start_waiting(context: &mut Context<'_>, service: &Service) {
             && !touched.contains(&task.id)
             && start(task, &mut wake)
         {
-            started.push(Step::Start {
+            started.push(ReconcileStep::Start {
                 task: task.id.clone(),
                 name: super::step::name(task),
                 with: tasks::started_with(tables, service),
@@ -128,7 +128,7 @@ fn start_waiting(context: &mut Context<'_>, service: &Service) {
     }
     // A task that is created in this very pass need not be written twice.
     for step in &mut context.decision.steps {
-        if let Step::Create { task, .. } = step
+        if let ReconcileStep::Create { task, .. } = step
             && start(task, &mut wake)
         {
             task.desired = TaskState::Running;
@@ -144,7 +144,9 @@ pub(crate) fn is_done(service: &Service, task: &Task) -> bool {
     task.desired <= TaskState::Running
         && match task.status.state {
             TaskState::Complete if service.spec.mode.is_job() => true,
-            TaskState::Complete | TaskState::Shutdown | TaskState::Failed => verdict(service, task) == Verdict::Leave,
+            TaskState::Complete | TaskState::Shutdown | TaskState::Failed => {
+                verdict(service, task) == RestartVerdict::Leave
+            }
             _ => false,
         }
 }
@@ -159,7 +161,7 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
     if faulty_device(task, node).is_some() {
         return Some("a device that it has is faulty");
     }
-    if placement::is_left_alone(tables, task) {
+    if placement::is_separated_from_companion(tables, task) {
         return Some("the container with which it shares namespaces or mounts is on another node");
     }
     let meets = |text: &String| text.parse::<Constraint>().is_ok_and(|constraint| constraint.met_by(node));

@@ -6,50 +6,50 @@
 use hoist_proto::spec::{Service, Task, TaskState, UpdateOrder};
 
 use super::{
-    decide::{Context, displaced, is_done},
-    slot::Slot,
+    decide::{ReconcileContext, displaced, is_done},
+    slot::ServiceSlot,
     successor,
 };
 use crate::{
     placement,
-    tasks::{Predecessor, is_exclusive, is_lost, may_be_running, predecessor, update_config},
+    tasks::{PredecessorState, is_exclusive, is_lost, may_be_running, predecessor, update_config},
 };
 
 /// Stops lost tasks that were replaced, and withdraws successors that are no longer needed. Returns whether it did the
 /// latter, in which case the next pass decides about the slot.
-pub(super) fn settle(context: &mut Context<'_>, service: &Service, slot: &Slot) -> bool {
+pub(super) fn settle(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> bool {
     let tables = context.tables;
     let is_replaced = || slot.live(tables, service).any(|task| task.status.state >= TaskState::Assigned);
     let wanted = slot.tasks.iter().filter(|task| task.desired <= TaskState::Running);
     for lost in wanted.filter(|task| is_lost(tables, task) && !is_done(service, task)) {
         if is_replaced() || !may_be_running(tables, lost) {
-            context.decision.desire(lost, TaskState::Shutdown, "its node is down");
+            context.decision.set_desired_state(lost, TaskState::Shutdown, "its node is down");
         } else {
             context.decision.awaits_placement = true;
         }
     }
     let mut waiting = slot.live(tables, service).filter(|task| task.status.state < TaskState::Assigned);
-    let Some(needless) = waiting.find(|task| matches!(predecessor(tables, task), Predecessor::Returned)) else {
+    let Some(needless) = waiting.find(|task| matches!(predecessor(tables, task), PredecessorState::Returned)) else {
         return false;
     };
-    context.decision.desire(needless, TaskState::Remove, "its predecessor's node is back");
+    context.decision.set_desired_state(needless, TaskState::Remove, "its predecessor's node is back");
     true
 }
 
 /// Whether a task's successor starts while the task still runs.
-pub(super) fn starts_first(context: &Context<'_>, service: &Service, task: &Task) -> bool {
+pub(super) fn starts_first(context: &ReconcileContext<'_>, service: &Service, task: &Task) -> bool {
     update_config(service).order == UpdateOrder::StartFirst
         && task.status.state == TaskState::Running
         && !is_exclusive(context.tables, task)
 }
 
 /// Replaces a task that cannot stay on its node; returns whether it did.
-pub(super) fn evacuate(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) -> bool {
+pub(super) fn evacuate(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
     let tables = context.tables;
     let Some(cause) = displaced(tables, service, task).filter(|_| !is_done(service, task)) else { return false };
-    let can_overlap = slot.node.is_none() && task.status.serves() && !placement::is_settled(tables, task);
+    let can_overlap = slot.node.is_none() && task.status.is_serving() && !placement::is_bound_to_nodes(tables, task);
     if !(can_overlap && starts_first(context, service, task)) {
-        context.decision.desire(task, TaskState::Shutdown, cause);
+        context.decision.set_desired_state(task, TaskState::Shutdown, cause);
     }
     successor::create(context, service, slot, cause);
     true

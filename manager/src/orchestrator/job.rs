@@ -1,30 +1,30 @@
-//! Services that end: a number of completions, with a limit on how many run at once.
+//! Job-mode services: a number of completions, with a limit on how many run at once.
 
 use hoist_proto::spec::{Service, Task, TaskState};
 
 use super::{
-    decide::{Context, displaced},
-    slot::{self, Slot},
+    decide::{ReconcileContext, displaced},
+    slot::{self, ServiceSlot},
     successor::{create, restart},
 };
 use crate::tasks::is_unreachable;
 
 /// Runs `total` slots until each has completed once, at most `concurrent` at a time (0 means all).
-pub(crate) fn replicated(context: &mut Context<'_>, service: &Service, concurrent: u32, total: u32) {
+pub(crate) fn replicated(context: &mut ReconcileContext<'_>, service: &Service, concurrent: u32, total: u32) {
     let slots = slot::replicated(context.tables, service, total);
     run(context, service, slots, concurrent);
 }
 
 /// Runs one task to completion on each suitable node.
-pub(crate) fn global(context: &mut Context<'_>, service: &Service) {
+pub(crate) fn global(context: &mut ReconcileContext<'_>, service: &Service) {
     let slots = slot::global(context, service);
     run(context, service, slots, 0);
 }
 
-fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurrent: u32) {
+fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<ServiceSlot>, concurrent: u32) {
     let tables = context.tables;
     // A task on a node that is down keeps its slot: it may be running, or may have completed.
-    let live = |slot: &Slot| {
+    let live = |slot: &ServiceSlot| {
         let away = slot.tasks.iter().filter(|task| task.desired <= TaskState::Running && is_unreachable(tables, task));
         slot.live(tables, service).chain(away).cloned().collect::<Vec<_>>()
     };
@@ -61,7 +61,7 @@ fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurren
             && !is_unreachable(tables, &task)
             && let Some(cause) = displaced(tables, service, &task)
         {
-            context.decision.desire(&task, TaskState::Shutdown, cause);
+            context.decision.set_desired_state(&task, TaskState::Shutdown, cause);
             create(context, service, &slot, cause);
             continue;
         }
@@ -75,8 +75,8 @@ fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>, concurren
     }
 }
 
-fn remove_all(context: &mut Context<'_>, tasks: &[std::sync::Arc<Task>], cause: &str) {
+fn remove_all(context: &mut ReconcileContext<'_>, tasks: &[std::sync::Arc<Task>], cause: &str) {
     for task in tasks.iter().filter(|task| task.desired != TaskState::Remove) {
-        context.decision.desire(task, TaskState::Remove, cause);
+        context.decision.set_desired_state(task, TaskState::Remove, cause);
     }
 }

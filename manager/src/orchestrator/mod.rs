@@ -1,6 +1,6 @@
 //! Brings the tasks of services to their desired state.
 //!
-//! [`decide`] is a pure function from the tables to [`Step`]s, one service at a time, each step with its cause; the
+//! [`decide`] is a pure function from the tables to [`ReconcileStep`]s, one service at a time, each step with its cause; the
 //! steps can be printed. The loop in `run` calls it for the services that have changed, inside the transaction that
 //! carries the steps out.
 
@@ -22,7 +22,7 @@ pub(crate) use rebalance::run as rebalancing;
 #[cfg(test)]
 pub(crate) use run::pass_over_all;
 pub(crate) use run::run;
-use step::{Decision, Step};
+use step::{ReconcileDecision, ReconcileStep};
 
 #[cfg(test)]
 mod tests;

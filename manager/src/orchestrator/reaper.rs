@@ -1,27 +1,27 @@
-//! Deletes the records of tasks that are over: at once when their container is gone, and otherwise when there are more
-//! of them than are kept.
+//! Deletes the records of finished tasks: at once when their container is gone, and otherwise when they exceed the
+//! history limit.
 
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{Service, Task, TaskState};
 
-use super::{Step, decide::Context};
+use super::{ReconcileStep, decide::ReconcileContext};
 use crate::tasks::{is_exclusive, is_lost, is_unreachable};
 
-const KEPT: u32 = 5;
+const DEFAULT_HISTORY_LIMIT: u32 = 5;
 
-pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
+pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
     let tables = context.tables;
-    let limit = tables.cluster().map_or(KEPT, |cluster| cluster.task_history_limit) as usize;
+    let limit = tables.cluster().map_or(DEFAULT_HISTORY_LIMIT, |cluster| cluster.task_history_limit) as usize;
     // The last task's container is taken over by its successor; the node must know the successor before the old record
     // is deleted.
     let limit = if service.spec.compose.is_some() { limit.max(1) } else { limit };
-    let desired_now = |task: &Task, steps: &[Step]| {
+    let desired_now = |task: &Task, steps: &[ReconcileStep]| {
         steps
             .iter()
             .rev()
             .find_map(|step| match step {
-                Step::Desire { task: id, desired, .. } if *id == task.id => Some(*desired),
+                ReconcileStep::Desire { task: id, desired, .. } if *id == task.id => Some(*desired),
                 _ => None,
             })
             .unwrap_or(task.desired)
@@ -51,14 +51,14 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service) {
             // A task's own container is removed with it; a compose service's was taken over by its successor.
             let has_container = service.spec.compose.is_none() && task.status.container_id.is_some();
             if has_container && !is_lost(tables, task) {
-                context.decision.desire(task, TaskState::Remove, "older ones are not kept");
+                context.decision.set_desired_state(task, TaskState::Remove, "older ones are not kept");
             } else {
                 forget.push((*task, "older ones are not kept"));
             }
         }
     }
     for (task, cause) in forget {
-        context.decision.steps.retain(|step| !matches!(step, Step::Desire { task: id, .. } if *id == task.id));
-        context.decision.forget(task, cause);
+        context.decision.steps.retain(|step| !matches!(step, ReconcileStep::Desire { task: id, .. } if *id == task.id));
+        context.decision.delete_task(task, cause);
     }
 }

@@ -4,24 +4,24 @@ use std::{collections::BTreeSet, time::Duration};
 
 use hoist_proto::{
     id::NodeId,
-    spec::{Availability, Lifecycle, Node, NodeState, Rebalance, Service, ServiceMode, UpdateState},
+    spec::{Availability, Node, NodeState, RebalancePolicy, Service, ServiceLifecycle, ServiceMode, UpdateState},
 };
-use hoist_store::{Store, StoreError, Tables, Wake};
+use hoist_store::{Store, StoreError, Tables, WatchWakeup};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::{placement::rebalance, sweep::Sweep};
+use crate::{placement::rebalance, sweep::SweepTimer};
 
-/// How long a new node is left alone: others may follow it, and it may leave again.
-const SETTLE: Duration = Duration::from_secs(10);
+/// How long to wait before tasks are moved to a new node: others may follow it, and it may leave again.
+const REBALANCE_DELAY: Duration = Duration::from_secs(10);
 
 /// Moves tasks of services that ask for it whenever a node has joined, has come back, or may be used again; runs until
 /// cancelled.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let (mut usable, mut watch) = store.watch(usable_nodes);
-    let mut sweep = Sweep::new("rebalancing");
+    let mut sweep = SweepTimer::new("rebalancing");
     // Nodes may have joined while no manager led.
-    let mut due = Some(Instant::now() + SETTLE);
+    let mut due = Some(Instant::now() + REBALANCE_DELAY);
     loop {
         let timer = async {
             match due {
@@ -34,9 +34,9 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             biased;
             () = cancel.cancelled() => return Ok(()),
             wake = watch.next() => match wake {
-                Wake::Closed => return Ok(()),
-                Wake::Resync => (usable, has_come) = (store.view(usable_nodes), true),
-                Wake::Commits(commits) => {
+                WatchWakeup::Closed => return Ok(()),
+                WatchWakeup::Resync => (usable, has_come) = (store.view(usable_nodes), true),
+                WatchWakeup::Commits(commits) => {
                     for event in commits.iter().flat_map(|commit| &commit.events) {
                         let Some((before, after)) = event.of::<Node>() else { continue };
                         if let Some(node) = after.filter(|node| is_usable(node)) {
@@ -52,7 +52,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
                 due = match crate::retry::wait_for_log(outcome, "rebalancing").await? {
                     Some(false) => None,
                     // A service is being updated, or the log could not be written.
-                    Some(true) | None => Some(Instant::now() + SETTLE),
+                    Some(true) | None => Some(Instant::now() + REBALANCE_DELAY),
                 };
             }
             () = sweep.due() => {
@@ -64,7 +64,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             }
         }
         if has_come {
-            due = Some(Instant::now() + SETTLE);
+            due = Some(Instant::now() + REBALANCE_DELAY);
         }
     }
 }
@@ -81,8 +81,8 @@ fn is_usable(node: &Node) -> bool {
 pub(crate) async fn by_policy(store: &Store) -> Result<bool, StoreError> {
     let asks = |service: &Service| {
         matches!(service.spec.mode, ServiceMode::Replicated { .. })
-            && service.spec.lifecycle == Lifecycle::Running
-            && Rebalance::of_labels(&service.spec.labels) == Ok(Rebalance::Auto)
+            && service.spec.lifecycle == ServiceLifecycle::Running
+            && RebalancePolicy::of_labels(&service.spec.labels) == Ok(RebalancePolicy::Auto)
     };
     if store.view(|tables| !tables.services().iter().any(|service| asks(service))) {
         return Ok(false);
@@ -98,7 +98,7 @@ pub(crate) async fn by_policy(store: &Store) -> Result<bool, StoreError> {
                 }
                 let moved = rebalance(tx, &service)?;
                 if moved > 0 {
-                    tracing::info!(service = service.spec.name, moved, "tasks move to nodes that have come");
+                    tracing::info!(service = service.spec.name, moved, "rebalancing tasks to newly available nodes");
                 }
             }
             Ok(waits)

@@ -11,22 +11,22 @@ use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId, VolumeId},
     label::PROJECT,
     spec::{
-        ClusterNetwork, ClusterVolume, FileContent, Lifecycle, Node, Service, ServiceMode, Task, TaskSpec, TaskState,
-        UpdateConfig, UpdateOrder, UpdateState,
+        ClusterNetwork, ClusterVolume, FileContent, Node, Service, ServiceLifecycle, ServiceMode, Task, TaskSpec,
+        TaskState, UpdateConfig, UpdateOrder, UpdateState,
     },
 };
-use hoist_store::{Commit, Index, Store, StoreError, Tables, Wake};
+use hoist_store::{Commit, RecordIndex, Store, StoreError, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::{Step, decide, decide::displaced};
-use crate::{marks::REPLACED, sweep::Sweep, tasks::is_lost};
+use super::{ReconcileStep, decide, decide::displaced};
+use crate::{marks::REPLACED_LABEL, sweep::SweepTimer, tasks::is_lost};
 
 /// Maximum number of steps in one transaction: all steps of a large change would not fit into one entry of the log.
-pub(super) const BATCH: usize = 2000;
+pub(super) const MAX_STEPS_PER_TRANSACTION: usize = 2000;
 
 /// The services that the next pass handles.
 #[derive(Debug, Default)]
-struct Dirty {
+struct DirtyServices {
     everything: bool,
     services: BTreeSet<ServiceId>,
     /// Whether a network, volume, secret or config may have lost its last user.
@@ -35,7 +35,7 @@ struct Dirty {
 
 /// State kept between passes, so that the cost of a change depends on its size, not on the cluster's.
 #[derive(Debug, Default)]
-struct Memory {
+struct OrchestratorState {
     /// The services that depend on the one with this name.
     dependents: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services that must be checked again at a certain time, even if nothing changes until then.
@@ -44,7 +44,7 @@ struct Memory {
     await_placement: BTreeSet<ServiceId>,
 }
 
-impl Memory {
+impl OrchestratorState {
     fn of(tables: &Tables) -> Self {
         let mut memory = Self::default();
         tables.services().iter().for_each(|service| memory.learn(service));
@@ -74,12 +74,12 @@ impl Memory {
     }
 }
 
-impl Dirty {
+impl DirtyServices {
     fn everything() -> Self {
         Self { everything: true, services: BTreeSet::new(), unused: true }
     }
 
-    fn note(&mut self, memory: &mut Memory, tables: &Tables, commit: &Commit) {
+    fn note(&mut self, memory: &mut OrchestratorState, tables: &Tables, commit: &Commit) {
         for event in &commit.events {
             if let Some((before, after)) = event.of::<Task>() {
                 self.unused |= after.is_none();
@@ -113,7 +113,7 @@ impl Dirty {
     }
 
     /// Marks a service, those that depend on it, and those that it depends on (they stop after it).
-    fn service(&mut self, memory: &Memory, tables: &Tables, id: &ServiceId, name: &str) {
+    fn service(&mut self, memory: &OrchestratorState, tables: &Tables, id: &ServiceId, name: &str) {
         self.services.insert(id.clone());
         self.services.extend(memory.dependents.get(name).into_iter().flatten().cloned());
         if let Some(service) = tables.services().get(id) {
@@ -136,7 +136,7 @@ impl Dirty {
 }
 
 /// Returns whether a task has only made normal progress. That is most of what happens to tasks, and needs no decision.
-fn is_routine(memory: &Memory, tables: &Tables, before: &Task, after: &Task) -> bool {
+fn is_routine(memory: &OrchestratorState, tables: &Tables, before: &Task, after: &Task) -> bool {
     let (from, to) = (before.status.state, after.status.state);
     let onward = from <= to && to <= TaskState::Running;
     if !onward
@@ -156,10 +156,10 @@ fn is_routine(memory: &Memory, tables: &Tables, before: &Task, after: &Task) -> 
 }
 
 /// Returns whether nothing waits for the service's tasks to run: no update, no successor, no other service.
-fn is_settled(memory: &Memory, service: &Service, task: &Task) -> bool {
+fn is_settled(memory: &OrchestratorState, service: &Service, task: &Task) -> bool {
     let spec = &service.spec;
     let start_first = |config: &UpdateConfig| config.order == UpdateOrder::StartFirst;
-    spec.lifecycle == Lifecycle::Running
+    spec.lifecycle == ServiceLifecycle::Running
         && matches!(spec.mode, ServiceMode::Replicated { .. } | ServiceMode::Global)
         && task.spec_hash == service.spec_hash
         && service.update.as_ref().is_none_or(|update| update.state == UpdateState::Completed)
@@ -169,17 +169,17 @@ fn is_settled(memory: &Memory, service: &Service, task: &Task) -> bool {
 
 /// Runs until cancelled; fails only if the store does.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
-    let (mut memory, mut watch) = store.watch(Memory::of);
-    let mut dirty = Dirty::everything();
-    let mut sweep = Sweep::new("orchestrator");
+    let (mut memory, mut watch) = store.watch(OrchestratorState::of);
+    let mut dirty = DirtyServices::everything();
+    let mut sweep = SweepTimer::new("orchestrator");
     loop {
         let retry = match pass(&store, std::mem::take(&mut dirty), &mut memory, &mut sweep).await? {
-            Pass::Done { later } if !later.is_empty() => {
+            PassOutcome::Done { later } if !later.is_empty() => {
                 dirty.services = later;
                 continue;
             }
-            Pass::Done { .. } => None,
-            Pass::Failed(at) => Some(at),
+            PassOutcome::Done { .. } => None,
+            PassOutcome::Failed(at) => Some(at),
         };
         if cancel.is_cancelled() {
             return Ok(());
@@ -189,7 +189,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             biased;
             () = cancel.cancelled() => return Ok(()),
             () = timer => match retry {
-                Some(_) => dirty = Dirty::everything(),
+                Some(_) => dirty = DirtyServices::everything(),
                 None => {
                     let now = store.clock().now();
                     let due = memory.alarms.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id.clone());
@@ -197,21 +197,21 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
                 }
             },
             woken = watch.next() => match woken {
-                Wake::Commits(commits) => store.view(|tables| {
+                WatchWakeup::Commits(commits) => store.view(|tables| {
                     commits.iter().for_each(|commit| dirty.note(&mut memory, tables, commit));
                     if retry.is_some() {
-                        dirty = Dirty::everything();
+                        dirty = DirtyServices::everything();
                     }
                 }),
-                Wake::Resync => {
-                    memory = store.view(Memory::of);
-                    dirty = Dirty::everything();
+                WatchWakeup::Resync => {
+                    memory = store.view(OrchestratorState::of);
+                    dirty = DirtyServices::everything();
                 }
-                Wake::Closed => return Ok(()),
+                WatchWakeup::Closed => return Ok(()),
             },
             () = sweep.due() => {
-                memory = store.view(Memory::of);
-                dirty = Dirty::everything();
+                memory = store.view(OrchestratorState::of);
+                dirty = DirtyServices::everything();
                 sweep.begin(&store, &watch);
             }
         }
@@ -230,7 +230,7 @@ async fn sleep_until(now: Timestamp, wake: Option<Timestamp>) {
 
 /// The result of a pass.
 #[derive(Debug)]
-enum Pass {
+enum PassOutcome {
     /// `later` are services for which the transaction had no room.
     Done { later: BTreeSet<ServiceId> },
     /// The log could not be written; all is to be tried again.
@@ -238,9 +238,14 @@ enum Pass {
 }
 
 /// Handles the dirty services in one transaction.
-async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Sweep) -> Result<Pass, StoreError> {
+async fn pass(
+    store: &Store,
+    dirty: DirtyServices,
+    memory: &mut OrchestratorState,
+    sweep: &mut SweepTimer,
+) -> Result<PassOutcome, StoreError> {
     if !dirty.everything && dirty.services.is_empty() && !dirty.unused {
-        return Ok(Pass::Done { later: BTreeSet::new() });
+        return Ok(PassOutcome::Done { later: BTreeSet::new() });
     }
     let now = store.clock().now();
     let outcome = store
@@ -251,7 +256,7 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
                 dirty.services.iter().filter_map(|id| tx.services().get(id)).cloned().collect()
             };
             let mut alarms = Vec::new();
-            let (mut left, mut later) = (BATCH, BTreeSet::new());
+            let (mut left, mut later) = (MAX_STEPS_PER_TRANSACTION, BTreeSet::new());
             for service in services {
                 if left == 0 {
                     later.insert(service.id.clone());
@@ -280,7 +285,7 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
         })
         .await;
     let Some((alarms, later)) = crate::retry::wait_for_log(outcome, "orchestrator").await? else {
-        return Ok(Pass::Failed(now));
+        return Ok(PassOutcome::Failed(now));
     };
     if dirty.everything {
         memory.alarms.clear();
@@ -294,20 +299,20 @@ async fn pass(store: &Store, dirty: Dirty, memory: &mut Memory, sweep: &mut Swee
         memory.alarms.extend(at.map(|at| (id.clone(), at)));
         memory.await_placement.extend(awaits_placement.then_some(id));
     }
-    Ok(Pass::Done { later })
+    Ok(PassOutcome::Done { later })
 }
 
 /// Runs one pass over everything; returns the time of the first alarm.
 #[cfg(test)]
 pub(crate) async fn pass_over_all(store: &Store) -> Result<Option<Timestamp>, StoreError> {
-    let mut memory = Memory::default();
-    pass(store, Dirty::everything(), &mut memory, &mut Sweep::new("test")).await?;
+    let mut memory = OrchestratorState::default();
+    pass(store, DirtyServices::everything(), &mut memory, &mut SweepTimer::new("test")).await?;
     Ok(memory.next())
 }
 
 /// Returns the steps that remove unneeded records: networks and volumes that are marked for removal, external ones that
 /// nothing uses, and secrets and configs whose project is gone or that were replaced.
-pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
+pub(crate) fn unused(tables: &Tables) -> Vec<ReconcileStep> {
     let mut steps = Vec::new();
     let networks: Vec<_> = tables.networks().iter().filter(|network| network.removing || network.external).collect();
     let is_gone = |volume: &ClusterVolume| volume.nodes.iter().all(|node| tables.nodes().get(node).is_none());
@@ -318,38 +323,41 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
     };
     let volumes: Vec<_> = tables.volumes().iter().filter(may_go).collect();
     if !networks.is_empty() || !volumes.is_empty() {
-        let held = Held::among(tables, &networks, &volumes);
+        let held = UsedResources::among(tables, &networks, &volumes);
         for network in networks {
             let in_use = held.networks.contains(&network.id);
             let named = || tables.services().iter().any(|service| service.spec.task.networks.contains(&network.id));
             if !in_use && (network.removing || !named()) {
-                steps.push(Step::RemoveNetwork { network: network.id.clone(), name: network.spec.name.clone() });
+                steps.push(ReconcileStep::RemoveNetwork {
+                    network: network.id.clone(),
+                    name: network.spec.name.clone(),
+                });
             }
         }
         for volume in volumes {
             let in_use = held.volumes.contains(&volume.id);
             let named = || tables.services().iter().any(|service| service.spec.task.volumes.contains(&volume.id));
             if !in_use && (volume.removing || !named()) {
-                steps.push(Step::RemoveVolume { volume: volume.id.clone(), name: volume.spec.name.clone() });
+                steps.push(ReconcileStep::RemoveVolume { volume: volume.id.clone(), name: volume.spec.name.clone() });
             }
         }
     }
     let orphaned = |labels: &BTreeMap<String, String>| {
         labels.get(PROJECT).is_some_and(|project| {
-            tables.services().by(Index::Project, project).next().is_none()
-                && tables.tasks().by(Index::Project, project).next().is_none()
+            tables.services().by(RecordIndex::Project, project).next().is_none()
+                && tables.tasks().by(RecordIndex::Project, project).next().is_none()
         })
     };
     let replaced =
-        |labels: &BTreeMap<String, String>, id: &str| labels.contains_key(REPLACED) && !is_file_used(tables, id);
+        |labels: &BTreeMap<String, String>, id: &str| labels.contains_key(REPLACED_LABEL) && !is_file_used(tables, id);
     for secret in tables.secrets().iter() {
         if orphaned(&secret.labels) || replaced(&secret.labels, secret.id.as_str()) {
-            steps.push(Step::RemoveSecret { secret: secret.id.clone(), name: secret.name.clone() });
+            steps.push(ReconcileStep::RemoveSecret { secret: secret.id.clone(), name: secret.name.clone() });
         }
     }
     for config in tables.configs().iter() {
         if orphaned(&config.labels) || replaced(&config.labels, config.id.as_str()) {
-            steps.push(Step::RemoveConfig { config: config.id.clone(), name: config.name.clone() });
+            steps.push(ReconcileStep::RemoveConfig { config: config.id.clone(), name: config.name.clone() });
         }
     }
     steps
@@ -357,13 +365,14 @@ pub(crate) fn unused(tables: &Tables) -> Vec<Step> {
 
 /// The networks and volumes that tasks use.
 #[derive(Default)]
-struct Held {
+struct UsedResources {
     networks: BTreeSet<NetworkId>,
     volumes: BTreeSet<VolumeId>,
 }
 
-impl Held {
-    /// Finds out which of these are in use. While a large project is removed, its first task tells that.
+impl UsedResources {
+    /// Determines which of these are in use. While a large project is being removed, its first task is enough to
+    /// decide.
     fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
         let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
         let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();

@@ -9,18 +9,18 @@ use hoist_proto::{
     id::NodeId,
     spec::{Availability, NodeState, Service, Task, TaskState},
 };
-use hoist_scheduler::{Needs, fits};
+use hoist_scheduler::{TaskRequirements, fits};
 use hoist_store::Tables;
 
 use super::{
-    decide::{Context, is_done},
-    run::BATCH,
+    decide::{ReconcileContext, is_done},
+    run::MAX_STEPS_PER_TRANSACTION,
 };
 use crate::tasks::{is_lost, is_unreachable, new_task};
 
-/// A place for one task.
+/// A position in a service that one task fills at a time.
 #[derive(Debug, Clone)]
-pub(crate) struct Slot {
+pub(crate) struct ServiceSlot {
     pub(crate) number: u32,
     /// The node, for a global service.
     pub(crate) node: Option<NodeId>,
@@ -30,7 +30,7 @@ pub(crate) struct Slot {
     pub(crate) tasks: Vec<Arc<Task>>,
 }
 
-impl Slot {
+impl ServiceSlot {
     /// Returns the tasks that should run or have run to their end, newest last.
     pub(crate) fn live<'a>(
         &'a self,
@@ -62,31 +62,31 @@ impl Slot {
     }
 }
 
-fn oldest_first(slot: &mut Slot) {
+fn oldest_first(slot: &mut ServiceSlot) {
     slot.tasks.sort_by_key(|task| (task.meta.created, task.meta.version, task.id.clone()));
 }
 
 /// Returns the slots of a replicated service: those that have tasks, and as many of the empty ones as one pass fills.
 /// Later passes fill the others.
-pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> Vec<Slot> {
-    let empty = |number| Slot { number, node: None, wanted: number <= replicas, tasks: Vec::new() };
-    let mut slots: BTreeMap<u32, Slot> = BTreeMap::new();
+pub(crate) fn replicated(tables: &Tables, service: &Service, replicas: u32) -> Vec<ServiceSlot> {
+    let empty = |number| ServiceSlot { number, node: None, wanted: number <= replicas, tasks: Vec::new() };
+    let mut slots: BTreeMap<u32, ServiceSlot> = BTreeMap::new();
     for task in tables.tasks_of(&service.id) {
         slots.entry(task.slot).or_insert_with(|| empty(task.slot)).tasks.push(task.clone());
     }
-    let free = (1..=replicas).filter(|number| !slots.contains_key(number)).take(BATCH + 1);
-    let free: Vec<Slot> = free.map(empty).collect();
+    let free = (1..=replicas).filter(|number| !slots.contains_key(number)).take(MAX_STEPS_PER_TRANSACTION + 1);
+    let free: Vec<ServiceSlot> = free.map(empty).collect();
     slots.extend(free.into_iter().map(|slot| (slot.number, slot)));
-    let mut slots: Vec<Slot> = slots.into_values().collect();
+    let mut slots: Vec<ServiceSlot> = slots.into_values().collect();
     slots.iter_mut().for_each(oldest_first);
     slots
 }
 
 /// Returns the slots of a global service: one on each suitable node.
-pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> {
+pub(crate) fn global(context: &mut ReconcileContext<'_>, service: &Service) -> Vec<ServiceSlot> {
     let tables = context.tables;
-    let mut slots: BTreeMap<NodeId, Slot> = BTreeMap::new();
-    let needs = Needs::of(&new_task(service, 0, None, (context.new_id)()));
+    let mut slots: BTreeMap<NodeId, ServiceSlot> = BTreeMap::new();
+    let needs = TaskRequirements::of(&new_task(service, 0, None, (context.new_id)()));
     // A task keeps its device, even if the device is set aside or its driver does not respond.
     let with_devices = needs.without_devices();
     let with_tasks: BTreeSet<&NodeId> = tables.tasks_of(&service.id).filter_map(|task| task.node.as_ref()).collect();
@@ -104,16 +104,19 @@ pub(crate) fn global(context: &mut Context<'_>, service: &Service) -> Vec<Slot> 
         let rests = !up || node.spec.availability == Availability::Drain;
         let wanted = (suits && (up || away.contains(&node.id))) || (keeps && has) || (rests && done.contains(&node.id));
         if wanted || has {
-            slots.insert(node.id.clone(), Slot { number: 0, node: Some(node.id.clone()), wanted, tasks: Vec::new() });
+            slots.insert(
+                node.id.clone(),
+                ServiceSlot { number: 0, node: Some(node.id.clone()), wanted, tasks: Vec::new() },
+            );
         }
     }
     for task in tables.tasks_of(&service.id) {
         let Some(node) = &task.node else { continue };
         // The node was removed, so no task is wanted there.
-        let gone = || Slot { number: 0, node: Some(node.clone()), wanted: false, tasks: Vec::new() };
+        let gone = || ServiceSlot { number: 0, node: Some(node.clone()), wanted: false, tasks: Vec::new() };
         slots.entry(node.clone()).or_insert_with(gone).tasks.push(task.clone());
     }
-    let mut slots: Vec<Slot> = slots.into_values().collect();
+    let mut slots: Vec<ServiceSlot> = slots.into_values().collect();
     slots.iter_mut().for_each(oldest_first);
     slots
 }

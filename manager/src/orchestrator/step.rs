@@ -13,7 +13,7 @@ use crate::tasks::skip_allocator;
 
 /// One write, with its cause.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Step {
+pub(crate) enum ReconcileStep {
     Create { task: Box<Task>, cause: String },
     Desire { task: TaskId, name: String, desired: TaskState, cause: String },
     Start { task: TaskId, name: String, with: BTreeMap<String, String> },
@@ -26,26 +26,31 @@ pub(crate) enum Step {
     RemoveConfig { config: ConfigId, name: String },
 }
 
-/// Everything that a pass decides, and when to look again even if nothing happens.
+/// Everything that a pass decides, and when to check again even if nothing changes.
 #[derive(Debug, Default)]
-pub(crate) struct Decision {
-    pub(crate) steps: Vec<Step>,
+pub(crate) struct ReconcileDecision {
+    pub(crate) steps: Vec<ReconcileStep>,
     pub(crate) wake: Option<Timestamp>,
     /// Whether the next decision depends on what the scheduler does with one of the service's tasks.
     pub(crate) awaits_placement: bool,
 }
 
-impl Decision {
+impl ReconcileDecision {
     pub(crate) fn wake_at(&mut self, at: Timestamp) {
         self.wake = Some(self.wake.map_or(at, |earlier| earlier.min(at)));
     }
 
-    pub(crate) fn desire(&mut self, task: &Task, desired: TaskState, cause: impl Into<String>) {
-        self.steps.push(Step::Desire { task: task.id.clone(), name: name(task), desired, cause: cause.into() });
+    pub(crate) fn set_desired_state(&mut self, task: &Task, desired: TaskState, cause: impl Into<String>) {
+        self.steps.push(ReconcileStep::Desire {
+            task: task.id.clone(),
+            name: name(task),
+            desired,
+            cause: cause.into(),
+        });
     }
 
-    pub(crate) fn forget(&mut self, task: &Task, cause: impl Into<String>) {
-        self.steps.push(Step::Forget { task: task.id.clone(), name: name(task), cause: cause.into() });
+    pub(crate) fn delete_task(&mut self, task: &Task, cause: impl Into<String>) {
+        self.steps.push(ReconcileStep::Forget { task: task.id.clone(), name: name(task), cause: cause.into() });
     }
 }
 
@@ -54,7 +59,7 @@ pub(crate) fn name(task: &Task) -> String {
     format!("{}.{}", task.service_name, task.slot)
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for ReconcileStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Create { task, cause } => {
@@ -77,7 +82,7 @@ impl fmt::Display for Step {
     }
 }
 
-impl fmt::Display for Decision {
+impl fmt::Display for ReconcileDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for step in &self.steps {
             writeln!(f, "{step}")?;
@@ -89,7 +94,7 @@ impl fmt::Display for Decision {
     }
 }
 
-impl Step {
+impl ReconcileStep {
     /// Carries the step out.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         match self {

@@ -3,15 +3,16 @@
 use hoist_proto::spec::{RestartPolicy, Service, Task, TaskState};
 
 use super::{
-    Step,
-    decide::Context,
-    slot::Slot,
+    ReconcileStep,
+    decide::ReconcileContext,
+    slot::ServiceSlot,
     update::{is_paused, is_within},
 };
 use crate::{
     networks::is_cluster,
     tasks::{
-        Verdict, is_exclusive, is_lost, is_moved, later, may_be_running, new_task, rejection_pause, restarts, verdict,
+        RestartVerdict, is_exclusive, is_lost, is_moved, may_be_running, new_task, rejection_pause, restarts,
+        saturating_add_time, verdict,
     },
 };
 
@@ -19,12 +20,12 @@ use crate::{
 const MAX_REJECTIONS: usize = 8;
 
 /// Creates a task for the slot.
-pub(super) fn create(context: &mut Context<'_>, service: &Service, slot: &Slot, cause: &str) {
+pub(super) fn create(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, cause: &str) {
     let task = successor(context, service, slot);
-    context.decision.steps.push(Step::Create { task: Box::new(task), cause: cause.to_owned() });
+    context.decision.steps.push(ReconcileStep::Create { task: Box::new(task), cause: cause.to_owned() });
 }
 
-fn successor(context: &mut Context<'_>, service: &Service, slot: &Slot) -> Task {
+fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> Task {
     let tables = context.tables;
     let mut task = new_task(service, slot.number, slot.node.clone(), (context.new_id)());
     let newest_first = || slot.tasks.iter().rev();
@@ -40,32 +41,32 @@ fn successor(context: &mut Context<'_>, service: &Service, slot: &Slot) -> Task 
 }
 
 /// Replaces a task that has ended, if its service asks for that; returns whether it did.
-pub(super) fn restart(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) -> bool {
+pub(super) fn restart(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
     let is_rejected = task.status.state == TaskState::Rejected;
-    // `restart:` is the engine's business, but the engine never got to run this container. And in a cluster, another node
-    // may succeed.
+    // The engine handles `restart:`, but it never got to run this container. And in a cluster, another node may
+    // succeed.
     let retries = is_rejected
         && service.spec.task.restart.is_none()
         && (task.spec.container.restart != RestartPolicy::No || is_cluster(context.tables));
     let (after, cause) = match verdict(service, task) {
-        Verdict::Restart { after, cause } => (after, cause),
-        Verdict::Leave if retries => (std::time::Duration::ZERO, "it was rejected".to_owned()),
-        Verdict::Leave => return false,
+        RestartVerdict::Restart { after, cause } => (after, cause),
+        RestartVerdict::Leave if retries => (std::time::Duration::ZERO, "it was rejected".to_owned()),
+        RestartVerdict::Leave => return false,
     };
     // The pause comes before the successor exists, because a node prepares a task at once and would reject it again.
     if is_rejected && is_within(task.meta.updated, rejection_pause(task), context.now) {
-        context.decision.wake_at(later(task.meta.updated, rejection_pause(task)));
+        context.decision.wake_at(saturating_add_time(task.meta.updated, rejection_pause(task)));
         return false;
     }
-    context.decision.desire(task, TaskState::Shutdown, cause.clone());
+    context.decision.set_desired_state(task, TaskState::Shutdown, cause.clone());
     let mut next = successor(context, service, slot);
     let window = service.spec.task.restart.as_ref().map(|policy| policy.window).unwrap_or_default();
     next.restarts = restarts(window, task) + 1;
-    next.start_after = (!after.is_zero()).then(|| later(context.now, after));
+    next.start_after = (!after.is_zero()).then(|| saturating_add_time(context.now, after));
     if is_rejected {
         let forgotten = (task.rejected_on.len() + 1).saturating_sub(MAX_REJECTIONS);
         next.rejected_on = task.rejected_on.iter().chain(&task.node).skip(forgotten).cloned().collect();
     }
-    context.decision.steps.push(Step::Create { task: Box::new(next), cause });
+    context.decision.steps.push(ReconcileStep::Create { task: Box::new(next), cause });
     true
 }

@@ -7,14 +7,14 @@ use std::{
 
 use hoist_proto::{
     clock::Clock,
-    spec::{Health, Lifecycle, Service, Task, TaskState},
+    spec::{HealthState, Service, ServiceLifecycle, Task, TaskState},
 };
 use hoist_store::StoreError;
 use proptest::prelude::*;
 
-use crate::testing::{World, exited, willing};
+use crate::testing::{TestControlPlane, exited, next_successful_status};
 
-const CHAIN: &str = "
+const DEPENDENCY_CHAIN_YAML: &str = "
 services:
   db:
     image: db
@@ -30,7 +30,7 @@ services:
       db: {condition: service_healthy, restart: true}
 ";
 
-async fn fail(world: &World, name: &str, code: i32) {
+async fn fail(world: &TestControlPlane, name: &str, code: i32) {
     let now = world.clock.now();
     world
         .agent(|task| {
@@ -40,7 +40,7 @@ async fn fail(world: &World, name: &str, code: i32) {
         .await;
 }
 
-async fn lifecycle(world: &World, lifecycle: Lifecycle) {
+async fn lifecycle(world: &TestControlPlane, lifecycle: ServiceLifecycle) {
     world
         .store
         .update(|tx| {
@@ -53,8 +53,8 @@ async fn lifecycle(world: &World, lifecycle: Lifecycle) {
 
 #[tokio::test]
 async fn services_start_in_the_order_of_their_dependencies() {
-    let world = World::new(1).await;
-    world.up(CHAIN).await;
+    let world = TestControlPlane::new(1).await;
+    world.up(DEPENDENCY_CHAIN_YAML).await;
     world.run().await;
     insta::assert_snapshot!(world.describe(), @"
     demo-db-1 should be running, is running healthy
@@ -73,9 +73,9 @@ async fn services_start_in_the_order_of_their_dependencies() {
 }
 
 #[tokio::test]
-async fn a_failed_dependency_holds_the_others_back() {
-    let world = World::new(1).await;
-    world.up(CHAIN).await;
+async fn failed_dependency_blocks_its_dependents() {
+    let world = TestControlPlane::new(1).await;
+    world.up(DEPENDENCY_CHAIN_YAML).await;
     world.run().await;
     fail(&world, "demo-migrate-1", 3).await;
     world.run().await;
@@ -88,13 +88,13 @@ async fn a_failed_dependency_holds_the_others_back() {
 }
 
 #[tokio::test]
-async fn stopping_goes_the_other_way_and_keeps_the_tasks_and_starting_makes_new_ones() {
-    let world = World::new(1).await;
-    world.up(CHAIN).await;
+async fn stop_uses_reverse_order_and_keeps_tasks_and_start_creates_new_ones() {
+    let world = TestControlPlane::new(1).await;
+    world.up(DEPENDENCY_CHAIN_YAML).await;
     world.run().await;
     fail(&world, "demo-migrate-1", 0).await;
     world.run().await;
-    lifecycle(&world, Lifecycle::Stopped).await;
+    lifecycle(&world, ServiceLifecycle::Stopped).await;
     world.settle().await;
     // The database waits for the services that use it.
     insta::assert_snapshot!(world.describe(), @"
@@ -110,22 +110,22 @@ async fn stopping_goes_the_other_way_and_keeps_the_tasks_and_starting_makes_new_
     demo-web-1 should be shutdown, is shutdown
     demo-web-2 should be shutdown, is shutdown
     ");
-    lifecycle(&world, Lifecycle::Running).await;
+    lifecycle(&world, ServiceLifecycle::Running).await;
     world.run().await;
     fail(&world, "demo-migrate-1", 0).await;
     world.run().await;
     let running = world.store.view(|t| t.tasks().iter().filter(|t| t.status.state == TaskState::Running).count());
     assert_eq!(running, 3, "{}", world.describe());
 
-    lifecycle(&world, Lifecycle::Removed).await;
+    lifecycle(&world, ServiceLifecycle::Removed).await;
     world.run().await;
     assert_eq!(world.describe(), "");
     assert!(world.store.view(|tables| tables.services().is_empty()));
 }
 
 #[tokio::test]
-async fn a_restart_policy_waits_counts_and_gives_up() {
-    let world = World::new(1).await;
+async fn restart_policy_applies_delay_and_max_attempts() {
+    let world = TestControlPlane::new(1).await;
     let yaml = "
 services:
   web:
@@ -154,7 +154,7 @@ services:
 
 #[tokio::test]
 async fn an_unhealthy_task_is_replaced() {
-    let world = World::new(1).await;
+    let world = TestControlPlane::new(1).await;
     world.up("services: {web: {image: web, healthcheck: {test: [CMD, 'true']}}}").await;
     world.run().await;
     let now = world.clock.now();
@@ -162,7 +162,7 @@ async fn an_unhealthy_task_is_replaced() {
         .agent(|task| {
             let mut status = exited(task, 1, now);
             status.exit_code = None;
-            status.health = Health::Unhealthy;
+            status.health = HealthState::Unhealthy;
             status.error = Some("unhealthy: no answer".into());
             Some(status)
         })
@@ -176,7 +176,7 @@ async fn an_unhealthy_task_is_replaced() {
 
 #[tokio::test]
 async fn an_update_goes_slot_by_slot_and_a_failed_one_rolls_back() {
-    let world = World::new(1).await;
+    let world = TestControlPlane::new(1).await;
     let yaml = |image: &str| {
         format!(
             "
@@ -206,7 +206,7 @@ services:
         world
             .agent(|task| {
                 let new = task.spec.container.image == "two" && task.status.state == TaskState::Running;
-                if new { Some(exited(task, 1, now)) } else { willing(task, now) }
+                if new { Some(exited(task, 1, now)) } else { next_successful_status(task, now) }
             })
             .await;
         world.settle().await;
@@ -222,7 +222,7 @@ services:
 #[tokio::test]
 async fn an_update_waits_until_the_new_tasks_are_healthy() {
     for (order, least) in [("stop-first", 2), ("start-first", 3)] {
-        let world = World::new(1).await;
+        let world = TestControlPlane::new(1).await;
         let yaml = |image: &str| {
             format!(
                 "
@@ -240,7 +240,7 @@ services:
         let serving = |image: Option<&str>| {
             world.store.view(|tables| {
                 let serves = |task: &&std::sync::Arc<Task>| {
-                    task.status.serves()
+                    task.status.is_serving()
                         && task.desired == TaskState::Running
                         && image.is_none_or(|image| task.spec.container.image == image)
                 };
@@ -251,7 +251,7 @@ services:
             world.settle().await;
             assert!(serving(None) >= least, "{order}:\n{}", world.describe());
             let now = world.clock.now();
-            world.agent(|task| willing(task, now)).await;
+            world.agent(|task| next_successful_status(task, now)).await;
         }
         assert_eq!(serving(Some("two")), 3, "{order}:\n{}", world.describe());
     }
@@ -259,13 +259,13 @@ services:
 
 #[tokio::test]
 async fn a_dependent_restarts_when_its_dependency_was_updated() {
-    let world = World::new(1).await;
-    world.up(CHAIN).await;
+    let world = TestControlPlane::new(1).await;
+    world.up(DEPENDENCY_CHAIN_YAML).await;
     world.run().await;
     fail(&world, "demo-migrate-1", 0).await;
     world.run().await;
     let before: Vec<_> = world.store.view(|t| t.tasks().iter().map(|t| t.id.clone()).collect());
-    world.up(&CHAIN.replace("image: db", "image: db2")).await;
+    world.up(&DEPENDENCY_CHAIN_YAML.replace("image: db", "image: db2")).await;
     world.run().await;
     let new: Vec<String> = world.store.view(|tables| {
         let mut new: Vec<String> =
@@ -278,8 +278,8 @@ async fn a_dependent_restarts_when_its_dependency_was_updated() {
 }
 
 #[tokio::test]
-async fn tasks_of_a_node_that_is_down_are_made_elsewhere() {
-    let world = World::new(2).await;
+async fn tasks_of_a_down_node_are_rescheduled() {
+    let world = TestControlPlane::new(2).await;
     world.up("services: {web: {image: web, deploy: {replicas: 4}}, agent: {image: a, deploy: {mode: global}}}").await;
     world.run().await;
     let lost = world.store.view(|t| t.nodes().iter().next().map(|node| node.id.clone())).unwrap();
@@ -304,8 +304,8 @@ async fn tasks_of_a_node_that_is_down_are_made_elsewhere() {
 }
 
 #[tokio::test]
-async fn a_job_runs_so_many_at_once_and_is_done() {
-    let world = World::new(1).await;
+async fn replicated_job_limits_concurrency_and_completes() {
+    let world = TestControlPlane::new(1).await;
     world.up("services: {job: {image: j, deploy: {mode: replicated-job, replicas: 3}}}").await;
     world
         .store
@@ -331,7 +331,7 @@ async fn a_job_runs_so_many_at_once_and_is_done() {
 
 /// An event in a random run.
 #[derive(Debug, Clone)]
-enum Event {
+enum RandomEvent {
     Step,
     Fail(u8),
     Scale(u8),
@@ -340,14 +340,14 @@ enum Event {
     Start,
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event() -> impl Strategy<Value = RandomEvent> {
     prop_oneof![
-        6 => Just(Event::Step),
-        2 => any::<u8>().prop_map(Event::Fail),
-        1 => (0..4_u8).prop_map(Event::Scale),
-        1 => (0..3_u8).prop_map(Event::Image),
-        1 => Just(Event::Stop),
-        1 => Just(Event::Start),
+        6 => Just(RandomEvent::Step),
+        2 => any::<u8>().prop_map(RandomEvent::Fail),
+        1 => (0..4_u8).prop_map(RandomEvent::Scale),
+        1 => (0..3_u8).prop_map(RandomEvent::Image),
+        1 => Just(RandomEvent::Stop),
+        1 => Just(RandomEvent::Start),
     ]
 }
 
@@ -355,10 +355,10 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
     /// Whatever happens, no slot has two containers at once, and once nothing more happens, everything is as requested.
     #[test]
-    fn it_always_comes_to_what_was_asked(events in proptest::collection::vec(event(), 1..40)) {
+    fn random_events_always_converge_to_the_desired_state(events in proptest::collection::vec(event(), 1..40)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async {
-            let world = World::new(2).await;
+            let world = TestControlPlane::new(2).await;
             let (mut replicas, mut image) = (2, 0);
             let yaml = |replicas: u8, image: u8| format!("
 services:
@@ -370,8 +370,8 @@ services:
                 world.clock.advance(Duration::from_millis(700));
                 let now = world.clock.now();
                 match event {
-                    Event::Step => { world.agent(|task| willing(task, now)).await; }
-                    Event::Fail(which) => {
+                    RandomEvent::Step => { world.agent(|task| next_successful_status(task, now)).await; }
+                    RandomEvent::Fail(which) => {
                         let mut n = 0_u8;
                         world.agent(|task| {
                             if task.status.state != TaskState::Running { return None }
@@ -379,15 +379,15 @@ services:
                             (n % 3 == which % 3).then(|| exited(task, i32::from(which % 2), now))
                         }).await;
                     }
-                    Event::Scale(to) => { replicas = to; world.up(&yaml(replicas, image)).await; }
-                    Event::Image(to) => { image = to; world.up(&yaml(replicas, image)).await; }
-                    Event::Stop => lifecycle(&world, Lifecycle::Stopped).await,
-                    Event::Start => lifecycle(&world, Lifecycle::Running).await,
+                    RandomEvent::Scale(to) => { replicas = to; world.up(&yaml(replicas, image)).await; }
+                    RandomEvent::Image(to) => { image = to; world.up(&yaml(replicas, image)).await; }
+                    RandomEvent::Stop => lifecycle(&world, ServiceLifecycle::Stopped).await,
+                    RandomEvent::Start => lifecycle(&world, ServiceLifecycle::Running).await,
                 }
                 world.settle().await;
                 one_container_a_slot(&world);
             }
-            lifecycle(&world, Lifecycle::Running).await;
+            lifecycle(&world, ServiceLifecycle::Running).await;
             for _ in 0..10 {
                 world.run().await;
                 world.clock.advance(Duration::from_secs(2));
@@ -405,7 +405,7 @@ services:
     }
 }
 
-fn one_container_a_slot(world: &World) {
+fn one_container_a_slot(world: &TestControlPlane) {
     let mut names: HashMap<String, u32> = HashMap::new();
     world.store.view(|tables| {
         for task in tables.tasks().iter() {
@@ -419,7 +419,7 @@ fn one_container_a_slot(world: &World) {
 }
 
 /// How many of its tasks run on each node.
-fn spread_of(world: &World, service: &str) -> Vec<usize> {
+fn spread_of(world: &TestControlPlane, service: &str) -> Vec<usize> {
     let mut counts: BTreeMap<_, usize> = Default::default();
     world.store.view(|tables| {
         for task in tables.tasks().iter().filter(|task| task.service_name.ends_with(service)) {
@@ -432,8 +432,8 @@ fn spread_of(world: &World, service: &str) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn tasks_move_to_a_node_that_comes_back_when_their_service_asks_for_it() {
-    let world = World::new(2).await;
+async fn rebalance_policy_moves_tasks_to_a_returning_node() {
+    let world = TestControlPlane::new(2).await;
     let services = "
 services:
   moves: {image: moves, deploy: {replicas: 4, labels: {hoist.rebalance: auto}}}

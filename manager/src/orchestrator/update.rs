@@ -6,33 +6,34 @@ use std::time::Duration;
 use hoist_proto::{
     clock::Timestamp,
     spec::{
-        FailureAction, Health, Lifecycle, Service, Task, TaskState, TaskStatus, UpdateConfig, UpdateState, UpdateStatus,
+        FailureAction, HealthState, Service, ServiceLifecycle, Task, TaskState, TaskStatus, UpdateConfig, UpdateState,
+        UpdateStatus,
     },
 };
 
 use super::{
-    Decision, Step,
-    decide::{Context, displaced},
+    ReconcileDecision, ReconcileStep,
+    decide::{ReconcileContext, displaced},
     failover,
-    slot::Slot,
+    slot::ServiceSlot,
     successor::{self, create},
 };
 use crate::{
     hash::spec_hash,
-    marks::MANUAL_ROLLBACK,
+    marks::MANUAL_ROLLBACK_MESSAGE,
     placement,
-    tasks::{self, later, update_config},
+    tasks::{self, saturating_add_time, update_config},
 };
 
 /// A slot's newest task, compared with the service's definition.
-enum Newest<'a> {
+enum NewestSlotTask<'a> {
     Nothing,
     UpToDate(&'a Task),
     Outdated(&'a Task),
 }
 
 /// Decides about all slots of a service that runs or is being created.
-pub(crate) fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>) {
+pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<ServiceSlot>) {
     let tables = context.tables;
     let mut outdated = Vec::new();
     let mut busy = 0_u32;
@@ -41,7 +42,7 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>
     for slot in &slots {
         if !slot.wanted {
             for task in slot.tasks.iter().filter(|task| task.desired != TaskState::Remove) {
-                context.decision.desire(task, TaskState::Remove, "the service was scaled down");
+                context.decision.set_desired_state(task, TaskState::Remove, "the service was scaled down");
             }
             continue;
         }
@@ -53,14 +54,14 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>
             continue;
         }
         match newest(context, service, slot) {
-            Newest::Nothing => {
+            NewestSlotTask::Nothing => {
                 if slot.leaving(tables).is_none() {
                     create(context, service, slot, cause_of_emptiness(slot));
                 }
                 // The slot serves nothing until the new task runs, so the next slot waits.
                 busy += 1;
             }
-            Newest::UpToDate(task) => {
+            NewestSlotTask::UpToDate(task) => {
                 monitored |= is_monitored(&mut context.decision, service, &config, task, context.now);
                 if maintain(context, service, slot, task) {
                     busy += 1;
@@ -70,8 +71,10 @@ pub(crate) fn run(context: &mut Context<'_>, service: &Service, slots: Vec<Slot>
                 }
             }
             // A pause only stops the replacement by the new release.
-            Newest::Outdated(task) if is_paused(service) => busy += u32::from(maintain(context, service, slot, task)),
-            Newest::Outdated(task) => outdated.push((slot, task.clone())),
+            NewestSlotTask::Outdated(task) if is_paused(service) => {
+                busy += u32::from(maintain(context, service, slot, task))
+            }
+            NewestSlotTask::Outdated(task) => outdated.push((slot, task.clone())),
         }
     }
     if let Some(failure) = failure(service, &slots, &config, context.now) {
@@ -98,7 +101,7 @@ pub(super) fn is_paused(service: &Service) -> bool {
 }
 
 /// Keeps a slot's newest task running; returns whether it is being moved.
-fn maintain(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) -> bool {
+fn maintain(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
     if settle_overlap(context, service, slot, task) || failover::evacuate(context, service, slot, task) {
         return true;
     }
@@ -108,15 +111,15 @@ fn maintain(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Ta
 
 /// Stops a failed task of the new release that was to start beside one of the earlier release, which keeps the slot. Returns
 /// whether there was one.
-fn withdraw_failed(context: &mut Context<'_>, service: &Service, slot: &Slot) -> bool {
+fn withdraw_failed(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot) -> bool {
     let (new, earlier): (Vec<_>, Vec<_>) =
         slot.live(context.tables, service).partition(|task| task.spec_hash == service.spec_hash);
     let Some(failed) = new.into_iter().find(|task| has_failed(task) && !earlier.is_empty()) else { return false };
-    context.decision.desire(failed, TaskState::Shutdown, "the update is paused");
+    context.decision.set_desired_state(failed, TaskState::Shutdown, "the update is paused");
     true
 }
 
-fn newest<'a>(context: &Context<'_>, service: &Service, slot: &'a Slot) -> Newest<'a> {
+fn newest<'a>(context: &ReconcileContext<'_>, service: &Service, slot: &'a ServiceSlot) -> NewestSlotTask<'a> {
     let tables = context.tables;
     let live: Vec<&Task> = slot.live(tables, service).map(|task| &**task).collect();
     let is_current = |task: &&&Task| task.spec_hash == service.spec_hash;
@@ -124,13 +127,13 @@ fn newest<'a>(context: &Context<'_>, service: &Service, slot: &'a Slot) -> Newes
     let may_stay = |task: &Task| live.len() == 1 || displaced(tables, service, task).is_none();
     let serving = live.iter().rev().filter(|task| !task.status.state.is_final() && may_stay(task)).find(is_current);
     match serving.or(live.last()) {
-        None => Newest::Nothing,
-        Some(task) if task.spec_hash == service.spec_hash => Newest::UpToDate(task),
-        Some(task) => Newest::Outdated(task),
+        None => NewestSlotTask::Nothing,
+        Some(task) if task.spec_hash == service.spec_hash => NewestSlotTask::UpToDate(task),
+        Some(task) => NewestSlotTask::Outdated(task),
     }
 }
 
-fn cause_of_emptiness(slot: &Slot) -> &'static str {
+fn cause_of_emptiness(slot: &ServiceSlot) -> &'static str {
     match slot.tasks.last() {
         None => "the slot has no task",
         Some(task) if task.desired == TaskState::Remove => "its predecessor was removed",
@@ -139,17 +142,17 @@ fn cause_of_emptiness(slot: &Slot) -> &'static str {
 }
 
 /// Decides about a task that has ended: it stays as it is, or the slot gets another one.
-fn ended(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) {
-    if service.spec.lifecycle == Lifecycle::Running
+fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
+    if service.spec.lifecycle == ServiceLifecycle::Running
         && let Some(dependency) = tasks::updated_dependency(context.tables, service, task)
         && task.desired == TaskState::Running
     {
         // The successor is created once this task has stopped, and takes over its container.
         let cause = format!("{} was updated", tasks::short_name(dependency));
-        context.decision.desire(task, TaskState::Shutdown, cause);
+        context.decision.set_desired_state(task, TaskState::Shutdown, cause);
         return;
     }
-    if task.status.state.is_final() && service.spec.lifecycle == Lifecycle::Running {
+    if task.status.state.is_final() && service.spec.lifecycle == ServiceLifecycle::Running {
         successor::restart(context, service, slot, task);
     }
 }
@@ -157,19 +160,23 @@ fn ended(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task)
 /// With start-first, the old task is removed once the new one serves. After a rollback, the failed successor is removed.
 ///
 /// If the new task can only get a node or an address without the old one, that one stops first; then returns true.
-fn settle_overlap(context: &mut Context<'_>, service: &Service, slot: &Slot, current: &Task) -> bool {
+fn settle_overlap(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, current: &Task) -> bool {
     let tables = context.tables;
     for other in slot.live(tables, service).filter(|task| task.id != current.id) {
         if (other.meta.created, &other.id) > (current.meta.created, &current.id) {
-            context.decision.desire(other, replaced(service, other), "the service was rolled back");
-        } else if current.status.serves() {
-            context.decision.desire(other, replaced(service, other), "its successor serves");
+            context.decision.set_desired_state(other, replaced(service, other), "the service was rolled back");
+        } else if current.status.is_serving() {
+            context.decision.set_desired_state(other, replaced(service, other), "its successor serves");
         } else if current.status.state < TaskState::Assigned {
             context.decision.awaits_placement = true;
             let has_to_go = current.status.error.is_some() && displaced(tables, service, other).is_some();
             if has_to_go || placement::is_blocked_by(tables, current, other) {
-                context.decision.desire(other, replaced(service, other), "its successor cannot start beside it");
-                context.decision.desire(current, TaskState::Remove, "its predecessor has to stop first");
+                context.decision.set_desired_state(
+                    other,
+                    replaced(service, other),
+                    "its successor cannot start beside it",
+                );
+                context.decision.set_desired_state(current, TaskState::Remove, "its predecessor has to stop first");
                 return true;
             }
         }
@@ -180,22 +187,22 @@ fn settle_overlap(context: &mut Context<'_>, service: &Service, slot: &Slot, cur
 fn has_failed(task: &Task) -> bool {
     let status = &task.status;
     matches!(status.state, TaskState::Failed | TaskState::Rejected)
-        || status.health == Health::Unhealthy
+        || status.health == HealthState::Unhealthy
         || status.is_restarting()
 }
 
 /// Returns the desired state of a task that was replaced. A compose service's container makes room for its successor;
-/// any other service's stays as part of its history. So does one that failed, as someone will ask why.
+/// any other service's stays as part of its history. So does one that failed, for diagnosis.
 fn replaced(service: &Service, task: &Task) -> TaskState {
     if service.spec.compose.is_some() && !has_failed(task) { TaskState::Remove } else { TaskState::Shutdown }
 }
 
-fn replace(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Task) {
+fn replace(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
     let cause = "the definition changed";
     if failover::starts_first(context, service, task) {
         create(context, service, slot, cause);
     } else {
-        context.decision.desire(task, replaced(service, task), cause);
+        context.decision.set_desired_state(task, replaced(service, task), cause);
         if task.node.is_none() {
             create(context, service, slot, cause);
         }
@@ -205,7 +212,7 @@ fn replace(context: &mut Context<'_>, service: &Service, slot: &Slot, task: &Tas
 /// Whether less than `time` has passed since then. A time in the future was written by a clock that was ahead, and
 /// counts as long past.
 pub(super) fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
-    since <= now && now < later(since, time)
+    since <= now && now < saturating_add_time(since, time)
 }
 
 /// Whether an updated task still counts against the parallelism.
@@ -214,7 +221,7 @@ fn is_settling(config: &UpdateConfig, task: &Task, now: Timestamp) -> bool {
         return false;
     }
     task.status.state < TaskState::Running
-        || task.status.is_coming_up()
+        || task.status.is_awaiting_healthcheck()
         || is_within(serving_since(task), config.delay, now)
 }
 
@@ -222,15 +229,15 @@ fn serving_since(task: &Task) -> Timestamp {
     task.status.running_since.unwrap_or(task.status.at)
 }
 
-fn wake_when_settled(decision: &mut Decision, config: &UpdateConfig, task: &Task) {
+fn wake_when_settled(decision: &mut ReconcileDecision, config: &UpdateConfig, task: &Task) {
     if task.status.state == TaskState::Running && !config.delay.is_zero() {
-        decision.wake_at(later(serving_since(task), config.delay));
+        decision.wake_at(saturating_add_time(serving_since(task), config.delay));
     }
 }
 
 /// Whether an updated task has not run long enough for the update to be called complete.
 fn is_monitored(
-    decision: &mut Decision,
+    decision: &mut ReconcileDecision,
     service: &Service,
     config: &UpdateConfig,
     task: &Task,
@@ -248,13 +255,13 @@ fn is_monitored(
     };
     let within = is_within(since, config.monitor, now);
     if within {
-        decision.wake_at(later(since, config.monitor));
+        decision.wake_at(saturating_add_time(since, config.monitor));
     }
     within
 }
 
 /// Returns the first failure if more updated tasks have failed than the configuration tolerates.
-fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig, now: Timestamp) -> Option<String> {
+fn failure(service: &Service, slots: &[ServiceSlot], config: &UpdateConfig, now: Timestamp) -> Option<String> {
     let update = service.update.as_ref()?;
     if !matches!(update.state, UpdateState::Updating | UpdateState::RollbackStarted) {
         return None;
@@ -280,20 +287,21 @@ fn failure(service: &Service, slots: &[Slot], config: &UpdateConfig, now: Timest
 
 /// Whether a task failed before it had served for `monitor`; without that limit, whether it failed at all.
 fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> bool {
-    let is_early =
-        |at: Timestamp| monitor.is_zero() || status.running_since.is_none_or(|since| at <= later(since, monitor));
+    let is_early = |at: Timestamp| {
+        monitor.is_zero() || status.running_since.is_none_or(|since| at <= saturating_add_time(since, monitor))
+    };
     if status.restart_count > 0 {
         // Older agents do not say how long it had served.
         return monitor.is_zero() || status.served_before_restart.is_none_or(|served| served <= monitor);
     }
     match status.state {
         TaskState::Failed | TaskState::Rejected => is_early(status.at),
-        TaskState::Running => status.health == Health::Unhealthy && is_early(now),
+        TaskState::Running => status.health == HealthState::Unhealthy && is_early(now),
         _ => false,
     }
 }
 
-fn react(context: &mut Context<'_>, service: &Service, config: &UpdateConfig, mut failure: String) {
+fn react(context: &mut ReconcileContext<'_>, service: &Service, config: &UpdateConfig, mut failure: String) {
     // Without `update_config`, `up` reports the failure itself, and nothing is held back.
     if service.spec.update.is_none() || config.failure_action == FailureAction::Continue {
         note_progress(context, service, false, false);
@@ -327,18 +335,18 @@ fn react(context: &mut Context<'_>, service: &Service, config: &UpdateConfig, mu
             }
         }
     }
-    context.decision.steps.push(Step::Service { service: Box::new(changed), cause: failure });
+    context.decision.steps.push(ReconcileStep::Service { service: Box::new(changed), cause: failure });
 }
 
 /// Records that an update or a rollback is complete, once no slot is outdated or busy.
-fn note_progress(context: &mut Context<'_>, service: &Service, outdated: bool, busy: bool) {
+fn note_progress(context: &mut ReconcileContext<'_>, service: &Service, outdated: bool, busy: bool) {
     let Some(update) = &service.update else { return };
     let done = match update.state {
         UpdateState::Updating => UpdateState::Completed,
         UpdateState::RollbackStarted => UpdateState::RollbackCompleted,
         _ => return,
     };
-    let creating = context.decision.steps.iter().any(|step| matches!(step, Step::Create { .. }));
+    let creating = context.decision.steps.iter().any(|step| matches!(step, ReconcileStep::Create { .. }));
     if outdated || busy || creating {
         return;
     }
@@ -349,11 +357,14 @@ fn note_progress(context: &mut Context<'_>, service: &Service, outdated: bool, b
         completed: Some(context.now),
         message: match done {
             UpdateState::RollbackCompleted => match update.message.as_str() {
-                MANUAL_ROLLBACK => "rollback completed".into(),
+                MANUAL_ROLLBACK_MESSAGE => "rollback completed".into(),
                 why => format!("rollback completed: {why}"),
             },
             _ => "update completed".into(),
         },
     });
-    context.decision.steps.push(Step::Service { service: Box::new(changed), cause: "the update is complete".into() });
+    context
+        .decision
+        .steps
+        .push(ReconcileStep::Service { service: Box::new(changed), cause: "the update is complete".into() });
 }

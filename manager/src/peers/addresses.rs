@@ -1,13 +1,13 @@
 //! The managers' addresses: from the store or, before the store has them, from the manager that let this one join.
 
 use hoist_proto::wire::ManagerAddress;
-use hoist_store::{Store, Tables, Wake};
+use hoist_store::{Store, Tables, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::Peers;
-use crate::sweep::EVERY;
+use super::RaftPeers;
+use crate::sweep::MIN_SWEEP_INTERVAL;
 
-/// Returns all managers that have a place in raft.
+/// Returns all managers that are raft members.
 pub(crate) fn managers(tables: &Tables) -> Vec<ManagerAddress> {
     tables
         .nodes()
@@ -24,16 +24,16 @@ pub fn host(address: &str) -> String {
     address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']).to_owned()
 }
 
-impl Peers {
+impl RaftPeers {
     /// Keeps the addresses up to date with the store; runs until cancelled.
     pub(crate) async fn follow(self, store: Store, cancel: CancellationToken) {
         let (mut now, mut watch) = store.watch(managers);
         loop {
-            self.learn(now);
+            self.update_addresses(now);
             tokio::select! {
                 () = cancel.cancelled() => return,
-                wake = watch.next() => if matches!(wake, Wake::Closed) { return },
-                () = tokio::time::sleep(EVERY) => {}
+                wake = watch.next() => if matches!(wake, WatchWakeup::Closed) { return },
+                () = tokio::time::sleep(MIN_SWEEP_INTERVAL) => {}
             }
             now = store.view(managers);
         }

@@ -7,13 +7,13 @@ use std::{
     time::Duration,
 };
 
-use hoist_link::{Link, To};
+use hoist_link::{DialTarget, NodeLink};
 use hoist_proto::{
     id::NodeId,
     wire::{ManagerAddress, RaftMessages, RaftSnapshot, raft_client::RaftClient},
 };
 use hoist_raft::{
-    Raft, Transport,
+    Raft, RaftTransport,
     messages::{Message, MessageType},
 };
 use protobuf::Message as _;
@@ -22,19 +22,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::transport::Channel;
 
-use super::{PART, QUEUE};
+use super::{PEER_QUEUE_CAPACITY, RAFT_CHUNK_BYTES};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_RECONNECT_DELAY: Duration = Duration::from_millis(50);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// The other managers. Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct Peers {
-    inner: Arc<Inner>,
+pub(crate) struct RaftPeers {
+    inner: Arc<RaftPeersInner>,
 }
 
-struct Inner {
-    link: Link,
+struct RaftPeersInner {
+    link: NodeLink,
     addresses: RwLock<HashMap<u64, (NodeId, String)>>,
     queues: Mutex<HashMap<u64, mpsc::Sender<Message>>>,
     raft: OnceLock<Raft>,
@@ -43,9 +43,9 @@ struct Inner {
     cancel: CancellationToken,
 }
 
-impl Peers {
-    pub(crate) fn new(link: Link, cancel: CancellationToken) -> Self {
-        let inner = Inner {
+impl RaftPeers {
+    pub(crate) fn new(link: NodeLink, cancel: CancellationToken) -> Self {
+        let inner = RaftPeersInner {
             link,
             addresses: RwLock::default(),
             queues: Mutex::default(),
@@ -57,14 +57,14 @@ impl Peers {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Sets the raft node that has to hear of peers that cannot be reached.
-    pub(crate) fn serve(&self, raft: Raft) {
-        // Set once: a `Peers` is made for one raft.
+    /// Sets the raft node that is notified of unreachable peers.
+    pub(crate) fn set_raft(&self, raft: Raft) {
+        // Set once: a `RaftPeers` is made for one raft.
         let _ = self.inner.raft.set(raft);
     }
 
     /// Adds or corrects addresses.
-    pub(crate) fn learn(&self, managers: Vec<ManagerAddress>) {
+    pub(crate) fn update_addresses(&self, managers: Vec<ManagerAddress>) {
         let me = self.inner.link.credentials().identity().subject.node.clone();
         let mut known = Vec::new();
         let mut addresses = self.inner.addresses.write().unwrap_or_else(PoisonError::into_inner);
@@ -104,7 +104,7 @@ impl Peers {
     fn queue(&self, id: u64) -> mpsc::Sender<Message> {
         let mut queues = self.inner.queues.lock().unwrap_or_else(PoisonError::into_inner);
         let queue = queues.entry(id).or_insert_with(|| {
-            let (sender, receiver) = mpsc::channel(QUEUE);
+            let (sender, receiver) = mpsc::channel(PEER_QUEUE_CAPACITY);
             let (peers, cancel) = (self.clone(), self.inner.cancel.clone());
             let work = async move {
                 tokio::select! {
@@ -120,24 +120,24 @@ impl Peers {
 
     /// Sends a peer's messages for as long as its queue exists.
     async fn carry(&self, id: u64, mut queue: mpsc::Receiver<Message>) {
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_RECONNECT_DELAY;
         while !queue.is_closed() {
             let Some((node, address)) = self.address(id) else {
                 // The peer has a vote but no address yet; the store will provide it.
                 self.unreachable(id);
-                tokio::time::sleep(LONGEST_PAUSE).await;
+                tokio::time::sleep(MAX_RECONNECT_DELAY).await;
                 continue;
             };
-            let channel = self.inner.link.channel(&address, To::Node(node));
+            let channel = self.inner.link.channel(&address, DialTarget::Node(node));
             let began = tokio::time::Instant::now();
             let ended = self.stream(id, channel, &mut queue).await;
-            if began.elapsed() > LONGEST_PAUSE {
-                pause = FIRST_PAUSE;
+            if began.elapsed() > MAX_RECONNECT_DELAY {
+                pause = INITIAL_RECONNECT_DELAY;
             }
             tracing::debug!(id, address, "the stream to a manager ended: {ended}");
             self.unreachable(id);
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_RECONNECT_DELAY);
             // Messages that waited are outdated by now; raft sends again what is still needed.
             while queue.try_recv().is_ok() {}
         }
@@ -152,7 +152,7 @@ impl Peers {
             while let Some(message) = queue.recv().await {
                 let mut batch = RaftMessages::default();
                 let mut bytes = self.pack(id, message, &mut batch, &channel);
-                while bytes < PART {
+                while bytes < RAFT_CHUNK_BYTES {
                     let Ok(message) = queue.try_recv() else { break };
                     bytes += self.pack(id, message, &mut batch, &channel);
                 }
@@ -165,7 +165,7 @@ impl Peers {
         };
         tokio::select! {
             answer = call => match answer {
-                Ok(_) => "the other side ended it".to_owned(),
+                Ok(_) => "closed by the peer".to_owned(),
                 Err(status) => status.to_string(),
             },
             ended = feed => ended,
@@ -204,7 +204,7 @@ impl Peers {
     }
 }
 
-impl Transport for Peers {
+impl RaftTransport for RaftPeers {
     fn send(&mut self, messages: Vec<Message>) {
         for message in messages {
             let to = message.to;
@@ -221,7 +221,7 @@ async fn send_snapshot(channel: Channel, mut message: Message) -> Result<(), ton
     let (sender, receiver) = mpsc::channel(4);
     let feed = async move {
         let mut part = RaftSnapshot { message: head, data: Vec::new() };
-        let mut chunks = data.chunks(PART);
+        let mut chunks = data.chunks(RAFT_CHUNK_BYTES);
         loop {
             match chunks.next() {
                 Some(chunk) => part.data = chunk.to_vec(),

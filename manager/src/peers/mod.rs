@@ -6,14 +6,14 @@ mod server;
 
 pub use addresses::host;
 pub(crate) use addresses::managers;
-pub(crate) use client::Peers;
+pub(crate) use client::RaftPeers;
 pub(crate) use server::RaftService;
 
 /// The most messages that wait for a peer; raft sends again what is lost.
-const QUEUE: usize = 4096;
+const PEER_QUEUE_CAPACITY: usize = 4096;
 /// The size of one batch, or of one part of a snapshot, in bytes.
-const PART: usize = 1 << 20;
+const RAFT_CHUNK_BYTES: usize = 1 << 20;
 /// The longest message except for snapshots, in bytes.
-const MAX_MESSAGE: usize = 64 << 20;
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The largest snapshot, in bytes.
-const MAX_SNAPSHOT: usize = 4 << 30;
+const MAX_SNAPSHOT_BYTES: usize = 4 << 30;

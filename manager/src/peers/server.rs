@@ -16,7 +16,7 @@ use protobuf::Message as _;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{MAX_MESSAGE, MAX_SNAPSHOT, PART};
+use super::{MAX_MESSAGE_BYTES, MAX_SNAPSHOT_BYTES, RAFT_CHUNK_BYTES};
 use crate::caller;
 
 /// Raft's gRPC service.
@@ -32,7 +32,7 @@ impl RaftService {
     }
 
     pub(crate) fn server(self) -> RaftServer<Self> {
-        RaftServer::new(self).max_decoding_message_size(MAX_MESSAGE)
+        RaftServer::new(self).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     /// Decodes a message, and refuses one that is not for this manager.
@@ -52,7 +52,7 @@ impl RaftService {
                 | MessageType::MsgSnapStatus
                 | MessageType::MsgCheckQuorum
         ) {
-            return Err(Status::invalid_argument("a raft message that peers must not send"));
+            return Err(Status::invalid_argument("peers must not send this type of raft message"));
         }
         Ok(message)
     }
@@ -82,16 +82,16 @@ impl raft_server::Raft for RaftService {
         caller::with_role(&request, Role::Manager)?;
         let mut parts = request.into_inner();
         let Some(first) = parts.next().await.transpose()? else {
-            return Err(Status::invalid_argument("a snapshot without parts"));
+            return Err(Status::invalid_argument("the snapshot stream is empty"));
         };
         let mut message = self.read(&first.message)?;
         if message.get_msg_type() != MessageType::MsgSnapshot {
-            return Err(Status::invalid_argument("a message that is not a snapshot"));
+            return Err(Status::invalid_argument("the message is not a snapshot"));
         }
         let mut data = first.data;
         while let Some(part) = parts.next().await.transpose()? {
-            if part.data.len() > 2 * PART || data.len() + part.data.len() > MAX_SNAPSHOT {
-                return Err(Status::out_of_range("a snapshot that is too large"));
+            if part.data.len() > 2 * RAFT_CHUNK_BYTES || data.len() + part.data.len() > MAX_SNAPSHOT_BYTES {
+                return Err(Status::out_of_range("the snapshot is too large"));
             }
             data.extend_from_slice(&part.data);
         }

@@ -7,15 +7,15 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{NamespaceMode, NetworkMode, NodeState, Service, Task, TaskState},
 };
-use hoist_scheduler::{Needs, fits};
-use hoist_store::{Index, Tables};
+use hoist_scheduler::{TaskRequirements, fits};
+use hoist_store::{RecordIndex, Tables};
 
-use super::volumes::{self, Companions, Place, Slots};
+use super::volumes::{self, CoMountedVolumes, SlotNodeHistory, VolumeAffinity};
 use crate::tasks::{container_name, is_lost, node_name};
 
-/// Where a task belongs.
+/// The nodes on which a task must or should run.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Home {
+pub(crate) enum NodeAffinity {
     /// Wherever it fits.
     Anywhere,
     /// On this node and no other: the container whose namespaces or mounts it shares is there.
@@ -30,7 +30,7 @@ pub(crate) enum Home {
     Nowhere(String),
 }
 
-impl Home {
+impl NodeAffinity {
     /// Explains to users why a task goes to one node rather than another.
     pub(crate) fn explain(&self, tables: &Tables) -> Option<String> {
         let name = |id: &NodeId| node_name(tables, id);
@@ -63,15 +63,15 @@ impl Home {
     }
 }
 
-/// Finds homes for the tasks of one transaction.
+/// Determines the node affinity of the tasks of one transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Homes {
+pub(crate) struct AffinityResolver {
     /// The slots of the services looked up so far.
-    slots: HashMap<ServiceId, Slots>,
-    companions: Companions,
+    slots: HashMap<ServiceId, SlotNodeHistory>,
+    companions: CoMountedVolumes,
 }
 
-impl Homes {
+impl AffinityResolver {
     /// Records that a task was given a node.
     pub(crate) fn placed(&mut self, task: &Task, node: &NodeId) {
         if let Some(slots) = self.slots.get_mut(&task.service) {
@@ -80,54 +80,61 @@ impl Homes {
     }
 
     /// Returns where a task that waits for a node belongs.
-    pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> Home {
+    pub(crate) fn find(&mut self, tables: &Tables, task: &Task) -> NodeAffinity {
         let mut with = None;
         for (container, service) in companions(tables, task) {
             let Some(node) = whereabouts(tables, service, task) else {
-                return Home::Waits(format!("waits for container {container}, whose namespaces or mounts it shares"));
+                return NodeAffinity::Waits(format!(
+                    "waits for container {container}, whose namespaces or mounts it shares"
+                ));
             };
             with.get_or_insert((node, container));
         }
         if let Some((node, container)) = with {
-            return Home::With { node: node.clone(), container: container.to_owned() };
+            return NodeAffinity::With { node: node.clone(), container: container.to_owned() };
         }
         if task.node.is_some() || task.project.is_none() && !volumes::mounts_any(tables, task) {
-            return Home::Anywhere;
+            return NodeAffinity::Anywhere;
         }
-        let slots = self.slots.entry(task.service.clone()).or_insert_with(|| Slots::of(tables, &task.service));
+        let slots =
+            self.slots.entry(task.service.clone()).or_insert_with(|| SlotNodeHistory::of(tables, &task.service));
         let near = match volumes::find(tables, task, slots, &mut self.companions) {
-            Place::On { nodes, volume } => return Home::Data { nodes, volume },
-            Place::AfterStop(node) => {
+            VolumeAffinity::On { nodes, volume } => return NodeAffinity::Data { nodes, volume },
+            VolumeAffinity::AfterStop(node) => {
                 let node = node_name(tables, &node);
-                return Home::Waits(format!("waits until its last container has stopped on node {node}"));
+                return NodeAffinity::Waits(format!("waits until its last container has stopped on node {node}"));
             }
-            Place::Apart(volumes) => {
+            VolumeAffinity::Apart(volumes) => {
                 let [one, other] = volumes.map(|(volume, node)| format!("{volume} on {}", node_name(tables, &node)));
-                return Home::Nowhere(format!("waits for its volumes to be on one node: {one}, {other}"));
+                return NodeAffinity::Nowhere(format!("waits for its volumes to be on one node: {one}, {other}"));
             }
-            Place::Anywhere => Vec::new(),
-            Place::Rather(nodes) => nodes,
+            VolumeAffinity::Anywhere => Vec::new(),
+            VolumeAffinity::Rather(nodes) => nodes,
         };
-        Home::Rather(near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect())
+        NodeAffinity::Rather(
+            near.iter().chain(slots.left.get(&task.slot)).chain(&task.spec.files_on).cloned().collect(),
+        )
     }
 }
 
 /// Whether the task is bound to certain nodes, so that the scheduler is not free to choose.
-pub(crate) fn is_settled(tables: &Tables, task: &Task) -> bool {
-    companions(tables, task).next().is_some() || volumes::is_kept(tables, task) || task.spec.files_on.is_some()
+pub(crate) fn is_bound_to_nodes(tables: &Tables, task: &Task) -> bool {
+    companions(tables, task).next().is_some()
+        || volumes::is_pinned_to_data(tables, task)
+        || task.spec.files_on.is_some()
 }
 
 /// Returns why no other node can take a task over, if that is so.
 pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
     if let Some(volume) =
-        volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_kept(tables, task))
+        volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_pinned_to_data(tables, task))
     {
         return Some(format!("its volume {volume} is on this node"));
     }
     if task.spec.files_on.is_some() && task.spec.files_on == task.node {
         return Some("it mounts files of this node".to_owned());
     }
-    let needs = Needs::of(task);
+    let needs = TaskRequirements::of(task);
     let mut others = tables
         .nodes()
         .iter()
@@ -136,7 +143,7 @@ pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
 }
 
 /// Whether a container with which the task shares something is now on another node.
-pub(crate) fn is_left_alone(tables: &Tables, task: &Task) -> bool {
+pub(crate) fn is_separated_from_companion(tables: &Tables, task: &Task) -> bool {
     companions(tables, task).any(|(_, service)| {
         whereabouts(tables, service, task).is_some_and(|node| task.node.as_ref().is_some_and(|own| own != node))
     })
@@ -158,7 +165,7 @@ fn companions<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = (&
     let mounts = container.volumes_from.iter().map(|from| from.split(':').next().unwrap_or(from));
     shared.chain(network).chain(mounts).filter_map(|name| {
         let project = task.project.as_ref()?;
-        let mut services = tables.services().by(Index::Project, project);
+        let mut services = tables.services().by(RecordIndex::Project, project);
         let service = services.find(|service| container_name(service, 1) == name)?;
         Some((name, &**service))
     })
@@ -186,10 +193,10 @@ mod tests {
     use hoist_store::{StoreError, Tx};
 
     use super::*;
-    use crate::testing::World;
+    use crate::testing::TestControlPlane;
 
     /// On which nodes the tasks of each service run.
-    fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
+    fn nodes(world: &TestControlPlane) -> BTreeMap<String, BTreeSet<NodeId>> {
         world.store.view(|tables| {
             let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
             for task in tables.tasks().iter().filter(|task| task.status.state == TaskState::Running) {
@@ -199,14 +206,14 @@ mod tests {
         })
     }
 
-    async fn set(world: &World, node: &NodeId, availability: Availability) {
+    async fn set(world: &TestControlPlane, node: &NodeId, availability: Availability) {
         let change = |tx: &mut Tx<'_>| tx.modify::<Node>(node, |node| node.spec.availability = availability);
         world.store.update(change).await.map_err(|error: StoreError| error).unwrap();
     }
 
     #[tokio::test]
-    async fn what_shares_namespaces_or_mounts_is_beside_the_container_also_after_it_has_moved() {
-        let world = World::new(4).await;
+    async fn task_sharing_namespaces_or_mounts_follows_its_container() {
+        let world = TestControlPlane::new(4).await;
         let yaml = "
 services:
   beside: {image: b, network_mode: 'service:web'}
@@ -238,8 +245,8 @@ services:
     }
 
     #[tokio::test]
-    async fn tasks_that_are_to_move_do_not_go_back() {
-        let world = World::new(2).await;
+    async fn moved_tasks_do_not_return_to_their_old_node() {
+        let world = TestControlPlane::new(2).await;
         let all: Vec<NodeId> = world.store.view(|tables| tables.nodes().iter().map(|node| node.id.clone()).collect());
         set(&world, &all[0], Availability::Drain).await;
         world.up("services: {web: {image: w, deploy: {replicas: 4}}}").await;

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use hoist_proto::{
     id::NodeId,
     label,
-    spec::{ClusterVolume, ContainerSpec, JobSpec, Lifecycle, Mount, ResourcesInUse, Service, TaskState, VolumePolicy},
+    spec::{
+        ClusterVolume, ContainerSpec, JobSpec, Mount, ResourcesInUse, Service, ServiceLifecycle, TaskState,
+        VolumePolicy,
+    },
 };
-use hoist_store::{Index, StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use super::volumes::{is_directory, names_of, noted};
-use crate::{networks::is_cluster, tasks::give_up};
+use crate::{networks::is_cluster, tasks::orphan_tasks};
 
 /// Records that a node has exactly these named volumes.
 pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
@@ -52,7 +55,7 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
             volume.nodes.iter_mut().filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;
     }
-    give_up(tx, former, "its machine has joined again as another node", |_, _| true)
+    orphan_tasks(tx, former, "its machine has joined again as another node", |_, _| true)
 }
 
 /// Returns the nodes that have a named volume, the one that tasks used last at the end.
@@ -92,7 +95,7 @@ fn current_holders(tables: &Tables, name: &str) -> BTreeSet<NodeId> {
     let Some(project) = tables.volumes().named(name).and_then(|volume| volume.project.as_ref()) else {
         return holders(tables, name).cloned().collect();
     };
-    let users = tables.tasks().by(Index::Project, project).filter(|task| task.desired <= TaskState::Running);
+    let users = tables.tasks().by(RecordIndex::Project, project).filter(|task| task.desired <= TaskState::Running);
     let used: BTreeSet<&NodeId> = users
         .filter(|task| names_of(tables, task).any(|own| own == name))
         .filter_map(|task| task.node.as_ref())
@@ -139,7 +142,7 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
 /// that are about to get one.
 fn needs_resources(tables: &Tables, service: &Service) -> bool {
     let is_active = || is_updating(service) || tables.tasks_of(&service.id).any(|task| !task.status.state.is_final());
-    service.spec.lifecycle != Lifecycle::Removed
+    service.spec.lifecycle != ServiceLifecycle::Removed
         && !service.spec.labels.contains_key(label::JOB)
         && (is_cluster(tables) || is_active())
 }

@@ -12,6 +12,6 @@ mod overlap;
 mod rebalance;
 pub(crate) mod volumes;
 
-pub(crate) use affinity::{Home, Homes, is_left_alone, is_settled, why_bound};
+pub(crate) use affinity::{AffinityResolver, NodeAffinity, is_bound_to_nodes, is_separated_from_companion, why_bound};
 pub(crate) use overlap::is_blocked_by;
 pub(crate) use rebalance::rebalance;

@@ -1,7 +1,7 @@
 //! Finds out whether a task can start beside the one that it replaces.
 
 use hoist_proto::spec::{Task, TaskState};
-use hoist_scheduler::Snapshot;
+use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::Tables;
 
 use crate::tasks::{is_lost, may_be_running};
@@ -17,9 +17,9 @@ pub(crate) fn is_blocked_by(tables: &Tables, task: &Task, old: &Task) -> bool {
     }
     let Some(node) = old.node.as_ref().and_then(|id| tables.nodes().get(id)) else { return false };
     let fits = |with_old: bool| {
-        let mut snapshot = Snapshot::of_nodes([(**node).clone()]);
+        let mut snapshot = SchedulerSnapshot::of_nodes([(**node).clone()]);
         for other in tables.tasks_on(&node.id).filter(|other| with_old || other.id != old.id) {
-            snapshot.note_task(&other.id, Some(other));
+            snapshot.apply_task_change(&other.id, Some(other));
         }
         snapshot.place(task).is_ok()
     };

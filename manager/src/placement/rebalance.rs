@@ -6,11 +6,11 @@ use hoist_proto::{
     id::{NodeId, TaskId},
     spec::{NodeState, Service, Task, TaskState, UpdateState, UpdateStatus},
 };
-use hoist_scheduler::{Needs, Snapshot, fits};
+use hoist_scheduler::{SchedulerSnapshot, TaskRequirements, fits};
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::affinity::is_settled;
-use crate::marks::MOVED;
+use super::affinity::is_bound_to_nodes;
+use crate::marks::MOVED_SPEC_HASH;
 
 /// Has tasks of a service replaced as in an update; the scheduler then puts the new ones on nodes that have fewer.
 /// Returns how many.
@@ -21,7 +21,7 @@ pub(crate) fn rebalance(tx: &mut Tx<'_>, service: &Service) -> Result<usize, Sto
     }
     for id in &moves {
         // With this digest, the task no longer matches the service's definition.
-        tx.modify::<Task>(id, |task| task.spec_hash = MOVED.into())?;
+        tx.modify::<Task>(id, |task| task.spec_hash = MOVED_SPEC_HASH.into())?;
     }
     let started = tx.now();
     tx.modify::<Service>(&service.id, |service| {
@@ -35,8 +35,8 @@ pub(crate) fn rebalance(tx: &mut Tx<'_>, service: &Service) -> Result<usize, Sto
 fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
     let probe = tables.tasks_of(&service.id).find(|task| task.desired == TaskState::Running).cloned();
     // A task that is bound to its data or to another container would return to where it is.
-    let Some(probe) = probe.filter(|task| !is_settled(tables, task)) else { return Vec::new() };
-    let needs = Needs::of(&probe);
+    let Some(probe) = probe.filter(|task| !is_bound_to_nodes(tables, task)) else { return Vec::new() };
+    let needs = TaskRequirements::of(&probe);
     let mut counts: BTreeMap<NodeId, Vec<TaskId>> = tables
         .nodes()
         .iter()
@@ -48,7 +48,7 @@ fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
             tasks.push(task.id.clone());
         }
     }
-    let mut snapshot = Snapshot::of(tables);
+    let mut snapshot = SchedulerSnapshot::of(tables);
     let mut moves = Vec::new();
     loop {
         let fewest = counts.values().map(Vec::len).min();
@@ -59,7 +59,7 @@ fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
         }
         let Some(task) = counts.get_mut(&from).and_then(Vec::pop) else { return moves };
         // Ask as the scheduler would: where there is no room, nothing is gained.
-        snapshot.note_task(&task, None);
+        snapshot.apply_task_change(&task, None);
         let anew = Task { id: TaskId::random(), node: None, devices: Vec::new(), ..Task::clone(&probe) };
         let to = match snapshot.place(&anew) {
             Ok(placed) if placed.node != from => placed.node,

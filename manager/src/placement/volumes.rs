@@ -9,17 +9,18 @@ use std::{
 use hoist_proto::{
     id::{NodeId, ServiceId, VolumeId},
     spec::{
-        ClusterVolume, Meta, Mount, NodeState, PublishMode, ServiceMode, Task, TaskState, VolumePolicy, VolumeSpec,
+        ClusterVolume, Mount, NodeState, PublishMode, RecordMeta, ServiceMode, Task, TaskState, VolumePolicy,
+        VolumeSpec,
     },
     text::Text,
 };
-use hoist_store::{Index, StoreError, Tables, Tx};
+use hoist_store::{RecordIndex, StoreError, Tables, Tx};
 
 use crate::tasks::{is_lost, is_moved, node_argument, node_name};
 
 /// The nodes on which a task can have its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum VolumeAffinity {
     /// It mounts no named volume.
     Anywhere,
     /// On any node, but preferably one of these: nothing is stored yet, or the data may be left behind.
@@ -34,7 +35,7 @@ pub(crate) enum Place {
 
 /// Where the tasks of one service run or ran, by slot.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Slots {
+pub(crate) struct SlotNodeHistory {
     /// Where the last task of each slot ran and was stopped, or ended by itself.
     pub(crate) left: HashMap<u32, NodeId>,
     /// Where the newest task of each slot runs or ran.
@@ -45,7 +46,7 @@ pub(crate) struct Slots {
     rejected: HashMap<u32, NodeId>,
 }
 
-impl Slots {
+impl SlotNodeHistory {
     pub(crate) fn of(tables: &Tables, service: &ServiceId) -> Self {
         let mut tasks: Vec<&Arc<Task>> = tables.tasks_of(service).collect();
         tasks.sort_by_key(|task| task.meta.created);
@@ -81,11 +82,11 @@ impl Slots {
 
 /// Volumes that services mount together, by project.
 #[derive(Debug, Default)]
-pub(crate) struct Companions {
+pub(crate) struct CoMountedVolumes {
     projects: HashMap<Text, HashMap<VolumeId, Arc<BTreeSet<VolumeId>>>>,
 }
 
-impl Companions {
+impl CoMountedVolumes {
     /// Returns the nodes of volumes that services mount together with the task's, directly or through other volumes.
     fn nodes(&mut self, tables: &Tables, task: &Task) -> Vec<NodeId> {
         let Some(project) = &task.project else { return Vec::new() };
@@ -101,7 +102,7 @@ impl Companions {
 
 fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> {
     let mut groups: HashMap<VolumeId, Arc<BTreeSet<VolumeId>>> = HashMap::new();
-    for service in tables.services().by(Index::Project, project) {
+    for service in tables.services().by(RecordIndex::Project, project) {
         let volumes = &service.spec.task.volumes;
         if volumes.len() < 2 || !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
             continue;
@@ -115,7 +116,7 @@ fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<Volu
 }
 
 /// A named volume that is a directory on the nodes that have it.
-struct Stored<'a> {
+struct NodeLocalVolume<'a> {
     /// Its name on the node.
     name: String,
     /// Whether only this slot uses it: its name contains the slot's number.
@@ -127,7 +128,7 @@ struct Stored<'a> {
 
 /// Returns the task's named volumes that are directories on nodes: those of the `local` driver that mount nothing from
 /// elsewhere.
-fn stored<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Stored<'a>> {
+fn stored<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = NodeLocalVolume<'a>> {
     task.spec.container.mounts.iter().filter_map(move |mount: &Mount| {
         let source = mount.local_volume()?;
         let named = |name: &str| tables.volumes().named(name);
@@ -135,7 +136,12 @@ fn stored<'a>(tables: &'a Tables, task: &'a Task) -> impl Iterator<Item = Stored
         let (name, own) = fill_in(source, task)?;
         let record = named(&name);
         let is_stored = template.iter().chain(&record).all(|volume| is_directory(volume));
-        is_stored.then(|| Stored { name, own, record, template: template.filter(|volume| volume.project.is_some()) })
+        is_stored.then(|| NodeLocalVolume {
+            name,
+            own,
+            record,
+            template: template.filter(|volume| volume.project.is_some()),
+        })
     })
 }
 
@@ -195,16 +201,21 @@ pub(crate) fn mounts_any(tables: &Tables, task: &Task) -> bool {
 }
 
 /// Whether the task has to stay with data that is on certain nodes only.
-pub(crate) fn is_kept(tables: &Tables, task: &Task) -> bool {
+pub(crate) fn is_pinned_to_data(tables: &Tables, task: &Task) -> bool {
     mounts_any(tables, task) && policy(tables, task) == VolumePolicy::Stay
 }
 
 /// Returns where a task that waits for a node has its data.
-pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut Companions) -> Place {
-    let volumes: Vec<Stored<'_>> = stored(tables, task).collect();
-    let Some(first) = volumes.first() else { return Place::Anywhere };
+pub(crate) fn find(
+    tables: &Tables,
+    task: &Task,
+    slots: &SlotNodeHistory,
+    companions: &mut CoMountedVolumes,
+) -> VolumeAffinity {
+    let volumes: Vec<NodeLocalVolume<'_>> = stored(tables, task).collect();
+    let Some(first) = volumes.first() else { return VolumeAffinity::Anywhere };
     let own = slots.newest.get(&task.slot);
-    let nodes_of = |volume: &Stored<'_>| -> Vec<NodeId> {
+    let nodes_of = |volume: &NodeLocalVolume<'_>| -> Vec<NodeId> {
         let external = volume.record.is_some_and(|record| record.external && !record.noted);
         // The volume was created by hand, and not on the node where it was last looked for.
         let refused = slots.rejected.get(&task.slot).filter(|_| external);
@@ -213,16 +224,16 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
     };
     if policy(tables, task) == VolumePolicy::Anywhere {
         let nodes = volumes.iter().flat_map(|volume| nodes_of(volume).into_iter().rev());
-        return Place::Rather(own.cloned().into_iter().chain(nodes).collect());
+        return VolumeAffinity::Rather(own.cloned().into_iter().chain(nodes).collect());
     }
     if let Some(node) = slots.stopping.get(&task.slot) {
-        return Place::AfterStop(node.clone());
+        return VolumeAffinity::AfterStop(node.clone());
     }
     if is_spread(task) {
         // The slot's last node may have joined again under another id, or may have lost the volume.
         let holders = nodes_of(first);
         if let Some(own) = own.filter(|own| holders.is_empty() || holders.contains(own)) {
-            return Place::On { nodes: vec![own.clone()], volume: first.name.clone() };
+            return VolumeAffinity::On { nodes: vec![own.clone()], volume: first.name.clone() };
         }
         let taken: HashSet<&NodeId> =
             slots.newest.iter().filter(|(slot, _)| **slot != task.slot).map(|(_, node)| node).collect();
@@ -231,41 +242,42 @@ pub(crate) fn find(tables: &Tables, task: &Task, slots: &Slots, companions: &mut
             nodes.retain(|node| volume.own || !taken.contains(node));
             nodes.reverse();
             if !nodes.is_empty() {
-                return Place::On { nodes, volume: volume.name.clone() };
+                return VolumeAffinity::On { nodes, volume: volume.name.clone() };
             }
         }
-        return Place::Rather(Vec::new());
+        return VolumeAffinity::Rather(Vec::new());
     }
-    let known: Vec<(&Stored<'_>, Vec<NodeId>)> =
+    let known: Vec<(&NodeLocalVolume<'_>, Vec<NodeId>)> =
         volumes.iter().map(|volume| (volume, nodes_of(volume))).filter(|(_, nodes)| !nodes.is_empty()).collect();
     let Some((first, nodes)) = known.first() else {
         return match own {
-            // An older program did not record where the volume is.
-            Some(own) => Place::On { nodes: vec![own.clone()], volume: first.name.clone() },
-            None => Place::Rather(companions.nodes(tables, task)),
+            // Older versions did not record where the volume is.
+            Some(own) => VolumeAffinity::On { nodes: vec![own.clone()], volume: first.name.clone() },
+            None => VolumeAffinity::Rather(companions.nodes(tables, task)),
         };
     };
     let have_all = |node: &&NodeId| known.iter().all(|(_, nodes)| nodes.contains(node));
     let node = own.filter(have_all).or_else(|| nodes.iter().rev().find(have_all));
     if let Some(node) = node {
-        return Place::On { nodes: vec![node.clone()], volume: first.name.clone() };
+        return VolumeAffinity::On { nodes: vec![node.clone()], volume: first.name.clone() };
     }
-    let last = |(volume, nodes): &(&Stored<'_>, Vec<NodeId>)| Some((volume.name.clone(), nodes.last()?.clone()));
+    let last =
+        |(volume, nodes): &(&NodeLocalVolume<'_>, Vec<NodeId>)| Some((volume.name.clone(), nodes.last()?.clone()));
     let other = known.iter().find(|(_, others)| !others.iter().any(|node| nodes.contains(node)));
     match known.first().and_then(last).zip(other.or(known.last()).and_then(last)) {
-        Some((one, other)) => Place::Apart([one, other]),
-        None => Place::Rather(Vec::new()),
+        Some((one, other)) => VolumeAffinity::Apart([one, other]),
+        None => VolumeAffinity::Rather(Vec::new()),
     }
 }
 
 /// Records where the task's volumes are, now that it has a node.
-pub(crate) fn remember(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<(), StoreError> {
+pub(crate) fn record_volume_nodes(tx: &mut Tx<'_>, task: &Task, node: &NodeId) -> Result<(), StoreError> {
     // A global service has its volumes on every node.
     if task.node.is_some() {
         return Ok(());
     }
     let (mut known, mut new) = (Vec::new(), Vec::new());
-    for Stored { name, record, template, .. } in stored(tx, task) {
+    for NodeLocalVolume { name, record, template, .. } in stored(tx, task) {
         match record {
             Some(volume) if volume.nodes.last() != Some(node) => known.push(volume.id.clone()),
             Some(_) => {}
@@ -290,7 +302,7 @@ pub(super) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
     let labels = template.map(|template| template.spec.labels.clone()).unwrap_or_default();
     ClusterVolume {
         id: VolumeId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: VolumeSpec { name, labels, ..VolumeSpec::default() },
         project: template.and_then(|template| template.project.clone()),
         key: template.and_then(|template| template.key.clone()),
@@ -301,7 +313,7 @@ pub(super) fn noted(name: String, template: Option<&Arc<ClusterVolume>>, node: &
     }
 }
 
-/// Records the volumes of tasks that were placed by an older program.
+/// Records the volumes of tasks that were placed by an older version.
 pub(crate) fn note_running(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     let placed = |task: &&Arc<Task>| {
         task.slot != 0
@@ -311,7 +323,7 @@ pub(crate) fn note_running(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     };
     let tasks: Vec<Arc<Task>> = tx.tasks().iter().filter(placed).cloned().collect();
     tasks.iter().try_for_each(|task| match &task.node {
-        Some(node) => remember(tx, &Task { node: None, ..Task::clone(task) }, node),
+        Some(node) => record_volume_nodes(tx, &Task { node: None, ..Task::clone(task) }, node),
         None => Ok(()),
     })
 }
@@ -325,7 +337,7 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[S
     let why = if why.is_empty() { "cannot take it".to_owned() } else { why.join(" and ") };
     let remedy = match down {
         true => format!("if it never comes back: hoist node rm {}", node_argument(tables, node)),
-        false => format!("to start elsewhere with an empty volume: label {}=anywhere", VolumePolicy::LABEL),
+        false => format!("to start elsewhere with an empty volume: label {}=anywhere", VolumePolicy::VOLUMES_LABEL),
     };
     format!("waits for node {name}, which has its volume {volume} and {why} ({remedy})")
 }

@@ -5,36 +5,38 @@ use std::time::Duration;
 use hoist_proto::{clock::Timestamp, id::NodeId, spec::Job};
 use hoist_store::{StoreError, Tables, Tx};
 
-use crate::tasks::{is_unreachable, later, unreachable_hint};
+use crate::tasks::{is_unreachable, saturating_add_time, unreachable_hint};
 
-const DEFAULT_GRACE: Duration = Duration::from_secs(300);
+const DEFAULT_NODE_DOWN_GRACE: Duration = Duration::from_secs(300);
 /// The beginning of the reason of such a job.
-const WAITING: &str = "waiting for ";
+const NODE_DOWN_REASON_PREFIX: &str = "waiting for ";
 
 /// The node of a job that has been down for the longest time.
-pub(super) struct Absence {
+pub(super) struct NodeOutage {
     node: NodeId,
     /// The end of the grace period.
     pub(super) deadline: Timestamp,
     pub(super) is_too_long: bool,
 }
 
-impl Absence {
+impl NodeOutage {
     pub(super) fn of(tables: &Tables, job: &Job, now: Timestamp) -> Option<Self> {
         let tasks = tables.tasks_of(job.status.service.as_ref()?).filter(|task| is_unreachable(tables, task));
         let nodes = tasks.filter_map(|task| tables.nodes().get(task.node.as_ref()?));
         let node = nodes.min_by_key(|node| node.status.since)?;
         let seconds = tables.queue().and_then(|queue| queue.spec.node_grace_seconds);
-        let grace = seconds.map_or(DEFAULT_GRACE, |seconds| Duration::from_secs(seconds.into()));
-        let deadline = later(node.status.since, grace);
+        let grace = seconds.map_or(DEFAULT_NODE_DOWN_GRACE, |seconds| Duration::from_secs(seconds.into()));
+        let deadline = saturating_add_time(node.status.since, grace);
         Some(Self { node: node.id.clone(), deadline, is_too_long: deadline <= now })
     }
 }
 
 /// Shows in a running job's reason that its node is down, and removes that when the node is back.
-pub(super) fn explain(tx: &mut Tx<'_>, job: &Job, absence: Option<&Absence>) -> Result<(), StoreError> {
-    let reason = absence.map(|absence| format!("{WAITING}{}", unreachable_hint(tx, &absence.node))).unwrap_or_default();
-    let is_own = absence.is_some() || job.status.reason.starts_with(WAITING);
+pub(super) fn explain(tx: &mut Tx<'_>, job: &Job, absence: Option<&NodeOutage>) -> Result<(), StoreError> {
+    let reason = absence
+        .map(|absence| format!("{NODE_DOWN_REASON_PREFIX}{}", unreachable_hint(tx, &absence.node)))
+        .unwrap_or_default();
+    let is_own = absence.is_some() || job.status.reason.starts_with(NODE_DOWN_REASON_PREFIX);
     if job.status.leaving.is_some() || !is_own || job.status.reason == reason {
         return Ok(());
     }

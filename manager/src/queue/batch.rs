@@ -13,21 +13,21 @@ use crate::tasks::node_name;
 /// Mounts the program that runs the script and its steps. If the job mounts a directory such as the machine's `/usr`, the
 /// program gets another place, as nothing may be created in that directory.
 pub(super) fn prepare(container: &mut ContainerSpec) {
-    let usual = Path::new(JobBatch::PATHS[0]);
+    let usual = Path::new(JobBatch::HELPER_PATHS[0]);
     let is_hidden = container
         .mounts
         .iter()
         .any(|mount| mount.target != "/" && usual.starts_with(mount.target.trim_end_matches('/')));
     let place = |path: &str| match path.rsplit_once('/') {
-        Some((_, name)) if is_hidden => format!("{}/{name}", JobBatch::OTHER_DIR),
+        Some((_, name)) if is_hidden => format!("{}/{name}", JobBatch::HELPER_FALLBACK_DIR),
         _ => path.to_owned(),
     };
     if let Some(first) = container.command.as_mut().and_then(|command| command.first_mut()) {
         *first = place(first);
     }
-    container.mounts.extend(JobBatch::PATHS.iter().map(|path| Mount {
+    container.mounts.extend(JobBatch::HELPER_PATHS.iter().map(|path| Mount {
         kind: MountKind::Bind,
-        source: Some(JobBatch::PROGRAM.to_owned()),
+        source: Some(JobBatch::HELPER_MOUNT_SOURCE.to_owned()),
         target: place(path),
         read_only: true,
         ..Mount::default()
@@ -35,7 +35,7 @@ pub(super) fn prepare(container: &mut ContainerSpec) {
 }
 
 /// The Slurm variables of a job's containers.
-pub(super) struct Script {
+pub(super) struct SlurmEnvironment {
     shared: Vec<(&'static str, String)>,
     /// The names by which the containers reach each other.
     hosts: Vec<String>,
@@ -43,7 +43,7 @@ pub(super) struct Script {
     once: bool,
 }
 
-impl Script {
+impl SlurmEnvironment {
     /// Prepares the variables for the nodes on which the job is about to run.
     pub(super) fn new(tx: &Tx<'_>, job: &Job, batch: &JobBatch, nodes: &[&NodeId], service: &ServiceSpec) -> Self {
         let container = &service.task.container;
@@ -62,7 +62,7 @@ impl Script {
         let tasks = if batch.tasks == 0 { u32::try_from(count).unwrap_or(u32::MAX) } else { batch.tasks };
         let cpus = each.nano_cpus.div_ceil(1_000_000_000).max(1);
         let cpus = match (each.nano_cpus, nodes.first().and_then(|node| tx.nodes().get(*node))) {
-            // Without a limit, the job can use all processors of the machine.
+            // Without a limit, the job can use all CPUs of the machine.
             (0, Some(node)) => (node.description.nano_cpus / 1_000_000_000).max(1),
             _ => cpus,
         };
@@ -130,7 +130,7 @@ impl Script {
     }
 
     /// Maps the machine's name to the container itself: a job with a single container finds itself under that name.
-    pub(super) fn name_itself(&self, container: &mut ContainerSpec) {
+    pub(super) fn add_host_alias(&self, container: &mut ContainerSpec) {
         let is_reached = matches!(container.network_mode, NetworkMode::Networks | NetworkMode::None);
         if let ([host], true) = (self.hosts.as_slice(), is_reached) {
             container.extra_hosts.push((host.clone(), "127.0.0.1".to_owned()));
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_are_told_in_short() {
+    fn tasks_per_node_use_slurms_short_form() {
         assert_eq!(repeated(&per_node(7, 3)), "3,2(x2)");
         assert_eq!(repeated(&per_node(4, 1)), "4");
     }

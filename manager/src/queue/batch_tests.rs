@@ -3,7 +3,7 @@
 
 use hoist_proto::spec::{JobBatch, JobCondition, JobDependency, JobRequest, JobResources, JobSpec};
 
-use super::tests::{Lab, caller, job};
+use super::tests::{JobQueueFixture, caller, job};
 
 fn after(name: &str, depends: Vec<JobDependency>) -> JobSpec {
     JobSpec { depends, ..job(name, 0) }
@@ -14,8 +14,8 @@ fn on(job: u64, when: JobCondition) -> JobDependency {
 }
 
 #[tokio::test]
-async fn jobs_wait_for_starts_for_either_and_for_those_of_their_name() {
-    let lab = Lab::new(1, 1).await;
+async fn jobs_wait_for_start_any_of_and_singleton_dependencies() {
+    let lab = JobQueueFixture::new(1, 1).await;
     lab.submit("ann", job("first", 1)).await;
     lab.submit("ann", job("second", 1)).await;
     lab.submit("ann", after("start", vec![on(2, JobCondition::Start)])).await;
@@ -36,12 +36,12 @@ async fn jobs_wait_for_starts_for_either_and_for_those_of_their_name() {
 }
 
 #[tokio::test]
-async fn a_script_can_ask_to_run_again() {
-    let lab = Lab::new(1, 0).await;
+async fn script_can_requeue_its_job() {
+    let lab = JobQueueFixture::new(1, 0).await;
     let batch = Some(JobBatch { tasks: 2, ..JobBatch::default() });
     lab.submit("ann", JobSpec { batch: batch.clone(), ..job("train", 0) }).await;
     lab.run().await;
-    lab.finish("1", JobBatch::AGAIN).await;
+    lab.finish("1", JobBatch::REQUEUE_EXIT_CODE).await;
     let again = lab.get("1");
     assert_eq!((again.status.attempts, again.status.before.as_str()), (2, "it asked to run again"));
     let services = lab.get("1").status.service.unwrap();
@@ -53,13 +53,13 @@ async fn a_script_can_ask_to_run_again() {
     let once = Some(JobBatch { once: true, ..JobBatch::default() });
     lab.submit("ann", JobSpec { batch: once, ..job("once", 0) }).await;
     lab.run().await;
-    lab.finish("2", JobBatch::AGAIN).await;
+    lab.finish("2", JobBatch::REQUEUE_EXIT_CODE).await;
     assert_eq!(lab.get("2").status.state.to_string(), "failed");
 }
 
 #[tokio::test]
-async fn a_job_without_wishes_has_one_processor() {
-    let lab = Lab::new(1, 1).await;
+async fn job_without_resource_requests_gets_one_cpu() {
+    let lab = JobQueueFixture::new(1, 1).await;
     let cpus = async |spec: JobSpec| {
         let request = JobRequest { spec, ..JobRequest::default() };
         let number = lab.control.submit(caller("ann"), request).await.unwrap().number;
@@ -67,7 +67,7 @@ async fn a_job_without_wishes_has_one_processor() {
     };
     assert_eq!(cpus(job("plain", 0)).await, 1_000_000_000);
     assert_eq!(cpus(job("gpu", 1)).await, 0, "its device bounds how many there are");
-    // 64 processors for 100 tasks.
+    // 64 CPUs for 100 tasks.
     assert_eq!(cpus(JobSpec { tasks: 100, ..job("many", 0) }).await, 500_000_000);
     let each = JobResources { nano_cpus: 3, ..JobResources::default() };
     assert_eq!(cpus(JobSpec { each, ..job("own", 0) }).await, 3);

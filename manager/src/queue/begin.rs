@@ -5,14 +5,14 @@ use std::sync::Arc;
 use hoist_proto::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
     spec::{
-        AssignedDevice, ClusterNetwork, FileContent, Job, JobState, Lifecycle, Meta, NetworkAttachment, NetworkMode,
-        NetworkSpec, OVERLAY, Placement, RestartCondition, Service, ServiceMode, ServiceRestart, ServiceSpec,
-        TaskCheckpoint, TaskSpec, TaskState,
+        AssignedDevice, ClusterNetwork, FileContent, Job, JobState, NetworkAttachment, NetworkMode, NetworkSpec,
+        OVERLAY_DRIVER, Placement, RecordMeta, RestartCondition, Service, ServiceLifecycle, ServiceMode,
+        ServiceRestart, ServiceSpec, TaskCheckpoint, TaskSpec, TaskState,
     },
 };
 use hoist_store::{StoreError, Tx};
 
-use super::batch::{self, Script};
+use super::batch::{self, SlurmEnvironment};
 use crate::{
     hash,
     jobs::{JOB, checkpoint_name},
@@ -23,20 +23,20 @@ use crate::{
 const MASTER_PORT: u16 = 29_500;
 
 /// A task's node, and the devices that the queue chose there; the scheduler assigns exactly these.
-pub(crate) struct Place {
+pub(crate) struct JobTaskPlacement {
     pub(crate) node: NodeId,
     pub(crate) devices: Vec<AssignedDevice>,
 }
 
 /// Writes the records that make a job run at these places, one for each task.
-pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<(), StoreError> {
+pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -> Result<(), StoreError> {
     let now = tx.now();
     let name = service_name(job);
     let network = shared_network(tx, job, &name)?;
     let spec = service_spec(job, &name, network);
     let service = Service {
         id: ServiceId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec_hash: hash::spec_hash(&spec),
         spec,
         previous: None,
@@ -45,9 +45,9 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<()
         mesh: None,
     };
     let nodes: Vec<&NodeId> = places.iter().map(|place| &place.node).collect();
-    let script = job.spec.batch.as_ref().map(|batch| Script::new(tx, job, batch, &nodes, &service.spec));
+    let script = job.spec.batch.as_ref().map(|batch| SlurmEnvironment::new(tx, job, batch, &nodes, &service.spec));
     // These are the tasks that the orchestrator would create, so it does not create a second one for any rank.
-    for (rank, Place { node, devices }) in places.iter().enumerate() {
+    for (rank, JobTaskPlacement { node, devices }) in places.iter().enumerate() {
         let slot = u32::try_from(rank).unwrap_or(u32::MAX).saturating_add(1);
         let mut task = new_task(&service, slot, Some(node.clone()), TaskId::random());
         task.desired = TaskState::Running;
@@ -65,7 +65,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<Place>) -> Result<()
         let mut ours = rank_env(job, rank, places.len(), &name);
         if let Some(script) = &script {
             ours.extend(script.variables(rank));
-            script.name_itself(container);
+            script.add_host_alias(container);
         }
         container.env.extend(ours.into_iter().filter(|variable| !given.contains(&name_of(variable))));
         for network in &mut container.networks {
@@ -138,7 +138,7 @@ fn service_spec(job: &Job, name: &str, network: Option<(NetworkId, String)>) -> 
         name: name.to_owned(),
         labels,
         mode: ServiceMode::ReplicatedJob { max_concurrent: 0, total_completions: tasks },
-        lifecycle: Lifecycle::Running,
+        lifecycle: ServiceLifecycle::Running,
         task: TaskSpec {
             container,
             restart: Some(ServiceRestart { condition: RestartCondition::None, ..ServiceRestart::default() }),
@@ -164,10 +164,10 @@ fn shared_network(tx: &mut Tx<'_>, job: &Job, name: &str) -> Result<Option<(Netw
     let id = NetworkId::random();
     let labels = [(JOB.to_owned(), job.id.to_string())].into();
     let many = tx.cluster().is_some_and(|cluster| cluster.pki.is_some());
-    let driver = if many { OVERLAY.to_owned() } else { String::new() };
+    let driver = if many { OVERLAY_DRIVER.to_owned() } else { String::new() };
     tx.put(ClusterNetwork {
         id: id.clone(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: NetworkSpec { name: name.to_owned(), driver, labels, attachable: true, ..NetworkSpec::default() },
         project: None,
         key: None,

@@ -1,18 +1,18 @@
 #![allow(clippy::unwrap_used)]
-//! Jobs and devices: those that are asked for, stand idle or are faulty.
+//! Jobs and devices: requests, idle devices and faulty devices.
 
 use std::time::Duration;
 
 use hoist_proto::{
     clock::Clock,
-    spec::{Caller, DeviceRequest, JobRequest, JobSpec, Node, PartitionSpec, QueueSpec, TaskState},
+    spec::{DeviceRequest, JobRequest, JobSpec, Node, PartitionSpec, QueueCaller, QueueSpec, TaskState},
 };
 
-use super::tests::{Lab, caller, job};
+use super::tests::{JobQueueFixture, caller, job};
 use crate::testing::exited;
 
 /// Returns a request for GPUs with one more option.
-fn wish(count: i64, key: &str, value: &str) -> DeviceRequest {
+fn gpu_request(count: i64, key: &str, value: &str) -> DeviceRequest {
     DeviceRequest {
         count: Some(count),
         capabilities: vec![vec!["gpu".into()]],
@@ -28,8 +28,8 @@ fn asking(name: &str, requests: &[DeviceRequest]) -> JobSpec {
 }
 
 #[tokio::test]
-async fn jobs_get_the_model_or_the_share_that_they_ask_for() {
-    let lab = Lab::new(1, 3).await;
+async fn jobs_get_the_requested_gpu_model_or_share() {
+    let lab = JobQueueFixture::new(1, 3).await;
     let id = lab.world.store.view(|tables| tables.nodes().iter().next().unwrap().id.clone());
     let change = |tx: &mut hoist_store::Tx<'_>| {
         tx.modify::<Node>(&id, |node| {
@@ -42,20 +42,20 @@ async fn jobs_get_the_model_or_the_share_that_they_ask_for() {
     };
     lab.world.store.update(change).await.unwrap();
     // Any device meets the first request, but it must leave the only one of its model to the second.
-    lab.submit("ann", asking("both", &[wish(1, "memory", "4g"), wish(1, "model", "lab 10")])).await;
-    lab.submit("bob", asking("half", &[wish(1, "share", "0.5")])).await;
-    lab.submit("eve", asking("other half", &[wish(1, "share", "0.5")])).await;
-    lab.submit("zoe", asking("third", &[wish(1, "share", "0.5")])).await;
-    lab.submit("ann", asking("ten", &[wish(1, "model", "lab 10")])).await;
+    lab.submit("ann", asking("both", &[gpu_request(1, "memory", "4g"), gpu_request(1, "model", "lab 10")])).await;
+    lab.submit("bob", asking("half", &[gpu_request(1, "share", "0.5")])).await;
+    lab.submit("eve", asking("other half", &[gpu_request(1, "share", "0.5")])).await;
+    lab.submit("zoe", asking("third", &[gpu_request(1, "share", "0.5")])).await;
+    lab.submit("ann", asking("ten", &[gpu_request(1, "model", "lab 10")])).await;
     lab.run().await;
     assert_eq!(
         lab.text(),
         "1 both running\n2 half running\n3 other half running\n\
          4 third pending (waits for 1 gpu with share=0.5: 1 node has too little free)\n\
-         5 ten pending (behind 4: too little is free, or it is reserved)\n"
+         5 ten pending (behind 4: resources are in use or reserved)\n"
     );
     let given = |name: &str| {
-        let tasks = lab.control.job_tasks(&Caller::default(), name).unwrap();
+        let tasks = lab.control.job_tasks(&QueueCaller::default(), name).unwrap();
         tasks[0].devices.iter().map(|one| (one.name.clone(), one.parts)).collect::<Vec<_>>()
     };
     assert_eq!(given("both"), [("0".into(), None), ("2".into(), None)]);
@@ -64,9 +64,9 @@ async fn jobs_get_the_model_or_the_share_that_they_ask_for() {
         let request = JobRequest { spec, ..JobRequest::default() };
         lab.control.submit(caller("ann"), request).await.unwrap_err().to_string()
     };
-    let never = refused(asking("big", &[wish(1, "memory", "80g")])).await;
-    assert!(never.contains("that will do, of 3; the nearest that can be met is 1 gpu on"), "{never}");
-    let senseless = refused(asking("odd", &[wish(1, "colour", "red")])).await;
+    let never = refused(asking("big", &[gpu_request(1, "memory", "80g")])).await;
+    assert!(never.contains("matching, out of 3; the nearest that can be met is 1 gpu on"), "{never}");
+    let senseless = refused(asking("odd", &[gpu_request(1, "colour", "red")])).await;
     assert!(senseless.contains("option colour is not supported"), "{senseless}");
     // A device that is set aside does not make the request invalid, and is not assigned either.
     let aside = |tx: &mut hoist_store::Tx<'_>| {
@@ -78,11 +78,11 @@ async fn jobs_get_the_model_or_the_share_that_they_ask_for() {
 }
 
 #[tokio::test]
-async fn devices_by_their_names_are_waited_for() {
-    let lab = Lab::new(2, 3).await;
+async fn job_waits_for_devices_requested_by_name() {
+    let lab = JobQueueFixture::new(2, 3).await;
     let these = |names: &[&str]| {
         let ids = names.iter().map(|name| (*name).to_owned()).collect();
-        DeviceRequest { count: None, device_ids: ids, options: Default::default(), ..wish(1, "", "") }
+        DeviceRequest { count: None, device_ids: ids, options: Default::default(), ..gpu_request(1, "", "") }
     };
     lab.submit("ann", asking("twice named", &[these(&["1", "1"])])).await;
     lab.submit("ann", asking("the other's", &[these(&["1"])])).await;
@@ -94,19 +94,19 @@ async fn devices_by_their_names_are_waited_for() {
          3 waits pending (waits for 1 gpu (0, 1): 2 nodes have too little free)\n"
     );
     lab.finish("2", 0).await;
-    let tasks = lab.control.job_tasks(&Caller::default(), "waits").unwrap();
+    let tasks = lab.control.job_tasks(&QueueCaller::default(), "waits").unwrap();
     assert_eq!(tasks[0].devices.iter().map(|one| one.name.as_str()).collect::<Vec<_>>(), ["0", "1"]);
     let refused = |request| async {
         let request = JobRequest { spec: asking("bad", &[request]), ..JobRequest::default() };
         lab.control.submit(caller("ann"), request).await.unwrap_err().to_string()
     };
-    assert!(refused(these(&["all"])).await.contains("not for all"));
+    assert!(refused(these(&["all"])).await.contains("cannot request all devices"));
     assert!(refused(these(&["7"])).await.contains("no node has"), "there is none of that name");
 }
 
 #[tokio::test]
 async fn a_job_that_does_not_use_its_devices_is_warned_then_ended() {
-    let lab = Lab::new(1, 2).await;
+    let lab = JobQueueFixture::new(1, 2).await;
     let partition = PartitionSpec {
         name: "main".into(),
         idle_percent: Some(10),
@@ -124,18 +124,18 @@ async fn a_job_that_does_not_use_its_devices_is_warned_then_ended() {
     lab.submit("ann", job("lazy", 1)).await;
     lab.submit("ann", job("busy", 1)).await;
     lab.run().await;
-    let task = |name: &str| lab.control.job_tasks(&Caller::default(), name).unwrap()[0].id.clone();
+    let task = |name: &str| lab.control.job_tasks(&QueueCaller::default(), name).unwrap()[0].id.clone();
     let (lazy, busy) = (task("lazy"), task("busy"));
     let mut told = 0_u64;
     let mut tell = |lazy_percent: u64| {
         told += 60_000;
-        let used = |percent: u64| hoist_proto::spec::DeviceUse {
+        let used = |percent: u64| hoist_proto::spec::DeviceUsageTotals {
             measured_millis: told,
             busy_millis: told * percent / 100,
             energy_millijoules: told,
         };
         let said = vec![(lazy.clone(), used(lazy_percent)), (busy.clone(), used(80))];
-        lab.uses.note(&serde_json::to_vec(&said).unwrap(), tokio::time::Instant::now());
+        lab.uses.record_report(&serde_json::to_vec(&said).unwrap(), tokio::time::Instant::now());
     };
     let minutes = |minutes: u64| lab.world.clock.advance(Duration::from_secs(60 * minutes));
     tell(1);
@@ -163,13 +163,13 @@ async fn a_job_that_does_not_use_its_devices_is_warned_then_ended() {
     assert_eq!(lab.get("1").status.state, hoist_proto::spec::JobState::Cancelled, "{}", lab.text());
     assert!(lab.get("1").status.used.measured_millis > 0);
     lab.finish("2", 0).await;
-    let rows = lab.control.usage(&Caller::default());
+    let rows = lab.control.usage(&QueueCaller::default());
     assert!(rows[0].used.energy_millijoules > 0 && rows[0].used.busy_millis > 0, "{rows:?}");
 }
 
 #[tokio::test]
-async fn a_job_leaves_a_device_with_which_something_is_wrong() {
-    let lab = Lab::new(2, 1).await;
+async fn job_is_moved_off_a_faulty_device() {
+    let lab = JobQueueFixture::new(2, 1).await;
     lab.submit("ann", job("train", 1)).await;
     lab.run().await;
     let first = lab.get("1").status.nodes[0].clone();
@@ -187,8 +187,8 @@ async fn a_job_leaves_a_device_with_which_something_is_wrong() {
 }
 
 #[tokio::test]
-async fn a_job_whose_node_cannot_give_the_device_waits_again() {
-    let lab = Lab::new(1, 1).await;
+async fn job_is_requeued_if_its_node_cannot_provide_the_device() {
+    let lab = JobQueueFixture::new(1, 1).await;
     lab.submit("ann", job("train", 1)).await;
     lab.run().await;
     let reject = |task: &hoist_proto::spec::Task| {

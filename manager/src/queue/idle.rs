@@ -9,14 +9,14 @@ use hoist_proto::{
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::settle::signal_of;
-use crate::{device_use::Uses, jobs::end};
+use crate::{device_use::DeviceUsageTracker, jobs::end};
 
 /// Minutes that a job has after the warning, if the rules do not say.
-const GRACE_MINUTES: u32 = 5;
+const DEFAULT_IDLE_GRACE_MINUTES: u32 = 5;
 
 /// The next step for a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum IdleJobStep {
     Nothing,
     /// The job uses its devices, or their use is unknown.
     Busy,
@@ -26,10 +26,10 @@ enum Step {
 }
 
 /// Checks a running job; returns the next time at which something is due.
-pub(super) fn look(
+pub(super) fn check_idle_job(
     tx: &mut Tx<'_>,
     job: &Arc<Job>,
-    uses: &Uses,
+    uses: &DeviceUsageTracker,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, StoreError> {
     let Some(partition) = partition_of(tx, job) else { return Ok(None) };
@@ -40,18 +40,18 @@ pub(super) fn look(
     let tasks: Vec<Arc<Task>> = job.status.service.iter().flat_map(|service| tx.tasks_of(service)).cloned().collect();
     let rates: Vec<f64> = tasks.iter().filter_map(|task| uses.rate(&task.id)).collect();
     let rate = (!rates.is_empty()).then(|| rates.iter().sum::<f64>() / rates.len() as f64);
-    let grace = partition.idle_grace_minutes.unwrap_or(GRACE_MINUTES);
+    let grace = partition.idle_grace_minutes.unwrap_or(DEFAULT_IDLE_GRACE_MINUTES);
     let rule = format!("its devices were busy less than {percent} % of the time for {minutes} minutes");
     match step(job, rate.is_some_and(|rate| rate < f64::from(percent)), now, minutes, grace) {
-        Step::Nothing => {}
-        Step::Busy => tx.modify::<Job>(&job.id, |job| {
+        IdleJobStep::Nothing => {}
+        IdleJobStep::Busy => tx.modify::<Job>(&job.id, |job| {
             job.status.idle_since = None;
             if job.status.idle_warned.take().is_some() {
                 job.status.reason = String::new();
             }
         })?,
-        Step::Begins => tx.modify::<Job>(&job.id, |job| job.status.idle_since = Some(now))?,
-        Step::Warn => {
+        IdleJobStep::Begins => tx.modify::<Job>(&job.id, |job| job.status.idle_since = Some(now))?,
+        IdleJobStep::Warn => {
             let then = match partition.idle_action {
                 IdleAction::Warn => String::new(),
                 IdleAction::End => format!(": it will be ended in {grace} minutes unless it uses them"),
@@ -67,7 +67,7 @@ pub(super) fn look(
                 job.status.reason = format!("{rule}{then}");
             })?;
         }
-        Step::Act => match partition.idle_action {
+        IdleJobStep::Act => match partition.idle_action {
             IdleAction::Warn => {}
             IdleAction::End => end(tx, job, JobState::Cancelled, rule)?,
             IdleAction::Requeue => end(tx, job, JobState::Pending, rule)?,
@@ -92,14 +92,14 @@ fn after(from: Timestamp, minutes: u32) -> Option<Timestamp> {
     from.checked_add(Duration::from_secs(u64::from(minutes) * 60)).ok()
 }
 
-fn step(job: &Job, idle: bool, now: Timestamp, minutes: u32, grace: u32) -> Step {
+fn step(job: &Job, idle: bool, now: Timestamp, minutes: u32, grace: u32) -> IdleJobStep {
     let due = |from: Timestamp, minutes| after(from, minutes).is_some_and(|at| at <= now);
     match (idle, job.status.idle_since, job.status.idle_warned) {
-        (false, None, None) => Step::Nothing,
-        (false, ..) => Step::Busy,
-        (true, None, _) => Step::Begins,
-        (true, Some(_), Some(warned)) if due(warned, grace) => Step::Act,
-        (true, Some(since), None) if due(since, minutes) => Step::Warn,
-        (true, ..) => Step::Nothing,
+        (false, None, None) => IdleJobStep::Nothing,
+        (false, ..) => IdleJobStep::Busy,
+        (true, None, _) => IdleJobStep::Begins,
+        (true, Some(_), Some(warned)) if due(warned, grace) => IdleJobStep::Act,
+        (true, Some(since), None) if due(since, minutes) => IdleJobStep::Warn,
+        (true, ..) => IdleJobStep::Nothing,
     }
 }

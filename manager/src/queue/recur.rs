@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Caller, Cron, JobSpec, Queue},
+    spec::{JobSpec, Queue, QueueCaller, RecurringJob},
 };
 use hoist_store::{Store, StoreError, Tx};
 
@@ -12,11 +12,11 @@ use crate::{
 };
 
 /// The label on such a job, whose value is the schedule's name.
-pub(crate) const CRON: &str = "hoist.cron";
+pub(crate) const CRON_LABEL: &str = "hoist.cron";
 /// If a job is created later than this, its time counts as missed.
-const LATE: std::time::Duration = std::time::Duration::from_secs(90);
+const MISSED_RUN_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(90);
 /// Maximum number of missed times that are counted at once.
-const COUNTED: u64 = 10_000;
+const MAX_MISSED_RUNS: u64 = 10_000;
 
 /// Looks up the images of due jobs again, because the name may refer to another image than when the schedule was
 /// created.
@@ -48,7 +48,7 @@ pub(super) async fn renew_images(store: &Store, images: &dyn ImageSource) -> Res
 }
 
 /// Creates the jobs that are due; returns the next time at which one will be.
-pub(super) fn make_due(tx: &mut Tx<'_>, now: Timestamp) -> Result<Option<Timestamp>, StoreError> {
+pub(super) fn create_due_jobs(tx: &mut Tx<'_>, now: Timestamp) -> Result<Option<Timestamp>, StoreError> {
     let Some(queue) = tx.queue().filter(|queue| !queue.crons.is_empty()).cloned() else { return Ok(None) };
     for (name, cron) in &queue.crons {
         if cron.next.is_some_and(|next| next <= now) {
@@ -63,22 +63,22 @@ pub(super) fn make_due(tx: &mut Tx<'_>, now: Timestamp) -> Result<Option<Timesta
 }
 
 /// Creates a job that is due; returns the updated schedule.
-fn make(tx: &mut Tx<'_>, name: &str, mut cron: Cron, now: Timestamp) -> Cron {
+fn make(tx: &mut Tx<'_>, name: &str, mut cron: RecurringJob, now: Timestamp) -> RecurringJob {
     let Ok((schedule, zone)) = read_schedule(&cron.spec.schedule, &cron.spec.zone) else {
         // The schedule was valid when it was created, but its time zone may be missing on this machine.
         cron.problem = format!("this manager cannot parse its schedule: {} {}", cron.spec.schedule, cron.spec.zone);
-        cron.next = now.checked_add(LATE).ok();
+        cron.next = now.checked_add(MISSED_RUN_THRESHOLD).ok();
         return cron;
     };
     let Some(due) = cron.next else { return cron };
     // If several times were missed, only the last one counts.
     let (mut last, mut passed) = (due, 0);
-    while let Some(next) = schedule.after(last, &zone).filter(|next| *next <= now && passed < COUNTED) {
+    while let Some(next) = schedule.after(last, &zone).filter(|next| *next <= now && passed < MAX_MISSED_RUNS) {
         (last, passed) = (next, passed + 1);
     }
     cron.next = schedule.after(now.max(last), &zone);
     cron.missed += passed;
-    let late = last.checked_add(LATE).is_ok_and(|bound| bound < now);
+    let late = last.checked_add(MISSED_RUN_THRESHOLD).is_ok_and(|bound| bound < now);
     let open = |number: &u64| tx.jobs().iter().any(|job| job.number == *number && is_active(tx, job));
     let still = cron.last_job.filter(open);
     let refused = if late && !cron.spec.catch_up {
@@ -92,9 +92,9 @@ fn make(tx: &mut Tx<'_>, name: &str, mut cron: Cron, now: Timestamp) -> Cron {
         return cron;
     }
     let mut request = cron.spec.request.clone();
-    request.spec.labels.insert(CRON.into(), name.to_owned());
+    request.spec.labels.insert(CRON_LABEL.into(), name.to_owned());
     // The owner's permissions were checked when the schedule was created.
-    let caller = Caller { user: cron.user.clone(), uid: cron.uid, run_as: None };
+    let caller = QueueCaller { user: cron.user.clone(), uid: cron.uid, run_as: None };
     match submit(tx, &caller, &request) {
         Ok(made) => {
             (cron.last, cron.last_job) = (Some(now), Some(made.number));

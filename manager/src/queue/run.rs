@@ -6,36 +6,36 @@ use hoist_proto::{
     clock::Timestamp,
     spec::{ClusterVolume, Job, JobState, Node, Queue, Task},
 };
-use hoist_queue::{Plan, Reason, plan};
-use hoist_store::{Commit, Store, StoreError, Tables, Tx, Wake};
+use hoist_queue::{PendingReason, QueuePlan, plan};
+use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
-use super::{begin, begin::Place, recur, settle};
+use super::{begin, begin::JobTaskPlacement, recur, settle};
 use crate::{
-    device_use::Uses,
+    device_use::DeviceUsageTracker,
     images::ImageSource,
-    jobs::{JOB, View, end},
-    sweep::Sweep,
+    jobs::{JOB, QueuePassView, end},
+    sweep::SweepTimer,
 };
 
 /// The maximum time between two passes, because priorities increase and past usage counts less over time.
-const PERIOD: Duration = Duration::from_secs(60);
+const MAX_PASS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whenever a job starts, the positions of all others change. Waiting jobs are only updated this often: otherwise each
 /// start would rewrite a thousand records.
-const LINE_EVERY: Duration = Duration::from_secs(15);
+const POSITION_UPDATE_INTERVAL: Duration = Duration::from_secs(15);
 /// The beginning of the reason of a job that waits behind another one.
-const BEHIND: &str = "behind ";
+const BEHIND_REASON_PREFIX: &str = "behind ";
 
 /// Runs until cancelled; an error is the store's.
 pub(crate) async fn run(
     store: Store,
-    uses: Uses,
+    uses: DeviceUsageTracker,
     images: Arc<dyn ImageSource>,
     cancel: CancellationToken,
 ) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
-    let mut sweep = Sweep::new("queue");
+    let mut sweep = SweepTimer::new("queue");
     loop {
         let passed = match recur::renew_images(&store, &*images).await {
             Ok(()) => pass(&store, &uses, &mut sweep).await,
@@ -43,7 +43,9 @@ pub(crate) async fn run(
         };
         let Some(wake) = crate::retry::wait_for_log(passed, "queue").await? else { continue };
         let now = store.clock().now();
-        let wait = wake.map_or(PERIOD, |at| Duration::try_from(at.duration_since(now)).unwrap_or_default().min(PERIOD));
+        let wait = wake.map_or(MAX_PASS_INTERVAL, |at| {
+            Duration::try_from(at.duration_since(now)).unwrap_or_default().min(MAX_PASS_INTERVAL)
+        });
         let timer = tokio::time::sleep(wait);
         tokio::pin!(timer);
         loop {
@@ -58,16 +60,16 @@ pub(crate) async fn run(
                     break;
                 }
                 wake = watch.next() => match wake {
-                    Wake::Commits(commits) => if commits.iter().any(|commit| concerns(&store, commit)) { break },
-                    Wake::Resync => break,
-                    Wake::Closed => return Ok(()),
+                    WatchWakeup::Commits(commits) => if commits.iter().any(|commit| concerns(&store, commit)) { break },
+                    WatchWakeup::Resync => break,
+                    WatchWakeup::Closed => return Ok(()),
                 },
             }
         }
     }
 }
 
-/// Nothing waits, runs or comes again.
+/// Whether there are no waiting, running or recurring jobs.
 fn is_idle(tables: &Tables) -> bool {
     tables.jobs().is_empty() && tables.queue().is_none_or(|queue| queue.crons.is_empty())
 }
@@ -109,7 +111,8 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
             let spec = &after.spec;
             spec.time_limit.is_some() || spec.checkpoint.is_some() || !spec.each.all_requests().is_empty()
         }
-        // The pass that ended it has already given its resources to others, but not told those that depend on it.
+        // The pass that ended it has already given its resources to others, but has not updated the jobs that depend on
+        // it.
         (JobState::Running, is) if is.is_final() => {
             let waits = |job: &Arc<Job>| !job.spec.depends.is_empty() || job.spec.singleton;
             tables.jobs().iter().any(|job| job.status.state == JobState::Pending && waits(job))
@@ -135,8 +138,12 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
     }
 }
 
-/// One look at the whole queue; gives the next moment at which a job's time is up.
-pub(crate) async fn pass(store: &Store, uses: &Uses, sweep: &mut Sweep) -> Result<Option<Timestamp>, StoreError> {
+/// Runs one pass over the whole queue; returns the next time at which a job's time limit expires.
+pub(crate) async fn pass(
+    store: &Store,
+    uses: &DeviceUsageTracker,
+    sweep: &mut SweepTimer,
+) -> Result<Option<Timestamp>, StoreError> {
     if store.view(is_idle) {
         return Ok(None);
     }
@@ -144,9 +151,9 @@ pub(crate) async fn pass(store: &Store, uses: &Uses, sweep: &mut Sweep) -> Resul
     store
         .update(|tx| {
             let before = states(tx);
-            let due = recur::make_due(tx, now)?;
+            let due = recur::create_due_jobs(tx, now)?;
             let wake = settle::settle(tx, now, uses)?.into_iter().chain(due).min();
-            let view = View::of(tx, now, None);
+            let view = QueuePassView::of(tx, now, None);
             let plan = plan(&view.input());
             carry_out(tx, &view, plan)?;
             // Reasons and expected times change as time passes.
@@ -163,13 +170,13 @@ fn states(tables: &Tables) -> BTreeMap<JobState, usize> {
     states
 }
 
-fn carry_out(tx: &mut Tx<'_>, view: &View, plan: Plan<String>) -> Result<(), StoreError> {
+fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<String>) -> Result<(), StoreError> {
     let job = |tx: &Tx<'_>, label: &String| view.jobs.get(label).and_then(|id| tx.get::<Job>(id)).cloned();
     for start in &plan.starts {
         let Some(job) = job(tx, &start.id) else { continue };
         let of = |placement| {
             let devices = view.assigned(placement).into_iter();
-            devices.map(|devices| Place { node: view.nodes[placement.node].id.clone(), devices })
+            devices.map(|devices| JobTaskPlacement { node: view.nodes[placement.node].id.clone(), devices })
         };
         let places = start.on.iter().flat_map(of).collect();
         tracing::debug!(job = start.id, backfilled = start.backfilled, "a job starts");
@@ -177,12 +184,13 @@ fn carry_out(tx: &mut Tx<'_>, view: &View, plan: Plan<String>) -> Result<(), Sto
     }
     for (gone, comes) in &plan.preempt {
         let Some(job) = job(tx, gone) else { continue };
-        end(tx, &job, JobState::Pending, format!("gave way to job {comes}"))?;
+        end(tx, &job, JobState::Pending, format!("preempted by job {comes}"))?;
     }
     for stay in &plan.stays {
         let Some(job) = job(tx, &stay.id) else { continue };
-        let is_in_line = matches!(stay.reason, Reason::Behind(_)) && job.status.reason.starts_with(BEHIND);
-        if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < LINE_EVERY {
+        let is_in_line =
+            matches!(stay.reason, PendingReason::Behind(_)) && job.status.reason.starts_with(BEHIND_REASON_PREFIX);
+        if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < POSITION_UPDATE_INTERVAL {
             continue;
         }
         let reason = stay.reason.to_string();

@@ -4,27 +4,31 @@ use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUse, Job, JobBatch, JobState, JobWarning, Task, TaskState},
+    spec::{DeviceUsageTotals, Job, JobBatch, JobState, JobWarning, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::{
-    absence::{self, Absence},
+    absence::{self, NodeOutage},
     idle,
 };
 use crate::{
-    device_use::Uses,
-    jobs::{self, Depends, Ended, Others, close, close_used, count, drop_service, end},
+    device_use::DeviceUsageTracker,
+    jobs::{self, AttemptOutcome, DependencyStatus, JobStateIndex, close, close_with_usage, count, drop_service, end},
     tasks::{self, is_unreachable, may_be_running, node_name},
 };
 
 /// Checks every job that has not ended; returns the next time at which something is due.
-pub(crate) fn settle(tx: &mut Tx<'_>, now: Timestamp, uses: &Uses) -> Result<Option<Timestamp>, StoreError> {
+pub(crate) fn settle(
+    tx: &mut Tx<'_>,
+    now: Timestamp,
+    uses: &DeviceUsageTracker,
+) -> Result<Option<Timestamp>, StoreError> {
     let open: Vec<Arc<Job>> = tx.jobs().iter().filter(|job| !job.status.state.is_final()).cloned().collect();
     // Check dependencies against the state before this pass: jobs that end below wake the queue again.
-    let others = Others::of(tx);
-    let depends: Vec<Depends> = open.iter().map(|job| others.look(job, now)).collect();
+    let others = JobStateIndex::of(tx);
+    let depends: Vec<DependencyStatus> = open.iter().map(|job| others.check_dependencies(job, now)).collect();
     let mut wake: Option<Timestamp> = None;
     let mut alarm = |at: Timestamp| wake = Some(wake.map_or(at, |known: Timestamp| known.min(at)));
     for (job, depends) in open.into_iter().zip(depends) {
@@ -33,12 +37,12 @@ pub(crate) fn settle(tx: &mut Tx<'_>, now: Timestamp, uses: &Uses) -> Result<Opt
         } else if let Some(deadline) = job.spec.deadline.filter(|deadline| *deadline <= now) {
             let reason = format!("its deadline passed at {deadline} before it could start");
             close(tx, &job, JobState::TimedOut, reason, None, now)?;
-        } else if let Depends::Never(other) = depends {
-            let reason = format!("job {other} did not end as this one needs it");
+        } else if let DependencyStatus::Never(other) = depends {
+            let reason = format!("the dependency on job {other} can never be satisfied");
             close(tx, &job, JobState::Cancelled, reason, None, now)?;
         } else {
             let begin = job.spec.begin.filter(|begin| *begin > now);
-            let met = if let Depends::Waits(_, until) = depends { until } else { None };
+            let met = if let DependencyStatus::Waits(_, until) = depends { until } else { None };
             [job.spec.deadline, begin, met].into_iter().flatten().for_each(&mut alarm);
         }
     }
@@ -50,30 +54,30 @@ fn running(
     tx: &mut Tx<'_>,
     job: &Arc<Job>,
     now: Timestamp,
-    uses: &Uses,
+    uses: &DeviceUsageTracker,
     alarm: &mut impl FnMut(Timestamp),
 ) -> Result<(), StoreError> {
-    let absence = Absence::of(tx, job, now);
+    let absence = NodeOutage::of(tx, job, now);
     match outcome(tx, job, absence.as_ref().is_some_and(|absence| absence.is_too_long)) {
-        Outcome::Runs => {}
+        AttemptState::Runs => {}
         // If one task of a group fails, stop the others before the job is reported as ended.
-        Outcome::Broken(into, reason) if job.status.leaving.is_none() => return end(tx, job, into, reason),
-        Outcome::Broken(..) => return Ok(()),
-        Outcome::Over { into, code, reason } => {
+        AttemptState::Broken(into, reason) if job.status.leaving.is_none() => return end(tx, job, into, reason),
+        AttemptState::Broken(..) => return Ok(()),
+        AttemptState::Over { into, code, reason } => {
             let used = used_by(tx, job, uses);
-            return over(tx, job, Ended { into, code, reason, used }, now);
+            return over(tx, job, AttemptOutcome { into, code, reason, used }, now);
         }
     }
-    jobs::tell(tx, job)?;
+    jobs::record_restore_outcome(tx, job)?;
     absence::explain(tx, job, absence.as_ref())?;
     match absence {
         // The job may have ended in time, and its result counts when the node returns.
-        Some(Absence { is_too_long: false, deadline, .. }) => {
+        Some(NodeOutage { is_too_long: false, deadline, .. }) => {
             alarm(deadline);
             return Ok(());
         }
         Some(_) => {}
-        None => idle::look(tx, job, uses, now)?.into_iter().for_each(&mut *alarm),
+        None => idle::check_idle_job(tx, job, uses, now)?.into_iter().for_each(&mut *alarm),
     }
     let limit = job.status.started.zip(job.spec.time_limit).and_then(|(from, limit)| from.checked_add(limit).ok());
     match limit {
@@ -91,10 +95,10 @@ fn running(
 }
 
 /// Returns how much an attempt used its devices.
-fn used_by(tables: &Tables, job: &Job, uses: &Uses) -> DeviceUse {
-    let mut used = DeviceUse::default();
+fn used_by(tables: &Tables, job: &Job, uses: &DeviceUsageTracker) -> DeviceUsageTotals {
+    let mut used = DeviceUsageTotals::default();
     for task in job.status.service.iter().flat_map(|service| tables.tasks_of(service)) {
-        used.add(&uses.of(&task.id));
+        used.add(&uses.total_usage(&task.id));
     }
     used
 }
@@ -125,7 +129,7 @@ fn warn(
 /// Returns the signal that warns a job's containers. Where a script runs, the program around it receives a fixed
 /// signal, and passes on the one that the job asked for.
 pub(super) fn signal_of(job: &Job, warning: &JobWarning) -> String {
-    if job.spec.batch.is_some() { JobBatch::WARNING.to_owned() } else { warning.signal.clone() }
+    if job.spec.batch.is_some() { JobBatch::TIME_WARNING_SIGNAL.to_owned() } else { warning.signal.clone() }
 }
 
 fn words(span: std::time::Duration) -> String {
@@ -135,7 +139,7 @@ fn words(span: std::time::Duration) -> String {
     if text.is_empty() { "0s".to_owned() } else { text }
 }
 
-enum Outcome {
+enum AttemptState {
     Runs,
     /// One task is lost or has failed, and others still run.
     Broken(JobState, String),
@@ -148,13 +152,13 @@ enum Outcome {
 }
 
 /// A task's failure: the state that the job changes to, the exit code, and the reason.
-type Trouble = (JobState, Option<i32>, String);
+type TaskFailure = (JobState, Option<i32>, String);
 
 /// `is_overdue` says that one of the job's nodes has been down for longer than the grace period.
-fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> Outcome {
+fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
     let tasks: Vec<&Arc<Task>> = job.status.service.iter().flat_map(|service| tables.tasks_of(service)).collect();
     if tasks.is_empty() {
-        return Outcome::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
+        return AttemptState::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
     }
     // The job cannot start again before its tasks there have stopped. So it is given up only to free other nodes.
     let holds_other_nodes = tasks.iter().any(|task| may_be_running(tables, task) && !tasks::is_lost(tables, task));
@@ -163,14 +167,14 @@ fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> Outcome {
     let trouble = tasks.iter().filter(|task| !is_awaited(task)).find_map(|task| trouble(tables, task, tasks.len() > 1));
     let live = tasks.iter().any(|task| is_awaited(task) || !is_over(tables, task));
     match (live, trouble) {
-        (true, Some((into, _, why))) => Outcome::Broken(into, why),
+        (true, Some((into, _, why))) => AttemptState::Broken(into, why),
         // The script has ended: the other containers only ran its steps.
-        (true, None) if steps_are_over(job, &tasks) => Outcome::Broken(JobState::Completed, String::new()),
-        (true, None) => Outcome::Runs,
-        (false, Some((into, code, reason))) => Outcome::Over { into, code, reason },
+        (true, None) if steps_are_over(job, &tasks) => AttemptState::Broken(JobState::Completed, String::new()),
+        (true, None) => AttemptState::Runs,
+        (false, Some((into, code, reason))) => AttemptState::Over { into, code, reason },
         (false, None) => {
             let code = tasks.iter().filter_map(|task| task.status.exit_code).max().unwrap_or(0);
-            Outcome::Over { into: JobState::Completed, code: Some(code), reason: String::new() }
+            AttemptState::Over { into: JobState::Completed, code: Some(code), reason: String::new() }
         }
     }
 }
@@ -196,7 +200,7 @@ fn is_over(tables: &Tables, task: &Task) -> bool {
     state.is_final() || is_lost(tables, task) || (task.desired > TaskState::Running && state <= TaskState::Pending)
 }
 
-fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<Trouble> {
+fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<TaskFailure> {
     let rank = task.slot.saturating_sub(1);
     let of_task = |why: String| if several { format!("task {rank}: {why}") } else { why };
     let state = task.status.state;
@@ -238,12 +242,12 @@ fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<Trouble> {
 
 /// Returns whether the job's script called `scontrol requeue`.
 fn asks_again(job: &Job, code: Option<i32>) -> bool {
-    job.spec.batch.is_some() && code == Some(JobBatch::AGAIN)
+    job.spec.batch.is_some() && code == Some(JobBatch::REQUEUE_EXIT_CODE)
 }
 
 /// Ends a job that no longer runs, or puts it back into the queue.
-fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: Ended, now: Timestamp) -> Result<(), StoreError> {
-    let Ended { into, code, reason, used } = ended;
+fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) -> Result<(), StoreError> {
+    let AttemptOutcome { into, code, reason, used } = ended;
     let (into, reason) = match job.status.leaving {
         // A cancelled job does not run again, even if it asks to.
         Some(JobState::Cancelled) => (JobState::Cancelled, job.status.reason.clone()),
@@ -253,10 +257,10 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: Ended, now: Timestamp) -> Result
     };
     let once = job.spec.batch.as_ref().is_some_and(|batch| batch.once);
     let (into, reason) = match into {
-        JobState::Pending if once => (JobState::Failed, format!("{reason}; it is not to run twice")),
+        JobState::Pending if once => (JobState::Failed, format!("{reason}; it must not run twice")),
         _ => (into, reason),
     };
-    if used != DeviceUse::default() {
+    if used != DeviceUsageTotals::default() {
         tx.modify::<Job>(&job.id, |job| job.status.used.add(&used))?;
     }
     let again = match into {
@@ -265,10 +269,10 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: Ended, now: Timestamp) -> Result
         _ => false,
     };
     if !again {
-        return close_used(tx, job, Ended { into, code, reason, used }, now);
+        return close_with_usage(tx, job, AttemptOutcome { into, code, reason, used }, now);
     }
     count(tx, job, now, used, false)?;
-    let kept = jobs::made(tx, job);
+    let kept = jobs::checkpoint_result(tx, job);
     drop_service(tx, job)?;
     tx.modify::<Job>(&job.id, |job| {
         let status = &mut job.status;

@@ -7,30 +7,30 @@ use hoist_proto::{
     clock::Clock,
     id::NodeId,
     spec::{
-        ArrayRequest, Caller, CheckpointOutcome, ContainerSpec, CronSpec, Job, JobCheckpoint, JobCondition,
-        JobDependency, JobRequest, JobResources, JobSpec, JobWarning, Node, NodeState, PartitionSpec, QueueSpec,
+        ArrayRequest, CheckpointOutcome, ContainerSpec, CronSpec, Job, JobCheckpoint, JobCondition, JobDependency,
+        JobRequest, JobResources, JobSpec, JobWarning, Node, NodeState, PartitionSpec, QueueCaller, QueueSpec,
         TaskState,
     },
 };
-use hoist_store::{StoreError, Wake};
+use hoist_store::{StoreError, WatchWakeup};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Progress,
-    control::{Control, NoImages},
-    device_use::Uses,
-    sweep::Sweep,
-    testing::{World, exited, gpus_of},
+    ProgressBroadcaster,
+    control::{ControlApi, NoImages},
+    device_use::DeviceUsageTracker,
+    sweep::SweepTimer,
+    testing::{TestControlPlane, exited, gpus_of},
 };
 
-pub(super) struct Lab {
-    pub(super) world: World,
-    pub(super) uses: Uses,
-    pub(super) control: Control,
+pub(super) struct JobQueueFixture {
+    pub(super) world: TestControlPlane,
+    pub(super) uses: DeviceUsageTracker,
+    pub(super) control: ControlApi,
 }
 
-pub(super) fn caller(user: &str) -> Caller {
-    Caller { user: user.into(), uid: if user == "root" { Some(0) } else { None }, run_as: None }
+pub(super) fn caller(user: &str) -> QueueCaller {
+    QueueCaller { user: user.into(), uid: if user == "root" { Some(0) } else { None }, run_as: None }
 }
 
 pub(super) fn job(name: &str, gpus: u32) -> JobSpec {
@@ -43,9 +43,9 @@ pub(super) fn job(name: &str, gpus: u32) -> JobSpec {
     }
 }
 
-impl Lab {
+impl JobQueueFixture {
     pub(super) async fn new(nodes: u32, gpus: u64) -> Self {
-        let world = World::new(nodes).await;
+        let world = TestControlPlane::new(nodes).await;
         world
             .store
             .update(|tx| {
@@ -63,9 +63,14 @@ impl Lab {
             .await
             .unwrap();
         let cancel = CancellationToken::new();
-        let control =
-            Control::new(world.store.clone(), Progress::default(), NodeId::random(), Arc::new(NoImages), cancel);
-        Self { world, control, uses: Uses::default() }
+        let control = ControlApi::new(
+            world.store.clone(),
+            ProgressBroadcaster::default(),
+            NodeId::random(),
+            Arc::new(NoImages),
+            cancel,
+        );
+        Self { world, control, uses: DeviceUsageTracker::default() }
     }
 
     pub(super) async fn submit(&self, user: &str, spec: JobSpec) -> u64 {
@@ -77,7 +82,7 @@ impl Lab {
     pub(super) async fn run(&self) {
         for _ in 0..50 {
             let before = self.world.store.index();
-            super::pass(&self.world.store, &self.uses, &mut Sweep::new("test")).await.unwrap();
+            super::pass(&self.world.store, &self.uses, &mut SweepTimer::new("test")).await.unwrap();
             self.world.run().await;
             if self.world.store.index() == before {
                 return;
@@ -100,12 +105,12 @@ impl Lab {
     }
 
     pub(super) fn get(&self, label: &str) -> Job {
-        self.control.jobs(&Caller::default()).into_iter().find(|job| job.label() == label).unwrap()
+        self.control.jobs(&QueueCaller::default()).into_iter().find(|job| job.label() == label).unwrap()
     }
 
     pub(super) fn text(&self) -> String {
         let mut text = String::new();
-        for job in self.control.jobs(&Caller::default()) {
+        for job in self.control.jobs(&QueueCaller::default()) {
             let reason = Some(&job.status.reason).filter(|reason| !reason.is_empty());
             let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
             writeln!(text, "{} {} {}{reason}", job.label(), job.spec.name, job.status.state).unwrap();
@@ -131,7 +136,7 @@ impl Lab {
 
 #[tokio::test]
 async fn a_job_waits_for_devices_runs_and_ends() {
-    let lab = Lab::new(1, 2).await;
+    let lab = JobQueueFixture::new(1, 2).await;
     lab.submit("ann", job("first", 2)).await;
     lab.submit("bob", job("second", 1)).await;
     lab.run().await;
@@ -144,22 +149,22 @@ async fn a_job_waits_for_devices_runs_and_ends() {
 }
 
 #[tokio::test]
-async fn only_news_wakes_the_queue() {
-    let lab = Lab::new(1, 0).await;
+async fn only_relevant_commits_wake_the_queue() {
+    let lab = JobQueueFixture::new(1, 0).await;
     let ((), mut watch) = lab.world.store.watch(|_| ());
     lab.submit("ann", job("first", 0)).await;
     lab.submit("ann", job("second", 0)).await;
     lab.run().await;
     lab.finish("1", 0).await;
-    let Wake::Commits(commits) = watch.next().await else { panic!("the commits were not kept") };
+    let WatchWakeup::Commits(commits) = watch.next().await else { panic!("the commits were not kept") };
     let news = commits.iter().filter(|commit| super::run::concerns(&lab.world.store, commit)).count();
     // The two submissions and the end of the task, but none of what the queue and the other loops wrote.
     assert_eq!(news, 3, "of {} commits", commits.len());
 }
 
 #[tokio::test]
-async fn a_job_comes_again_and_again_and_not_while_the_last_one_runs() {
-    let lab = Lab::new(1, 4).await;
+async fn cron_job_recurs_without_overlapping_runs() {
+    let lab = JobQueueFixture::new(1, 4).await;
     let cron = |name: &str, schedule: &str, no_overlap| CronSpec {
         schedule: schedule.into(),
         no_overlap,
@@ -173,8 +178,8 @@ async fn a_job_comes_again_and_again_and_not_while_the_last_one_runs() {
     assert!(taken.to_string().contains("ann's cron \"nightly\" already exists"), "{taken}");
     lab.run().await;
     assert_eq!(lab.text(), "", "its time has not come");
-    let next = lab.control.crons(&Caller::default())["nightly"].next.unwrap();
-    let wait = |lab: &Lab, until: hoist_proto::clock::Timestamp| {
+    let next = lab.control.crons(&QueueCaller::default())["nightly"].next.unwrap();
+    let wait = |lab: &JobQueueFixture, until: hoist_proto::clock::Timestamp| {
         let span = until.duration_since(lab.world.clock.now());
         lab.world.clock.advance(span.try_into().unwrap());
     };
@@ -182,35 +187,35 @@ async fn a_job_comes_again_and_again_and_not_while_the_last_one_runs() {
     lab.run().await;
     assert_eq!(lab.text(), "1 nightly running\n");
     assert_eq!(lab.get("1").spec.labels["hoist.cron"], "nightly");
-    wait(&lab, lab.control.crons(&Caller::default())["nightly"].next.unwrap());
+    wait(&lab, lab.control.crons(&QueueCaller::default())["nightly"].next.unwrap());
     lab.run().await;
-    let cron_now = lab.control.crons(&Caller::default())["nightly"].clone();
+    let cron_now = lab.control.crons(&QueueCaller::default())["nightly"].clone();
     assert_eq!((cron_now.missed, cron_now.last_job), (1, Some(1)));
     assert!(cron_now.problem.starts_with("job 1 had not ended"), "{}", cron_now.problem);
     lab.finish("1", 0).await;
     // The queue did not run for three hours: the missed times are skipped, and the next job comes on schedule.
     wait(&lab, cron_now.next.unwrap().checked_add(Duration::from_secs(3 * 3600 + 600)).unwrap());
     lab.run().await;
-    let later = lab.control.crons(&Caller::default())["nightly"].clone();
+    let later = lab.control.crons(&QueueCaller::default())["nightly"].clone();
     assert_eq!((later.missed, later.last_job), (5, Some(1)));
     let forbidden = lab.control.pause_cron(caller("bob"), "nightly", true).await.unwrap_err();
     assert_eq!(forbidden.to_string(), "cron nightly is ann's");
     lab.control.pause_cron(caller("ann"), "nightly", true).await.unwrap();
     wait(&lab, later.next.unwrap().checked_add(Duration::from_secs(3600)).unwrap());
     lab.run().await;
-    assert_eq!(lab.control.jobs(&Caller::default()).len(), 1);
+    assert_eq!(lab.control.jobs(&QueueCaller::default()).len(), 1);
     lab.control.pause_cron(caller("ann"), "nightly", false).await.unwrap();
-    wait(&lab, lab.control.crons(&Caller::default())["nightly"].next.unwrap());
+    wait(&lab, lab.control.crons(&QueueCaller::default())["nightly"].next.unwrap());
     lab.run().await;
-    assert_eq!(lab.control.crons(&Caller::default())["nightly"].last_job, Some(2));
+    assert_eq!(lab.control.crons(&QueueCaller::default())["nightly"].last_job, Some(2));
     lab.control.remove_cron(caller("root"), "nightly").await.unwrap();
-    assert!(lab.control.crons(&Caller::default()).is_empty());
+    assert!(lab.control.crons(&QueueCaller::default()).is_empty());
     let mut made_up = cron("late", "@hourly", false);
     made_up.catch_up = true;
     lab.control.add_cron(caller("ann"), made_up).await.unwrap();
     wait(
         &lab,
-        lab.control.crons(&Caller::default())["late"]
+        lab.control.crons(&QueueCaller::default())["late"]
             .next
             .unwrap()
             .checked_add(Duration::from_secs(2 * 3600 + 600))
@@ -218,18 +223,21 @@ async fn a_job_comes_again_and_again_and_not_while_the_last_one_runs() {
     );
     lab.run().await;
     assert_eq!(
-        (lab.control.crons(&Caller::default())["late"].missed, lab.control.crons(&Caller::default())["late"].last_job),
+        (
+            lab.control.crons(&QueueCaller::default())["late"].missed,
+            lab.control.crons(&QueueCaller::default())["late"].last_job
+        ),
         (2, Some(3))
     );
 }
 
 #[tokio::test]
-async fn what_never_can_be_is_refused_with_the_nearest_that_can() {
-    let lab = Lab::new(2, 4).await;
+async fn unsatisfiable_job_is_refused_with_the_nearest_alternative() {
+    let lab = JobQueueFixture::new(2, 4).await;
     let request = |spec| JobRequest { spec, ..JobRequest::default() };
     let error = lab.control.submit(caller("ann"), request(job("big", 5))).await.unwrap_err();
     assert!(
-        error.to_string().starts_with("no node has 5 gpu; the most that could be had: 4 gpu on node node"),
+        error.to_string().starts_with("no node has 5 gpu; the largest possible request: 4 gpu on node node"),
         "{error}"
     );
     let mut unknown = job("odd", 0);
@@ -240,12 +248,12 @@ async fn what_never_can_be_is_refused_with_the_nearest_that_can() {
     lost.partition = Some("fast".into());
     let error = lab.control.submit(caller("ann"), request(lost)).await.unwrap_err();
     assert_eq!(error.to_string(), "no such partition: \"fast\"; there are default");
-    assert!(lab.control.jobs(&Caller::default()).is_empty(), "what is refused leaves nothing");
+    assert!(lab.control.jobs(&QueueCaller::default()).is_empty(), "what is refused leaves nothing");
 }
 
 #[tokio::test]
 async fn a_gang_is_requeued_after_the_grace_period_and_starts_once_its_lost_node_is_removed() {
-    let lab = Lab::new(3, 2).await;
+    let lab = JobQueueFixture::new(3, 2).await;
     let mut gang = job("gang", 2);
     gang.tasks = 2;
     lab.submit("ann", gang).await;
@@ -281,7 +289,7 @@ async fn a_gang_is_requeued_after_the_grace_period_and_starts_once_its_lost_node
 
 #[tokio::test]
 async fn the_result_of_a_job_counts_however_late_its_node_returns() {
-    let lab = Lab::new(2, 1).await;
+    let lab = JobQueueFixture::new(2, 1).await;
     lab.submit("ann", job("late", 1)).await;
     lab.run().await;
     let node = lab.get("1").status.nodes[0].clone();
@@ -295,8 +303,8 @@ async fn the_result_of_a_job_counts_however_late_its_node_returns() {
 }
 
 #[tokio::test]
-async fn time_limits_end_jobs_and_retries_start_them_again() {
-    let lab = Lab::new(1, 2).await;
+async fn time_limits_end_jobs_and_retries_restart_them() {
+    let lab = JobQueueFixture::new(1, 2).await;
     let mut limited = job("limited", 1);
     limited.time_limit = Some(Duration::from_secs(90));
     lab.submit("ann", limited).await;
@@ -314,7 +322,7 @@ async fn time_limits_end_jobs_and_retries_start_them_again() {
 
 #[tokio::test]
 async fn tasks_are_warned_once_before_the_time_limit() {
-    let lab = Lab::new(1, 2).await;
+    let lab = JobQueueFixture::new(1, 2).await;
     let warned = |signal: &str, before| {
         let mut spec = job("limited", 1);
         spec.time_limit = Some(Duration::from_secs(90));
@@ -331,7 +339,7 @@ async fn tasks_are_warned_once_before_the_time_limit() {
     lab.submit("ann", warned("USR1", 30)).await;
     lab.run().await;
     let signals = || -> Vec<_> {
-        let tasks = lab.control.job_tasks(&Caller::default(), "1").unwrap();
+        let tasks = lab.control.job_tasks(&QueueCaller::default(), "1").unwrap();
         tasks.into_iter().map(|task| task.signal.unwrap_or_default()).collect()
     };
     lab.world.clock.advance(Duration::from_secs(50));
@@ -347,8 +355,8 @@ async fn tasks_are_warned_once_before_the_time_limit() {
 }
 
 #[tokio::test]
-async fn arrays_keep_to_their_number_and_dependants_wait_for_all() {
-    let lab = Lab::new(1, 8).await;
+async fn array_limits_concurrency_and_dependents_wait_for_all_its_jobs() {
+    let lab = JobQueueFixture::new(1, 8).await;
     let array = Some(ArrayRequest { indices: vec![1, 2, 3], at_once: 2 });
     let request = JobRequest { spec: job("sweep", 1), array, ..JobRequest::default() };
     lab.control.submit(caller("ann"), request).await.unwrap();
@@ -372,8 +380,8 @@ async fn arrays_keep_to_their_number_and_dependants_wait_for_all() {
 }
 
 #[tokio::test]
-async fn the_important_displace_where_the_partition_says_so() {
-    let lab = Lab::new(1, 2).await;
+async fn higher_priority_job_preempts_if_the_partition_allows_it() {
+    let lab = JobQueueFixture::new(1, 2).await;
     let partition = PartitionSpec { name: "main".into(), preempt: true, ..PartitionSpec::default() };
     let spec = QueueSpec { partitions: vec![partition], ..QueueSpec::default() };
     assert!(lab.control.set_queue_spec(caller("ann"), spec.clone()).await.is_err(), "only admins set rules");
@@ -391,14 +399,14 @@ async fn the_important_displace_where_the_partition_says_so() {
 }
 
 #[tokio::test]
-async fn what_gives_way_goes_on_from_its_checkpoint_once() {
-    let lab = Lab::new(1, 2).await;
+async fn preempted_job_resumes_from_its_checkpoint_only_once() {
+    let lab = JobQueueFixture::new(1, 2).await;
     let partition = PartitionSpec { name: "main".into(), preempt: true, ..PartitionSpec::default() };
     let spec = QueueSpec { partitions: vec![partition], ..QueueSpec::default() };
     lab.control.set_queue_spec(caller("root"), spec).await.unwrap();
     lab.submit("ann", JobSpec { checkpoint: Some(JobCheckpoint::default()), ..job("low", 2) }).await;
     lab.run().await;
-    let task = || lab.control.job_tasks(&Caller::default(), "1").unwrap().remove(0);
+    let task = || lab.control.job_tasks(&QueueCaller::default(), "1").unwrap().remove(0);
     let first = task().spec.checkpoint.clone().unwrap();
     assert!(first.restore.is_none() && !task().checkpoint_on_stop, "{first:?}");
     // The job is preempted twice: the first time its checkpoint succeeds, the second time it fails.
@@ -414,7 +422,7 @@ async fn what_gives_way_goes_on_from_its_checkpoint_once() {
         let name = task().spec.checkpoint.clone().unwrap().name;
         let node = task().node.unwrap();
         let high = lab.submit("bob", JobSpec { priority: 10, ..job("high", 1) }).await.to_string();
-        super::pass(&lab.world.store, &lab.uses, &mut Sweep::new("test")).await.unwrap();
+        super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
         assert!(task().checkpoint_on_stop);
         lab.world
             .agent(|task| {
@@ -438,8 +446,8 @@ async fn what_gives_way_goes_on_from_its_checkpoint_once() {
 }
 
 #[tokio::test]
-async fn only_the_owner_and_admins_touch_a_job() {
-    let lab = Lab::new(1, 2).await;
+async fn only_the_owner_and_admins_can_modify_a_job() {
+    let lab = JobQueueFixture::new(1, 2).await;
     lab.submit("ann", job("hers", 1)).await;
     lab.run().await;
     let error = lab.control.cancel_jobs(caller("bob"), "hers").await.unwrap_err();
@@ -454,16 +462,16 @@ async fn only_the_owner_and_admins_touch_a_job() {
 }
 
 #[tokio::test]
-async fn use_is_counted_by_account() {
-    let lab = Lab::new(1, 4).await;
+async fn usage_is_recorded_per_account() {
+    let lab = JobQueueFixture::new(1, 4).await;
     let mut spec = job("work", 2);
     spec.project = Some("vision".into());
     lab.submit("ann", spec).await;
     lab.run().await;
     lab.world.clock.advance(Duration::from_secs(3600));
-    assert_eq!(lab.control.usage(&Caller::default())[0].device_millis / 100_000, 72);
+    assert_eq!(lab.control.usage(&QueueCaller::default())[0].device_millis / 100_000, 72);
     lab.finish("1", 0).await;
-    let rows = lab.control.usage(&Caller::default());
+    let rows = lab.control.usage(&QueueCaller::default());
     assert_eq!(rows.len(), 1, "what has ended is counted once");
     assert_eq!((rows[0].user.as_str(), rows[0].project.as_deref(), rows[0].jobs), ("ann", Some("vision"), 1));
     assert_eq!(rows[0].device_millis / 100_000, 72);
@@ -471,9 +479,9 @@ async fn use_is_counted_by_account() {
 
 #[tokio::test]
 async fn a_job_that_is_cancelled_before_an_agent_saw_it_ends() {
-    let lab = Lab::new(1, 2).await;
+    let lab = JobQueueFixture::new(1, 2).await;
     lab.submit("ann", job("brief", 1)).await;
-    super::pass(&lab.world.store, &lab.uses, &mut Sweep::new("test")).await.unwrap();
+    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
     lab.control.cancel_jobs(caller("ann"), "1").await.unwrap();
     lab.run().await;
     assert_eq!(lab.text(), "1 brief cancelled (cancelled)\n");

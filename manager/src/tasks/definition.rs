@@ -1,4 +1,4 @@
-//! Questions about a service's definition.
+//! Queries about a service's definition.
 
 use std::time::Duration;
 

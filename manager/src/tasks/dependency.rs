@@ -1,15 +1,17 @@
-//! Checks whether a service's dependencies have got far enough.
+//! Checks whether a service's dependency conditions are met.
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{Dependency, DependencyCondition, Health, Lifecycle, Service, ServiceMode, Task, TaskState};
+use hoist_proto::spec::{
+    DependencyCondition, HealthState, Service, ServiceDependency, ServiceLifecycle, ServiceMode, Task, TaskState,
+};
 use hoist_store::Tables;
 
-use super::{Verdict, is_lost, is_unreachable, may_be_running, short_name, verdict};
+use super::{RestartVerdict, is_lost, is_unreachable, may_be_running, short_name, verdict};
 
 /// The state of a dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub(crate) enum DependencyState {
     Met,
     /// Not yet; says what is missing.
     Waiting(String),
@@ -42,93 +44,95 @@ fn wanted(mode: ServiceMode) -> usize {
 }
 
 /// Returns the state of a dependency, as it matters to a service that has it.
-pub(crate) fn dependency_state(tables: &Tables, dependency: &Dependency) -> Condition {
+pub(crate) fn dependency_state(tables: &Tables, dependency: &ServiceDependency) -> DependencyState {
     let condition = required_state(tables, dependency);
     match condition {
         // An optional dependency is waited for only as long as it can still be met.
-        Condition::Failed(_) if !dependency.required => Condition::Met,
+        DependencyState::Failed(_) if !dependency.required => DependencyState::Met,
         other => other,
     }
 }
 
-fn required_state(tables: &Tables, dependency: &Dependency) -> Condition {
+fn required_state(tables: &Tables, dependency: &ServiceDependency) -> DependencyState {
     let Some(service) = tables.services().named(&dependency.service) else {
-        return Condition::Failed(format!("dependency {} does not exist", dependency.service));
+        return DependencyState::Failed(format!("dependency {} does not exist", dependency.service));
     };
     let name = short_name(service);
-    if service.spec.lifecycle != Lifecycle::Running {
-        return Condition::Waiting(format!("{name} is not to run"));
+    if service.spec.lifecycle != ServiceLifecycle::Running {
+        return DependencyState::Waiting(format!("{name} is not to run"));
     }
     let tasks = current(tables, service);
     if tasks.len() < wanted(service.spec.mode) {
-        return Condition::Waiting(format!("{name} is being created"));
+        return DependencyState::Waiting(format!("{name} is being created"));
     }
     for task in tasks {
         // A task of an older definition is about to be replaced.
         if task.spec_hash != service.spec_hash {
-            return Condition::Waiting(format!("{name} is being recreated"));
+            return DependencyState::Waiting(format!("{name} is being recreated"));
         }
         let one = task_state(service, task, dependency.condition, name);
-        if one != Condition::Met {
+        if one != DependencyState::Met {
             return one;
         }
     }
-    Condition::Met
+    DependencyState::Met
 }
 
-fn task_state(service: &Service, task: &Task, condition: DependencyCondition, name: &str) -> Condition {
+fn task_state(service: &Service, task: &Task, condition: DependencyCondition, name: &str) -> DependencyState {
     let status = &task.status;
     let container = &task.name;
-    let fails_for_good = status.state.is_final() && verdict(service, task) == Verdict::Leave;
+    let fails_for_good = status.state.is_final() && verdict(service, task) == RestartVerdict::Leave;
     let cause = || status.error.clone().unwrap_or_else(|| status.message.to_string());
     match condition {
         DependencyCondition::ServiceStarted => match status.state {
-            TaskState::Running | TaskState::Complete => Condition::Met,
+            TaskState::Running | TaskState::Complete => DependencyState::Met,
             TaskState::Rejected if fails_for_good => {
-                Condition::Failed(format!("container {container} could not be started: {}", cause()))
+                DependencyState::Failed(format!("container {container} could not be started: {}", cause()))
             }
             // It was started, which is all that this condition asks for.
-            TaskState::Failed if status.exit_code.is_some() => Condition::Met,
-            TaskState::Failed if fails_for_good => Condition::Failed(format!("container {container}: {}", cause())),
-            _ => Condition::Waiting(format!("{name} is not started yet")),
+            TaskState::Failed if status.exit_code.is_some() => DependencyState::Met,
+            TaskState::Failed if fails_for_good => {
+                DependencyState::Failed(format!("container {container}: {}", cause()))
+            }
+            _ => DependencyState::Waiting(format!("{name} is not started yet")),
         },
         DependencyCondition::ServiceHealthy => match (status.state, status.health) {
-            (TaskState::Running, Health::Healthy) if status.serves() => Condition::Met,
-            (TaskState::Running, Health::Unhealthy) if !status.is_restarting() => {
-                Condition::Failed(format!("container {container} is unhealthy"))
+            (TaskState::Running, HealthState::Healthy) if status.is_serving() => DependencyState::Met,
+            (TaskState::Running, HealthState::Unhealthy) if !status.is_restarting() => {
+                DependencyState::Failed(format!("container {container} is unhealthy"))
             }
-            (TaskState::Running, Health::None) => {
-                Condition::Failed(format!("container {container} has no healthcheck configured"))
+            (TaskState::Running, HealthState::None) => {
+                DependencyState::Failed(format!("container {container} has no healthcheck configured"))
             }
-            (TaskState::Failed, Health::Unhealthy) => {
-                Condition::Waiting(format!("{name} is unhealthy and being replaced"))
+            (TaskState::Failed, HealthState::Unhealthy) => {
+                DependencyState::Waiting(format!("{name} is unhealthy and being replaced"))
             }
             _ if fails_for_good => match status.exit_code {
-                Some(code) => Condition::Failed(format!("container {container} exited ({code})")),
-                None => Condition::Failed(format!("container {container}: {}", cause())),
+                Some(code) => DependencyState::Failed(format!("container {container} exited ({code})")),
+                None => DependencyState::Failed(format!("container {container}: {}", cause())),
             },
-            _ => Condition::Waiting(format!("{name} is not healthy yet")),
+            _ => DependencyState::Waiting(format!("{name} is not healthy yet")),
         },
         DependencyCondition::ServiceCompletedSuccessfully => match status.state {
-            TaskState::Complete => Condition::Met,
-            _ if fails_for_good => Condition::Failed(match status.exit_code {
+            TaskState::Complete => DependencyState::Met,
+            _ if fails_for_good => DependencyState::Failed(match status.exit_code {
                 Some(code) => {
                     format!("service {name:?} did not complete successfully: exit {code}")
                 }
                 None => format!("container {container}: {}", cause()),
             }),
-            _ => Condition::Waiting(format!("{name} has not completed yet")),
+            _ => DependencyState::Waiting(format!("{name} has not completed yet")),
         },
     }
 }
 
 /// Whether everything that the service waits for is ready.
 pub(crate) fn may_start(tables: &Tables, service: &Service) -> bool {
-    waited_for(service).all(|dependency| dependency_state(tables, dependency) == Condition::Met)
+    waited_for(service).all(|dependency| dependency_state(tables, dependency) == DependencyState::Met)
 }
 
 /// Returns what the service waits for: everything that it depends on, or only its own preparation when it starts alone.
-pub(crate) fn waited_for(service: &Service) -> impl Iterator<Item = &Dependency> {
+pub(crate) fn waited_for(service: &Service) -> impl Iterator<Item = &ServiceDependency> {
     service.spec.depends_on.iter().filter(|dependency| dependency.own || !service.spec.start_alone)
 }
 
@@ -160,7 +164,7 @@ pub(crate) fn updated_dependency<'a>(tables: &'a Tables, service: &Service, task
 pub(crate) fn stops_after_others(tables: &Tables, service: &Service) -> bool {
     tables.services().iter().any(|other| {
         other.id != service.id
-            && matches!(other.spec.lifecycle, Lifecycle::Stopped | Lifecycle::Removed)
+            && matches!(other.spec.lifecycle, ServiceLifecycle::Stopped | ServiceLifecycle::Removed)
             && other.spec.depends_on.iter().any(|dependency| dependency.service == service.spec.name)
             && tables.tasks_of(&other.id).any(|task| may_be_running(tables, task) && !is_lost(tables, task))
     })

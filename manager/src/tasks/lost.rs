@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{Exclusive, Mount, NodeState, ServiceMode, Task, TaskState, UpdateOrder},
+    spec::{ExclusiveTasks, Mount, NodeState, ServiceMode, Task, TaskState, UpdateOrder},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
@@ -34,10 +34,10 @@ pub(crate) fn is_unreachable(tables: &Tables, task: &Task) -> bool {
 /// volume that all nodes can mount. A service that is updated with `start-first` evidently tolerates two.
 pub(crate) fn is_exclusive(tables: &Tables, task: &Task) -> bool {
     let Some(spec) = tables.services().get(&task.service).map(|service| &service.spec) else { return false };
-    match (spec.mode, Exclusive::of_labels(&spec.labels)) {
+    match (spec.mode, ExclusiveTasks::of_labels(&spec.labels)) {
         (ServiceMode::Global | ServiceMode::GlobalJob, _) => false,
         (ServiceMode::ReplicatedJob { .. }, _) => true,
-        (_, Ok(Some(Exclusive(is_exclusive)))) => is_exclusive,
+        (_, Ok(Some(ExclusiveTasks(is_exclusive)))) => is_exclusive,
         (ServiceMode::Replicated { replicas }, _) => {
             replicas <= 1
                 && spec.update.as_ref().is_none_or(|update| update.order == UpdateOrder::StopFirst)
@@ -54,7 +54,7 @@ fn writes_shared_volume(tables: &Tables, mount: &Mount) -> bool {
 }
 
 /// The state of the task that a waiting task [replaces](Task::replaces).
-pub(crate) enum Predecessor<'a> {
+pub(crate) enum PredecessorState<'a> {
     /// There is none, it has stopped, or it may run beside its successor.
     NoObstacle,
     /// Its node came back before the successor had one, so it stays.
@@ -63,15 +63,17 @@ pub(crate) enum Predecessor<'a> {
     Exclusive(&'a Task),
 }
 
-pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> Predecessor<'a> {
+pub(crate) fn predecessor<'a>(tables: &'a Tables, task: &Task) -> PredecessorState<'a> {
     match task.replaces.as_ref().and_then(|id| tables.tasks().get(id)) {
-        Some(other) if other.desired <= TaskState::Running && !is_lost(tables, other) => Predecessor::Returned,
-        Some(other) if may_be_running(tables, other) && is_exclusive(tables, other) => Predecessor::Exclusive(other),
-        _ => Predecessor::NoObstacle,
+        Some(other) if other.desired <= TaskState::Running && !is_lost(tables, other) => PredecessorState::Returned,
+        Some(other) if may_be_running(tables, other) && is_exclusive(tables, other) => {
+            PredecessorState::Exclusive(other)
+        }
+        _ => PredecessorState::NoObstacle,
     }
 }
 
-/// Says which node is down, and how to give it up.
+/// Names the node that is down, and the command that removes it.
 pub(crate) fn unreachable_hint(tables: &Tables, node: &NodeId) -> String {
     format!(
         "node {}, which is down (if it never comes back: hoist node rm {})",
@@ -93,7 +95,7 @@ pub(crate) fn displayed(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
 
 /// Marks those of a node's unfinished tasks as orphaned that `which` selects: nobody will report what became of them, so
 /// others take their places and addresses.
-pub(crate) fn give_up(
+pub(crate) fn orphan_tasks(
     tx: &mut Tx<'_>,
     node: &NodeId,
     why: &str,

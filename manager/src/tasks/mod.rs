@@ -14,24 +14,24 @@ use hoist_proto::{
     id::NodeId,
     spec::{Service, Task},
 };
-use hoist_store::{Index, Tables};
+use hoist_store::{RecordIndex, Tables};
 
-use crate::marks::MOVED;
+use crate::marks::MOVED_SPEC_HASH;
 
 pub(crate) use definition::{missing_record, update_config};
 pub(crate) use dependency::{
-    Condition, dependency_state, may_start, started_with, stops_after_others, updated_dependency, waited_for,
+    DependencyState, dependency_state, may_start, started_with, stops_after_others, updated_dependency, waited_for,
 };
 pub(crate) use lost::{
-    Predecessor, displayed, give_up, is_exclusive, is_lost, is_unreachable, may_be_running, predecessor,
+    PredecessorState, displayed, is_exclusive, is_lost, is_unreachable, may_be_running, orphan_tasks, predecessor,
     unreachable_hint,
 };
 pub(crate) use new::{container_name, is_new, new_task, skip_allocator};
-pub(crate) use restart::{Verdict, later, rejection_pause, restarts, verdict};
+pub(crate) use restart::{RestartVerdict, rejection_pause, restarts, saturating_add_time, verdict};
 
 /// Whether the task is, or was, to be replaced by one on another node.
 pub(crate) fn is_moved(task: &Task) -> bool {
-    *task.spec_hash == *MOVED
+    *task.spec_hash == *MOVED_SPEC_HASH
 }
 
 /// Whether a task still holds its addresses: it does until its state is final, no matter who reported that state.
@@ -46,13 +46,13 @@ pub(crate) fn short_name(service: &Service) -> &str {
 
 /// Returns a node's name, or its short id if the node was removed.
 pub(crate) fn node_name(tables: &Tables, node: &NodeId) -> String {
-    tables.nodes().get(node).map_or_else(|| node.short(), |node| node.called()).to_owned()
+    tables.nodes().get(node).map_or_else(|| node.short(), |node| node.display_name()).to_owned()
 }
 
 /// Returns what a user has to type for a node: its name, or its id if another node has the same name.
 pub(crate) fn node_argument(tables: &Tables, node: &NodeId) -> String {
     let hostname = tables.nodes().get(node).map(|node| node.description.hostname.as_str()).unwrap_or_default();
-    if tables.nodes().by(Index::Name, hostname).count() == 1 && !hostname.is_empty() {
+    if tables.nodes().by(RecordIndex::Name, hostname).count() == 1 && !hostname.is_empty() {
         hostname.to_owned()
     } else {
         node.to_string()

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{Meta, Service, Task, TaskState, TaskStatus, UpdateOrder},
+    spec::{RecordMeta, Service, Task, TaskState, TaskStatus, UpdateOrder},
 };
 use hoist_store::Tx;
 
@@ -50,7 +50,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
     }
     Task {
         id,
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: service.id.clone(),
         service_name: (&service.spec.name).into(),
         project: service.spec.compose.as_ref().map(|origin| (&origin.project).into()),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Health, RestartCondition, Service, Task, TaskState},
+    spec::{HealthState, RestartCondition, Service, Task, TaskState},
 };
 
 /// The decision about a slot whose task has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RestartVerdict {
     /// It stays ended.
     Leave,
     Restart {
@@ -22,14 +22,14 @@ pub(crate) enum Verdict {
 ///
 /// The engine handles `restart:` of a compose file: a container that it restarts in place has not ended. This function
 /// handles `deploy.restart_policy`, and the replacement of unhealthy tasks.
-pub(crate) fn verdict(service: &Service, task: &Task) -> Verdict {
+pub(crate) fn verdict(service: &Service, task: &Task) -> RestartVerdict {
     let status = &task.status;
-    let unhealthy = status.state == TaskState::Failed && status.health == Health::Unhealthy;
+    let unhealthy = status.state == TaskState::Failed && status.health == HealthState::Unhealthy;
     let Some(policy) = &service.spec.task.restart else {
         return if unhealthy {
-            Verdict::Restart { after: Duration::ZERO, cause: "unhealthy".into() }
+            RestartVerdict::Restart { after: Duration::ZERO, cause: "unhealthy".into() }
         } else {
-            Verdict::Leave
+            RestartVerdict::Leave
         };
     };
     let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected | TaskState::Orphaned);
@@ -39,7 +39,7 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> Verdict {
         RestartCondition::Any => true,
     };
     if !wanted || policy.max_attempts.is_some_and(|most| restarts(policy.window, task) >= most) {
-        return Verdict::Leave;
+        return RestartVerdict::Leave;
     }
     let cause = if unhealthy {
         "unhealthy".to_owned()
@@ -49,13 +49,13 @@ pub(crate) fn verdict(service: &Service, task: &Task) -> Verdict {
             None => status.error.clone().unwrap_or_else(|| status.state.to_string()),
         }
     };
-    Verdict::Restart { after: policy.delay, cause }
+    RestartVerdict::Restart { after: policy.delay, cause }
 }
 
 /// Returns how long a rejected task waits for its successor: a second, and twice as long after each further rejection.
 pub(crate) fn rejection_pause(task: &Task) -> Duration {
-    const LONGEST: Duration = Duration::from_secs(30);
-    Duration::from_secs(1 << task.rejected_on.len().min(5)).min(LONGEST)
+    const MAX_REJECTION_DELAY: Duration = Duration::from_secs(30);
+    Duration::from_secs(1 << task.rejected_on.len().min(5)).min(MAX_REJECTION_DELAY)
 }
 
 /// Returns how many restarts count against the slot: a run that lasted longer than the window clears them.
@@ -66,6 +66,6 @@ pub(crate) fn restarts(window: Duration, task: &Task) -> u32 {
 }
 
 /// Adds a duration to a time; the latest possible time if the sum would be later.
-pub(crate) fn later(at: Timestamp, by: Duration) -> Timestamp {
+pub(crate) fn saturating_add_time(at: Timestamp, by: Duration) -> Timestamp {
     at.checked_add(by).unwrap_or(Timestamp::MAX)
 }

@@ -4,35 +4,35 @@ use std::{collections::HashSet, sync::PoisonError, time::Instant};
 
 use tokio::sync::oneshot;
 
-use crate::{Change, ProposeError, Proposer, Store, Tables, tx::Key};
+use crate::{ProposeError, Proposer, RecordChange, Store, Tables, tx::RecordKey};
 
-type Outcome = Result<(), ProposeError>;
+type CommitResult = Result<(), ProposeError>;
 
 /// Transactions that wait to be proposed.
 #[derive(Default)]
-pub(crate) struct Batch {
+pub(crate) struct TransactionBatch {
     /// The index up to which their tables include the log.
     base: u64,
-    members: Vec<Member>,
-    keys: HashSet<Key>,
+    members: Vec<BatchedTransaction>,
+    keys: HashSet<RecordKey>,
     changes: usize,
 }
 
-struct Member {
-    changes: Vec<Change>,
-    waiter: oneshot::Sender<Outcome>,
+struct BatchedTransaction {
+    changes: Vec<RecordChange>,
+    waiter: oneshot::Sender<CommitResult>,
 }
 
-impl Batch {
+impl TransactionBatch {
     /// Adds a transaction that saw the log up to `base` and everything that the transactions before it write.
-    pub(crate) fn add(&mut self, base: u64, changes: Vec<Change>) -> oneshot::Receiver<Outcome> {
+    pub(crate) fn add(&mut self, base: u64, changes: Vec<RecordChange>) -> oneshot::Receiver<CommitResult> {
         if self.members.is_empty() {
             self.base = base;
         }
         let (waiter, committed) = oneshot::channel();
-        self.keys.extend(changes.iter().map(Change::key).map(|(kind, id)| (kind, id.to_owned())));
+        self.keys.extend(changes.iter().map(RecordChange::key).map(|(kind, id)| (kind, id.to_owned())));
         self.changes += changes.len();
-        self.members.push(Member { changes, waiter });
+        self.members.push(BatchedTransaction { changes, waiter });
         committed
     }
 
@@ -47,39 +47,42 @@ impl Batch {
     }
 
     /// Whether one of the transactions writes this record.
-    pub(crate) fn has(&self, key: &Key) -> bool {
+    pub(crate) fn has(&self, key: &RecordKey) -> bool {
         self.keys.contains(key)
     }
 
     fn fail(self, error: &ProposeError) {
-        tell(self.members, &Err(error.clone()));
+        notify_waiters(self.members, &Err(error.clone()));
     }
 }
 
 /// Sends the outcome. A caller that has stopped waiting does not need it.
-fn tell(members: Vec<Member>, outcome: &Outcome) {
+fn notify_waiters(members: Vec<BatchedTransaction>, outcome: &CommitResult) {
     for member in members {
         let _ = member.waiter.send(outcome.clone());
     }
 }
 
 /// The batch that is being committed.
-pub(crate) struct InFlight {
-    pub(crate) keys: HashSet<Key>,
+pub(crate) struct InFlightBatch {
+    pub(crate) keys: HashSet<RecordKey>,
     base: u64,
     /// A record that it writes, whose version shows whether the batch has been applied.
-    witness: Option<Key>,
+    witness: Option<RecordKey>,
 }
 
-impl InFlight {
-    fn of(batch: &Batch) -> Self {
+impl InFlightBatch {
+    fn of(batch: &TransactionBatch) -> Self {
         let mut changes = batch.members.iter().flat_map(|member| &member.changes);
         let witness = changes.find_map(|change| match change {
-            Change::Put { .. } | Change::Move { .. } | Change::Status { .. } | Change::Job { .. } => {
+            RecordChange::Put { .. }
+            | RecordChange::Move { .. }
+            | RecordChange::Status { .. }
+            | RecordChange::Job { .. } => {
                 let (kind, id) = change.key();
                 Some((kind, id.to_owned()))
             }
-            Change::Remove { .. } => None,
+            RecordChange::Remove { .. } => None,
         });
         Self { keys: batch.keys.clone(), base: batch.base, witness }
     }
@@ -106,14 +109,14 @@ impl Store {
                 if batch.changes == 0 {
                     // What these transactions saw is committed by now.
                     drop(working);
-                    tell(batch.members, &Ok(()));
+                    notify_waiters(batch.members, &Ok(()));
                     continue;
                 }
-                working.in_flight = Some(InFlight::of(&batch));
+                working.in_flight = Some(InFlightBatch::of(&batch));
                 batch
             };
             self.inner.room.notify_waiters();
-            let Batch { mut base, members, mut keys, .. } = batch;
+            let TransactionBatch { mut base, members, mut keys, .. } = batch;
             let changes = members.iter().flat_map(|member| member.changes.iter().cloned()).collect();
             let (begun, transactions) = (Instant::now(), members.len());
             let mut outcome = proposer.propose(base, changes).await;
@@ -136,10 +139,10 @@ impl Store {
             working.in_flight = None;
             match outcome {
                 Ok(index) => {
-                    // Nothing lies between the two but what its transactions saw.
+                    // The only writes between the two indices are those that its transactions saw.
                     working.open.base = working.open.base.max(index);
                     drop(working);
-                    tell(left, &Ok(()));
+                    notify_waiters(left, &Ok(()));
                 }
                 Err(error) => {
                     // Its transactions saw changes that were not committed.
@@ -153,7 +156,7 @@ impl Store {
                         ProposeError::TooLarge { .. } => ProposeError::Dropped,
                         other => other.clone(),
                     };
-                    tell(left, &Err(error));
+                    notify_waiters(left, &Err(error));
                     open.fail(&theirs);
                 }
             }
@@ -166,8 +169,8 @@ impl Store {
 async fn one_by_one(
     proposer: &dyn Proposer,
     base: &mut u64,
-    members: Vec<Member>,
-) -> (Result<u64, ProposeError>, Vec<Member>) {
+    members: Vec<BatchedTransaction>,
+) -> (Result<u64, ProposeError>, Vec<BatchedTransaction>) {
     let mut members = members.into_iter();
     while let Some(member) = members.next() {
         match proposer.propose(*base, member.changes).await {

@@ -11,14 +11,14 @@ use hoist_proto::{
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
-use crate::{DecodeError, Kind, Object, legacy, legacy::later, packed};
+use crate::{AnyRecord, DecodeError, RecordKind, legacy, legacy::newer_version_error, packed};
 
 /// One record written or removed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Change {
+pub enum RecordChange {
     /// A record that is new or replaces the one with its id.
-    Put { object: Object },
+    Put { object: AnyRecord },
     /// A task whose definition has not changed and is left out: most changes concern a task's state, and most of a task
     /// is its definition.
     Move { task: Arc<Task> },
@@ -29,26 +29,26 @@ pub enum Change {
     Job { job: Arc<Job> },
     Remove {
         #[serde(rename = "of")]
-        kind: Kind,
+        kind: RecordKind,
         id: String,
     },
 }
 
-impl Change {
+impl RecordChange {
     /// Returns the smallest change that writes a record over `before`.
-    pub(crate) fn put(object: Object, before: Option<&Object>, protocol: Protocol) -> Self {
+    pub(crate) fn put(object: AnyRecord, before: Option<&AnyRecord>, protocol: Protocol) -> Self {
         match (&object, before) {
-            (Object::Task(task), Some(Object::Task(before)))
-                if protocol >= Protocol::STATUS_ALONE && is_status_alone(task, before) =>
+            (AnyRecord::Task(task), Some(AnyRecord::Task(before)))
+                if protocol >= Protocol::STATUS_ONLY_UPDATES && is_status_alone(task, before) =>
             {
                 let status = Box::new(task.status.clone());
                 Self::Status { task: task.id.clone(), updated: task.meta.updated, status }
             }
-            (Object::Task(task), Some(Object::Task(before))) if Arc::ptr_eq(&task.spec, &before.spec) => {
+            (AnyRecord::Task(task), Some(AnyRecord::Task(before))) if Arc::ptr_eq(&task.spec, &before.spec) => {
                 Self::Move { task: Arc::new(Task { spec: Arc::default(), ..Task::clone(task) }) }
             }
-            (Object::Job(job), Some(Object::Job(before)))
-                if protocol >= Protocol::QUEUE_SIZES && Arc::ptr_eq(&job.spec, &before.spec) =>
+            (AnyRecord::Job(job), Some(AnyRecord::Job(before)))
+                if protocol >= Protocol::QUEUE_SIZE_LIMITS && Arc::ptr_eq(&job.spec, &before.spec) =>
             {
                 Self::Job { job: Arc::new(Job { spec: Arc::default(), ..Job::clone(job) }) }
             }
@@ -57,22 +57,22 @@ impl Change {
     }
 
     /// Returns the protocol version that a reader of this change needs.
-    fn needs(&self) -> Protocol {
+    fn required_protocol(&self) -> Protocol {
         match self {
-            Self::Put { object: Object::Cluster(cluster) } => cluster.protocol,
-            Self::Status { .. } => Protocol::STATUS_ALONE,
-            Self::Job { .. } => Protocol::QUEUE_SIZES,
+            Self::Put { object: AnyRecord::Cluster(cluster) } => cluster.protocol,
+            Self::Status { .. } => Protocol::STATUS_ONLY_UPDATES,
+            Self::Job { .. } => Protocol::QUEUE_SIZE_LIMITS,
             Self::Put { .. } | Self::Move { .. } | Self::Remove { .. } => Protocol::FIRST,
         }
     }
 
     /// Returns the kind and id of the record that it changes.
-    pub fn key(&self) -> (Kind, &str) {
+    pub fn key(&self) -> (RecordKind, &str) {
         match self {
             Self::Put { object } => (object.kind(), object.id()),
-            Self::Move { task } => (Kind::Task, task.id.as_str()),
-            Self::Status { task, .. } => (Kind::Task, task.as_str()),
-            Self::Job { job } => (Kind::Job, job.id.as_str()),
+            Self::Move { task } => (RecordKind::Task, task.id.as_str()),
+            Self::Status { task, .. } => (RecordKind::Task, task.as_str()),
+            Self::Job { job } => (RecordKind::Job, job.id.as_str()),
             Self::Remove { kind, id } => (*kind, id),
         }
     }
@@ -124,29 +124,30 @@ fn is_status_alone(task: &Task, before: &Task) -> bool {
         && *rejected_on == before.rejected_on
 }
 
-const WHAT: &str = "log entry";
+const LOG_ENTRY_NOUN: &str = "log entry";
 /// Anything smaller than this is not worth compressing.
-const SMALL: usize = 4 << 10;
+const MIN_COMPRESSED_BYTES: usize = 4 << 10;
 
 /// Encodes a list of changes: a format version, then JSON, compressed where it is large.
-pub fn encode_changes(changes: &[Change]) -> Vec<u8> {
-    let json = serde_json::to_vec(changes).expect("records have string keys and memory takes the bytes");
-    if json.len() < SMALL { packed::plain(&json) } else { packed::pack(|out| out.write_all(&json)) }
+pub fn encode_changes(changes: &[RecordChange]) -> Vec<u8> {
+    let json = serde_json::to_vec(changes).expect("records have string keys and writing to memory cannot fail");
+    if json.len() < MIN_COMPRESSED_BYTES { packed::plain(&json) } else { packed::pack(|out| out.write_all(&json)) }
 }
 
-/// Decodes the output of [`encode_changes`], for a program that supports protocol versions up to `spoken`.
+/// Decodes the output of [`encode_changes`], for a binary that supports protocol versions up to `spoken`.
 ///
 /// # Errors
-/// When the bytes cannot be read, or were written by a later program: a manager that skipped them would have different
+/// When the bytes cannot be read, or were written by a newer version: a manager that skipped them would have different
 /// tables from the others.
-pub fn decode_changes(bytes: &[u8], spoken: Protocol) -> Result<Vec<Change>, DecodeError> {
-    let malformed = |source| DecodeError::Malformed { what: WHAT, source };
-    let changes = if let Some(json) = packed::first(bytes) {
+pub fn decode_changes(bytes: &[u8], spoken: Protocol) -> Result<Vec<RecordChange>, DecodeError> {
+    let malformed = |source| DecodeError::Malformed { what: LOG_ENTRY_NOUN, source };
+    let changes = if let Some(json) = packed::legacy_json(bytes) {
         legacy::changes(json).map_err(malformed)?
     } else {
-        let json = packed::unpack(bytes, WHAT)?;
-        json::from_slice(&json).map_err(|source| later(WHAT, &json, spoken).unwrap_or(malformed(source)))?
+        let json = packed::unpack(bytes, LOG_ENTRY_NOUN)?;
+        json::from_slice(&json)
+            .map_err(|source| newer_version_error(LOG_ENTRY_NOUN, &json, spoken).unwrap_or(malformed(source)))?
     };
-    let needed = changes.iter().map(Change::needs).max().unwrap_or_default();
-    if needed > spoken { Err(DecodeError::Protocol { what: WHAT, needed, spoken }) } else { Ok(changes) }
+    let needed = changes.iter().map(RecordChange::required_protocol).max().unwrap_or_default();
+    if needed > spoken { Err(DecodeError::Protocol { what: LOG_ENTRY_NOUN, needed, spoken }) } else { Ok(changes) }
 }

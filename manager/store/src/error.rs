@@ -2,20 +2,20 @@
 
 use hoist_proto::protocol::Protocol;
 
-use crate::Kind;
+use crate::RecordKind;
 
 /// Why a transaction changed nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another transaction has changed or removed the record in the meantime.
     #[error("{kind} {id} has changed in the meantime: read version {read}, found {found}")]
-    Conflict { kind: Kind, id: String, read: u64, found: u64 },
+    Conflict { kind: RecordKind, id: String, read: u64, found: u64 },
     /// Two records of a kind cannot share a name.
     #[error("{kind} {name:?} already exists")]
-    NameTaken { kind: Kind, name: String },
+    NameTaken { kind: RecordKind, name: String },
     /// The record does not exist.
     #[error("no such {kind}: {id}")]
-    NotFound { kind: Kind, id: String },
+    NotFound { kind: RecordKind, id: String },
     /// The change was not committed.
     #[error("cannot commit the change")]
     Propose(#[from] ProposeError),
@@ -41,16 +41,16 @@ pub enum ProposeError {
     TooLarge { size: usize, limit: usize },
 }
 
-/// Why bytes are not a list of changes or a snapshot that this program can read.
+/// Why bytes are not a list of changes or a snapshot that this binary can read.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// There are no bytes at all, not even a format version.
     #[error("the {what} is empty")]
     Empty { what: &'static str },
-    /// Written by a newer program.
+    /// Written by a newer version.
     #[error("the {what} has format version {found}, and this program reads up to {known}")]
     Version { what: &'static str, found: u8, known: u8 },
-    /// The cluster uses a protocol version that this program does not support.
+    /// The cluster uses a protocol version that this binary does not support.
     #[error(
         "the {what} uses version {needed} of the cluster's protocol, and this program supports versions up to {spoken}: install a newer hoist here"
     )]

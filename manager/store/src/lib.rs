@@ -2,7 +2,7 @@
 //!
 //! - [`Store::view`] reads, [`Store::update`] writes in one transaction, [`Store::watch`] returns a snapshot and then
 //!   every change after it, with no gap between.
-//! - A transaction yields a list of [`Change`]s. They go to a [`Proposer`] (Raft, or [`Local`] in
+//! - A transaction yields a list of [`RecordChange`]s. They go to a [`Proposer`] (Raft, or [`InMemoryProposer`] in
 //!   tests) and enter the tables only when they come back committed, through [`Store::apply`].
 //! - Every record carries the index of the write that last changed it; a write that is based on an
 //!   older one is refused with [`StoreError::Conflict`].
@@ -25,12 +25,12 @@ mod texts;
 mod tx;
 mod watch;
 
-pub use change::{Change, decode_changes, encode_changes};
+pub use change::{RecordChange, decode_changes, encode_changes};
 pub use error::{DecodeError, ProposeError, StoreError};
-pub use propose::{Local, Proposal, Proposer};
-pub use record::{Index, Kind, Object, Record};
+pub use propose::{InMemoryProposer, Proposal, Proposer};
+pub use record::{AnyRecord, Record, RecordIndex, RecordKind};
 pub use snapshot::encode_snapshot;
-pub use store::{Commits, Store};
+pub use store::{CommitStats, Store};
 pub use table::{Table, Tables};
 pub use tx::Tx;
-pub use watch::{Commit, Event, Wake, Watch};
+pub use watch::{Commit, CommitWatch, RecordEvent, WatchWakeup};

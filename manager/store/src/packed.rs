@@ -11,17 +11,17 @@ use std::{
 use crate::DecodeError;
 
 /// JSON in its first form, which [`crate::legacy`] reads.
-const FIRST: u8 = 1;
-const PLAIN: u8 = 2;
-const COMPRESSED: u8 = 3;
+const FORMAT_LEGACY: u8 = 1;
+const FORMAT_PLAIN: u8 = 2;
+const FORMAT_COMPRESSED: u8 = 3;
 /// The fastest level: it already saves nine tenths.
-const LEVEL: i32 = 1;
-const BUFFER: usize = 64 << 10;
+const COMPRESSION_LEVEL: i32 = 1;
+const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
 /// Returns uncompressed JSON with its version byte.
 pub(crate) fn plain(json: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(json.len() + 1);
-    bytes.push(PLAIN);
+    bytes.push(FORMAT_PLAIN);
     bytes.extend_from_slice(json);
     bytes
 }
@@ -29,28 +29,28 @@ pub(crate) fn plain(json: &[u8]) -> Vec<u8> {
 /// Compresses what `write` writes.
 pub(crate) fn pack(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Vec<u8> {
     let compressed = || {
-        let encoder = zstd::Encoder::new(vec![COMPRESSED], LEVEL)?;
-        let mut out = BufWriter::with_capacity(BUFFER, encoder);
+        let encoder = zstd::Encoder::new(vec![FORMAT_COMPRESSED], COMPRESSION_LEVEL)?;
+        let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, encoder);
         write(&mut out)?;
         out.into_inner()?.finish()
     };
-    compressed().expect("memory takes the bytes")
+    compressed().expect("writing to memory cannot fail")
 }
 
 /// Returns the JSON if it was written in the first form.
-pub(crate) fn first(bytes: &[u8]) -> Option<&[u8]> {
-    bytes.split_first().filter(|(version, _)| **version == FIRST).map(|(_, json)| json)
+pub(crate) fn legacy_json(bytes: &[u8]) -> Option<&[u8]> {
+    bytes.split_first().filter(|(version, _)| **version == FORMAT_LEGACY).map(|(_, json)| json)
 }
 
 /// Returns the JSON from either of the present forms.
 pub(crate) fn unpack<'a>(bytes: &'a [u8], what: &'static str) -> Result<Cow<'a, [u8]>, DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty { what }),
-        Some((&PLAIN, json)) => Ok(Cow::Borrowed(json)),
-        Some((&COMPRESSED, packed)) => {
+        Some((&FORMAT_PLAIN, json)) => Ok(Cow::Borrowed(json)),
+        Some((&FORMAT_COMPRESSED, packed)) => {
             zstd::decode_all(packed).map(Cow::Owned).map_err(|source| DecodeError::Damaged { what, source })
         }
-        Some((&found, _)) => Err(DecodeError::Version { what, found, known: COMPRESSED }),
+        Some((&found, _)) => Err(DecodeError::Version { what, found, known: FORMAT_COMPRESSED }),
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_comes_back_and_is_smaller() {
+    fn packed_data_round_trips_and_is_smaller() {
         let json = b"{\"name\":\"web\"}".repeat(1_000);
         let packed = pack(|out| out.write_all(&json));
         assert!(packed.len() * 10 < json.len(), "{} bytes", packed.len());
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_or_of_a_later_version_is_refused() {
+    fn truncated_data_and_newer_formats_are_rejected() {
         let packed = pack(|out| out.write_all(b"[]"));
         assert!(matches!(unpack(&packed[..packed.len() - 2], "test"), Err(DecodeError::Damaged { .. })));
         assert!(matches!(unpack(&[], "test"), Err(DecodeError::Empty { .. })));

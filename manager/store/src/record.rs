@@ -4,7 +4,9 @@ use std::{fmt, hash::Hash, sync::Arc};
 
 use hoist_proto::{
     id::{AttachmentId, ClusterId, ConfigId, JobId, NetworkId, NodeId, SecretId, ServiceId, TaskId, VolumeId},
-    spec::{Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Meta, Node, Queue, Secret, Service, Task},
+    spec::{
+        Attachment, Cluster, ClusterNetwork, ClusterVolume, Config, Job, Node, Queue, RecordMeta, Secret, Service, Task,
+    },
 };
 use serde::{
     Deserialize, Deserializer, Serialize,
@@ -16,7 +18,7 @@ use crate::{Table, Tables};
 /// A kind of record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum RecordKind {
     Cluster,
     Node,
     Service,
@@ -30,7 +32,7 @@ pub enum Kind {
     Attachment,
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for RecordKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Cluster => "cluster",
@@ -50,7 +52,7 @@ impl fmt::Display for Kind {
 
 /// The keys by which records are found, besides their id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Index {
+pub enum RecordIndex {
     Name,
     Project,
     Service,
@@ -59,26 +61,26 @@ pub enum Index {
     Network,
 }
 
-impl Index {
+impl RecordIndex {
     pub(crate) const COUNT: usize = Self::Network as usize + 1;
 }
 
 /// A type that the store keeps a table of.
 pub trait Record: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     type Id: Clone + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static;
-    const KIND: Kind;
-    /// Whether two records may have the same [`Index::Name`].
+    const KIND: RecordKind;
+    /// Whether two records may have the same [`RecordIndex::KeyDeserializer`].
     const UNIQUE_NAME: bool;
 
     fn id(&self) -> &Self::Id;
-    fn meta(&self) -> &Meta;
-    fn meta_mut(&mut self) -> &mut Meta;
+    fn meta(&self) -> &RecordMeta;
+    fn meta_mut(&mut self) -> &mut RecordMeta;
     /// Returns the keys under which the record is found.
-    fn keys(&self) -> Vec<(Index, &str)>;
-    /// Converts the record to an [`Object`].
-    fn wrap(this: Arc<Self>) -> Object;
+    fn keys(&self) -> Vec<(RecordIndex, &str)>;
+    /// Converts the record to an [`AnyRecord`].
+    fn wrap(this: Arc<Self>) -> AnyRecord;
     /// Returns the record from an object, if it is of this kind.
-    fn unwrap(object: &Object) -> Option<&Arc<Self>>;
+    fn unwrap(object: &AnyRecord) -> Option<&Arc<Self>>;
     fn table(tables: &Tables) -> &Table<Self>;
     fn table_mut(tables: &mut Tables) -> &mut Table<Self>;
 }
@@ -88,13 +90,13 @@ macro_rules! records {
         /// A record of any kind.
         #[derive(Debug, Clone, Serialize)]
         #[serde(tag = "kind", content = "record", rename_all = "lowercase")]
-        pub enum Object {
+        pub enum AnyRecord {
             $($variant(Arc<$type>),)*
         }
 
-        impl Object {
-            pub fn kind(&self) -> Kind {
-                match self { $(Self::$variant(_) => Kind::$variant,)* }
+        impl AnyRecord {
+            pub fn kind(&self) -> RecordKind {
+                match self { $(Self::$variant(_) => RecordKind::$variant,)* }
             }
 
             /// Returns the id as text.
@@ -104,22 +106,22 @@ macro_rules! records {
         }
 
         impl ObjectVisitor {
-            fn record<'de, A: MapAccess<'de>>(kind: Kind, map: &mut A) -> Result<Object, A::Error> {
-                Ok(match kind { $(Kind::$variant => Object::$variant(map.next_value()?),)* })
+            fn record<'de, A: MapAccess<'de>>(kind: RecordKind, map: &mut A) -> Result<AnyRecord, A::Error> {
+                Ok(match kind { $(RecordKind::$variant => AnyRecord::$variant(map.next_value()?),)* })
             }
         }
 
         $(impl Record for $type {
             type Id = $id;
-            const KIND: Kind = Kind::$variant;
+            const KIND: RecordKind = RecordKind::$variant;
             const UNIQUE_NAME: bool = $unique;
             fn id(&self) -> &$id { &self.id }
-            fn meta(&self) -> &Meta { &self.meta }
-            fn meta_mut(&mut self) -> &mut Meta { &mut self.meta }
-            fn keys(&self) -> Vec<(Index, &str)> { let $this = self; $keys }
-            fn wrap(this: Arc<Self>) -> Object { Object::$variant(this) }
-            fn unwrap(object: &Object) -> Option<&Arc<Self>> {
-                match object { Object::$variant(record) => Some(record), _ => None }
+            fn meta(&self) -> &RecordMeta { &self.meta }
+            fn meta_mut(&mut self) -> &mut RecordMeta { &mut self.meta }
+            fn keys(&self) -> Vec<(RecordIndex, &str)> { let $this = self; $keys }
+            fn wrap(this: Arc<Self>) -> AnyRecord { AnyRecord::$variant(this) }
+            fn unwrap(object: &AnyRecord) -> Option<&Arc<Self>> {
+                match object { AnyRecord::$variant(record) => Some(record), _ => None }
             }
             fn table(tables: &Tables) -> &Table<Self> { &tables.$field }
             fn table_mut(tables: &mut Tables) -> &mut Table<Self> { &mut tables.$field }
@@ -129,7 +131,7 @@ macro_rules! records {
 
 #[derive(Deserialize)]
 #[serde(field_identifier, rename_all = "lowercase")]
-enum Field {
+enum AnyRecordField {
     Kind,
     Record,
 }
@@ -139,28 +141,28 @@ enum Field {
 struct ObjectVisitor;
 
 impl<'de> Visitor<'de> for ObjectVisitor {
-    type Value = Object;
+    type Value = AnyRecord;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a record after its kind")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Object, A::Error> {
-        let Some((Field::Kind, kind)) = map.next_entry()? else { return Err(A::Error::missing_field("kind")) };
-        let Some(Field::Record) = map.next_key()? else { return Err(A::Error::missing_field("record")) };
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<AnyRecord, A::Error> {
+        let Some((AnyRecordField::Kind, kind)) = map.next_entry()? else { return Err(A::Error::missing_field("kind")) };
+        let Some(AnyRecordField::Record) = map.next_key()? else { return Err(A::Error::missing_field("record")) };
         Self::record(kind, &mut map)
     }
 }
 
-impl<'de> Deserialize<'de> for Object {
+impl<'de> Deserialize<'de> for AnyRecord {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_struct("Object", &["kind", "record"], ObjectVisitor)
     }
 }
 
-fn named<'a>(name: &'a str, project: Option<&'a str>) -> Vec<(Index, &'a str)> {
-    let mut keys = vec![(Index::Name, name)];
-    keys.extend(project.map(|project| (Index::Project, project)));
+fn named<'a>(name: &'a str, project: Option<&'a str>) -> Vec<(RecordIndex, &'a str)> {
+    let mut keys = vec![(RecordIndex::Name, name)];
+    keys.extend(project.map(|project| (RecordIndex::Project, project)));
     keys
 }
 
@@ -170,15 +172,15 @@ records! {
     Service(Service, ServiceId, services, unique: true,
         |this| {
             let mut keys = named(&this.spec.name, this.spec.compose.as_ref().map(|origin| origin.project.as_str()));
-            keys.extend(this.virtual_ips.iter().map(|given| (Index::Network, given.network.as_str())));
-            keys.extend(this.mesh.iter().map(|mesh| (Index::Network, mesh.network.as_str())));
+            keys.extend(this.virtual_ips.iter().map(|given| (RecordIndex::Network, given.network.as_str())));
+            keys.extend(this.mesh.iter().map(|mesh| (RecordIndex::Network, mesh.network.as_str())));
             keys
         }),
     Task(Task, TaskId, tasks, unique: false, |this| {
-        let mut keys = vec![(Index::Service, this.service.as_str())];
-        keys.extend(this.node.as_ref().map(|node| (Index::Node, node.as_str())));
-        keys.extend(this.project.as_deref().map(|project| (Index::Project, project)));
-        keys.extend(this.addresses.iter().map(|given| (Index::Network, given.network.as_str())));
+        let mut keys = vec![(RecordIndex::Service, this.service.as_str())];
+        keys.extend(this.node.as_ref().map(|node| (RecordIndex::Node, node.as_str())));
+        keys.extend(this.project.as_deref().map(|project| (RecordIndex::Project, project)));
+        keys.extend(this.addresses.iter().map(|given| (RecordIndex::Network, given.network.as_str())));
         keys
     }),
     Network(ClusterNetwork, NetworkId, networks, unique: true,
@@ -190,5 +192,5 @@ records! {
     Job(Job, JobId, jobs, unique: false, |this| named(&this.spec.name, None)),
     Queue(Queue, ClusterId, queues, unique: false, |_this| Vec::new()),
     Attachment(Attachment, AttachmentId, attachments, unique: false,
-        |this| vec![(Index::Network, this.network.as_str()), (Index::Node, this.node.as_str())]),
+        |this| vec![(RecordIndex::Network, this.network.as_str()), (RecordIndex::Node, this.node.as_str())]),
 }

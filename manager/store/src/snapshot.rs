@@ -14,13 +14,13 @@ use hoist_toolbox::json;
 use serde::{Deserialize, Serialize, de::Error as _};
 use serde_json::{Error, value::RawValue};
 
-use crate::{DecodeError, Kind, Object, Tables, legacy, packed};
+use crate::{AnyRecord, DecodeError, RecordKind, Tables, legacy, packed};
 
-const WHAT: &str = "snapshot";
+const SNAPSHOT_NOUN: &str = "snapshot";
 
 /// Records are read one at a time, as reading takes a multiple of the memory of their JSON.
 #[derive(Deserialize)]
-struct Snapshot<'a> {
+struct RawSnapshot<'a> {
     /// The index of the last write that it includes.
     index: u64,
     /// All records except tasks.
@@ -36,7 +36,7 @@ struct Snapshot<'a> {
 
 /// Encodes the tables as they are after the write at `index`: a format version, then compressed JSON.
 pub fn encode_snapshot(tables: &Tables, index: u64) -> Vec<u8> {
-    let objects = tables.objects().filter(|object| object.kind() != Kind::Task);
+    let objects = tables.objects().filter(|object| object.kind() != RecordKind::Task);
     let mut places: HashMap<*const TaskSpec, usize> = HashMap::new();
     let mut specs = Vec::new();
     for task in tables.tasks().iter() {
@@ -68,36 +68,36 @@ fn write_list(out: &mut dyn Write, name: &str, items: impl Iterator<Item = impl 
     out.write_all(b"]")
 }
 
-/// Decodes the output of [`encode_snapshot`], for a program that supports protocol versions up to `spoken`.
+/// Decodes the output of [`encode_snapshot`], for a binary that supports protocol versions up to `spoken`.
 pub(crate) fn decode_snapshot(bytes: &[u8], spoken: Protocol) -> Result<(Tables, u64), DecodeError> {
     let (tables, index) = decode(bytes, spoken)?;
     match tables.cluster().map(|cluster| cluster.protocol).filter(|needed| *needed > spoken) {
-        Some(needed) => Err(DecodeError::Protocol { what: WHAT, needed, spoken }),
+        Some(needed) => Err(DecodeError::Protocol { what: SNAPSHOT_NOUN, needed, spoken }),
         None => Ok((tables, index)),
     }
 }
 
 fn decode(bytes: &[u8], spoken: Protocol) -> Result<(Tables, u64), DecodeError> {
-    let malformed = |source| DecodeError::Malformed { what: WHAT, source };
-    if let Some(json) = packed::first(bytes) {
+    let malformed = |source| DecodeError::Malformed { what: SNAPSHOT_NOUN, source };
+    if let Some(json) = packed::legacy_json(bytes) {
         return read_first(json).map_err(malformed);
     }
-    let json = packed::unpack(bytes, WHAT)?;
-    read(&json).map_err(|source| legacy::later(WHAT, &json, spoken).unwrap_or(malformed(source)))
+    let json = packed::unpack(bytes, SNAPSHOT_NOUN)?;
+    read(&json).map_err(|source| legacy::newer_version_error(SNAPSHOT_NOUN, &json, spoken).unwrap_or(malformed(source)))
 }
 
 fn read_first(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
-    let snapshot: Snapshot<'_> = serde_json::from_slice(json)?;
+    let snapshot: RawSnapshot<'_> = serde_json::from_slice(json)?;
     let mut tables = Tables::default();
     for object in snapshot.objects {
-        let object = tables.share(legacy::renew(json::from_str(object.get())?));
+        let object = tables.share(legacy::upgrade_record(json::from_str(object.get())?));
         tables.insert(object);
     }
     Ok((tables, snapshot.index))
 }
 
 fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
-    let snapshot: Snapshot<'_> = serde_json::from_slice(json)?;
+    let snapshot: RawSnapshot<'_> = serde_json::from_slice(json)?;
     let mut tables = Tables::default();
     for object in snapshot.objects {
         let object = tables.share(json::from_str(object.get())?);
@@ -111,7 +111,7 @@ fn read(json: &[u8]) -> serde_json::Result<(Tables, u64)> {
         let (place, mut task): (usize, Task) = json::from_str(task.get())?;
         let missing = || Error::custom(format!("task {} has no definition", task.id));
         task.spec = specs.get(place).ok_or_else(missing)?.clone();
-        let task = tables.share(Object::Task(Arc::new(task)));
+        let task = tables.share(AnyRecord::Task(Arc::new(task)));
         tables.insert(task);
     }
     Ok((tables, snapshot.index))

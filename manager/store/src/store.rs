@@ -13,46 +13,46 @@ use hoist_proto::{clock::SharedClock, protocol::Protocol};
 use tokio::sync::{Notify, broadcast};
 
 use crate::{
-    Change, Commit, DecodeError, Kind, ProposeError, Proposer, StoreError, Tables, Tx, Watch,
-    batch::{Batch, InFlight},
+    Commit, CommitWatch, DecodeError, ProposeError, Proposer, RecordChange, RecordKind, StoreError, Tables, Tx,
+    batch::{InFlightBatch, TransactionBatch},
     snapshot::decode_snapshot,
-    tx::Key,
+    tx::RecordKey,
 };
 
 /// How many commits a slow watcher may fall behind before it has to read everything again.
-const BACKLOG: usize = 1024;
+const MAX_WATCH_BACKLOG: usize = 1024;
 /// The most changes that wait to be proposed together.
-const BATCH: usize = 4000;
+const MAX_BATCH_CHANGES: usize = 4000;
 /// Versions from here on belong to changes that are not committed yet.
-const PROVISIONAL: u64 = 1 << 62;
+const FIRST_PROVISIONAL_VERSION: u64 = 1 << 62;
 
 /// The replicated tables. Cheap to clone: all clones are the same store.
 #[derive(Clone)]
 pub struct Store {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<StoreInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct StoreInner {
     clock: SharedClock,
     /// The newest protocol version that this manager supports.
     spoken: Protocol,
     pub(crate) proposer: OnceLock<Arc<dyn Proposer>>,
     /// The committed tables, which readers see.
-    committed: RwLock<Committed>,
-    pub(crate) working: tokio::sync::Mutex<Working>,
+    committed: RwLock<CommittedTables>,
+    pub(crate) working: tokio::sync::Mutex<WorkingTables>,
     /// Records that were committed since the last transaction began.
-    stale: Mutex<Stale>,
+    stale: Mutex<StaleKeys>,
     commits: broadcast::Sender<Option<Arc<Commit>>>,
-    /// Of how many commits the watchers will not be told: see [`Store::lose_notes`].
+    /// The number of upcoming commits of which watchers are not notified: see [`Store::drop_notifications`].
     lost: AtomicU32,
     /// Notified when a batch has been taken to be proposed.
     pub(crate) room: Notify,
-    pub(crate) done: Mutex<Commits>,
+    pub(crate) done: Mutex<CommitStats>,
 }
 
 /// Counts of what a store has committed since it was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Commits {
+pub struct CommitStats {
     /// Transactions that changed something.
     pub transactions: u64,
     /// Writes to the log that they took.
@@ -63,18 +63,18 @@ pub struct Commits {
 
 /// The tables that transactions see: what is committed, and what earlier transactions wrote and is being committed.
 #[derive(Default)]
-pub(crate) struct Working {
+pub(crate) struct WorkingTables {
     tables: Tables,
     /// Transactions that wait to be proposed together.
-    pub(crate) open: Batch,
+    pub(crate) open: TransactionBatch,
     /// The transactions that are being committed.
-    pub(crate) in_flight: Option<InFlight>,
+    pub(crate) in_flight: Option<InFlightBatch>,
     /// Whether a task is already proposing the open batches.
     pub(crate) committing: bool,
     transactions: u64,
 }
 
-impl Working {
+impl WorkingTables {
     /// Whether everything in it is committed.
     fn is_settled(&self) -> bool {
         self.in_flight.is_none() && self.open.is_empty()
@@ -82,14 +82,14 @@ impl Working {
 }
 
 #[derive(Default)]
-struct Committed {
+struct CommittedTables {
     tables: Tables,
     index: u64,
 }
 
 #[derive(Default)]
-struct Stale {
-    keys: HashSet<Key>,
+struct StaleKeys {
+    keys: HashSet<RecordKey>,
     everything: bool,
 }
 
@@ -102,20 +102,20 @@ impl std::fmt::Debug for Store {
 impl Store {
     /// Creates a store with empty tables. Nothing can be written before [`Store::serve`].
     pub fn new(clock: SharedClock) -> Self {
-        Self::speaking(clock, Protocol::NEWEST)
+        Self::with_protocol(clock, Protocol::NEWEST)
     }
 
-    /// Does the same for a manager that keeps to an earlier version of the cluster's protocol.
-    pub fn speaking(clock: SharedClock, spoken: Protocol) -> Self {
+    /// Like `new`, for a manager that is limited to an earlier version of the cluster's protocol.
+    pub fn with_protocol(clock: SharedClock, spoken: Protocol) -> Self {
         Self {
-            inner: Arc::new(Inner {
+            inner: Arc::new(StoreInner {
                 clock,
                 spoken,
                 proposer: OnceLock::new(),
                 committed: RwLock::default(),
                 working: tokio::sync::Mutex::default(),
                 stale: Mutex::default(),
-                commits: broadcast::channel(BACKLOG).0,
+                commits: broadcast::channel(MAX_WATCH_BACKLOG).0,
                 lost: AtomicU32::new(0),
                 room: Notify::new(),
                 done: Mutex::default(),
@@ -136,12 +136,12 @@ impl Store {
     }
 
     /// Returns the newest version of the cluster's protocol that this manager supports.
-    pub fn spoken(&self) -> Protocol {
+    pub fn supported_protocol(&self) -> Protocol {
         self.inner.spoken
     }
 
     /// Returns counts of what was committed through this store.
-    pub fn commits(&self) -> Commits {
+    pub fn commits(&self) -> CommitStats {
         *self.inner.done.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -170,10 +170,10 @@ impl Store {
     }
 
     /// Reads the committed tables, and watches everything that is committed afterwards.
-    pub fn watch<R>(&self, read: impl FnOnce(&Tables) -> R) -> (R, Watch) {
+    pub fn watch<R>(&self, read: impl FnOnce(&Tables) -> R) -> (R, CommitWatch) {
         self.read(|committed| {
             // `apply` publishes while it holds the write lock, so that no commit can fall between the two.
-            let watch = Watch::new(self.inner.commits.subscribe());
+            let watch = CommitWatch::new(self.inner.commits.subscribe());
             (read(&committed.tables), watch)
         })
     }
@@ -202,7 +202,7 @@ impl Store {
         let mut working = self.with_room().await;
         let base = self.freshen(&mut working);
         working.transactions += 1;
-        let version = PROVISIONAL + working.transactions;
+        let version = FIRST_PROVISIONAL_VERSION + working.transactions;
         let committed = working.is_settled().then_some(base);
         let mut tx = Tx::new(&mut working.tables, self.inner.clock.now(), version, committed);
         if !write(&mut tx) {
@@ -223,14 +223,14 @@ impl Store {
     }
 
     /// Returns the working copy once the open batch has room.
-    async fn with_room(&self) -> tokio::sync::MutexGuard<'_, Working> {
+    async fn with_room(&self) -> tokio::sync::MutexGuard<'_, WorkingTables> {
         loop {
             let room = self.inner.room.notified();
             tokio::pin!(room);
             // From here on no notification is missed.
             room.as_mut().enable();
             let working = self.inner.working.lock().await;
-            if working.open.len() < BATCH {
+            if working.open.len() < MAX_BATCH_CHANGES {
                 return working;
             }
             drop(working);
@@ -240,9 +240,9 @@ impl Store {
 
     /// Applies committed changes to the tables and notifies the watchers. Called by the proposer, in the order of the
     /// log.
-    pub fn apply(&self, index: u64, changes: Vec<Change>) {
+    pub fn apply(&self, index: u64, changes: Vec<RecordChange>) {
         let mut committed = self.inner.committed.write().unwrap_or_else(PoisonError::into_inner);
-        self.mark(changes.iter().map(Change::key));
+        self.mark(changes.iter().map(RecordChange::key));
         let events: Vec<_> = changes.into_iter().filter_map(|change| committed.tables.apply(index, change)).collect();
         committed.index = index;
         let lose = |left: u32| left.checked_sub(1);
@@ -253,8 +253,8 @@ impl Store {
         let _ = self.inner.commits.send(Some(Arc::new(Commit { index, events })));
     }
 
-    /// Does not tell the watchers of the next commits. For simulations, which check that nothing is lost with them.
-    pub fn lose_notes(&self, commits: u32) {
+    /// Drops the watchers' notifications for the next commits. For simulations, which check that the loops recover.
+    pub fn drop_notifications(&self, commits: u32) {
         self.inner.lost.store(commits, Ordering::Relaxed);
     }
 
@@ -262,17 +262,17 @@ impl Store {
     pub fn restore(&self, snapshot: &[u8]) -> Result<u64, DecodeError> {
         let (tables, index) = decode_snapshot(snapshot, self.inner.spoken)?;
         let mut committed = self.inner.committed.write().unwrap_or_else(PoisonError::into_inner);
-        *committed = Committed { tables, index };
+        *committed = CommittedTables { tables, index };
         self.inner.stale.lock().unwrap_or_else(PoisonError::into_inner).everything = true;
         let _ = self.inner.commits.send(None);
         Ok(index)
     }
 
-    fn read<R>(&self, read: impl FnOnce(&Committed) -> R) -> R {
+    fn read<R>(&self, read: impl FnOnce(&CommittedTables) -> R) -> R {
         read(&self.inner.committed.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn mark<'a>(&self, keys: impl Iterator<Item = (Kind, &'a str)>) {
+    fn mark<'a>(&self, keys: impl Iterator<Item = (RecordKind, &'a str)>) {
         let mut stale = self.inner.stale.lock().unwrap_or_else(PoisonError::into_inner);
         if !stale.everything {
             stale.keys.extend(keys.map(|(kind, id)| (kind, id.to_owned())));
@@ -280,13 +280,13 @@ impl Store {
     }
 
     /// Drops what a batch wrote into the working copy: the next transaction sees what is committed.
-    pub(crate) fn forget(&self, keys: HashSet<Key>) {
+    pub(crate) fn forget(&self, keys: HashSet<RecordKey>) {
         self.inner.stale.lock().unwrap_or_else(PoisonError::into_inner).keys.extend(keys);
     }
 
     /// Brings the working copy up to date with what is committed, except for records that are still being committed;
     /// returns the index up to which it includes the log.
-    fn freshen(&self, working: &mut Working) -> u64 {
+    fn freshen(&self, working: &mut WorkingTables) -> u64 {
         self.read(|committed| {
             // Taken while `apply` and `restore` cannot write: whatever is marked later is also applied later.
             let mut stale = self.inner.stale.lock().unwrap_or_else(PoisonError::into_inner);
@@ -294,11 +294,11 @@ impl Store {
                 working.in_flight = None;
             }
             if stale.everything && working.is_settled() {
-                *stale = Stale::default();
+                *stale = StaleKeys::default();
                 working.tables = committed.tables.clone();
                 return committed.index;
             }
-            let on_its_way = |key: &Key| {
+            let on_its_way = |key: &RecordKey| {
                 working.open.has(key) || working.in_flight.as_ref().is_some_and(|batch| batch.keys.contains(key))
             };
             let mut later = HashSet::new();

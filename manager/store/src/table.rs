@@ -14,14 +14,14 @@ use hoist_proto::{
     },
 };
 
-use crate::{Change, Event, Index, Kind, Object, Record, texts::Texts};
+use crate::{AnyRecord, Record, RecordChange, RecordEvent, RecordIndex, RecordKind, texts::TaskStringInterner};
 
 /// All records of one kind, by their id and by the other keys under which they are found.
 #[derive(Debug, Clone)]
 pub struct Table<T: Record> {
     rows: BTreeMap<T::Id, Arc<T>>,
-    /// One map for each [`Index`].
-    index: [HashMap<String, BTreeSet<T::Id>>; Index::COUNT],
+    /// One map for each [`RecordIndex`].
+    index: [HashMap<String, BTreeSet<T::Id>>; RecordIndex::COUNT],
 }
 
 impl<T: Record> Default for Table<T> {
@@ -49,14 +49,14 @@ impl<T: Record> Table<T> {
     }
 
     /// Returns the records that have `key` in `index`.
-    pub fn by(&self, index: Index, key: &str) -> impl Iterator<Item = &Arc<T>> {
+    pub fn by(&self, index: RecordIndex, key: &str) -> impl Iterator<Item = &Arc<T>> {
         let ids = self.index[index as usize].get(key);
         ids.into_iter().flatten().filter_map(|id| self.rows.get(id))
     }
 
     /// Returns the first record of that name, which is the only one where names are unique.
     pub fn named(&self, name: &str) -> Option<&Arc<T>> {
-        self.by(Index::Name, name).next()
+        self.by(RecordIndex::Name, name).next()
     }
 
     /// Inserts a record, and returns the one that it replaces.
@@ -110,54 +110,54 @@ pub struct Tables {
     specs: HashMap<ServiceId, Arc<TaskSpec>>,
     /// The definition that the jobs of each array share, by the array's number.
     arrays: HashMap<u64, Arc<JobSpec>>,
-    texts: Texts,
+    texts: TaskStringInterner,
 }
 
 /// Runs `$body` with `$type` as the record type of a kind that is only known at run time.
 macro_rules! with_kind {
     ($kind:expr, $type:ident => $body:expr) => {
         match $kind {
-            $crate::Kind::Cluster => {
+            $crate::RecordKind::Cluster => {
                 type $type = hoist_proto::spec::Cluster;
                 $body
             }
-            $crate::Kind::Node => {
+            $crate::RecordKind::Node => {
                 type $type = hoist_proto::spec::Node;
                 $body
             }
-            $crate::Kind::Service => {
+            $crate::RecordKind::Service => {
                 type $type = hoist_proto::spec::Service;
                 $body
             }
-            $crate::Kind::Task => {
+            $crate::RecordKind::Task => {
                 type $type = hoist_proto::spec::Task;
                 $body
             }
-            $crate::Kind::Network => {
+            $crate::RecordKind::Network => {
                 type $type = hoist_proto::spec::ClusterNetwork;
                 $body
             }
-            $crate::Kind::Volume => {
+            $crate::RecordKind::Volume => {
                 type $type = hoist_proto::spec::ClusterVolume;
                 $body
             }
-            $crate::Kind::Secret => {
+            $crate::RecordKind::Secret => {
                 type $type = hoist_proto::spec::Secret;
                 $body
             }
-            $crate::Kind::Config => {
+            $crate::RecordKind::Config => {
                 type $type = hoist_proto::spec::Config;
                 $body
             }
-            $crate::Kind::Job => {
+            $crate::RecordKind::Job => {
                 type $type = hoist_proto::spec::Job;
                 $body
             }
-            $crate::Kind::Queue => {
+            $crate::RecordKind::Queue => {
                 type $type = hoist_proto::spec::Queue;
                 $body
             }
-            $crate::Kind::Attachment => {
+            $crate::RecordKind::Attachment => {
                 type $type = hoist_proto::spec::Attachment;
                 $body
             }
@@ -228,27 +228,27 @@ impl Tables {
 
     /// Returns the tasks of a service, in the order of their ids.
     pub fn tasks_of(&self, service: &ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks.by(Index::Service, service.as_str())
+        self.tasks.by(RecordIndex::Service, service.as_str())
     }
 
     /// Returns the tasks that were assigned to a node.
     pub fn tasks_on(&self, node: &NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        self.tasks.by(Index::Node, node.as_str())
+        self.tasks.by(RecordIndex::Node, node.as_str())
     }
 
     /// Returns every record of every kind.
-    pub fn objects(&self) -> impl Iterator<Item = Object> {
-        let clusters = self.clusters.iter().cloned().map(Object::Cluster);
-        let nodes = self.nodes.iter().cloned().map(Object::Node);
-        let services = self.services.iter().cloned().map(Object::Service);
-        let tasks = self.tasks.iter().cloned().map(Object::Task);
-        let networks = self.networks.iter().cloned().map(Object::Network);
-        let volumes = self.volumes.iter().cloned().map(Object::Volume);
-        let secrets = self.secrets.iter().cloned().map(Object::Secret);
-        let configs = self.configs.iter().cloned().map(Object::Config);
-        let jobs = self.jobs.iter().cloned().map(Object::Job);
-        let queues = self.queues.iter().cloned().map(Object::Queue);
-        let attachments = self.attachments.iter().cloned().map(Object::Attachment);
+    pub fn objects(&self) -> impl Iterator<Item = AnyRecord> {
+        let clusters = self.clusters.iter().cloned().map(AnyRecord::Cluster);
+        let nodes = self.nodes.iter().cloned().map(AnyRecord::Node);
+        let services = self.services.iter().cloned().map(AnyRecord::Service);
+        let tasks = self.tasks.iter().cloned().map(AnyRecord::Task);
+        let networks = self.networks.iter().cloned().map(AnyRecord::Network);
+        let volumes = self.volumes.iter().cloned().map(AnyRecord::Volume);
+        let secrets = self.secrets.iter().cloned().map(AnyRecord::Secret);
+        let configs = self.configs.iter().cloned().map(AnyRecord::Config);
+        let jobs = self.jobs.iter().cloned().map(AnyRecord::Job);
+        let queues = self.queues.iter().cloned().map(AnyRecord::Queue);
+        let attachments = self.attachments.iter().cloned().map(AnyRecord::Attachment);
         let rest = jobs.chain(queues).chain(attachments);
         clusters
             .chain(nodes)
@@ -263,34 +263,34 @@ impl Tables {
 
     /// Makes a record that comes from the log or a snapshot share memory with others: tasks of one definition share it,
     /// as well as texts that they have in common; jobs of one array share their definition.
-    pub(crate) fn share(&mut self, object: Object) -> Object {
+    pub(crate) fn share(&mut self, object: AnyRecord) -> AnyRecord {
         match object {
-            Object::Task(mut task) => {
+            AnyRecord::Task(mut task) => {
                 let own = Arc::make_mut(&mut task);
                 self.texts.share(own);
                 let known = self.specs.entry(own.service.clone()).or_insert_with(|| own.spec.clone());
                 share_one(known, &mut own.spec);
-                Object::Task(task)
+                AnyRecord::Task(task)
             }
-            Object::Job(mut job) if job.array.is_some() => {
+            AnyRecord::Job(mut job) if job.array.is_some() => {
                 let own = Arc::make_mut(&mut job);
                 let known = self.arrays.entry(own.number).or_insert_with(|| own.spec.clone());
                 share_one(known, &mut own.spec);
-                Object::Job(job)
+                AnyRecord::Job(job)
             }
             other => other,
         }
     }
 
     /// Inserts a record as it is.
-    pub(crate) fn insert(&mut self, object: Object) -> Option<Object> {
+    pub(crate) fn insert(&mut self, object: AnyRecord) -> Option<AnyRecord> {
         with_kind!(object.kind(), T => {
             let record = T::unwrap(&object).expect("the object is of its own kind").clone();
             T::table_mut(self).insert(record).map(T::wrap)
         })
     }
 
-    pub(crate) fn remove(&mut self, kind: Kind, id: &str) -> Option<Object> {
+    pub(crate) fn remove(&mut self, kind: RecordKind, id: &str) -> Option<AnyRecord> {
         with_kind!(kind, T => {
             let id = id.parse::<<T as Record>::Id>().ok()?;
             T::table_mut(self).remove(&id).map(T::wrap)
@@ -298,58 +298,58 @@ impl Tables {
     }
 
     /// Applies one committed change, and returns what it did; `None` when it did nothing.
-    pub(crate) fn apply(&mut self, index: u64, change: Change) -> Option<Event> {
+    pub(crate) fn apply(&mut self, index: u64, change: RecordChange) -> Option<RecordEvent> {
         match change {
-            Change::Put { object } => {
+            RecordChange::Put { object } => {
                 let object = self.share(stamp(object, index));
                 let before = self.insert(object.clone());
-                Some(Event { before, after: Some(object) })
+                Some(RecordEvent { before, after: Some(object) })
             }
-            Change::Move { mut task } => {
+            RecordChange::Move { mut task } => {
                 let before = self.tasks.get(&task.id)?.clone();
                 let moved = Arc::make_mut(&mut task);
                 moved.spec = before.spec.clone();
                 moved.meta.version = index;
                 self.texts.share(moved);
                 self.tasks.insert(task.clone());
-                Some(Event { before: Some(Object::Task(before)), after: Some(Object::Task(task)) })
+                Some(RecordEvent { before: Some(AnyRecord::Task(before)), after: Some(AnyRecord::Task(task)) })
             }
-            Change::Status { task, updated, status } => {
+            RecordChange::Status { task, updated, status } => {
                 let before = self.tasks.get(&task)?.clone();
                 let mut after = Task { status: *status, ..Task::clone(&before) };
                 (after.meta.version, after.meta.updated) = (index, updated);
                 self.texts.share(&mut after);
                 let after = Arc::new(after);
                 self.tasks.insert(after.clone());
-                Some(Event { before: Some(Object::Task(before)), after: Some(Object::Task(after)) })
+                Some(RecordEvent { before: Some(AnyRecord::Task(before)), after: Some(AnyRecord::Task(after)) })
             }
-            Change::Job { mut job } => {
+            RecordChange::Job { mut job } => {
                 let before = self.jobs.get(&job.id)?.clone();
                 let after = Arc::make_mut(&mut job);
                 after.spec = before.spec.clone();
                 after.meta.version = index;
                 self.jobs.insert(job.clone());
-                Some(Event { before: Some(Object::Job(before)), after: Some(Object::Job(job)) })
+                Some(RecordEvent { before: Some(AnyRecord::Job(before)), after: Some(AnyRecord::Job(job)) })
             }
-            Change::Remove { kind, id } => {
-                if let Some(service) = id.parse::<ServiceId>().ok().filter(|_| kind == Kind::Service) {
+            RecordChange::Remove { kind, id } => {
+                if let Some(service) = id.parse::<ServiceId>().ok().filter(|_| kind == RecordKind::Service) {
                     self.specs.remove(&service);
                 }
                 let before = self.remove(kind, &id)?;
                 self.texts.fit(self.tasks.len());
-                if let Object::Job(job) = &before
+                if let AnyRecord::Job(job) = &before
                     && let Some(known) = self.arrays.get(&job.number)
                     && Arc::strong_count(known) <= 2
                 {
                     self.arrays.remove(&job.number);
                 }
-                Some(Event { before: Some(before), after: None })
+                Some(RecordEvent { before: Some(before), after: None })
             }
         }
     }
 
     /// Returns the version of a record, if it exists.
-    pub(crate) fn version(&self, kind: Kind, id: &str) -> Option<u64> {
+    pub(crate) fn version(&self, kind: RecordKind, id: &str) -> Option<u64> {
         with_kind!(kind, T => {
             let id = id.parse::<<T as Record>::Id>().ok()?;
             T::table(self).get(&id).map(|record| record.meta().version)
@@ -357,7 +357,7 @@ impl Tables {
     }
 
     /// Makes one record the same as in `other`.
-    pub(crate) fn copy_from(&mut self, other: &Tables, kind: Kind, id: &str) {
+    pub(crate) fn copy_from(&mut self, other: &Tables, kind: RecordKind, id: &str) {
         with_kind!(kind, T => {
             let Ok(id) = id.parse::<<T as Record>::Id>() else { return };
             match T::table(other).get(&id) {
@@ -380,7 +380,7 @@ fn share_one<T: PartialEq>(known: &mut Arc<T>, own: &mut Arc<T>) {
     }
 }
 
-fn stamp(object: Object, index: u64) -> Object {
+fn stamp(object: AnyRecord, index: u64) -> AnyRecord {
     with_kind!(object.kind(), T => {
         let mut record = T::unwrap(&object).expect("the object is of its own kind").clone();
         drop(object);

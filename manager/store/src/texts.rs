@@ -1,23 +1,23 @@
-//! Keeps each text of the tasks in memory only once.
+//! Interns the strings of tasks, so that each is in memory only once.
 
 use std::collections::HashSet;
 
 use hoist_proto::{spec::Task, text::Text};
 
 /// With fewer texts than this, unused ones are not looked for.
-const FEW: usize = 1_000;
-/// A task has five at most.
-const TOO_MANY_PER_TASK: usize = 16;
+const MIN_TEXTS_FOR_CLEANUP: usize = 1_000;
+/// The number of interned strings per task above which the pool is reset. A task has at most five.
+const MAX_TEXTS_PER_TASK: usize = 16;
 
 /// The texts that tasks have in common. Every task that comes from the log or the network arrives with its own copies.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Texts {
+pub(crate) struct TaskStringInterner {
     known: HashSet<Text>,
     /// How many were left when unused texts were last dropped.
     left: usize,
 }
 
-impl Texts {
+impl TaskStringInterner {
     /// Makes a task share its texts with those before it.
     pub(crate) fn share(&mut self, task: &mut Task) {
         self.forget_unused();
@@ -34,7 +34,7 @@ impl Texts {
     /// Starts again if far more texts are known than `tasks` can use, as after a large project was removed. The few
     /// that are still in use only cease to be shared with later tasks.
     pub(crate) fn fit(&mut self, tasks: usize) {
-        if self.known.len() > TOO_MANY_PER_TASK * (tasks + 1) {
+        if self.known.len() > MAX_TEXTS_PER_TASK * (tasks + 1) {
             *self = Self::default();
         }
     }
@@ -42,8 +42,8 @@ impl Texts {
     /// Drops texts that no task uses any longer, each time their number has doubled, so that the cost per text stays
     /// low.
     fn forget_unused(&mut self) {
-        if self.known.len() > FEW.max(2 * self.left) {
-            self.known.retain(|text| text.holders() > 1);
+        if self.known.len() > MIN_TEXTS_FOR_CLEANUP.max(2 * self.left) {
+            self.known.retain(|text| text.ref_count() > 1);
             self.left = self.known.len();
         }
     }
@@ -62,16 +62,16 @@ mod tests {
     }
 
     #[test]
-    fn tasks_share_their_texts_and_what_none_has_is_forgotten() {
-        let mut texts = Texts::default();
+    fn tasks_share_strings_and_unused_ones_are_dropped() {
+        let mut texts = TaskStringInterner::default();
         let (mut one, mut other) = (task("running"), task("running"));
         texts.share(&mut one);
         texts.share(&mut other);
-        assert_eq!((other.service_name.holders(), other.status.message.holders()), (3, 3));
-        for number in 0..10 * FEW {
+        assert_eq!((other.service_name.ref_count(), other.status.message.ref_count()), (3, 3));
+        for number in 0..10 * MIN_TEXTS_FOR_CLEANUP {
             texts.share(&mut task(&format!("exited ({number})")));
         }
-        assert!(texts.known.len() <= FEW + 5, "{}", texts.known.len());
+        assert!(texts.known.len() <= MIN_TEXTS_FOR_CLEANUP + 5, "{}", texts.known.len());
         assert!(texts.known.contains("running"));
     }
 }

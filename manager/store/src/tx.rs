@@ -4,28 +4,28 @@ use std::{collections::HashMap, ops::Deref, sync::Arc};
 
 use hoist_proto::clock::Timestamp;
 
-use crate::{Change, Index, Kind, Object, Record, StoreError, Tables};
+use crate::{AnyRecord, Record, RecordChange, RecordIndex, RecordKind, StoreError, Tables};
 
 /// Passed to the closure of [`crate::Store::update`]. It derefs to [`Tables`] for reading.
 #[derive(Debug)]
 pub struct Tx<'a> {
     tables: &'a mut Tables,
     /// In the order in which they were made; `None` where a later change of the same record replaced it.
-    changes: Vec<Option<Change>>,
-    touched: HashMap<Key, Touched>,
+    changes: Vec<Option<RecordChange>>,
+    touched: HashMap<RecordKey, TouchedRecord>,
     now: Timestamp,
     /// The version of the records that it writes, until the commit assigns the real one.
     provisional: u64,
     committed: Option<u64>,
 }
 
-pub(crate) type Key = (Kind, String);
+pub(crate) type RecordKey = (RecordKind, String);
 
 /// The state of a record before the transaction wrote it.
 #[derive(Debug)]
-struct Touched {
+struct TouchedRecord {
     /// The record as it was before; `None` when it did not exist.
-    before: Option<Object>,
+    before: Option<AnyRecord>,
     /// The version known to a caller that read the record before the transaction; 0 when it did not exist.
     version: u64,
     /// The position of its last change.
@@ -57,18 +57,18 @@ impl<'a> Tx<'a> {
     }
 
     /// Finishes the transaction: returns its changes, and keeps them in the tables.
-    pub(crate) fn into_changes(mut self) -> Vec<Change> {
+    pub(crate) fn into_changes(mut self) -> Vec<RecordChange> {
         self.touched.clear();
         std::mem::take(&mut self.changes).into_iter().flatten().collect()
     }
 
-    /// Returns the time with which the transaction's writes are dated.
+    /// Returns the timestamp of the transaction's writes.
     pub fn now(&self) -> Timestamp {
         self.now
     }
 
-    /// Returns the index of the last write that the transaction has found in the tables; `None` if these also had
-    /// changes that were not committed yet.
+    /// Returns the index of the last write that this transaction can see; `None` if the tables also held uncommitted
+    /// changes.
     pub fn committed(&self) -> Option<u64> {
         self.committed
     }
@@ -89,8 +89,8 @@ impl<'a> Tx<'a> {
             return Err(StoreError::Conflict { kind: T::KIND, id: record.id().to_string(), read, found: current });
         }
         if T::UNIQUE_NAME
-            && let Some((_, name)) = record.keys().into_iter().find(|(index, _)| *index == Index::Name)
-            && T::table(self.tables).by(Index::Name, name).any(|other| other.id() != record.id())
+            && let Some((_, name)) = record.keys().into_iter().find(|(index, _)| *index == RecordIndex::Name)
+            && T::table(self.tables).by(RecordIndex::Name, name).any(|other| other.id() != record.id())
         {
             return Err(StoreError::NameTaken { kind: T::KIND, name: name.to_owned() });
         }
@@ -105,7 +105,7 @@ impl<'a> Tx<'a> {
         let record = Arc::new(record);
         let before = T::table_mut(self.tables).insert(record.clone());
         let protocol = self.tables.protocol();
-        self.record::<T>(id, before, |before| Change::put(T::wrap(record), before, protocol));
+        self.record::<T>(id, before, |before| RecordChange::put(T::wrap(record), before, protocol));
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl<'a> Tx<'a> {
             return Err(StoreError::NotFound { kind: T::KIND, id: id.to_string() });
         };
         let id = id.to_string();
-        self.record::<T>(id.clone(), Some(before), |_| Change::Remove { kind: T::KIND, id });
+        self.record::<T>(id.clone(), Some(before), |_| RecordChange::Remove { kind: T::KIND, id });
         Ok(())
     }
 
@@ -134,10 +134,10 @@ impl<'a> Tx<'a> {
         &mut self,
         id: String,
         before: Option<Arc<T>>,
-        change: impl FnOnce(Option<&Object>) -> Change,
+        change: impl FnOnce(Option<&AnyRecord>) -> RecordChange,
     ) {
         let at = self.changes.len();
-        let touched = self.touched.entry((T::KIND, id)).or_insert_with(|| Touched {
+        let touched = self.touched.entry((T::KIND, id)).or_insert_with(|| TouchedRecord {
             version: before.as_ref().map_or(0, |record| record.meta().version),
             before: before.map(T::wrap),
             change: at,

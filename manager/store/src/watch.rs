@@ -4,26 +4,26 @@ use std::sync::Arc;
 
 use tokio::sync::broadcast::{self, error::RecvError, error::TryRecvError};
 
-use crate::{Object, Record};
+use crate::{AnyRecord, Record};
 
 /// Everything that one committed write changed.
 #[derive(Debug)]
 pub struct Commit {
     /// The index of the write.
     pub index: u64,
-    pub events: Vec<Event>,
+    pub events: Vec<RecordEvent>,
 }
 
 /// One record created, changed or removed.
 #[derive(Debug, Clone)]
-pub struct Event {
+pub struct RecordEvent {
     /// The record as it was; `None` when it is new.
-    pub before: Option<Object>,
+    pub before: Option<AnyRecord>,
     /// The record as it is now; `None` when it was removed.
-    pub after: Option<Object>,
+    pub after: Option<AnyRecord>,
 }
 
-impl Event {
+impl RecordEvent {
     /// Returns the record before and after, if it is of kind `T`.
     #[expect(clippy::type_complexity, reason = "a pair of maybe-records says more than a name for it would")]
     pub fn of<T: Record>(&self) -> Option<(Option<&Arc<T>>, Option<&Arc<T>>)> {
@@ -38,10 +38,10 @@ impl Event {
 
 /// Why a watcher woke.
 #[derive(Debug, Clone)]
-pub enum Wake {
+pub enum WatchWakeup {
     /// These writes were committed since the last time, in order.
     Commits(Vec<Arc<Commit>>),
-    /// More was committed than is kept, or the tables were replaced: read everything again.
+    /// The watcher fell behind the commit buffer, or the tables were replaced: read everything again.
     Resync,
     /// The store is gone.
     Closed,
@@ -49,11 +49,11 @@ pub enum Wake {
 
 /// The stream of commits that follows a snapshot.
 #[derive(Debug)]
-pub struct Watch {
+pub struct CommitWatch {
     receiver: broadcast::Receiver<Option<Arc<Commit>>>,
 }
 
-impl Watch {
+impl CommitWatch {
     pub(crate) fn new(receiver: broadcast::Receiver<Option<Arc<Commit>>>) -> Self {
         Self { receiver }
     }
@@ -61,18 +61,18 @@ impl Watch {
     /// Waits for something to happen, and returns everything that has happened by then.
     ///
     /// Cancel-safe: what was not returned is returned by the next call.
-    pub async fn next(&mut self) -> Wake {
+    pub async fn next(&mut self) -> WatchWakeup {
         let mut commits = Vec::new();
         match self.receiver.recv().await {
             Ok(Some(commit)) => commits.push(commit),
             Ok(None) | Err(RecvError::Lagged(_)) => return self.resync(),
-            Err(RecvError::Closed) => return Wake::Closed,
+            Err(RecvError::Closed) => return WatchWakeup::Closed,
         }
         loop {
             match self.receiver.try_recv() {
                 Ok(Some(commit)) => commits.push(commit),
                 Ok(None) | Err(TryRecvError::Lagged(_)) => return self.resync(),
-                Err(TryRecvError::Empty | TryRecvError::Closed) => return Wake::Commits(commits),
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return WatchWakeup::Commits(commits),
             }
         }
     }
@@ -82,12 +82,12 @@ impl Watch {
         self.receiver.is_empty()
     }
 
-    /// Skips what is waiting: a watcher that reads everything again sees its effect.
-    fn resync(&mut self) -> Wake {
+    /// Discards pending commits: a watcher that reads everything again sees their effects.
+    fn resync(&mut self) -> WatchWakeup {
         loop {
             match self.receiver.try_recv() {
                 Ok(_) | Err(TryRecvError::Lagged(_)) => {}
-                Err(TryRecvError::Empty | TryRecvError::Closed) => return Wake::Resync,
+                Err(TryRecvError::Empty | TryRecvError::Closed) => return WatchWakeup::Resync,
             }
         }
     }

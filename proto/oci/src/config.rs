@@ -16,13 +16,12 @@ pub struct ImageConfig {
     /// The time of its creation, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Its author.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub author: String,
-    /// The processor architecture, with Go's names.
+    /// The CPU architecture, with Go's names.
     #[serde(default, deserialize_with = "or_default")]
     pub architecture: String,
-    /// The processor's variant.
+    /// The CPU variant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
     /// The operating system.
@@ -31,7 +30,7 @@ pub struct ImageConfig {
     /// The version of the operating system; Windows only.
     #[serde(default, rename = "os.version", skip_serializing_if = "Option::is_none")]
     pub os_version: Option<String>,
-    /// The settings for running it.
+    /// Default settings for containers of the image.
     #[serde(default, deserialize_with = "or_default")]
     pub config: ContainerConfig,
     /// The layers, oldest first, as digests of their uncompressed archives.
@@ -70,7 +69,6 @@ pub struct ContainerConfig {
     /// The working directory; empty means `/`.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
-    /// Labels.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// The signal that asks the program to stop, by name or number.
@@ -168,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_docker_writes_and_keeps_it() {
+    fn docker_image_config_round_trips() {
         let text = r#"{"architecture":"amd64","os":"linux","docker_version":"20.10","created":"2024-01-02T03:04:05.678Z",
             "config":{"Hostname":"","User":"","Env":["PATH=/bin"],"Cmd":["sh"],"Image":"","Volumes":null,"Entrypoint":null,
             "OnBuild":null,"Labels":null,"ExposedPorts":{"80/tcp":{},"443/tcp":{}},"Healthcheck":{"Test":["CMD","true"],"Interval":5000000000}},

@@ -43,11 +43,11 @@ pub struct Digest {
 /// An image's id: the digest of its configuration.
 pub type ImageId = Digest;
 
-/// Why a text is not a digest.
+/// Why a string is not a valid digest.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DigestError {
     /// It does not have the form `algorithm:hex`.
-    #[error("invalid digest {0:?}: want \"sha256:\" and 64 lower-case hexadecimal digits")]
+    #[error("invalid digest {0:?}: expected \"sha256:\" and 64 lower-case hexadecimal digits")]
     Form(String),
     /// An algorithm that is not registered, or not supported.
     #[error("unsupported digest algorithm {0:?}")]
@@ -57,7 +57,7 @@ pub enum DigestError {
 impl Digest {
     /// Returns the SHA-256 digest of some bytes.
     pub fn of(bytes: &[u8]) -> Digest {
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = DigestHasher::new(Algorithm::Sha256);
         hasher.update(bytes);
         hasher.finish()
     }
@@ -124,27 +124,27 @@ impl<'de> Deserialize<'de> for Digest {
 
 /// A running hash of one of the registered algorithms.
 #[derive(Clone)]
-pub enum Hasher {
+pub enum DigestHasher {
     /// SHA-256 (uses the processor's SHA instructions where it has them).
     Sha256(Sha256),
     /// SHA-512.
     Sha512(Sha512),
 }
 
-impl Hasher {
+impl DigestHasher {
     /// Starts a hash.
-    pub fn new(algorithm: Algorithm) -> Hasher {
+    pub fn new(algorithm: Algorithm) -> DigestHasher {
         match algorithm {
-            Algorithm::Sha256 => Hasher::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Hasher::Sha512(Sha512::new()),
+            Algorithm::Sha256 => DigestHasher::Sha256(Sha256::new()),
+            Algorithm::Sha512 => DigestHasher::Sha512(Sha512::new()),
         }
     }
 
     /// Adds bytes to the hash.
     pub fn update(&mut self, bytes: &[u8]) {
         match self {
-            Hasher::Sha256(h) => h.update(bytes),
-            Hasher::Sha512(h) => h.update(bytes),
+            DigestHasher::Sha256(h) => h.update(bytes),
+            DigestHasher::Sha512(h) => h.update(bytes),
         }
     }
 
@@ -168,8 +168,12 @@ impl Hasher {
     /// Returns the digest of everything that was added.
     pub fn finish(self) -> Digest {
         match self {
-            Hasher::Sha256(h) => Digest { algorithm: Algorithm::Sha256, hex: hoist_toolbox::hex(&h.finalize()).into() },
-            Hasher::Sha512(h) => Digest { algorithm: Algorithm::Sha512, hex: hoist_toolbox::hex(&h.finalize()).into() },
+            DigestHasher::Sha256(h) => {
+                Digest { algorithm: Algorithm::Sha256, hex: hoist_toolbox::hex(&h.finalize()).into() }
+            }
+            DigestHasher::Sha512(h) => {
+                Digest { algorithm: Algorithm::Sha512, hex: hoist_toolbox::hex(&h.finalize()).into() }
+            }
         }
     }
 }
@@ -179,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_and_prints() {
+    fn digest_round_trips_through_string() {
         let empty = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         let digest: Digest = empty.parse().unwrap();
         assert_eq!(digest, Digest::of(b""));
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_none() {
+    fn malformed_digests_are_rejected() {
         for bad in [
             "",
             ":",

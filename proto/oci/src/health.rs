@@ -45,7 +45,7 @@ impl From<&Healthcheck> for HealthConfig {
 }
 
 impl From<HealthConfig> for Healthcheck {
-    /// Takes negative numbers, which mean nothing, for 0.
+    /// Treats negative numbers, which are meaningless, as 0.
     fn from(config: HealthConfig) -> Self {
         let time = |nanos: i64| u64::try_from(nanos).ok().filter(|nanos| *nanos > 0).map(Duration::from_nanos);
         Self {

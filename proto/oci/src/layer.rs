@@ -1,4 +1,4 @@
-//! The form of layers when they are sent or written.
+//! Compression settings for layers that are pushed or exported.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,10 +38,10 @@ impl Compression {
     }
 }
 
-/// The form of an image's layers when they are sent or written.
+/// How an image's layers are compressed when they are pushed or exported.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LayerForm {
+pub struct LayerCompressionOptions {
     /// By default, uncompressed layers are sent with gzip, and written to archives as they are.
     pub compression: Option<Compression>,
     /// The level on the method's own scale (gzip 0 to 9, zstd 1 to 22); by default, the method's usual one.

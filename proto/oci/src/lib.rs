@@ -1,8 +1,8 @@
-//! hoist-oci: what images are described with, in the formats of the OCI and of Docker.
+//! hoist-oci: image metadata types, in the OCI and Docker formats.
 //!
 //! - [`Digest`] identifies content, and [`Platform`] says which machines an image is for.
 //! - [`ImageConfig`] is an image's configuration, and [`Manifest`] and [`Index`] list its parts.
-//! - [`Compression`] and [`LayerForm`] describe layers as they are sent or written.
+//! - [`Compression`] and [`LayerCompressionOptions`] describe layers as they are sent or written.
 //!
 //! The image store and the builder share these types. The crate reads and writes no files and knows no registry: see
 //! `hoist-image` for both.
@@ -16,9 +16,9 @@ mod manifest;
 mod platform;
 
 pub use config::{ContainerConfig, History, ImageConfig, RootFs};
-pub use digest::{Algorithm, Digest, DigestError, Hasher, ImageId};
+pub use digest::{Algorithm, Digest, DigestError, DigestHasher, ImageId};
 pub use health::HealthConfig;
-pub use layer::{Compression, LayerForm};
+pub use layer::{Compression, LayerCompressionOptions};
 pub use manifest::{AnyManifest, Attestation, Descriptor, Index, Manifest, ManifestError, media_type};
 pub use platform::{Platform, PlatformError};
 

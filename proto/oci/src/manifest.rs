@@ -37,7 +37,7 @@ pub mod media_type {
     pub const DOCKER_LAYER_ZSTD: &str = "application/vnd.docker.image.rootfs.diff.tar.zstd";
 
     /// The types that a client accepts for a manifest request, in order of preference.
-    pub const ACCEPT: [&str; 4] = [OCI_INDEX, DOCKER_LIST, OCI_MANIFEST, DOCKER_MANIFEST];
+    pub const ACCEPTED_MANIFEST_TYPES: [&str; 4] = [OCI_INDEX, DOCKER_LIST, OCI_MANIFEST, DOCKER_MANIFEST];
 
     /// Returns whether it is the type of an index.
     pub fn is_index(media_type: &str) -> bool {
@@ -66,12 +66,12 @@ pub mod media_type {
     /// Returns whether it can be the type of an image's configuration. Registries serve some old images with unusual
     /// ones.
     pub fn is_config(media_type: &str) -> bool {
-        is_usual_config(media_type)
+        is_standard_config(media_type)
             || matches!(media_type, "" | "application/octet-stream" | "application/json" | "text/html")
     }
 
     /// Returns whether it is the type of an image's configuration and of nothing else.
-    pub fn is_usual_config(media_type: &str) -> bool {
+    pub fn is_standard_config(media_type: &str) -> bool {
         matches!(media_type, OCI_CONFIG | DOCKER_CONFIG)
     }
 }
@@ -248,7 +248,7 @@ impl Index {
     /// Returns all entries that may lead to an image for `platform`, best first. Indexes without a platform come last.
     pub fn candidates(&self, platform: &Platform) -> Vec<&Descriptor> {
         let score = |entry: &Descriptor| match entry.platform.as_ref().filter(|offered| !offered.is_empty()) {
-            Some(offered) => platform.suits(offered),
+            Some(offered) => platform.match_score(offered),
             None if media_type::is_manifest(&entry.media_type) => Some(1),
             None if media_type::is_index(&entry.media_type) => Some(0),
             None => None,
@@ -273,7 +273,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn tells_the_families_apart() {
+    fn parse_distinguishes_manifests_from_indexes() {
         let hash = Digest::of(b"x");
         let manifest =
             format!(r#"{{"schemaVersion":2,"config":{{"mediaType":"m","digest":"{hash}","size":1}},"layers":null}}"#);
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_both_is_neither() {
+    fn document_that_is_both_manifest_and_index_is_rejected() {
         let hash = Digest::of(b"x");
         let blob = format!(r#"{{"mediaType":"m","digest":"{hash}","size":1}}"#);
         let both = format!(r#"{{"schemaVersion":2,"config":{blob},"layers":[{blob}],"manifests":[{blob}]}}"#);
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_entries_are_passed_over() {
+    fn malformed_index_entries_are_skipped() {
         let (a, b, c) = (Digest::of(b"a"), Digest::of(b"b"), Digest::of(b"c"));
         let kind = media_type::OCI_MANIFEST;
         let index = format!(
@@ -322,7 +322,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), declared in proptest::option::of("[a-z/.+]{0,20}")) {
+        fn manifest_parsing_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), declared in proptest::option::of("[a-z/.+]{0,20}")) {
             let _ = AnyManifest::parse(&bytes, declared.as_deref());
         }
     }

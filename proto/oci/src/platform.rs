@@ -31,9 +31,9 @@ pub struct Platform {
 const ARCHITECTURES: [&str; 12] =
     ["386", "amd64", "arm", "arm64", "loong64", "mips64", "mips64le", "ppc64", "ppc64le", "riscv64", "s390x", "wasm"];
 
-/// The error for a text that is not a valid platform.
+/// The error for a string that is not a valid platform.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("invalid platform {0:?}: want os[/architecture[/variant]], such as linux/arm64/v8")]
+#[error("invalid platform {0:?}: expected os[/architecture[/variant]], such as linux/arm64/v8")]
 pub struct PlatformError(pub String);
 
 impl Platform {
@@ -97,7 +97,7 @@ impl Platform {
     /// architecture are assumed to match.
     pub fn warning(&self, offered: &Platform) -> Option<String> {
         let unsaid = offered.architecture.is_empty();
-        (!unsaid && self.suits(offered).is_none()).then(|| {
+        (!unsaid && self.match_score(offered).is_none()).then(|| {
             format!(
                 "the image is for {offered}, but this machine is {self}: its programs run only if an emulator is set up"
             )
@@ -108,7 +108,7 @@ impl Platform {
     /// at all. An image without an operating system is assumed to be for this one. An exact match is best, then older
     /// variants of the same family, newest first, then other architectures that the processor can run (arm on arm64,
     /// 386 on amd64).
-    pub fn suits(&self, offered: &Platform) -> Option<u32> {
+    pub fn match_score(&self, offered: &Platform) -> Option<u32> {
         let (want, offered) = (self.clone().normalised(), offered.clone().normalised());
         if want.os != offered.os && !offered.os.is_empty() {
             return None;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_become_one() {
+    fn platform_aliases_are_normalised() {
         for (from, to) in [
             ("linux/x86_64", "linux/amd64"),
             ("linux/aarch64", "linux/arm64"),
@@ -242,9 +242,9 @@ mod tests {
     }
 
     #[test]
-    fn older_variants_suit_newer_machines() {
+    fn older_variants_match_newer_machines() {
         let best = |want: &str, offers: &[&str]| {
-            offers.iter().filter_map(|o| p(want).suits(&p(o)).map(|s| (s, o.to_string()))).max().map(|(_, o)| o)
+            offers.iter().filter_map(|o| p(want).match_score(&p(o)).map(|s| (s, o.to_string()))).max().map(|(_, o)| o)
         };
         assert_eq!(
             best("linux/arm/v7", &["linux/arm/v5", "linux/arm/v6", "linux/arm64"]).as_deref(),

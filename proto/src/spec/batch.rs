@@ -20,21 +20,22 @@ pub struct JobBatch {
 }
 
 impl JobBatch {
-    /// Mount source that stands for the program with `srun` and the other commands that scripts call. Each node has a
-    /// copy of it at [`Self::PROGRAM_FILE`] below its data root.
-    pub const PROGRAM: &str = "hoist:steps";
-    pub const PROGRAM_FILE: &str = "agent/hoist-batch";
-    /// Paths of that program in containers, one for each of its names.
-    pub const PATHS: [&str; 3] = ["/usr/local/bin/hoist-batch", "/usr/local/bin/srun", "/usr/local/bin/scontrol"];
-    /// The directory of these programs if a mount of the job hides the usual one.
-    pub const OTHER_DIR: &str = "/opt/hoist-batch";
+    /// Placeholder mount source for the helper binary that provides `srun` and the other commands that scripts call.
+    /// Each node has a copy of it at [`Self::HELPER_FILE`] below its data root.
+    pub const HELPER_MOUNT_SOURCE: &str = "hoist:steps";
+    pub const HELPER_FILE: &str = "agent/hoist-batch";
+    /// Paths of the helper binary in containers, one for each of its names.
+    pub const HELPER_PATHS: [&str; 3] =
+        ["/usr/local/bin/hoist-batch", "/usr/local/bin/srun", "/usr/local/bin/scontrol"];
+    /// The directory for the helper's commands if a mount of the job hides the default one.
+    pub const HELPER_FALLBACK_DIR: &str = "/opt/hoist-batch";
     /// The file in the container with variables that apply unless the image or the job sets them.
-    pub const VARIABLES: &str = "/var/spool/hoist.variables";
-    /// The exit code of a job that asks to run again.
-    pub const AGAIN: i32 = 213;
-    /// The signal that tells the program that the job's time is nearly up; the program knows which signal the script
-    /// wants.
-    pub const WARNING: &str = "59";
+    pub const VARIABLES_FILE: &str = "/var/spool/hoist.variables";
+    /// The exit code with which a job asks to be requeued.
+    pub const REQUEUE_EXIT_CODE: i32 = 213;
+    /// The signal that notifies the helper binary that the job is close to its time limit; the helper knows which
+    /// signal the script requested.
+    pub const TIME_WARNING_SIGNAL: &str = "59";
 }
 
 /// The indices of an array of jobs.

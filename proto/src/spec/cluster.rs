@@ -9,7 +9,9 @@ use std::{
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{DeviceKind, ENCRYPTED, Meta, NetworkAllocation, NetworkSpec, OVERLAY, VolumeSpec, encrypted};
+use super::{
+    DeviceKind, ENCRYPTED_OPTION, NetworkAllocation, NetworkSpec, OVERLAY_DRIVER, RecordMeta, VolumeSpec, encrypted,
+};
 use crate::{
     id::{ClusterId, ConfigId, NetworkId, NodeId, SecretId, VolumeId},
     protocol::Protocol,
@@ -19,7 +21,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: NodeId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub spec: NodeSpec,
     pub description: NodeDescription,
     pub status: NodeStatus,
@@ -44,7 +46,7 @@ pub struct Node {
 impl Node {
     /// Returns the name by which users know the node: its own name if it has one, otherwise its machine's, otherwise
     /// the beginning of its id.
-    pub fn called(&self) -> &str {
+    pub fn display_name(&self) -> &str {
         let names = [self.spec.name.as_deref().unwrap_or_default(), &self.description.hostname];
         names.into_iter().find(|name| !name.is_empty()).unwrap_or_else(|| self.id.short())
     }
@@ -123,10 +125,10 @@ pub struct NodeDescription {
     pub routes: Vec<String>,
     /// The issuer of its certificate, and the roots that it trusts.
     pub tls: Option<NodeTls>,
-    /// The newest version of the cluster's protocol that its program supports.
+    /// The newest version of the cluster's protocol that its binary supports.
     #[serde(skip_serializing_if = "Protocol::is_first")]
     pub protocol: Protocol,
-    /// The oldest version that its program supports.
+    /// The oldest version that its binary supports.
     #[serde(skip_serializing_if = "Protocol::is_first")]
     pub oldest_protocol: Protocol,
 }
@@ -169,7 +171,7 @@ pub enum NodeState {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterNetwork {
     pub id: NetworkId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub spec: NetworkSpec,
     /// The compose project that owns it.
     pub project: Option<String>,
@@ -188,12 +190,12 @@ pub struct ClusterNetwork {
 impl ClusterNetwork {
     /// Whether the network spans nodes.
     pub fn spans_nodes(&self) -> bool {
-        !self.external && self.spec.driver == OVERLAY
+        !self.external && self.spec.driver == OVERLAY_DRIVER
     }
 
     /// Whether traffic between its nodes is encrypted.
     pub fn is_encrypted(&self) -> bool {
-        let option = self.spec.options.get(ENCRYPTED);
+        let option = self.spec.options.get(ENCRYPTED_OPTION);
         self.spans_nodes() && option.is_some_and(|value| encrypted(value) != Some(false))
     }
 }
@@ -202,7 +204,7 @@ impl ClusterNetwork {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterVolume {
     pub id: VolumeId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub spec: VolumeSpec,
     pub project: Option<String>,
     pub key: Option<String>,
@@ -224,11 +226,11 @@ pub struct ClusterVolume {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
     pub id: SecretId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub data: Vec<u8>,
-    /// The driver that fills in the text's placeholders on the node, before a container sees it.
+    /// The templating driver that expands placeholders on the node, before a container sees the data.
     #[serde(default)]
     pub templating: Option<DriverChoice>,
 }
@@ -244,11 +246,11 @@ impl std::fmt::Debug for Secret {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Config {
     pub id: ConfigId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub data: Vec<u8>,
-    /// The driver that fills in the text's placeholders on the node, before a container sees it.
+    /// The templating driver that expands placeholders on the node, before a container sees the data.
     #[serde(default)]
     pub templating: Option<DriverChoice>,
 }
@@ -265,9 +267,9 @@ pub struct DriverChoice {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub id: ClusterId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub name: String,
-    /// How many ended tasks are kept for each slot.
+    /// How many finished tasks are kept for each slot.
     pub task_history_limit: u32,
     #[serde(default)]
     pub spec: ClusterSpec,
@@ -334,20 +336,20 @@ pub struct Pki {
     pub key: String,
     pub worker_secret: String,
     pub manager_secret: String,
-    /// The next root, while it is taking over.
+    /// The new root CA, while a rotation is in progress.
     #[serde(default)]
-    pub rotation: Option<Rotation>,
+    pub rotation: Option<RootCaRotation>,
     /// The key that opens locked managers.
     #[serde(default)]
     pub unlock_key: Option<[u8; 32]>,
 }
 
-/// The next root, which is taking over.
+/// The new root CA of a rotation in progress.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Rotation {
+pub struct RootCaRotation {
     pub root: String,
     pub key: String,
-    /// Its certificate, signed by the root before it.
+    /// Its certificate, cross-signed by the previous root.
     pub vouched: String,
 }
 
@@ -358,7 +360,7 @@ impl std::fmt::Debug for Pki {
     }
 }
 
-impl std::fmt::Debug for Rotation {
+impl std::fmt::Debug for RootCaRotation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Rotation").finish_non_exhaustive()
     }

@@ -26,14 +26,14 @@ pub enum NodeAttribute {
     EngineLabel(String),
 }
 
-/// A text that is not a constraint.
+/// Why a string is not a valid constraint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidConstraint {
     #[error("placement constraint {0:?} has neither == nor !=")]
     NoOperator(String),
     #[error(
-        "placement constraint {text:?} is about {key:?}, and only node.id, node.ip, node.hostname, node.role, \
-         node.platform.os, node.platform.arch, node.labels.* and engine.labels.* can be asked for"
+        "placement constraint {text:?} has the unknown key {key:?}: only node.id, node.ip, node.hostname, node.role, \
+         node.platform.os, node.platform.arch, node.labels.* and engine.labels.* are supported"
     )]
     UnknownKey { text: String, key: String },
     #[error("placement constraint {0:?} has no value")]
@@ -95,7 +95,7 @@ impl NodeAttribute {
 }
 
 impl Constraint {
-    /// Returns whether the node meets the constraint. A missing label counts as an empty text.
+    /// Returns whether the node meets the constraint. A missing label counts as an empty string.
     pub fn met_by(&self, node: &Node) -> bool {
         let found = self.key.of(node);
         if self.key == NodeAttribute::Ip {

@@ -57,7 +57,7 @@ pub struct ContainerSpec {
     /// In order; used when `network_mode` is [`NetworkMode::Networks`].
     pub networks: Vec<NetworkAttachment>,
     pub ports: Vec<PortSpec>,
-    /// `port[-port][/protocol]`, made known but not published.
+    /// `port[-port][/protocol]`, exposed but not published.
     pub expose: Vec<String>,
     /// Whether every exposed port is published on a free port of the host.
     pub publish_all: bool,
@@ -82,21 +82,21 @@ pub struct ContainerSpec {
     /// The OCI runtime by name; `None` is the daemon's default.
     pub runtime: Option<String>,
     /// Commands run in the container right after it started.
-    pub post_start: Vec<Hook>,
+    pub post_start: Vec<LifecycleHook>,
     /// Commands run in the container before it is stopped.
-    pub pre_stop: Vec<Hook>,
+    pub pre_stop: Vec<LifecycleHook>,
     /// Set for jobs of unprivileged users: takes precedence over every other setting of the user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as: Option<RunAs>,
     /// Settings that are stored only so that clients can read them again.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub noted: Option<Noted>,
+    pub noted: Option<StoredClientSettings>,
 }
 
 /// Settings that Docker's clients store with a container and read again when they inspect it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Noted {
+pub struct StoredClientSettings {
     /// Standard input, output and error: which of them the client attached to.
     pub attached: [bool; 3],
     /// Rows and columns of the client's terminal.
@@ -133,7 +133,7 @@ pub struct Healthcheck {
     pub retries: Option<u32>,
 }
 
-/// What happens when a container ends by itself.
+/// What happens when a container exits without being stopped.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RestartPolicy {
@@ -303,7 +303,7 @@ pub struct Logging {
 /// A command that runs in the container after its start or before its stop.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Hook {
+pub struct LifecycleHook {
     pub command: Vec<String>,
     pub user: Option<String>,
     pub privileged: bool,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Devices that are interchangeable, except for their facts.
+/// A class of devices that are interchangeable, except for their attributes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeviceKind {
@@ -19,7 +19,7 @@ pub struct DeviceKind {
     /// Any container can use them at any time; their use is not counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Containers that ask for no share use them side by side, as with Docker. Jobs have theirs exclusively.
+    /// Containers that request no share use them concurrently, as with Docker. Jobs get theirs exclusively.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub common: bool,
     /// In the order of their index.
@@ -47,40 +47,40 @@ pub enum DeviceSource {
 pub struct NodeDevice {
     /// The unique name under which the device is counted: a UUID if it has one.
     pub name: String,
-    /// Other names by which it can be asked for.
+    /// Other names by which it can be requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
     /// Its index on its machine.
     pub index: u32,
-    pub facts: DeviceFacts,
+    pub facts: DeviceAttributes,
     /// Number of shares that it can be split into; 1 means exclusive use only.
     pub shares: u32,
-    /// Why the device is set aside, if it is: it is not assigned then.
+    /// Why the device is out of service, if it is: it is not assigned then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<String>,
-    /// The device is set aside because it is faulty: tasks that use it have to move.
+    /// The device is out of service because it is faulty: tasks that use it have to move.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub faulty: bool,
     /// Use by containers that are not tasks of the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub held: Vec<LocalHold>,
+    pub held: Vec<LocalDeviceClaim>,
 }
 
 /// The use of a device by a container that is not a task of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LocalHold {
+pub struct LocalDeviceClaim {
     /// The container's name.
     pub holder: String,
-    /// Number of shares; `None` is the whole device, and 0 is use side by side with others ([`DeviceKind::common`]).
+    /// Number of shares; `None` is the whole device, and 0 is concurrent use with others ([`DeviceKind::common`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<u32>,
 }
 
-/// Facts about a device; unknown ones are empty.
+/// Attributes of a device; unknown ones are empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeviceFacts {
+pub struct DeviceAttributes {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub model: String,
     /// Bytes.
@@ -100,7 +100,7 @@ pub struct DeviceFacts {
     /// The GPU that it is a part of.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parent: String,
-    /// Assigned only to requests that name its driver or kind. This is set for the processor's integrated graphics.
+    /// Assigned only to requests that name its driver or kind. This is set for the CPU's integrated graphics.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub by_name_only: bool,
     /// Whether the machine has no other GPU than integrated graphics, not even one whose driver is missing.
@@ -119,7 +119,7 @@ pub struct DeviceFacts {
 pub struct AssignedDevice {
     pub kind: String,
     pub name: String,
-    /// Number of shares; `None` is the whole device, and 0 is use side by side with others ([`DeviceKind::common`]).
+    /// Number of shares; `None` is the whole device, and 0 is concurrent use with others ([`DeviceKind::common`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parts: Option<u32>,
     /// Total number of the device's shares.
@@ -134,7 +134,7 @@ pub struct AssignedDevice {
 /// Current measurements of a device; those that are not available are left out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct DeviceFigures {
+pub struct DeviceMetrics {
     /// Percentage of the last sampling period in which the device was busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub utilisation: Option<u32>,
@@ -176,7 +176,7 @@ pub struct DeviceProcess {
 /// Use of assigned devices, since they were assigned or since the node's daemon started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct DeviceUse {
+pub struct DeviceUsageTotals {
     /// Measured device time; a share of a device counts as that fraction.
     pub measured_millis: u64,
     /// The part of it in which the devices were busy.
@@ -184,7 +184,7 @@ pub struct DeviceUse {
     pub energy_millijoules: u64,
 }
 
-impl DeviceUse {
+impl DeviceUsageTotals {
     /// Returns the percentage of the measured time in which the devices were idle.
     pub fn idle_percent(&self) -> Option<f64> {
         let idle = self.measured_millis.saturating_sub(self.busy_millis);

@@ -5,14 +5,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{ContainerSpec, DeviceRequest, DeviceUse, JobBatch, Meta, RegistryAuth, RunAs, TaskImage};
+use super::{ContainerSpec, DeviceRequest, DeviceUsageTotals, JobBatch, RecordMeta, RegistryAuth, RunAs, TaskImage};
 use crate::id::{ClusterId, JobId, NodeId, ServiceId};
 
 /// One job. An array consists of several jobs, each with a different [`ArrayIndex`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Job {
     pub id: JobId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     /// The number by which users refer to the job: counted up from 1 in the cluster; all jobs of an array share one.
     pub number: u64,
     pub array: Option<ArrayIndex>,
@@ -31,7 +31,7 @@ fn is_left_out(spec: &Arc<JobSpec>) -> bool {
 }
 
 impl Job {
-    /// Returns when the job's time is up, if it runs and has a limit.
+    /// Returns when the job reaches its time limit, if it is running and has one.
     pub fn ends_by(&self) -> Option<Timestamp> {
         self.status.started?.checked_add(self.spec.time_limit?).ok()
     }
@@ -71,8 +71,8 @@ pub struct JobSpec {
     pub layout: JobLayout,
     /// Written like a service's placement constraints.
     pub constraints: Vec<String>,
-    /// The job is ended after this time; `None` is the partition's default. In a request, zero means the partition's
-    /// maximum.
+    /// The job is terminated after this time; `None` is the partition's default. In a request, zero means the
+    /// partition's maximum.
     pub time_limit: Option<Duration>,
     /// A signal that is sent before the time limit.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,7 +93,7 @@ pub struct JobSpec {
     pub singleton: bool,
     /// The job does not start before this time.
     pub begin: Option<Timestamp>,
-    /// The job is ended if it has not started by then.
+    /// The job is terminated if it has not started by then.
     pub deadline: Option<Timestamp>,
     pub labels: BTreeMap<String, String>,
     /// The exact image, if a node of the cluster had it when the job was submitted.
@@ -108,7 +108,7 @@ pub struct JobSpec {
     pub batch: Option<JobBatch>,
 }
 
-/// The place of a job's checkpoints.
+/// Where a job's checkpoints are stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobCheckpoint {
@@ -125,11 +125,11 @@ pub struct JobWarning {
     pub before: Duration,
 }
 
-/// Processors, memory and devices.
+/// CPUs, memory and devices.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobResources {
-    /// Billionths of a processor.
+    /// Billionths of a CPU.
     pub nano_cpus: u64,
     /// Bytes.
     pub memory: u64,
@@ -200,7 +200,7 @@ pub struct JobStatus {
     pub reason: String,
     /// The job does not start until it is released.
     pub held: bool,
-    /// When it is expected to start, as of the last pass.
+    /// When it is expected to start, as of the last scheduling pass.
     pub expected: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub ended: Option<Timestamp>,
@@ -233,14 +233,14 @@ pub struct JobStatus {
     pub checkpoint_said: String,
     /// Device milliseconds that the recorded usage already contains.
     pub counted: u64,
-    /// Since when its devices are used less than its partition demands.
+    /// Since when its device utilisation has been below the partition's threshold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<Timestamp>,
-    /// When it was warned of that.
+    /// When the job was warned about idle devices.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_warned: Option<Timestamp>,
     /// Device use of the job's attempts that have ended.
-    pub used: DeviceUse,
+    pub used: DeviceUsageTotals,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -280,22 +280,22 @@ impl std::fmt::Display for JobState {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
     pub id: ClusterId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub spec: QueueSpec,
     /// The number of the last job.
     pub last: u64,
     /// Usage of each account, one row per day.
     pub used: Vec<UsageRow>,
     /// Usage that counts against fair share: device milliseconds that decay over time, by user and project.
-    pub fading: Vec<Fading>,
+    pub fading: Vec<FairShareRecord>,
     /// Recurring jobs, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub crons: BTreeMap<String, Cron>,
+    pub crons: BTreeMap<String, RecurringJob>,
 }
 
 /// A recurring job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Cron {
+pub struct RecurringJob {
     pub spec: CronSpec,
     pub user: String,
     pub uid: Option<u32>,
@@ -306,9 +306,9 @@ pub struct Cron {
     /// The time and number of the last job that was created.
     pub last: Option<Timestamp>,
     pub last_job: Option<u64>,
-    /// Number of times at which no job was created: no manager was leading, or the last job had not ended.
+    /// Number of scheduled runs that were skipped: there was no leader, or the previous job had not finished.
     pub missed: u64,
-    /// Why no job was created at the last such time.
+    /// Why the last skipped run was skipped.
     pub problem: String,
 }
 
@@ -320,9 +320,9 @@ pub struct CronSpec {
     pub schedule: String,
     /// The schedule's time zone, such as `Europe/Berlin`; empty means UTC.
     pub zone: String,
-    /// No job is made while the last one waits or runs.
+    /// No job is created while the previous one is pending or running.
     pub no_overlap: bool,
-    /// One job is created to make up for the times at which no manager was leading.
+    /// One job is created to make up for the runs that were missed while there was no leader.
     pub catch_up: bool,
     pub request: JobRequest,
 }
@@ -336,7 +336,7 @@ pub struct QueueSpec {
     pub users: BTreeMap<String, AccountSpec>,
     pub projects: BTreeMap<String, AccountSpec>,
     pub reservations: Vec<ReservationSpec>,
-    /// Usage counts half after this many hours.
+    /// The half-life of recorded usage, in hours.
     pub half_life_hours: u32,
     /// A waiting job gains one step of priority per this many hours; 0 means never.
     pub aging_hours: u32,
@@ -394,7 +394,7 @@ pub struct PartitionSpec {
     pub constraints: Vec<String>,
     pub default_time_hours: Option<u32>,
     pub max_time_hours: Option<u32>,
-    /// Running jobs make way for jobs of higher priority, and wait again.
+    /// Running jobs are preempted and requeued for jobs of higher priority.
     pub preempt: bool,
     /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
     pub idle_percent: Option<u32>,
@@ -458,12 +458,12 @@ pub struct UsageRow {
     pub cpu_millis: u64,
     /// The measured use of the devices.
     #[serde(default)]
-    pub used: DeviceUse,
+    pub used: DeviceUsageTotals,
 }
 
 /// Usage that counts against an account's fair share.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Fading {
+pub struct FairShareRecord {
     pub user: String,
     pub project: Option<String>,
     pub amount: f64,
@@ -520,14 +520,14 @@ pub struct ArrayRequest {
 
 /// The result of submitting a job or an array.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Submitted {
+pub struct SubmittedJob {
     pub number: u64,
     pub jobs: Vec<JobId>,
 }
 
 /// The user who makes a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Caller {
+pub struct QueueCaller {
     pub user: String,
     /// The user's ID, if the host knows it.
     pub uid: Option<u32>,
@@ -535,8 +535,8 @@ pub struct Caller {
     pub run_as: Option<RunAs>,
 }
 
-/// The most jobs of one array.
-pub const MOST_IN_ARRAY: u32 = 100_000;
+/// The maximum number of jobs in an array.
+pub const MAX_ARRAY_JOBS: u32 = 100_000;
 
 /// The progress of a job's start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

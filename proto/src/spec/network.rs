@@ -7,17 +7,17 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Meta, Protocol};
+use super::{Protocol, RecordMeta};
 use crate::id::{AttachmentId, NetworkId, NodeId, ServiceId};
 
 /// The driver of networks that span nodes.
-pub const OVERLAY: &str = "overlay";
+pub const OVERLAY_DRIVER: &str = "overlay";
 /// The option that encrypts the traffic between the nodes of such a network.
-pub const ENCRYPTED: &str = "encrypted";
+pub const ENCRYPTED_OPTION: &str = "encrypted";
 
 /// Parses that option: the name alone means yes. Returns `None` for an invalid value.
 pub fn encrypted(value: &str) -> Option<bool> {
-    if value.is_empty() { Some(true) } else { hoist_toolbox::truth(value) }
+    if value.is_empty() { Some(true) } else { hoist_toolbox::parse_bool(value) }
 }
 
 /// A network as a user defines it.
@@ -135,7 +135,7 @@ pub struct NetworkAddresses {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub id: AttachmentId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub network: NetworkId,
     pub node: NodeId,
     /// The container's id in its engine.
@@ -193,7 +193,7 @@ pub struct VirtualService {
     pub ports: Vec<MeshPort>,
 }
 
-/// A port of every node that leads to a port of a service's tasks.
+/// A port on every node that is forwarded to a port of a service's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MeshPort {
     pub protocol: Protocol,

@@ -8,7 +8,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterNetwork, ClusterVolume, Health, PublishedPort, PullPolicy, Service, Task, TaskState, container::base64_bytes,
+    ClusterNetwork, ClusterVolume, HealthState, PublishedPort, PullPolicy, Service, Task, TaskState,
+    container::base64_bytes,
 };
 use crate::id::NodeId;
 
@@ -26,11 +27,11 @@ pub struct UpRequest {
     /// The secrets, configs and profiles that the project reads from files, by path: the files are the client's, and
     /// the manager that plans may be on another machine. The manager reads missing ones from its own disk.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub files: BTreeMap<String, GivenFile>,
+    pub files: BTreeMap<String, ClientFile>,
     /// Paths that services mount and that exist only on the client's disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_paths: Vec<String>,
-    /// What the client read the compose files with.
+    /// The inputs with which the client loaded the compose files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<super::ProjectInputs>,
     /// The manager that forwarded the request, which is where the images were built. Set by the receiver.
@@ -41,14 +42,14 @@ pub struct UpRequest {
 /// A file as read by a client.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum GivenFile {
+pub enum ClientFile {
     Bytes(#[serde(with = "base64_bytes")] Vec<u8>),
     /// Why the file could not be read; that matters only if a service uses it.
     Unreadable(String),
 }
 
 // The bytes may be a secret, and requests are logged.
-impl fmt::Debug for GivenFile {
+impl fmt::Debug for ClientFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bytes(bytes) => write!(f, "Bytes({} bytes)", bytes.len()),
@@ -320,7 +321,7 @@ pub enum ProjectEvent {
         name: String,
         task: String,
         state: TaskState,
-        health: Health,
+        health: HealthState,
         message: String,
         #[serde(default)]
         error: Option<String>,
@@ -407,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_prints_a_line_for_each_step() {
+    fn plan_prints_one_line_per_step() {
         let plan = Plan {
             project: "demo".into(),
             steps: vec![
@@ -437,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn options_have_defaults_and_seconds() {
+    fn options_use_defaults_and_parse_durations_as_seconds() {
         let options: UpOptions = serde_json::from_str(r#"{"timeout": 1.5, "scale": {"web": 3}}"#).unwrap();
         assert_eq!(options.timeout, Some(Duration::from_millis(1500)));
         assert_eq!(options.scale["web"], 3);

@@ -30,7 +30,7 @@ pub struct Resources {
     /// 10 to 1000.
     pub blkio_weight: Option<u16>,
     pub blkio_weight_device: Vec<(String, u16)>,
-    /// `(device path, bytes a second)`.
+    /// `(device path, bytes per second)`.
     pub device_read_bps: Vec<(String, u64)>,
     pub device_write_bps: Vec<(String, u64)>,
     pub device_read_iops: Vec<(String, u64)>,
@@ -85,7 +85,7 @@ pub struct DeviceRequest {
 
 impl DeviceRequest {
     /// Describes the request for messages: `gpu`, `gpu with memory=40g, model=a100`, `gpu (0, 2)`.
-    pub fn what(&self) -> String {
+    pub fn describe(&self) -> String {
         let kind = self.capabilities.iter().flatten().next().or(self.driver.as_ref());
         let mut text = kind.map_or("device", String::as_str).to_owned();
         if !self.device_ids.is_empty() {

@@ -11,7 +11,7 @@ use crate::id::ServiceId;
 /// The metadata of every record in the store.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Meta {
+pub struct RecordMeta {
     /// The log index of its last change. An update names the version on which it is based.
     pub version: u64,
     pub created: Timestamp,
@@ -22,7 +22,7 @@ pub struct Meta {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Service {
     pub id: ServiceId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub spec: ServiceSpec,
     /// The definition to which `rollback` returns.
     pub previous: Option<Box<ServiceSpec>>,
@@ -47,14 +47,14 @@ pub struct ServiceSpec {
     /// Set for services that come from a compose file.
     pub compose: Option<ComposeOrigin>,
     pub mode: ServiceMode,
-    pub lifecycle: Lifecycle,
+    pub lifecycle: ServiceLifecycle,
     /// How long containers have to stop, which overrides their own `stop_grace_period`; set by the last `stop`, `down`
     /// or `up` that specified it.
     pub stop_timeout: Option<Duration>,
     /// Whether anonymous volumes are removed with the containers (`down -v`, `rm -v`).
     pub remove_volumes: bool,
     pub task: TaskSpec,
-    pub depends_on: Vec<Dependency>,
+    pub depends_on: Vec<ServiceDependency>,
     /// Whether it starts without waiting for `depends_on` (`up --no-deps`).
     pub start_alone: bool,
     pub update: Option<UpdateConfig>,
@@ -78,7 +78,7 @@ pub struct ComposeOrigin {
     pub config_hash: String,
     pub working_dir: String,
     pub config_files: Vec<String>,
-    /// What the files were read with; `None` if an older client brought the service up.
+    /// The inputs with which the compose files were loaded; `None` if an older client brought the service up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub inputs: Option<ProjectInputs>,
     /// The number of replicas in the file, which `--scale` and `service scale` override.
@@ -102,7 +102,7 @@ pub struct ProjectInputs {
     pub home: Option<String>,
 }
 
-/// How many tasks a service has, and whether they end.
+/// How many tasks a service has, and whether they run to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceMode {
@@ -119,7 +119,7 @@ pub enum ServiceMode {
 }
 
 impl ServiceMode {
-    /// Returns whether its tasks are expected to end by themselves.
+    /// Returns whether its tasks are expected to run to completion.
     pub fn is_job(self) -> bool {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
@@ -134,7 +134,7 @@ impl Default for ServiceMode {
 /// Whether a service's tasks should run. `compose stop` and `compose create` change only this.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Lifecycle {
+pub enum ServiceLifecycle {
     /// Containers are created but not started.
     Created,
     #[default]
@@ -147,8 +147,8 @@ pub enum Lifecycle {
 
 /// A service that must have reached a certain state before this one starts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dependency {
-    /// The other's [`ServiceSpec::name`].
+pub struct ServiceDependency {
+    /// The dependency's [`ServiceSpec::name`].
     pub service: String,
     pub condition: DependencyCondition,
     /// When false, a missing or failed dependency only warns.
@@ -229,17 +229,19 @@ pub enum PlacementStrategy {
 
 impl PlacementStrategy {
     /// The service label that sets this: `spread` or `binpack`.
-    pub const LABEL: &str = "hoist.placement";
+    pub const PLACEMENT_LABEL: &str = "hoist.placement";
 
     /// Reads the strategy from a service's labels.
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        match labels.get(Self::LABEL).map(String::as_str) {
+        match labels.get(Self::PLACEMENT_LABEL).map(String::as_str) {
             None | Some("spread") => Ok(Self::Spread),
             Some("binpack") => Ok(Self::Binpack),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected spread or binpack", Self::LABEL)),
+            Some(other) => {
+                Err(format!("invalid label {}={other:?}: expected spread or binpack", Self::PLACEMENT_LABEL))
+            }
         }
     }
 
@@ -251,7 +253,7 @@ impl PlacementStrategy {
 
 /// Whether tasks of a replicated service move to nodes that join or come back.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Rebalance {
+pub enum RebalancePolicy {
     /// Only when a user asks for it.
     #[default]
     OnRequest,
@@ -259,19 +261,21 @@ pub enum Rebalance {
     Auto,
 }
 
-impl Rebalance {
+impl RebalancePolicy {
     /// The service label that sets this: `auto` or `on-request`.
-    pub const LABEL: &str = "hoist.rebalance";
+    pub const REBALANCE_LABEL: &str = "hoist.rebalance";
 
     /// Reads the setting from a service's labels.
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        match labels.get(Self::LABEL).map(String::as_str) {
+        match labels.get(Self::REBALANCE_LABEL).map(String::as_str) {
             None | Some("on-request") => Ok(Self::OnRequest),
             Some("auto") => Ok(Self::Auto),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected auto or on-request", Self::LABEL)),
+            Some(other) => {
+                Err(format!("invalid label {}={other:?}: expected auto or on-request", Self::REBALANCE_LABEL))
+            }
         }
     }
 }
@@ -288,39 +292,39 @@ pub enum VolumePolicy {
 
 impl VolumePolicy {
     /// The service label that sets this: `stay` or `anywhere`.
-    pub const LABEL: &str = "hoist.volumes";
+    pub const VOLUMES_LABEL: &str = "hoist.volumes";
 
     /// Reads the setting from a service's labels.
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
-        match labels.get(Self::LABEL).map(String::as_str) {
+        match labels.get(Self::VOLUMES_LABEL).map(String::as_str) {
             None | Some("stay") => Ok(Self::Stay),
             Some("anywhere") => Ok(Self::Anywhere),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected stay or anywhere", Self::LABEL)),
+            Some(other) => Err(format!("invalid label {}={other:?}: expected stay or anywhere", Self::VOLUMES_LABEL)),
         }
     }
 }
 
 /// Whether a task has to wait until its predecessor has provably stopped, even if that one's node is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Exclusive(pub bool);
+pub struct ExclusiveTasks(pub bool);
 
-impl Exclusive {
+impl ExclusiveTasks {
     /// The service label that sets this: `true` or `false`.
-    pub const LABEL: &str = "hoist.exclusive";
+    pub const EXCLUSIVE_LABEL: &str = "hoist.exclusive";
 
     /// Reads the setting from a service's labels; `None` if there is no such label.
     ///
     /// # Errors
     /// Fails if the value is neither of the two.
     pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
-        match labels.get(Self::LABEL).map(String::as_str) {
+        match labels.get(Self::EXCLUSIVE_LABEL).map(String::as_str) {
             None => Ok(None),
             Some("true") => Ok(Some(Self(true))),
             Some("false") => Ok(Some(Self(false))),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected true or false", Self::LABEL)),
+            Some(other) => Err(format!("invalid label {}={other:?}: expected true or false", Self::EXCLUSIVE_LABEL)),
         }
     }
 }

@@ -6,7 +6,7 @@ use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::{AssignedDevice, ContainerSpec, Meta, NetworkAddresses, Placement, ServiceRestart};
+use super::{AssignedDevice, ContainerSpec, NetworkAddresses, Placement, RecordMeta, ServiceRestart};
 use crate::{
     id::{NetworkId, NodeId, ServiceId, TaskId, VolumeId},
     text::Text,
@@ -16,7 +16,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
-    pub meta: Meta,
+    pub meta: RecordMeta,
     pub service: ServiceId,
     pub service_name: Text,
     /// The compose project that the task belongs to.
@@ -75,8 +75,8 @@ fn is_left_out(spec: &Arc<TaskSpec>) -> bool {
 }
 
 impl Task {
-    /// Updates a record that an earlier program wrote: the container's name used to be part of the definition.
-    pub fn renew(&mut self) {
+    /// Migrates a record that an earlier version wrote: the container's name used to be part of the definition.
+    pub fn migrate_legacy_name(&mut self) {
         if self.name.is_empty() {
             self.name.clone_from(&self.spec.container.name);
             Arc::make_mut(&mut self.spec).container.name.clear();
@@ -178,7 +178,7 @@ pub struct RegistryAuth(pub String);
 /// Credentials for a registry: the content of a [`RegistryAuth`].
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Credentials {
+pub struct RegistryCredentials {
     pub username: String,
     pub password: String,
     /// An OAuth2 refresh token, used instead of a password.
@@ -191,7 +191,7 @@ pub struct Credentials {
 
 impl RegistryAuth {
     /// Decodes the content; returns `None` if it is not base64 of JSON.
-    pub fn login(&self) -> Option<Credentials> {
+    pub fn login(&self) -> Option<RegistryCredentials> {
         use base64::{
             Engine,
             engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD},
@@ -203,7 +203,7 @@ impl RegistryAuth {
 }
 
 // Records and requests are logged; their secrets must not be.
-impl std::fmt::Debug for Credentials {
+impl std::fmt::Debug for RegistryCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("username", &self.username).finish_non_exhaustive()
     }
@@ -311,7 +311,7 @@ pub struct TaskStatus {
     pub pid: Option<i32>,
     /// The exit code; for a running task, that of its container before the restart that is due.
     pub exit_code: Option<i32>,
-    pub health: Health,
+    pub health: HealthState,
     /// When the task became ready to serve.
     pub running_since: Option<Timestamp>,
     /// Number of times that the engine restarted the container in place.
@@ -333,10 +333,10 @@ pub struct TaskStatus {
 
 impl TaskStatus {
     /// Returns whether the container is running, and healthy if it has a healthcheck.
-    pub fn serves(&self) -> bool {
+    pub fn is_serving(&self) -> bool {
         self.state == TaskState::Running
             && !self.is_restarting()
-            && matches!(self.health, Health::None | Health::Healthy)
+            && matches!(self.health, HealthState::None | HealthState::Healthy)
     }
 
     /// Returns whether the container has exited, and is about to be restarted in place.
@@ -346,12 +346,12 @@ impl TaskStatus {
 
     /// Returns the state for lists and metrics, in which a container that is starting or restarting is not running.
     pub fn displayed_state(&self) -> TaskState {
-        if self.is_coming_up() || self.is_restarting() { TaskState::Starting } else { self.state }
+        if self.is_awaiting_healthcheck() || self.is_restarting() { TaskState::Starting } else { self.state }
     }
 
     /// Returns whether the container is running, but its healthcheck has no result yet.
-    pub fn is_coming_up(&self) -> bool {
-        self.state == TaskState::Running && !self.is_restarting() && self.health == Health::Starting
+    pub fn is_awaiting_healthcheck(&self) -> bool {
+        self.state == TaskState::Running && !self.is_restarting() && self.health == HealthState::Starting
     }
 }
 
@@ -375,7 +375,7 @@ pub struct PublishedPort {
 /// The result of the last healthchecks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Health {
+pub enum HealthState {
     /// No healthcheck.
     #[default]
     None,
@@ -384,7 +384,7 @@ pub enum Health {
     Unhealthy,
 }
 
-impl std::fmt::Display for Health {
+impl std::fmt::Display for HealthState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::None => "none",

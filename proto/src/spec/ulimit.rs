@@ -14,7 +14,7 @@ pub struct Ulimit {
 
 impl Ulimit {
     /// The limits that can be set, as in Docker.
-    pub const NAMES: [&str; 15] = [
+    pub const SUPPORTED_NAMES: [&str; 15] = [
         "core",
         "cpu",
         "data",
@@ -33,12 +33,12 @@ impl Ulimit {
     ];
 }
 
-/// Why a text is not a valid limit.
+/// Why a string is not a valid ulimit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadUlimit {
     #[error("expected NAME=SOFT[:HARD]")]
     Form,
-    #[error("{0:?} is not one of {names}", names = Ulimit::NAMES.join(", "))]
+    #[error("{0:?} is not one of {names}", names = Ulimit::SUPPORTED_NAMES.join(", "))]
     Name(String),
     #[error("{0:?} is not a number")]
     Number(String),
@@ -51,7 +51,7 @@ impl FromStr for Ulimit {
     type Err = BadUlimit;
     fn from_str(text: &str) -> Result<Self, BadUlimit> {
         let (name, limits) = text.split_once('=').ok_or(BadUlimit::Form)?;
-        if !Self::NAMES.contains(&name) {
+        if !Self::SUPPORTED_NAMES.contains(&name) {
             return Err(BadUlimit::Name(name.to_owned()));
         }
         let number = |text: &str| match text {
@@ -72,7 +72,7 @@ mod tests {
     use super::{BadUlimit, Ulimit};
 
     #[test]
-    fn limits_are_read() {
+    fn ulimits_are_parsed_from_strings() {
         let read = |text: &str| text.parse::<Ulimit>().map(|limit| (limit.name, limit.soft, limit.hard));
         assert_eq!(read("nofile=10:20"), Ok(("nofile".into(), 10, 20)));
         assert_eq!(read("core=-1"), Ok(("core".into(), -1, -1)));

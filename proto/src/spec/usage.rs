@@ -20,7 +20,7 @@ pub struct ResourcesInUse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveTask {
     pub name: String,
-    /// Why no other node can run it, if that is so.
+    /// Why the task cannot move to another node, if it cannot.
     pub cannot_move: Option<String>,
 }
 

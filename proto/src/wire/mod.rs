@@ -3,7 +3,7 @@
 //! Records are sent as the JSON of their [`crate::spec`] types in `bytes` fields, so an older node ignores new fields
 //! as unknown keys.
 //!
-//! After a change of the `.proto` file, `cargo test --test repository generated` renews the code.
+//! After a change of the `.proto` file, `cargo test --test repository generated` regenerates the code.
 
 #![allow(missing_docs, clippy::all)]
 include!("generated/hoist.v1.rs");

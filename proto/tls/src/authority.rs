@@ -12,24 +12,24 @@ use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer, pem::PemObj
 use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::{LinkError, Subject, base36, identity::unit, request::NodeKey, token};
+use crate::{CertificateSubject, LinkError, base36, identity::unit, request::NodeKey, token};
 
 /// A root is valid for twenty years.
-const ROOT_LIFE: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+const ROOT_CA_VALIDITY: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
 /// Certificates become valid this much earlier, because the nodes' clocks differ.
-const SKEW: Duration = Duration::from_secs(3600);
-/// The longest request for a certificate, in bytes.
-const MAX_REQUEST: usize = 16 << 10;
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
+/// The maximum size of a certificate signing request, in bytes.
+const MAX_CSR_BYTES: usize = 16 << 10;
 
 /// A root certificate and its key.
-pub struct Authority {
-    trust: Trust,
+pub struct RootAuthority {
+    trust: TrustedRoot,
     key: KeyPair,
 }
 
 /// A root certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trust {
+pub struct TrustedRoot {
     pem: String,
     der: CertificateDer<'static>,
     key_id: Vec<u8>,
@@ -37,7 +37,7 @@ pub struct Trust {
     public_key: Vec<u8>,
 }
 
-impl Trust {
+impl TrustedRoot {
     /// Reads a root certificate from PEM.
     ///
     /// # Errors
@@ -120,12 +120,12 @@ fn root_params(now: Timestamp) -> CertificateParams {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.serial_number = Some(SerialNumber::from_slice(&base36::random::<16>()));
-    params.not_before = at(now - SKEW);
-    params.not_after = at(now + ROOT_LIFE);
+    params.not_before = at(now - CLOCK_SKEW_ALLOWANCE);
+    params.not_after = at(now + ROOT_CA_VALIDITY);
     params
 }
 
-impl Authority {
+impl RootAuthority {
     /// Creates a new root.
     ///
     /// # Errors
@@ -135,7 +135,7 @@ impl Authority {
         let certificate = root_params(now)
             .self_signed(&key)
             .map_err(|source| LinkError::Make { what: "root certificate", source })?;
-        Ok(Self { trust: Trust::from_der(certificate.der())?, key })
+        Ok(Self { trust: TrustedRoot::from_der(certificate.der())?, key })
     }
 
     /// Reads a root from its certificate and key.
@@ -143,7 +143,7 @@ impl Authority {
     /// # Errors
     /// Fails if they are malformed or do not belong together.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, LinkError> {
-        let (trust, key) = (Trust::from_pem(certificate)?, NodeKey::from_pem(key)?.0);
+        let (trust, key) = (TrustedRoot::from_pem(certificate)?, NodeKey::from_pem(key)?.0);
         if rcgen::PublicKeyData::subject_public_key_info(&key) != trust.public_key() {
             return Err(LinkError::malformed("root certificate", "the key does not belong to it"));
         }
@@ -151,7 +151,7 @@ impl Authority {
     }
 
     /// Returns the certificate.
-    pub fn trust(&self) -> &Trust {
+    pub fn trust(&self) -> &TrustedRoot {
         &self.trust
     }
 
@@ -172,11 +172,11 @@ impl Authority {
     pub fn issue(
         &self,
         request: &[u8],
-        subject: &Subject,
+        subject: &CertificateSubject,
         now: Timestamp,
         life: Duration,
     ) -> Result<String, LinkError> {
-        if request.len() > MAX_REQUEST {
+        if request.len() > MAX_CSR_BYTES {
             return Err(LinkError::malformed("certificate request", "it is too long"));
         }
         let asked = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(request))
@@ -197,7 +197,7 @@ impl Authority {
         params.serial_number = Some(SerialNumber::from_slice(&base36::random::<16>()));
         // Back-date the certificate: a node whose clock is behind must accept it immediately, even if it is
         // short-lived.
-        params.not_before = at(now - SKEW);
+        params.not_before = at(now - CLOCK_SKEW_ALLOWANCE);
         params.not_after = at(now + life);
         let certificate = params
             .signed_by(&asked.public_key, &self.issuer()?)
@@ -210,7 +210,7 @@ impl Authority {
     ///
     /// # Errors
     /// Fails if it cannot be signed.
-    pub fn vouch_for(&self, next: &Self, now: Timestamp) -> Result<String, LinkError> {
+    pub fn cross_sign(&self, next: &Self, now: Timestamp) -> Result<String, LinkError> {
         let mut params = root_params(now);
         params.use_authority_key_identifier_extension = true;
         let certificate = params
@@ -220,7 +220,7 @@ impl Authority {
     }
 }
 
-impl std::fmt::Debug for Authority {
+impl std::fmt::Debug for RootAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Authority").field("fingerprint", &self.trust.fingerprint()).finish_non_exhaustive()
     }

@@ -1,6 +1,6 @@
 //! Base 36: digits and lower-case letters, as in Swarm's tokens.
 
-const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+const BASE36_DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
 /// Encodes big-endian bytes as a number in base 36, padded with zeros to `width`.
 pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
@@ -13,7 +13,7 @@ pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
             *byte = u8::try_from(value / 36).expect("the rest is below 36, so the quotient is below 256");
             rest = value % 36;
         }
-        digits.push(DIGITS[rest as usize]);
+        digits.push(BASE36_DIGITS[rest as usize]);
     }
     while digits.len() < width {
         digits.push(b'0');
@@ -21,7 +21,7 @@ pub(crate) fn encode(bytes: &[u8], width: usize) -> String {
     digits.iter().rev().map(|digit| char::from(*digit)).collect()
 }
 
-pub(crate) fn is(text: &str, width: usize) -> bool {
+pub(crate) fn is_valid(text: &str, width: usize) -> bool {
     text.len() == width && text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
 }
 
@@ -37,12 +37,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_with_leading_zeros() {
+    fn encode_pads_with_leading_zeros() {
         assert_eq!(encode(&[0, 35], 3), "00z");
         assert_eq!(encode(&[1, 0], 3), "074");
         // The largest numbers need the full width.
         assert_eq!(encode(&[255; 32], 50).len(), 50);
         assert_eq!(encode(&[255; 16], 25).len(), 25);
-        assert!(is(&secret(), 25));
+        assert!(is_valid(&secret(), 25));
     }
 }

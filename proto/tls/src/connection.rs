@@ -1,4 +1,4 @@
-//! A stream of bytes of any kind, with its caller.
+//! A byte stream over any transport, with the identity of its peer.
 
 use std::{
     io,
@@ -10,54 +10,54 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-use crate::Identity;
+use crate::NodeIdentity;
 
-/// The caller of a service, which finds it in the request's extensions.
+/// The caller of a gRPC service, available in the request's extensions.
 #[derive(Debug, Clone, Default)]
-pub struct Peer {
+pub struct PeerInfo {
     pub address: Option<SocketAddr>,
     /// The identity in the caller's certificate; `None` without a valid one.
-    pub identity: Option<Identity>,
+    pub identity: Option<NodeIdentity>,
     /// The identity in an expired certificate. It only entitles the caller to request a new one.
-    pub expired: Option<Identity>,
+    pub expired: Option<NodeIdentity>,
 }
 
 /// A connection, with its caller if that is a node.
-pub struct Connection {
+pub struct PeerConnection {
     stream: Box<dyn Duplex>,
-    peer: Peer,
+    peer: PeerInfo,
 }
 
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-impl Connection {
-    pub(crate) fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) -> Self {
+impl PeerConnection {
+    pub(crate) fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: PeerInfo) -> Self {
         Self { stream: Box::new(stream), peer }
     }
 
     /// Wraps a stream whose other end has no certificate, so services that need one refuse it.
     pub fn anonymous(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
-        Self::new(stream, Peer::default())
+        Self::new(stream, PeerInfo::default())
     }
 }
 
-impl Connected for Connection {
-    type ConnectInfo = Peer;
+impl Connected for PeerConnection {
+    type ConnectInfo = PeerInfo;
 
-    fn connect_info(&self) -> Peer {
+    fn connect_info(&self) -> PeerInfo {
         self.peer.clone()
     }
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for PeerConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for PeerConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }

@@ -10,28 +10,28 @@ use std::{
 use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 
-use crate::{Identity, LinkError, NodeKey, Trust, tls};
+use crate::{LinkError, NodeIdentity, NodeKey, TrustedRoot, tls};
 
 /// A node's key, its certificate with the intermediate ones, and the roots that it trusts.
-pub struct Credentials {
+pub struct NodeCredentials {
     key: NodeKey,
     /// The node's own certificate, then those between it and a root.
     chain: Vec<CertificateDer<'static>>,
-    roots: Vec<Trust>,
-    identity: Identity,
+    roots: Vec<TrustedRoot>,
+    identity: NodeIdentity,
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) client: Arc<ClientConfig>,
 }
 
-impl std::fmt::Debug for Credentials {
+impl std::fmt::Debug for NodeCredentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("identity", &self.identity).finish_non_exhaustive()
     }
 }
 
-const KEY: &str = "node.key";
-const CHAIN: &str = "node.crt";
-const ROOTS: &str = "ca.crt";
+const NODE_KEY_FILE: &str = "node.key";
+const CERT_CHAIN_FILE: &str = "node.crt";
+const ROOT_CA_FILE: &str = "ca.crt";
 
 /// Reads the certificates in a PEM text.
 fn certificates(text: &str, what: &'static str) -> Result<Vec<CertificateDer<'static>>, LinkError> {
@@ -43,16 +43,16 @@ fn certificates(text: &str, what: &'static str) -> Result<Vec<CertificateDer<'st
     Ok(all)
 }
 
-impl Credentials {
+impl NodeCredentials {
     /// Creates credentials from PEM.
     ///
     /// # Errors
     /// Fails if something is malformed, or the parts do not belong together.
     pub fn new(key: NodeKey, chain: &str, roots: &str) -> Result<Self, LinkError> {
         let chain = certificates(chain, "certificate")?;
-        let identity = Identity::of(&chain[0])?;
-        let roots: Vec<Trust> =
-            certificates(roots, "root certificate")?.iter().map(Trust::from_der).collect::<Result<_, _>>()?;
+        let identity = NodeIdentity::of(&chain[0])?;
+        let roots: Vec<TrustedRoot> =
+            certificates(roots, "root certificate")?.iter().map(TrustedRoot::from_der).collect::<Result<_, _>>()?;
         let private =
             || PrivateKeyDer::from_pem_slice(key.pem().as_bytes()).map_err(|err| LinkError::malformed("key", err));
         let server = tls::server(&roots, &chain, private()?)?;
@@ -66,18 +66,23 @@ impl Credentials {
     /// Fails if they exist but cannot be used.
     pub fn load(dir: &Path, open: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, String>) -> Result<Option<Self>, LinkError> {
         let wrong = |name: &str, reason: String| LinkError::Credentials { path: dir.join(name), reason };
-        let key = match fs_err::read(dir.join(KEY)) {
+        let key = match fs_err::read(dir.join(NODE_KEY_FILE)) {
             Ok(bytes) => bytes,
             Err(err) if err.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(err) => return Err(err.into()),
         };
-        let mode = fs_err::metadata(dir.join(KEY))?.permissions().mode() & 0o777;
+        let mode = fs_err::metadata(dir.join(NODE_KEY_FILE))?.permissions().mode() & 0o777;
         if mode & 0o077 != 0 {
-            return Err(wrong(KEY, format!("other users can read it (mode {mode:o}): change its mode to 600")));
+            return Err(wrong(
+                NODE_KEY_FILE,
+                format!("other users can read it (mode {mode:o}): change its mode to 600"),
+            ));
         }
-        let key = open(key).map_err(|reason| wrong(KEY, reason))?;
-        let key = NodeKey::from_pem(&String::from_utf8_lossy(&key)).map_err(|err| wrong(KEY, err.to_string()))?;
-        let (chain, roots) = (fs_err::read_to_string(dir.join(CHAIN))?, fs_err::read_to_string(dir.join(ROOTS))?);
+        let key = open(key).map_err(|reason| wrong(NODE_KEY_FILE, reason))?;
+        let key =
+            NodeKey::from_pem(&String::from_utf8_lossy(&key)).map_err(|err| wrong(NODE_KEY_FILE, err.to_string()))?;
+        let (chain, roots) =
+            (fs_err::read_to_string(dir.join(CERT_CHAIN_FILE))?, fs_err::read_to_string(dir.join(ROOT_CA_FILE))?);
         Self::new(key, &chain, &roots).map(Some)
     }
 
@@ -91,11 +96,11 @@ impl Credentials {
         // All three files are completely on disk before the first one replaces its predecessor.
         let key = seal(self.key.pem().into_bytes());
         let staged = [
-            stage(&dir.join(ROOTS), self.roots_pem().as_bytes(), 0o644)?,
-            stage(&dir.join(CHAIN), self.chain_pem().as_bytes(), 0o644)?,
-            stage(&dir.join(KEY), &key, 0o600)?,
+            stage(&dir.join(ROOT_CA_FILE), self.roots_pem().as_bytes(), 0o644)?,
+            stage(&dir.join(CERT_CHAIN_FILE), self.chain_pem().as_bytes(), 0o644)?,
+            stage(&dir.join(NODE_KEY_FILE), &key, 0o600)?,
         ];
-        for (staged, name) in staged.iter().zip([ROOTS, CHAIN, KEY]) {
+        for (staged, name) in staged.iter().zip([ROOT_CA_FILE, CERT_CHAIN_FILE, NODE_KEY_FILE]) {
             fs_err::rename(staged, dir.join(name))?;
         }
         fs_err::File::open(dir)?.sync_all()?;
@@ -103,18 +108,18 @@ impl Credentials {
     }
 
     /// Returns what the certificate says about the node.
-    pub fn identity(&self) -> &Identity {
+    pub fn identity(&self) -> &NodeIdentity {
         &self.identity
     }
 
     /// Returns the roots that the node trusts.
-    pub fn roots(&self) -> &[Trust] {
+    pub fn roots(&self) -> &[TrustedRoot] {
         &self.roots
     }
 
     /// Returns the roots in PEM.
     pub fn roots_pem(&self) -> String {
-        self.roots.iter().map(Trust::pem).collect()
+        self.roots.iter().map(TrustedRoot::pem).collect()
     }
 
     /// Returns the certificate and the intermediate ones, in PEM.

@@ -9,27 +9,27 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
-    Connection, Credentials,
-    grpc::{Connect, lazy_channel},
-    tls::HANDSHAKE,
+    NodeCredentials, PeerConnection,
+    grpc::{ConnectFn, lazy_channel},
+    tls::HANDSHAKE_TIMEOUT,
 };
 
 /// The timeout for connecting; a running node accepts a connection within this time.
-const CONNECT: Duration = Duration::from_secs(3);
-/// How often a silent connection is checked.
-const ALIVE_EVERY: Duration = Duration::from_secs(2);
-const ALIVE_WITHIN: Duration = Duration::from_secs(4);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often an idle connection is checked.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The node that a connection must reach; any other is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum To {
+pub enum DialTarget {
     /// Any manager of the cluster.
     Manager,
     /// One node.
     Node(NodeId),
 }
 
-impl To {
+impl DialTarget {
     fn name(&self) -> ServerName<'static> {
         let name = match self {
             Self::Manager => "swarm-manager".to_owned(),
@@ -41,39 +41,39 @@ impl To {
 
 /// The node's credentials, which can be replaced while they are in use. Clones share the same state.
 #[derive(Debug, Clone)]
-pub struct Link {
-    credentials: watch::Sender<Arc<Credentials>>,
+pub struct NodeLink {
+    credentials: watch::Sender<Arc<NodeCredentials>>,
 }
 
-impl Link {
+impl NodeLink {
     /// Creates a link with these credentials.
-    pub fn new(credentials: Credentials) -> Self {
+    pub fn new(credentials: NodeCredentials) -> Self {
         Self { credentials: watch::Sender::new(Arc::new(credentials)) }
     }
 
     /// Returns the credentials for new connections.
-    pub fn credentials(&self) -> Arc<Credentials> {
+    pub fn credentials(&self) -> Arc<NodeCredentials> {
         self.credentials.borrow().clone()
     }
 
     /// Replaces the credentials for all future connections.
-    pub fn replace(&self, credentials: Credentials) {
+    pub fn replace(&self, credentials: NodeCredentials) {
         self.credentials.send_replace(Arc::new(credentials));
     }
 
     /// Returns a receiver that is notified of new credentials.
-    pub fn changes(&self) -> watch::Receiver<Arc<Credentials>> {
+    pub fn changes(&self) -> watch::Receiver<Arc<NodeCredentials>> {
         self.credentials.subscribe()
     }
 
     /// Returns a channel to `address` (`host:port`) that connects when it is used, and again after it breaks.
-    pub fn channel(&self, address: &str, to: To) -> Channel {
+    pub fn channel(&self, address: &str, to: DialTarget) -> Channel {
         let (link, name) = (self.clone(), to.name());
         dial(address, name, move || link.credentials().client.clone())
     }
 }
 
-impl To {
+impl DialTarget {
     /// Returns a channel with separate TLS settings, for a machine that is not a member yet.
     pub fn channel(&self, address: &str, config: Arc<ClientConfig>) -> Channel {
         dial(address, self.name(), move || config.clone())
@@ -86,26 +86,26 @@ fn dial(
     config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static,
 ) -> Channel {
     let address = address.to_owned();
-    let connect: Connect = Arc::new(move || {
+    let connect: ConnectFn = Arc::new(move || {
         let (address, name, config) = (address.clone(), name.clone(), config());
         Box::pin(async move {
             let late = |what: &str| io::Error::new(io::ErrorKind::TimedOut, format!("{address}: the {what} timed out"));
-            let stream = tokio::time::timeout(CONNECT, TcpStream::connect(&address))
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address))
                 .await
                 .map_err(|_| late("connection"))?
                 .map_err(|err| io::Error::new(err.kind(), format!("{address}: {err}")))?;
             stream.set_nodelay(true)?;
-            let stream = tokio::time::timeout(HANDSHAKE, TlsConnector::from(config).connect(name, stream))
+            let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, stream))
                 .await
                 .map_err(|_| late("handshake"))?
                 .map_err(|err| io::Error::new(err.kind(), format!("{address}: {err}")))?;
-            Ok(Connection::anonymous(stream))
+            Ok(PeerConnection::anonymous(stream))
         })
     });
     // This address is only for display; the connector has the real one.
     let endpoint = Endpoint::from_static("http://node.hoist")
-        .http2_keep_alive_interval(ALIVE_EVERY)
-        .keep_alive_timeout(ALIVE_WITHIN)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(4 << 20);

@@ -11,19 +11,19 @@ use tonic::{
 };
 use tower::util::BoxService;
 
-use crate::Connection;
+use crate::PeerConnection;
 
 /// The connections that a server accepts.
-pub type Incoming = BoxStream<'static, io::Result<Connection>>;
+pub type IncomingConnections = BoxStream<'static, io::Result<PeerConnection>>;
 
-/// Opens a channel's connection, at first and after it broke.
-pub type Connect = Arc<dyn Fn() -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
+/// Opens a channel's connection, initially and on each reconnect.
+pub type ConnectFn = Arc<dyn Fn() -> BoxFuture<'static, io::Result<PeerConnection>> + Send + Sync>;
 
 /// Serves until `end` is ready and the calls in progress have ended.
 pub fn serve(
     mut server: Server,
     routes: Routes,
-    incoming: Incoming,
+    incoming: IncomingConnections,
     end: BoxFuture<'static, ()>,
 ) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(server.add_routes(routes).serve_with_incoming_shutdown(incoming, end))
@@ -34,16 +34,16 @@ pub fn serve(
 /// # Errors
 /// When `connect` or the handshake of HTTP/2 fails.
 #[hoist_toolbox::boxed]
-pub async fn channel(endpoint: Endpoint, connect: Connect) -> Result<Channel, Error> {
+pub async fn channel(endpoint: Endpoint, connect: ConnectFn) -> Result<Channel, Error> {
     endpoint.connect_with_connector(connector(connect)).await
 }
 
 /// Returns a channel that connects when it is used.
-pub fn lazy_channel(endpoint: &Endpoint, connect: Connect) -> Channel {
+pub fn lazy_channel(endpoint: &Endpoint, connect: ConnectFn) -> Channel {
     endpoint.connect_with_connector_lazy(connector(connect))
 }
 
-fn connector(connect: Connect) -> BoxService<Uri, TokioIo<Connection>, io::Error> {
+fn connector(connect: ConnectFn) -> BoxService<Uri, TokioIo<PeerConnection>, io::Error> {
     BoxService::new(tower::service_fn(move |_| {
         let connecting = connect();
         async move { connecting.await.map(TokioIo::new) }

@@ -12,7 +12,7 @@ use crate::LinkError;
 
 /// The subject of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subject {
+pub struct CertificateSubject {
     /// The common name.
     pub node: NodeId,
     /// The organisation.
@@ -23,8 +23,8 @@ pub struct Subject {
 
 /// The contents of an issued certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
-    pub subject: Subject,
+pub struct NodeIdentity {
+    pub subject: CertificateSubject,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
     /// DER of the issuer's name, as `node inspect` shows it.
@@ -41,7 +41,7 @@ pub(crate) fn unit(role: Role) -> &'static str {
     }
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Reads a node's certificate. TLS has already decided whether to trust it.
     ///
     /// # Errors
@@ -70,7 +70,7 @@ impl Identity {
             _ => None,
         });
         Ok(Self {
-            subject: Subject {
+            subject: CertificateSubject {
                 node: node.parse().map_err(|err| wrong(&format!("{err}")))?,
                 cluster: cluster.parse().map_err(|err| wrong(&format!("{err}")))?,
                 role,

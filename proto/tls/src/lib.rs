@@ -1,12 +1,12 @@
 //! Secure connections between nodes: certificates, join tokens, and mutual TLS.
 //!
-//! - [`Identity`] is what a certificate says about a node: its id, its cluster, its role.
-//! - [`Authority`] is a root certificate with its key: it issues certificates, and vouches for its successor.
-//! - [`JoinToken`] and [`UnlockKey`] are texts that users copy from one machine to another.
-//! - [`Credentials`] are a node's own key and certificate on disk; [`Link`] makes connections with them, and accepts
+//! - [`NodeIdentity`] is what a certificate says about a node: its id, its cluster, its role.
+//! - [`RootAuthority`] is a root certificate with its key: it issues certificates, and cross-signs its successor.
+//! - [`JoinToken`] and [`UnlockKey`] are strings that users copy from one machine to another.
+//! - [`NodeCredentials`] are a node's own key and certificate on disk; [`NodeLink`] makes connections with them, and accepts
 //!   new ones while it runs.
-//! - [`Listener`] is a node's only port: it identifies the caller before it reads any request.
-//! - [`grpc`] starts servers and channels on a [`Connection`]; [`pipe`] connects the two within one process.
+//! - [`NodeListener`] is a node's only port: it identifies the caller before it reads any request.
+//! - [`grpc`] starts servers and channels on a [`PeerConnection`]; [`pipe`] connects the two within one process.
 //!
 //! It does not decide who may join or what a role may do: the manager does.
 #![forbid(unsafe_code)]
@@ -26,15 +26,15 @@ mod request;
 mod tls;
 mod token;
 
-pub use authority::{Authority, Trust};
+pub use authority::{RootAuthority, TrustedRoot};
 pub use base36::secret;
-pub use connection::{Connection, Peer};
-pub use credentials::Credentials;
-pub use dial::{Link, To};
+pub use connection::{PeerConnection, PeerInfo};
+pub use credentials::NodeCredentials;
+pub use dial::{DialTarget, NodeLink};
 pub use error::LinkError;
-pub use identity::{Identity, Subject};
-pub use listener::Listener;
+pub use identity::{CertificateSubject, NodeIdentity};
+pub use listener::NodeListener;
 pub use pipe::pipe;
 pub use request::NodeKey;
-pub use tls::{HANDSHAKE, stranger};
+pub use tls::{HANDSHAKE_TIMEOUT, join_client_config};
 pub use token::{JoinToken, UnlockKey};

@@ -19,18 +19,20 @@ use tokio_rustls::TlsAcceptor;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use crate::{Connection, Identity, Link, LinkError, Peer, grpc::Incoming, tls::HANDSHAKE};
+use crate::{
+    LinkError, NodeIdentity, NodeLink, PeerConnection, PeerInfo, grpc::IncomingConnections, tls::HANDSHAKE_TIMEOUT,
+};
 
 /// The maximum number of simultaneous handshakes.
-const HANDSHAKES: usize = 256;
+const MAX_PENDING_HANDSHAKES: usize = 256;
 
 /// A port that is bound, but not served yet.
 #[derive(Debug)]
-pub struct Listener {
+pub struct NodeListener {
     listener: TcpListener,
 }
 
-impl Listener {
+impl NodeListener {
     /// Binds the port.
     ///
     /// # Errors
@@ -44,14 +46,14 @@ impl Listener {
     /// Returns connections after their handshake, for a tonic server, until the token is cancelled.
     ///
     /// Each handshake uses the credentials that the node has at that moment.
-    pub fn incoming(self, link: Link, stop: CancellationToken) -> Incoming {
+    pub fn incoming(self, link: NodeLink, stop: CancellationToken) -> IncomingConnections {
         let (sender, receiver) = mpsc::channel(16);
         let accepting = self.accept(link, sender, stop);
         Box::pin(async_stream(accepting, receiver))
     }
 
-    async fn accept(self, link: Link, sender: mpsc::Sender<io::Result<Connection>>, stop: CancellationToken) {
-        let mut handshakes = Handshakes::default();
+    async fn accept(self, link: NodeLink, sender: mpsc::Sender<io::Result<PeerConnection>>, stop: CancellationToken) {
+        let mut handshakes = PendingHandshakes::default();
         loop {
             let accepted = tokio::select! {
                 () = stop.cancelled() => return,
@@ -74,17 +76,17 @@ impl Listener {
 
 /// Connections whose handshake is not complete.
 #[derive(Default)]
-struct Handshakes {
+struct PendingHandshakes {
     tasks: JoinSet<()>,
     /// Their addresses and tasks, the oldest first.
     from: VecDeque<(IpAddr, AbortHandle)>,
 }
 
-impl Handshakes {
+impl PendingHandshakes {
     /// Starts a handshake. If there are too many, the oldest one from the address with the most of them is aborted, so
     /// that a machine that opens connections and sends nothing cannot lock out others.
     fn begin(&mut self, address: IpAddr, handshake: impl Future<Output = ()> + Send + 'static) {
-        if self.from.len() >= HANDSHAKES {
+        if self.from.len() >= MAX_PENDING_HANDSHAKES {
             let mut counts: HashMap<IpAddr, usize> = HashMap::new();
             self.from.iter().for_each(|(address, _)| *counts.entry(*address).or_default() += 1);
             let busiest = counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address);
@@ -107,18 +109,18 @@ impl Handshakes {
 /// Returns the receiver's items, and drives `work` at the same time.
 fn async_stream(
     work: impl Future<Output = ()> + Send + 'static,
-    receiver: mpsc::Receiver<io::Result<Connection>>,
-) -> impl Stream<Item = io::Result<Connection>> + Send {
-    Driven { work: Some(Box::pin(work)), items: ReceiverStream::new(receiver) }
+    receiver: mpsc::Receiver<io::Result<PeerConnection>>,
+) -> impl Stream<Item = io::Result<PeerConnection>> + Send {
+    DrivenStream { work: Some(Box::pin(work)), items: ReceiverStream::new(receiver) }
 }
 
-struct Driven {
+struct DrivenStream {
     work: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    items: ReceiverStream<io::Result<Connection>>,
+    items: ReceiverStream<io::Result<PeerConnection>>,
 }
 
-impl Stream for Driven {
-    type Item = io::Result<Connection>;
+impl Stream for DrivenStream {
+    type Item = io::Result<PeerConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(work) = &mut self.work
@@ -130,11 +132,16 @@ impl Stream for Driven {
     }
 }
 
-async fn handshake(stream: TcpStream, address: SocketAddr, link: Link, sender: mpsc::Sender<io::Result<Connection>>) {
+async fn handshake(
+    stream: TcpStream,
+    address: SocketAddr,
+    link: NodeLink,
+    sender: mpsc::Sender<io::Result<PeerConnection>>,
+) {
     // Send small responses without delay. If the option cannot be set, they are only slower.
     let _ = stream.set_nodelay(true);
     let acceptor = TlsAcceptor::from(link.credentials().server.clone());
-    let stream = match tokio::time::timeout(HANDSHAKE, acceptor.accept(stream)).await {
+    let stream = match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(err)) => {
             tracing::warn!(%address, "refused a node: {err}");
@@ -144,7 +151,7 @@ async fn handshake(stream: TcpStream, address: SocketAddr, link: Link, sender: m
     };
     let identity = match stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()) {
         None => None,
-        Some(certificate) => match Identity::of(certificate) {
+        Some(certificate) => match NodeIdentity::of(certificate) {
             Ok(identity) if identity.subject.cluster == link.credentials().identity().subject.cluster => Some(identity),
             Ok(_) => {
                 tracing::warn!(%address, "refused a node: its certificate belongs to another cluster");
@@ -161,9 +168,9 @@ async fn handshake(stream: TcpStream, address: SocketAddr, link: Link, sender: m
         Some(identity) if identity.not_after.as_second() < now => (Some(identity), None),
         identity => (None, identity),
     };
-    let peer = Peer { address: Some(address), identity, expired };
+    let peer = PeerInfo { address: Some(address), identity, expired };
     // The server may have stopped meanwhile.
-    let _ = sender.send(Ok(Connection::new(stream, peer))).await;
+    let _ = sender.send(Ok(PeerConnection::new(stream, peer))).await;
 }
 
 #[cfg(test)]
@@ -179,22 +186,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silent_machine_keeps_no_other_out() {
+    async fn stalled_handshakes_from_one_address_do_not_block_others() {
         let [loud, other] = [IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2])];
-        let mut handshakes = Handshakes::default();
+        let mut handshakes = PendingHandshakes::default();
         let mut begin = |address| {
             let (handshake, seen) = silent();
             handshakes.begin(address, handshake);
             seen
         };
         let first = begin(other);
-        let mut theirs: Vec<_> = (1..HANDSHAKES).map(|_| begin(loud)).collect();
+        let mut theirs: Vec<_> = (1..MAX_PENDING_HANDSHAKES).map(|_| begin(loud)).collect();
         let last = begin(other);
         tokio::task::yield_now().await;
         let mut oldest = theirs.remove(0);
         oldest.closed().await;
         assert!(!first.is_closed() && !last.is_closed() && theirs.iter().all(|seen| !seen.is_closed()));
         handshakes.ended().await;
-        assert_eq!(handshakes.from.len(), HANDSHAKES);
+        assert_eq!(handshakes.from.len(), MAX_PENDING_HANDSHAKES);
     }
 }

@@ -8,28 +8,28 @@ use chacha20poly1305::{
 use crate::UnlockKey;
 
 /// The first bytes of a locked file.
-const MAGIC: &[u8] = b"hoist-locked-1\n";
-const NONCE: usize = 24;
+const LOCKED_FILE_MAGIC: &[u8] = b"hoist-locked-1\n";
+const NONCE_LEN: usize = 24;
 
 impl UnlockKey {
     /// Returns whether the contents of a file are locked.
     pub fn is_locked(bytes: &[u8]) -> bool {
-        bytes.starts_with(MAGIC)
+        bytes.starts_with(LOCKED_FILE_MAGIC)
     }
 
     /// Encrypts the contents of the file with this name.
     pub fn lock(&self, name: &str, bytes: &[u8]) -> Vec<u8> {
-        let nonce: [u8; NONCE] = crate::base36::random();
+        let nonce: [u8; NONCE_LEN] = crate::base36::random();
         let payload = Payload { msg: bytes, aad: name.as_bytes() };
         let sealed = XChaCha20Poly1305::new((&self.0).into())
             .encrypt(&XNonce::from(nonce), payload)
             .expect("the cipher's limit is 256 GiB, more than fits in memory");
-        [MAGIC, &nonce, &sealed].concat()
+        [LOCKED_FILE_MAGIC, &nonce, &sealed].concat()
     }
 
     /// Decrypts the contents of the file with this name; `None` if they were locked with another key, or changed.
     pub fn unlock(&self, name: &str, bytes: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, sealed) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<NONCE>()?;
+        let (nonce, sealed) = bytes.strip_prefix(LOCKED_FILE_MAGIC)?.split_first_chunk::<NONCE_LEN>()?;
         let payload = Payload { msg: sealed, aad: name.as_bytes() };
         XChaCha20Poly1305::new((&self.0).into()).decrypt(&XNonce::from(*nonce), payload).ok()
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_key_opens_what_it_locked_and_only_in_its_place() {
+    fn unlock_requires_same_key_and_file_name() {
         let key = UnlockKey::random();
         let locked = key.lock("node.key", b"secret");
         assert!(UnlockKey::is_locked(&locked) && !UnlockKey::is_locked(b"secret"));

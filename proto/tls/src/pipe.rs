@@ -7,22 +7,22 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
-    Connection,
-    grpc::{Connect, Incoming, lazy_channel},
+    PeerConnection,
+    grpc::{ConnectFn, IncomingConnections, lazy_channel},
 };
 
 /// The buffer size of each direction in bytes.
-const PIPE: usize = 64 << 10;
+const PIPE_BUFFER_BYTES: usize = 64 << 10;
 
 /// Returns a channel for the agent, and the resulting connections for
-/// [`tonic::transport::server::Router::serve_with_incoming`].
-pub fn pipe() -> (Channel, Incoming) {
+/// [`tonic::transport::server::CommitRouter::serve_with_incoming`].
+pub fn pipe() -> (Channel, IncomingConnections) {
     let (sender, receiver) = mpsc::unbounded_channel();
-    let connect: Connect = Arc::new(move || {
-        let (ours, theirs) = tokio::io::duplex(PIPE);
-        let connected = match sender.send(Ok(Connection::anonymous(theirs))) {
-            Ok(()) => Ok(Connection::anonymous(ours)),
-            Err(_) => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the dispatcher has ended")),
+    let connect: ConnectFn = Arc::new(move || {
+        let (ours, theirs) = tokio::io::duplex(PIPE_BUFFER_BYTES);
+        let connected = match sender.send(Ok(PeerConnection::anonymous(theirs))) {
+            Ok(()) => Ok(PeerConnection::anonymous(ours)),
+            Err(_) => Err(io::Error::new(io::ErrorKind::ConnectionRefused, "the dispatcher has stopped")),
         };
         Box::pin(std::future::ready(connected))
     });
@@ -47,14 +47,14 @@ mod tests {
 
     use super::*;
 
-    type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+    type MessageStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-    struct Greeter;
+    struct FakeDispatcher;
 
     #[hoist_toolbox::boxed]
-    impl Dispatcher for Greeter {
-        type SessionStream = Messages<SessionMessage>;
-        type AssignmentsStream = Messages<AssignmentsMessage>;
+    impl Dispatcher for FakeDispatcher {
+        type SessionStream = MessageStream<SessionMessage>;
+        type AssignmentsStream = MessageStream<AssignmentsMessage>;
 
         async fn session(&self, request: Request<SessionRequest>) -> Result<Response<Self::SessionStream>, Status> {
             let first = SessionMessage { session_id: request.into_inner().node_id, ..SessionMessage::default() };
@@ -149,9 +149,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn calls_go_through_the_pipe() {
+    async fn grpc_calls_work_over_in_memory_pipe() {
         let (channel, connections) = pipe();
-        let server = tonic::transport::Server::builder().add_service(DispatcherServer::new(Greeter));
+        let server = tonic::transport::Server::builder().add_service(DispatcherServer::new(FakeDispatcher));
         let server = tokio::spawn(server.serve_with_incoming(connections));
         let mut client = DispatcherClient::new(channel);
         let request = SessionRequest { node_id: "me".into(), ..SessionRequest::default() };

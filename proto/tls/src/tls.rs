@@ -18,16 +18,16 @@ use rustls::{
     version::TLS13,
 };
 
-use crate::{Identity, LinkError, Trust};
+use crate::{LinkError, NodeIdentity, TrustedRoot};
 
 /// The timeout for a TLS handshake.
-pub const HANDSHAKE: Duration = Duration::from_secs(10);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-fn store(roots: &[Trust]) -> Result<Arc<RootCertStore>, Error> {
+fn store(roots: &[TrustedRoot]) -> Result<Arc<RootCertStore>, Error> {
     let mut store = RootCertStore::empty();
     for root in roots {
         store.add(root.der().clone())?;
@@ -38,7 +38,7 @@ fn store(roots: &[Trust]) -> Result<Arc<RootCertStore>, Error> {
 /// Returns the server's configuration. It sends the root certificates with the node's own, so that a new node can
 /// compare them with its join token. Callers may present a certificate, which must be valid or have expired.
 pub(crate) fn server(
-    roots: &[Trust],
+    roots: &[TrustedRoot],
     chain: &[CertificateDer<'static>],
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ServerConfig>, LinkError> {
@@ -46,7 +46,7 @@ pub(crate) fn server(
         .allow_unauthenticated()
         .build()
         .map_err(|err| LinkError::malformed("root certificate", err))?;
-    let clients = Arc::new(AlsoExpired(clients));
+    let clients = Arc::new(AllowExpiredVerifier(clients));
     let shown = chain.iter().cloned().chain(roots.iter().map(|root| root.der().clone())).collect();
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
@@ -57,11 +57,11 @@ pub(crate) fn server(
 }
 
 /// Also accepts a certificate that has expired but is valid otherwise: a machine that was off for a long time has no
-/// other, and must be able to request a new one. [`Peer`](crate::Peer) distinguishes the two.
+/// other, and must be able to request a new one. [`PeerInfo`](crate::PeerInfo) distinguishes the two.
 #[derive(Debug)]
-struct AlsoExpired(Arc<dyn ClientCertVerifier>);
+struct AllowExpiredVerifier(Arc<dyn ClientCertVerifier>);
 
-impl ClientCertVerifier for AlsoExpired {
+impl ClientCertVerifier for AllowExpiredVerifier {
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -74,7 +74,8 @@ impl ClientCertVerifier for AlsoExpired {
             ) => error,
             other => return other,
         };
-        let end = Identity::of(end_entity).ok().and_then(|identity| u64::try_from(identity.not_after.as_second()).ok());
+        let end =
+            NodeIdentity::of(end_entity).ok().and_then(|identity| u64::try_from(identity.not_after.as_second()).ok());
         let Some(end) = end else { return Err(expired) };
         self.0.verify_client_cert(end_entity, intermediates, UnixTime::since_unix_epoch(Duration::from_secs(end)))
     }
@@ -111,7 +112,7 @@ impl ClientCertVerifier for AlsoExpired {
 }
 
 pub(crate) fn client(
-    roots: &[Trust],
+    roots: &[TrustedRoot],
     chain: &[CertificateDer<'static>],
     key: PrivateKeyDer<'static>,
 ) -> Result<Arc<ClientConfig>, LinkError> {
@@ -127,8 +128,8 @@ pub(crate) fn client(
 ///
 /// # Errors
 /// Fails if the provider does not support TLS 1.3, which this one does.
-pub fn stranger(fingerprint: &str) -> Result<Arc<ClientConfig>, LinkError> {
-    let verifier = ByFingerprint { fingerprint: fingerprint.to_owned(), provider: provider() };
+pub fn join_client_config(fingerprint: &str) -> Result<Arc<ClientConfig>, LinkError> {
+    let verifier = FingerprintVerifier { fingerprint: fingerprint.to_owned(), provider: provider() };
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -140,12 +141,12 @@ pub fn stranger(fingerprint: &str) -> Result<Arc<ClientConfig>, LinkError> {
 
 /// Finds the certificate with the known fingerprint among those that the server sends, and verifies the others with it.
 #[derive(Debug)]
-struct ByFingerprint {
+struct FingerprintVerifier {
     fingerprint: String,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for ByFingerprint {
+impl ServerCertVerifier for FingerprintVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -156,7 +157,7 @@ impl ServerCertVerifier for ByFingerprint {
     ) -> Result<ServerCertVerified, Error> {
         let root = intermediates
             .iter()
-            .filter_map(|der| Trust::from_der(der).ok())
+            .filter_map(|der| TrustedRoot::from_der(der).ok())
             .find(|trust| trust.fingerprint() == self.fingerprint)
             .ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         WebPkiServerVerifier::builder_with_provider(store(&[root])?, self.provider.clone())

@@ -1,4 +1,4 @@
-//! The texts that users copy from one machine to another: join tokens and unlock keys.
+//! The strings that users copy from one machine to another: join tokens and unlock keys.
 
 use std::{fmt, str::FromStr};
 
@@ -6,28 +6,28 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
 use crate::{LinkError, base36};
 
-const PREFIX: &str = "SWMTKN-1";
-const DIGEST: usize = 50;
-const SECRET: usize = 25;
+const JOIN_TOKEN_PREFIX: &str = "SWMTKN-1";
+const FINGERPRINT_LEN: usize = 50;
+const SECRET_LEN: usize = 25;
 
 /// Lets a node join: the fingerprint of the cluster's root, and a secret that determines the role.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// [`crate::Trust::fingerprint`] of the root.
+    /// [`crate::TrustedRoot::fingerprint`] of the root.
     pub fingerprint: String,
     pub secret: String,
 }
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}-{}-{}", self.fingerprint, self.secret)
+        write!(f, "{JOIN_TOKEN_PREFIX}-{}-{}", self.fingerprint, self.secret)
     }
 }
 
 // Tokens end up in logs; their secrets must not.
 impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}-{}-…", self.fingerprint)
+        write!(f, "{JOIN_TOKEN_PREFIX}-{}-…", self.fingerprint)
     }
 }
 
@@ -35,9 +35,10 @@ impl FromStr for JoinToken {
     type Err = LinkError;
 
     fn from_str(text: &str) -> Result<Self, LinkError> {
-        let rest = text.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix('-')).ok_or(LinkError::Token)?;
+        let rest =
+            text.strip_prefix(JOIN_TOKEN_PREFIX).and_then(|rest| rest.strip_prefix('-')).ok_or(LinkError::Token)?;
         let (fingerprint, secret) = rest.split_once('-').ok_or(LinkError::Token)?;
-        if !base36::is(fingerprint, DIGEST) || !base36::is(secret, SECRET) {
+        if !base36::is_valid(fingerprint, FINGERPRINT_LEN) || !base36::is_valid(secret, SECRET_LEN) {
             return Err(LinkError::Token);
         }
         Ok(Self { fingerprint: fingerprint.to_owned(), secret: secret.to_owned() })
@@ -46,7 +47,7 @@ impl FromStr for JoinToken {
 
 /// Encodes the fingerprint for tokens.
 pub(crate) fn fingerprint(digest: &[u8]) -> String {
-    base36::encode(digest, DIGEST)
+    base36::encode(digest, FINGERPRINT_LEN)
 }
 
 const KEY_PREFIX: &str = "SWMKEY-1-";
@@ -88,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_it_was_written() {
+    fn join_token_round_trips_through_string() {
         let token = JoinToken { fingerprint: fingerprint(&[7; 32]), secret: base36::secret() };
         assert_eq!(token.to_string().parse::<JoinToken>().unwrap(), token);
         for wrong in ["", "SWMTKN-1-", "SWMTKN-2-a-b", &token.to_string()[1..], &format!("{token}x")] {
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unlock_key_is_read_as_it_was_written() {
+    fn unlock_key_round_trips_through_string() {
         for key in [UnlockKey::random(), UnlockKey([0; 32]), UnlockKey([255; 32])] {
             assert_eq!(key.to_string().parse::<UnlockKey>().unwrap(), key);
         }

@@ -4,7 +4,10 @@
 use std::{io, time::Duration};
 
 use futures_util::StreamExt;
-use hoist_link::{Authority, Credentials, Link, Listener, NodeKey, Peer, Subject, To, stranger};
+use hoist_link::{
+    CertificateSubject, DialTarget, NodeCredentials, NodeKey, NodeLink, NodeListener, PeerInfo, RootAuthority,
+    join_client_config,
+};
 use hoist_proto::{
     clock::{Clock, SystemClock, Timestamp},
     id::{ClusterId, NodeId},
@@ -14,35 +17,37 @@ use tokio::io::AsyncWriteExt;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-const LIFE: Duration = Duration::from_secs(300);
+const CERT_VALIDITY: Duration = Duration::from_secs(300);
 
-struct Cluster {
+struct TestCluster {
     id: ClusterId,
-    root: Authority,
+    root: RootAuthority,
 }
 
-impl Cluster {
+impl TestCluster {
     fn new() -> Self {
-        Self { id: ClusterId::random(), root: Authority::generate(SystemClock.now()).unwrap() }
+        Self { id: ClusterId::random(), root: RootAuthority::generate(SystemClock.now()).unwrap() }
     }
 
-    fn node_at(&self, role: Role, now: Timestamp, life: Duration) -> Credentials {
+    fn node_at(&self, role: Role, now: Timestamp, life: Duration) -> NodeCredentials {
         let key = NodeKey::generate().unwrap();
-        let subject = Subject { node: NodeId::random(), cluster: self.id.clone(), role };
+        let subject = CertificateSubject { node: NodeId::random(), cluster: self.id.clone(), role };
         let chain = self.root.issue(&key.request().unwrap(), &subject, now, life).unwrap();
-        Credentials::new(key, &chain, self.root.trust().pem()).unwrap()
+        NodeCredentials::new(key, &chain, self.root.trust().pem()).unwrap()
     }
 
-    fn node(&self, role: Role) -> Credentials {
-        self.node_at(role, SystemClock.now(), LIFE)
+    fn node(&self, role: Role) -> NodeCredentials {
+        self.node_at(role, SystemClock.now(), CERT_VALIDITY)
     }
 }
 
 /// Starts a manager's port, which reports each caller that it accepts.
-async fn manager(cluster: &Cluster) -> (String, Link, tokio::sync::mpsc::Receiver<Peer>, CancellationToken) {
+async fn manager(
+    cluster: &TestCluster,
+) -> (String, NodeLink, tokio::sync::mpsc::Receiver<PeerInfo>, CancellationToken) {
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let link = Link::new(cluster.node(Role::Manager));
-    let (listener, stop) = (Listener::bind(&free).await.unwrap(), CancellationToken::new());
+    let link = NodeLink::new(cluster.node(Role::Manager));
+    let (listener, stop) = (NodeListener::bind(&free).await.unwrap(), CancellationToken::new());
     let (sender, receiver) = tokio::sync::mpsc::channel(4);
     let incoming = listener.incoming(link.clone(), stop.clone());
     tokio::spawn(async move {
@@ -80,7 +85,7 @@ async fn call(channel: tonic::transport::Channel) -> String {
     text
 }
 
-async fn came(receiver: &mut tokio::sync::mpsc::Receiver<Peer>) -> io::Result<Peer> {
+async fn came(receiver: &mut tokio::sync::mpsc::Receiver<PeerInfo>) -> io::Result<PeerInfo> {
     tokio::time::timeout(Duration::from_secs(20), receiver.recv())
         .await
         .ok()
@@ -89,102 +94,103 @@ async fn came(receiver: &mut tokio::sync::mpsc::Receiver<Peer>) -> io::Result<Pe
 }
 
 #[tokio::test]
-async fn a_node_is_known_by_its_certificate() {
-    let cluster = Cluster::new();
+async fn caller_is_identified_by_its_certificate() {
+    let cluster = TestCluster::new();
     let (address, _, mut peers, stop) = manager(&cluster).await;
-    let worker = Link::new(cluster.node(Role::Worker));
-    call(worker.channel(&address, To::Manager)).await;
+    let worker = NodeLink::new(cluster.node(Role::Worker));
+    call(worker.channel(&address, DialTarget::Manager)).await;
     let identity = came(&mut peers).await.unwrap().identity.unwrap();
     assert_eq!(identity.subject, worker.credentials().identity().subject);
 
     // A client with the right fingerprint but without a certificate is accepted without an identity.
-    let config = stranger(&cluster.root.trust().fingerprint()).unwrap();
-    call(To::Manager.channel(&address, config)).await;
+    let config = join_client_config(&cluster.root.trust().fingerprint()).unwrap();
+    call(DialTarget::Manager.channel(&address, config)).await;
     assert!(came(&mut peers).await.unwrap().identity.is_none());
     stop.cancel();
 }
 
 #[tokio::test]
-async fn forged_certificates_are_refused_and_expired_ones_are_told_apart() {
-    let cluster = Cluster::new();
+async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
+    let cluster = TestCluster::new();
     let (address, _, mut peers, stop) = manager(&cluster).await;
 
     // Issued by another root with the same name.
-    let forger = Cluster { id: cluster.id.clone(), root: Authority::generate(SystemClock.now()).unwrap() };
+    let forger = TestCluster { id: cluster.id.clone(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
     let key = NodeKey::generate().unwrap();
-    let subject = Subject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
-    let chain = forger.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), LIFE).unwrap();
-    let forged = Link::new(Credentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
-    call(forged.channel(&address, To::Manager)).await;
+    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
+    let chain = forger.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), CERT_VALIDITY).unwrap();
+    let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
+    call(forged.channel(&address, DialTarget::Manager)).await;
 
     // Expired an hour ago.
-    let past = SystemClock.now() - Duration::from_secs(3600) - LIFE;
-    let expired = Link::new(cluster.node_at(Role::Manager, past, LIFE));
-    call(expired.channel(&address, To::Manager)).await;
+    let past = SystemClock.now() - Duration::from_secs(3600) - CERT_VALIDITY;
+    let expired = NodeLink::new(cluster.node_at(Role::Manager, past, CERT_VALIDITY));
+    call(expired.channel(&address, DialTarget::Manager)).await;
     let peer = came(&mut peers).await.unwrap();
     assert!(peer.identity.is_none(), "an expired certificate only identifies its owner for renewal");
     assert_eq!(peer.expired.unwrap().subject, expired.credentials().identity().subject);
 
     // An expired certificate must also come from the right root.
     let key = NodeKey::generate().unwrap();
-    let subject = Subject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
-    let chain = forger.root.issue(&key.request().unwrap(), &subject, past, LIFE).unwrap();
-    let forged = Link::new(Credentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
-    call(forged.channel(&address, To::Manager)).await;
+    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
+    let chain = forger.root.issue(&key.request().unwrap(), &subject, past, CERT_VALIDITY).unwrap();
+    let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
+    call(forged.channel(&address, DialTarget::Manager)).await;
 
     // For another cluster, although its root is trusted.
-    let other = Cluster { id: ClusterId::random(), root: Authority::generate(SystemClock.now()).unwrap() };
-    let subject = Subject { node: NodeId::random(), cluster: other.id, role: Role::Manager };
+    let other = TestCluster { id: ClusterId::random(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
+    let subject = CertificateSubject { node: NodeId::random(), cluster: other.id, role: Role::Manager };
     let key = NodeKey::generate().unwrap();
-    let chain = cluster.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), LIFE).unwrap();
-    let foreign = Link::new(Credentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
-    call(foreign.channel(&address, To::Manager)).await;
+    let chain = cluster.root.issue(&key.request().unwrap(), &subject, SystemClock.now(), CERT_VALIDITY).unwrap();
+    let foreign = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
+    call(foreign.channel(&address, DialTarget::Manager)).await;
 
     // None of these callers was accepted, so the next one reported is the valid one.
-    let good = Link::new(cluster.node(Role::Manager));
-    call(good.channel(&address, To::Manager)).await;
+    let good = NodeLink::new(cluster.node(Role::Manager));
+    call(good.channel(&address, DialTarget::Manager)).await;
     let identity = came(&mut peers).await.unwrap().identity.unwrap();
     assert_eq!(identity.subject, good.credentials().identity().subject);
     stop.cancel();
 }
 
 #[tokio::test]
-async fn nobody_is_taken_for_another() {
-    let cluster = Cluster::new();
+async fn client_rejects_server_with_unexpected_identity() {
+    let cluster = TestCluster::new();
     let (address, link, mut peers, stop) = manager(&cluster).await;
-    let worker = Link::new(cluster.node(Role::Worker));
-    let wrong = call(worker.channel(&address, To::Node(NodeId::random()))).await;
+    let worker = NodeLink::new(cluster.node(Role::Worker));
+    let wrong = call(worker.channel(&address, DialTarget::Node(NodeId::random()))).await;
     assert!(wrong.contains("certificate"), "{wrong}");
-    let wrong = call(To::Manager.channel(&address, stranger(&"0".repeat(50)).unwrap())).await;
+    let wrong = call(DialTarget::Manager.channel(&address, join_client_config(&"0".repeat(50)).unwrap())).await;
     assert!(wrong.contains("UnknownIssuer"), "{wrong}");
     let right = link.credentials().identity().subject.node.clone();
-    call(worker.channel(&address, To::Node(right))).await;
+    call(worker.channel(&address, DialTarget::Node(right))).await;
     assert!(came(&mut peers).await.unwrap().identity.is_some());
     stop.cancel();
 }
 
 #[tokio::test]
-async fn the_next_root_is_believed_by_those_who_know_only_the_one_before() {
+async fn cross_signed_root_is_trusted_by_nodes_with_only_the_old_root() {
     let now = SystemClock.now();
-    let (before, next) = (Cluster::new(), Authority::generate(now).unwrap());
-    let vouched = before.root.vouch_for(&next, now).unwrap();
+    let (before, next) = (TestCluster::new(), RootAuthority::generate(now).unwrap());
+    let vouched = before.root.cross_sign(&next, now).unwrap();
     let key = NodeKey::generate().unwrap();
-    let subject = Subject { node: NodeId::random(), cluster: before.id.clone(), role: Role::Worker };
-    let chain = next.issue(&key.request().unwrap(), &subject, now, LIFE).unwrap();
-    let renewed = Link::new(Credentials::new(key, &format!("{chain}{vouched}"), before.root.trust().pem()).unwrap());
+    let subject = CertificateSubject { node: NodeId::random(), cluster: before.id.clone(), role: Role::Worker };
+    let chain = next.issue(&key.request().unwrap(), &subject, now, CERT_VALIDITY).unwrap();
+    let renewed =
+        NodeLink::new(NodeCredentials::new(key, &format!("{chain}{vouched}"), before.root.trust().pem()).unwrap());
     let (address, _, mut peers, stop) = manager(&before).await;
-    call(renewed.channel(&address, To::Manager)).await;
+    call(renewed.channel(&address, DialTarget::Manager)).await;
     assert_eq!(came(&mut peers).await.unwrap().identity.unwrap().subject, subject);
     assert_eq!(renewed.credentials().identity().issuer_key, next.trust().key_id());
     stop.cancel();
 }
 
 #[test]
-fn a_request_is_heard_for_its_key_only() {
-    let cluster = Cluster::new();
-    let subject = Subject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Worker };
+fn malformed_certificate_requests_are_rejected_and_valid_ones_signed() {
+    let cluster = TestCluster::new();
+    let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Worker };
     for malformed in [&b""[..], b"x", &[0x30; 40], &[0; 20_000]] {
-        assert!(cluster.root.issue(malformed, &subject, SystemClock.now(), LIFE).is_err());
+        assert!(cluster.root.issue(malformed, &subject, SystemClock.now(), CERT_VALIDITY).is_err());
     }
     let node = cluster.node(Role::Worker);
     assert_eq!(node.identity().subject.role, Role::Worker);
@@ -192,13 +198,13 @@ fn a_request_is_heard_for_its_key_only() {
 }
 
 #[test]
-fn credentials_come_back_from_the_disk() {
+fn credentials_round_trip_through_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Cluster::new().node(Role::Manager);
+    let node = TestCluster::new().node(Role::Manager);
     node.save(dir.path(), |key| key).unwrap();
-    let loaded = Credentials::load(dir.path(), Ok).unwrap().unwrap();
+    let loaded = NodeCredentials::load(dir.path(), Ok).unwrap().unwrap();
     assert_eq!(loaded.identity(), node.identity());
     let path = dir.path().join("node.key");
     fs_err::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
-    assert!(Credentials::load(dir.path(), Ok).unwrap_err().to_string().contains("mode"));
+    assert!(NodeCredentials::load(dir.path(), Ok).unwrap_err().to_string().contains("mode"));
 }

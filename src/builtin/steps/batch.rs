@@ -12,25 +12,24 @@ use std::{
 };
 
 use super::{
-    names::Names,
-    output::Capture,
+    names::FilenamePlaceholders,
+    output::OutputCapture,
     remote,
     sys::{self, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM},
 };
 
 /// The queue sends this signal when the job's time is nearly up. An option says which signal the programs receive then.
 /// This one must differ from SIGTERM, which ends the job.
-const WARNING: i32 = 59;
+const TIME_WARNING_SIGNAL: i32 = 59;
 /// `scontrol requeue` sends this signal from inside the job.
-pub const AGAIN: i32 = 60;
-/// The exit code that asks the queue to run the job again: the queue's `JobBatch::AGAIN`.
-const AGAIN_CODE: u8 = 213;
-/// Time that programs have to end after `scontrol requeue`.
-const GRACE: Duration = Duration::from_secs(30);
+pub const REQUEUE_SIGNAL: i32 = 60;
+/// The exit code that asks the queue to requeue the job: the queue's `JobBatch::REQUEUE_EXIT_CODE`.
+const REQUEUE_EXIT_CODE: u8 = 213;
+/// How long processes have to exit after `scontrol requeue`.
+const REQUEUE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-/// The options of the command line.
 #[derive(Debug, Default)]
-struct Options {
+struct BatchOptions {
     output: Option<String>,
     error: Option<String>,
     input: Option<PathBuf>,
@@ -43,7 +42,7 @@ struct Options {
     command: Vec<OsString>,
 }
 
-impl Options {
+impl BatchOptions {
     fn parse(arguments: Vec<OsString>) -> Result<Self, String> {
         let mut options = Self::default();
         let mut arguments = arguments.into_iter();
@@ -73,8 +72,8 @@ impl Options {
 
 /// Runs a script to its end and returns its exit code.
 pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
-    let options = Options::parse(arguments)?;
-    sys::hold_signals();
+    let options = BatchOptions::parse(arguments)?;
+    sys::block_signals();
     sys::adopt_orphans();
     if let Some(dir) = options.begin_in.as_ref().filter(|_| env::current_dir().is_ok_and(|dir| dir == Path::new("/"))) {
         // On a node without this directory, start in the image's working directory.
@@ -82,33 +81,31 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
     }
     if remote::is_needed() {
         remote::listen()?;
-        return Ok(Group { options, main: None }.look_after());
+        return Ok(JobProcesses { options, main: None }.supervise());
     }
-    let names = Names::of_environment();
+    let names = FilenamePlaceholders::of_environment();
     // If every task runs the script, only the first one may truncate the file.
     let append = options.append || names.task > 0;
     let path = |pattern: &Option<String>| pattern.as_ref().map(|pattern| PathBuf::from(names.fill(pattern)));
     let (output, error) = (path(&options.output), path(&options.error));
     let (script, arguments) = options.command.split_first().ok_or("the script is missing")?;
-    let started = |program: &[OsString]| -> io::Result<(u32, Capture)> {
+    let started = |program: &[OsString]| -> io::Result<(u32, OutputCapture)> {
         let mut command = Command::new(&program[0]);
         command.args(&program[1..]).args(arguments).env("HOIST_BATCH_PID", std::process::id().to_string());
         command.envs(variables());
         if let Some(input) = &options.input {
             command.stdin(Stdio::from(std::fs::File::open(input)?));
         }
-        let mut capture = Capture::attach(&mut command, output.as_deref(), error.as_deref(), append)?;
-        sys::hear_signals(&mut command);
+        let mut capture = OutputCapture::attach(&mut command, output.as_deref(), error.as_deref(), append)?;
+        sys::unblock_signals_for(&mut command);
         let child = command.spawn()?;
         drop(command);
         capture.start();
         Ok((child.id(), capture))
     };
-    const NO_INTERPRETER_NAMED: i32 = 8;
+    const ENOEXEC: i32 = 8;
     let begun = match started(std::slice::from_ref(script)) {
-        Err(error) if error.raw_os_error() == Some(NO_INTERPRETER_NAMED) => {
-            started(&["/bin/sh".into(), script.clone()])
-        }
+        Err(error) if error.raw_os_error() == Some(ENOEXEC) => started(&["/bin/sh".into(), script.clone()]),
         other => other,
     };
     let (main, capture) = match begun {
@@ -118,7 +115,7 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
             return Ok(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 });
         }
     };
-    let code = Group { options, main: i32::try_from(main).ok() }.look_after();
+    let code = JobProcesses { options, main: i32::try_from(main).ok() }.supervise();
     capture.finish();
     Ok(code)
 }
@@ -126,7 +123,7 @@ pub fn main(arguments: Vec<OsString>) -> Result<u8, String> {
 /// Returns variables that the script gets in addition to the container's: those of the submitting shell, and a path with
 /// this program's directory, as that is not always one in which shells search.
 fn variables() -> Vec<(OsString, OsString)> {
-    // The same as the queue's `JobBatch::VARIABLES`.
+    // The same as the queue's `JobBatch::VARIABLES_FILE`.
     let text = std::fs::read("/var/spool/hoist.variables").unwrap_or_default();
     let pairs = text.split(|byte| *byte == 0).filter_map(|pair| {
         let at = pair.iter().position(|byte| *byte == b'=')?;
@@ -159,16 +156,16 @@ fn cannot_run(script: &Path, input: Option<&Path>, error: &io::Error) -> String 
 }
 
 /// All processes of the job in this container.
-struct Group {
-    options: Options,
+struct JobProcesses {
+    options: BatchOptions,
     /// The script's process; `None` if only steps run here.
     main: Option<i32>,
 }
 
-impl Group {
+impl JobProcesses {
     /// Handles signals until the script has ended. If the job is being stopped, it also waits for the programs that the
     /// script started, as these may have something to save.
-    fn look_after(&self) -> u8 {
+    fn supervise(&self) -> u8 {
         let mut ended = None;
         let (mut stopping, mut again, mut deadline) = (false, false, None::<Instant>);
         // A warning that arrived before any program could handle it.
@@ -184,14 +181,14 @@ impl Group {
                 if Some(pid) == self.main {
                     ended = Some(code);
                 }
-                remote::note_end(pid, code);
+                remote::record_exit(pid, code);
             }
             match signal {
                 None | Some(SIGCHLD) => {}
-                Some(WARNING) => early = Some((self.options.warning, self.options.warns_script)),
-                Some(AGAIN) if self.main.is_some() => {
+                Some(TIME_WARNING_SIGNAL) => early = Some((self.options.warning, self.options.warns_script)),
+                Some(REQUEUE_SIGNAL) if self.main.is_some() => {
                     (again, stopping) = (true, true);
-                    deadline = Some(Instant::now() + GRACE);
+                    deadline = Some(Instant::now() + REQUEUE_GRACE_PERIOD);
                     self.end();
                 }
                 // A key was pressed at the job's terminal: the programs have received the signal as well.
@@ -208,7 +205,7 @@ impl Group {
             if over || script_ended && (!stopping || sys::descendants().is_empty()) {
                 // A script may end right after `scontrol requeue`, whose signal is then delivered after SIGCHLD.
                 while let Some(signal) = sys::next_signal(Duration::ZERO) {
-                    again |= signal == AGAIN && self.main.is_some();
+                    again |= signal == REQUEUE_SIGNAL && self.main.is_some();
                 }
                 break;
             }
@@ -224,14 +221,14 @@ impl Group {
             while sys::reap().is_some() {}
         }
         match ended.unwrap_or(0) {
-            _ if again => AGAIN_CODE,
+            _ if again => REQUEUE_EXIT_CODE,
             // The script did not ask to run again.
-            AGAIN_CODE => 1,
+            REQUEUE_EXIT_CODE => 1,
             code => code,
         }
     }
 
-    /// Asks every process to end. Suspended ones are resumed, so that they can react.
+    /// Asks every process to exit. Suspended ones are resumed, so that they can react.
     fn end(&self) {
         for pid in targets() {
             sys::send(pid, SIGTERM);
@@ -247,7 +244,7 @@ impl Group {
         let is_request_to_end = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGKILL].contains(&signal);
         let own = |pid: i32| Some(pid) == self.main;
         let all = if script { self.main.into_iter().collect() } else { targets() };
-        let gets = |pid: &i32| sys::catches(*pid, signal) || is_request_to_end && (script || !own(*pid));
+        let gets = |pid: &i32| sys::has_signal_handler(*pid, signal) || is_request_to_end && (script || !own(*pid));
         let chosen: Vec<i32> = all.into_iter().filter(gets).collect();
         chosen.iter().for_each(|pid| sys::send(*pid, signal));
         !chosen.is_empty()

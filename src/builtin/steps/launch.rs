@@ -16,20 +16,20 @@ use std::{
 };
 
 use super::{
-    names::Names,
+    names::FilenamePlaceholders,
     output,
-    remote::{News, Remote},
+    remote::{RemoteTask, RemoteTaskEvent},
     sys::{self, SIGCHLD, SIGKILL, SIGTERM},
     variable,
 };
 
 /// A command and the tasks that run it.
 #[derive(Debug)]
-pub struct Step {
+pub struct JobStep {
     pub number: u32,
     /// All nodes of the job, by the names at which its containers reach each other.
     pub nodes: Vec<String>,
-    pub tasks: Vec<Task>,
+    pub tasks: Vec<StepTask>,
     pub cpus: Option<u32>,
     pub gpus: Option<u32>,
     pub output: Option<String>,
@@ -39,14 +39,14 @@ pub struct Step {
     pub export: Option<String>,
     pub append: bool,
     pub label: bool,
-    /// Ends the other tasks if one fails.
+    /// Terminates the other tasks if one fails.
     pub kill: bool,
     pub command: Vec<OsString>,
 }
 
 /// One process of a step.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Task {
+pub struct StepTask {
     pub rank: u32,
     /// Its index among the tasks on its node.
     pub local: u32,
@@ -56,7 +56,7 @@ pub struct Task {
     pub on_node: u32,
 }
 
-impl Task {
+impl StepTask {
     /// Returns the variables that identify a task, as Slurm and `torchrun` name them.
     pub fn variables(&self, of: usize, step: u32, nodes: &[String]) -> Vec<(String, String)> {
         let node = nodes.get(self.node as usize).cloned().unwrap_or_default();
@@ -92,14 +92,14 @@ pub fn cannot_start(program: &OsStr, error: &io::Error) -> String {
 }
 
 /// A file or a stream that several tasks may write to.
-type Out = Arc<Mutex<File>>;
+type SharedOutput = Arc<Mutex<File>>;
 
 /// Output files by name, so that tasks that share a name share the file.
 #[derive(Default)]
-struct Files(Vec<(PathBuf, Out)>);
+struct OutputFiles(Vec<(PathBuf, SharedOutput)>);
 
-impl Files {
-    fn open(&mut self, path: PathBuf, append: bool) -> Result<Out, String> {
+impl OutputFiles {
+    fn open(&mut self, path: PathBuf, append: bool) -> Result<SharedOutput, String> {
         if let Some((_, file)) = self.0.iter().find(|(known, _)| *known == path) {
             return Ok(file.clone());
         }
@@ -112,13 +112,13 @@ impl Files {
 }
 
 /// The destinations of a task's output, and the label before each line.
-struct Streams {
-    out: Option<Out>,
-    err: Option<Out>,
+struct TaskStreams {
+    out: Option<SharedOutput>,
+    err: Option<SharedOutput>,
     label: Option<String>,
 }
 
-impl Streams {
+impl TaskStreams {
     fn write(&self, bytes: &[u8], is_err: bool) {
         let to = if is_err { &self.err } else { &self.out };
         // If the reader has closed the stream, the program still continues.
@@ -162,12 +162,12 @@ impl Streams {
 }
 
 /// A running task.
-enum Running {
+enum RunningTask {
     Here(i32),
-    There(Remote),
+    There(RemoteTask),
 }
 
-impl Running {
+impl RunningTask {
     fn signal(&mut self, signal: i32) {
         match self {
             Self::Here(pid) => sys::send(*pid, signal),
@@ -177,19 +177,19 @@ impl Running {
 }
 
 /// A task's rank, with its exit code or the reason why it has none.
-type Ended = (u32, Result<u8, String>);
+type TaskExit = (u32, Result<u8, String>);
 
-/// Time that the other tasks have to end after one has failed.
-const GRACE: Duration = Duration::from_secs(30);
+/// How long the other tasks have to exit after one has failed.
+const FAILURE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Runs all tasks and returns the highest exit code.
-pub fn run(step: &Step) -> Result<u8, String> {
-    let (tell, news) = mpsc::channel::<Ended>();
-    let mut files = Files::default();
+pub fn run(step: &JobStep) -> Result<u8, String> {
+    let (tell, news) = mpsc::channel::<TaskExit>();
+    let mut files = OutputFiles::default();
     let mut running = Vec::new();
     let mut threads = Vec::new();
-    // Hold signals before the first task starts, so that no task's end is missed.
-    sys::hold_signals();
+    // Block signals before the first task starts, so that no task's exit is missed.
+    sys::block_signals();
     for task in &step.tasks {
         let streams = step.streams(task, &mut files)?;
         let begun = if task.is_here {
@@ -200,7 +200,7 @@ pub fn run(step: &Step) -> Result<u8, String> {
         match begun {
             Ok(one) => running.push((task.rank, one)),
             Err(why) => {
-                running.iter_mut().for_each(|(_, one): &mut (u32, Running)| one.signal(SIGKILL));
+                running.iter_mut().for_each(|(_, one): &mut (u32, RunningTask)| one.signal(SIGKILL));
                 return Err(why);
             }
         }
@@ -212,14 +212,14 @@ pub fn run(step: &Step) -> Result<u8, String> {
     Ok(code)
 }
 
-fn wait(step: &Step, mut running: Vec<(u32, Running)>, news: &Receiver<Ended>) -> u8 {
+fn wait(step: &JobStep, mut running: Vec<(u32, RunningTask)>, news: &Receiver<TaskExit>) -> u8 {
     let mut highest = 0;
     let mut kill_at: Option<Instant> = None;
     while !running.is_empty() {
         let signal = sys::next_signal(Duration::from_secs(1));
-        let mut ended: Vec<Ended> = news.try_iter().collect();
+        let mut ended: Vec<TaskExit> = news.try_iter().collect();
         while let Some((pid, code)) = sys::reap() {
-            let task = running.iter().find(|(_, one)| matches!(one, Running::Here(child) if *child == pid));
+            let task = running.iter().find(|(_, one)| matches!(one, RunningTask::Here(child) if *child == pid));
             ended.extend(task.map(|(rank, _)| (*rank, Ok(code))));
         }
         if let Some(signal) = signal.filter(|signal| *signal != SIGCHLD) {
@@ -241,7 +241,7 @@ fn wait(step: &Step, mut running: Vec<(u32, Running)>, news: &Receiver<Ended>) -
             highest = highest.max(code);
             if step.kill && kill_at.is_none() {
                 running.iter_mut().for_each(|(_, one)| one.signal(SIGTERM));
-                kill_at = Some(Instant::now() + GRACE);
+                kill_at = Some(Instant::now() + FAILURE_GRACE_PERIOD);
             }
         }
         if kill_at.is_some_and(|at| at <= Instant::now()) {
@@ -255,10 +255,14 @@ fn words(code: u8) -> String {
     if code > 128 { format!("ended by signal {}", code - 128) } else { format!("exited with exit code {code}") }
 }
 
-impl Step {
-    fn streams(&self, task: &Task, files: &mut Files) -> Result<Streams, String> {
-        let names =
-            Names { step: Some(self.number), task: task.rank, node_index: task.node, ..Names::of_environment() };
+impl JobStep {
+    fn streams(&self, task: &StepTask, files: &mut OutputFiles) -> Result<TaskStreams, String> {
+        let names = FilenamePlaceholders {
+            step: Some(self.number),
+            task: task.rank,
+            node_index: task.node,
+            ..FilenamePlaceholders::of_environment()
+        };
         // `all` and `none` are keywords, not file names.
         let path = |pattern: &Option<String>| {
             let pattern = pattern.as_deref().filter(|pattern| *pattern != "all")?;
@@ -268,11 +272,11 @@ impl Step {
         let err = err.or_else(|| out.clone());
         let mut open = |path: Option<PathBuf>| path.map(|path| files.open(path, self.append)).transpose();
         let label = self.label.then(|| format!("{}: ", task.rank));
-        Ok(Streams { out: open(out)?, err: open(err)?, label })
+        Ok(TaskStreams { out: open(out)?, err: open(err)?, label })
     }
 
     /// Returns the variables of a task: those of this process that `--export` allows, and the task's own.
-    fn environment(&self, task: &Task) -> Vec<(OsString, OsString)> {
+    fn environment(&self, task: &StepTask) -> Vec<(OsString, OsString)> {
         let mut all: Vec<(OsString, OsString)> = env::vars_os().collect();
         let words: Vec<&str> = self.export.as_deref().unwrap_or("ALL").split(',').collect();
         if !words.contains(&"ALL") {
@@ -282,7 +286,7 @@ impl Step {
             };
             all.retain(|(name, _)| name.to_str().is_some_and(|name| stays(name) || words.contains(&name)));
         }
-        let missing = super::of_job().into_iter().filter(|(name, _)| env::var_os(name).is_none());
+        let missing = super::job_environment().into_iter().filter(|(name, _)| env::var_os(name).is_none());
         all.extend(missing.map(|(name, value)| (name.into(), value.into())));
         let given = words.iter().filter_map(|word| word.split_once('='));
         let mut more: Vec<(String, String)> = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -300,10 +304,10 @@ impl Step {
 
     fn start_here(
         &self,
-        task: &Task,
-        streams: Streams,
+        task: &StepTask,
+        streams: TaskStreams,
         threads: &mut Vec<thread::JoinHandle<()>>,
-    ) -> io::Result<Running> {
+    ) -> io::Result<RunningTask> {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).env_clear().envs(self.environment(task));
         if let Some(dir) = &self.dir {
@@ -319,7 +323,7 @@ impl Step {
             command.stdout(Stdio::piped()).stderr(Stdio::piped());
         } else {
             // Without labels the program writes directly to the file, without delay and in its own order.
-            let own = |file: &Out| file.lock().unwrap_or_else(PoisonError::into_inner).try_clone();
+            let own = |file: &SharedOutput| file.lock().unwrap_or_else(PoisonError::into_inner).try_clone();
             if let Some(file) = &streams.out {
                 command.stdout(own(file)?);
             }
@@ -327,7 +331,7 @@ impl Step {
                 command.stderr(own(file)?);
             }
         }
-        sys::hear_signals(&mut command);
+        sys::unblock_signals_for(&mut command);
         let mut child = command.spawn()?;
         let streams = Arc::new(streams);
         if let Some(out) = child.stdout.take() {
@@ -337,16 +341,16 @@ impl Step {
         if let Some(err) = child.stderr.take() {
             threads.push(thread::spawn(move || streams.copy(err, true)));
         }
-        Ok(Running::Here(i32::try_from(child.id()).unwrap_or(0)))
+        Ok(RunningTask::Here(i32::try_from(child.id()).unwrap_or(0)))
     }
 
     fn start_there(
         &self,
-        task: &Task,
-        streams: Streams,
-        tell: &Sender<Ended>,
+        task: &StepTask,
+        streams: TaskStreams,
+        tell: &Sender<TaskExit>,
         threads: &mut Vec<thread::JoinHandle<()>>,
-    ) -> Result<Running, String> {
+    ) -> Result<RunningTask, String> {
         let host = self.nodes.get(task.node as usize).cloned().unwrap_or_default();
         let dir = self.dir.clone().or_else(|| env::current_dir().ok()).unwrap_or_else(|| Path::new("/").to_owned());
         let join = |(name, value): (OsString, OsString)| {
@@ -356,7 +360,7 @@ impl Step {
             variable
         };
         let variables = self.environment(task).into_iter().map(join).collect();
-        let remote = Remote::start(&host, dir.as_os_str(), &self.command, variables);
+        let remote = RemoteTask::start(&host, dir.as_os_str(), &self.command, variables);
         let remote = remote.map_err(|error| format!("cannot reach the job's node {host}: {error}"))?;
         let mut answers = remote.try_clone().map_err(|error| error.to_string())?;
         let (rank, tell) = (task.rank, tell.clone());
@@ -365,10 +369,10 @@ impl Step {
             let mut rest = [Vec::new(), Vec::new()];
             let how = loop {
                 let (bytes, is_err) = match answers.next() {
-                    News::Out(bytes) => (bytes, false),
-                    News::Err(bytes) => (bytes, true),
-                    News::End(code) => break Ok(code),
-                    News::Failed(why) => break Err(why),
+                    RemoteTaskEvent::Out(bytes) => (bytes, false),
+                    RemoteTaskEvent::Err(bytes) => (bytes, true),
+                    RemoteTaskEvent::End(code) => break Ok(code),
+                    RemoteTaskEvent::Failed(why) => break Err(why),
                 };
                 let rest = &mut rest[usize::from(is_err)];
                 rest.extend(bytes);
@@ -385,6 +389,6 @@ impl Step {
             let _ = tell.send((rank, how));
             sys::send(i32::try_from(std::process::id()).unwrap_or(0), SIGCHLD);
         }));
-        Ok(Running::There(remote))
+        Ok(RunningTask::There(remote))
     }
 }

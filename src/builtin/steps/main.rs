@@ -47,10 +47,10 @@ fn main() -> ExitCode {
 
 /// Returns a non-empty variable from this process's environment, or else from the job's.
 fn variable(name: &str) -> Option<String> {
-    static OF_JOB: OnceLock<Vec<(String, String)>> = OnceLock::new();
+    static JOB_ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
     let own = env::var(name).ok().filter(|value| !value.is_empty());
     own.or_else(|| {
-        let found = OF_JOB.get_or_init(of_job).iter().find(|(known, _)| known == name);
+        let found = JOB_ENVIRONMENT.get_or_init(job_environment).iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
     })
 }
@@ -62,7 +62,7 @@ fn number(name: &str) -> Option<u32> {
 
 /// Returns the job's variables from the environment of the container's first process, as a program may have removed
 /// them before it calls `srun`. The variables of a step are not included.
-fn of_job() -> Vec<(String, String)> {
+fn job_environment() -> Vec<(String, String)> {
     let pid = env::var("HOIST_BATCH_PID").unwrap_or_else(|_| "1".to_owned());
     let bytes = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
     let pairs = bytes.split(|byte| *byte == 0).filter_map(|pair| std::str::from_utf8(pair).ok()?.split_once('='));

@@ -2,7 +2,7 @@
 
 /// The values for the placeholders in an output file's name.
 #[derive(Debug, Clone, Default)]
-pub struct Names {
+pub struct FilenamePlaceholders {
     /// `12`, or `12_3` in an array.
     pub job: String,
     /// The number that an array's jobs share.
@@ -17,7 +17,7 @@ pub struct Names {
     pub task: u32,
 }
 
-impl Names {
+impl FilenamePlaceholders {
     /// Returns the values for this process.
     pub fn of_environment() -> Self {
         let text = |name| super::variable(name).unwrap_or_default();
@@ -91,7 +91,7 @@ impl Names {
 }
 
 /// Maximum number of names in one list.
-const MOST_HOSTS: usize = 65_536;
+const MAX_HOSTS: usize = 65_536;
 
 /// Expands a list such as `gpu[01-03,7],login`.
 pub fn hosts(list: &str) -> Result<Vec<String>, String> {
@@ -113,7 +113,7 @@ pub fn hosts(list: &str) -> Result<Vec<String>, String> {
             }
             _ => {}
         }
-        if found.len() > MOST_HOSTS {
+        if found.len() > MAX_HOSTS {
             return Err(wrong("it has more than 65536 hosts"));
         }
     }
@@ -133,7 +133,7 @@ fn several(name: &str) -> Option<Vec<String>> {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let width = first.len();
         let (first, last): (usize, usize) = (first.parse().ok()?, last.parse().ok()?);
-        if last < first || last - first >= MOST_HOSTS || (last - first + 1) * after.len() > MOST_HOSTS {
+        if last < first || last - first >= MAX_HOSTS || (last - first + 1) * after.len() > MAX_HOSTS {
             return None;
         }
         for number in first..=last {
@@ -148,22 +148,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_names_are_filled_in() {
-        let names = Names {
+    fn file_name_placeholders_are_expanded() {
+        let names = FilenamePlaceholders {
             job: "12_3".into(),
             array_job: "12".into(),
             array_index: Some("3".into()),
             name: "net".into(),
-            ..Names::default()
+            ..FilenamePlaceholders::default()
         };
         assert_eq!(names.fill("logs/%x-%A_%a.out"), "logs/net-12_3.out");
         assert_eq!(names.fill("%4a-%%-%q-%s-100%"), "0003-%-%q-batch-100%");
         assert_eq!(names.fill("\\%j"), "%j");
-        assert_eq!(Names { step: Some(2), ..names }.fill("%J %2t"), "12_3.2 00");
+        assert_eq!(FilenamePlaceholders { step: Some(2), ..names }.fill("%J %2t"), "12_3.2 00");
     }
 
     #[test]
-    fn lists_of_hosts_are_read() {
+    fn host_lists_are_expanded() {
         assert_eq!(hosts("gpu[08-10,3],login").unwrap(), ["gpu08", "gpu09", "gpu10", "gpu3", "login"]);
         assert_eq!(hosts("r[1-2]n[1-2]").unwrap(), ["r1n1", "r1n2", "r2n1", "r2n2"]);
         assert_eq!(hosts("job-12.1").unwrap(), ["job-12.1"]);

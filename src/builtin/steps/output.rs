@@ -22,7 +22,7 @@ pub fn open(path: &Path, append: bool) -> io::Result<File> {
     let file = OpenOptions::new().append(true).create(true).open(path)?;
     if is_new {
         // Only root can change the owner; other users already own the file.
-        let _ = sys::give(path);
+        let _ = sys::chown_to_submitter(path);
     } else if !append && file.metadata()?.is_file() {
         file.set_len(0)?;
     }
@@ -33,7 +33,7 @@ fn make_directories(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
     for dir in missing.into_iter().rev() {
         match std::fs::create_dir(dir) {
-            Ok(()) => drop(sys::give(dir)),
+            Ok(()) => drop(sys::chown_to_submitter(dir)),
             // Another job of the array has just created it.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
@@ -43,7 +43,7 @@ fn make_directories(dir: &Path) -> io::Result<()> {
 }
 
 /// A stream that is copied to the container's log and to a file.
-struct Copy {
+struct OutputTee {
     from: PipeReader,
     log: File,
     file: Arc<File>,
@@ -51,7 +51,7 @@ struct Copy {
     is_broken: Arc<AtomicBool>,
 }
 
-impl Copy {
+impl OutputTee {
     fn run(mut self) {
         let mut buffer = vec![0; 64 << 10];
         loop {
@@ -78,12 +78,12 @@ impl Copy {
 
 /// The copies of a script's output to files.
 #[derive(Default)]
-pub struct Capture {
-    copies: Vec<Copy>,
+pub struct OutputCapture {
+    copies: Vec<OutputTee>,
     threads: Vec<JoinHandle<()>>,
 }
 
-impl Capture {
+impl OutputCapture {
     /// Connects the command's output to files. If both streams have the same file, they share one pipe, so that their
     /// order is kept.
     pub fn attach(
@@ -114,7 +114,7 @@ impl Capture {
     fn copy(&mut self, path: &Path, file: File, log: File) -> io::Result<io::PipeWriter> {
         let (from, writer) = io::pipe()?;
         let (file, path) = (Arc::new(file), path.to_owned());
-        self.copies.push(Copy { from, log, file, path, is_broken: Arc::default() });
+        self.copies.push(OutputTee { from, log, file, path, is_broken: Arc::default() });
         Ok(writer)
     }
 

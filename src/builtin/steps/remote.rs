@@ -20,13 +20,13 @@ use super::{
 };
 
 /// The port of Slurm's own daemon.
-const PORT: u16 = 6818;
+const SLURMD_PORT: u16 = 6818;
 /// Maximum size of a request with its arguments and environment, in bytes.
-const MOST: usize = 16 << 20;
+const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// Time that another container has to start.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CONTAINER_START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Variables that differ between containers.
-const OWN: [&str; 8] = [
+const PER_CONTAINER_VARIABLES: [&str; 8] = [
     "HOIST_NODE",
     "HOIST_TASK",
     "HOSTNAME",
@@ -37,13 +37,13 @@ const OWN: [&str; 8] = [
     "HOIST_BATCH_PID",
 ];
 
-const OUT: u8 = 1;
-const ERR: u8 = 2;
-const END: u8 = 3;
-const FAILED: u8 = 4;
+const FRAME_STDOUT: u8 = 1;
+const FRAME_STDERR: u8 = 2;
+const FRAME_EXIT: u8 = 3;
+const FRAME_FAILED: u8 = 4;
 
-/// Output of a task on another node, or its end.
-pub enum News {
+/// Output or exit of a task on another node.
+pub enum RemoteTaskEvent {
     Out(Vec<u8>),
     Err(Vec<u8>),
     End(u8),
@@ -51,9 +51,9 @@ pub enum News {
     Failed(String),
 }
 
-/// Children that have ended, for the threads that wait for them. They are reaped in a single place.
-static ENDED: Mutex<Vec<(i32, u8)>> = Mutex::new(Vec::new());
-static NEWS: Condvar = Condvar::new();
+/// Children that have exited, for the threads that wait for them. They are reaped in a single place.
+static EXITED_CHILDREN: Mutex<Vec<(i32, u8)>> = Mutex::new(Vec::new());
+static CHILD_EXITED: Condvar = Condvar::new();
 
 fn key() -> Option<String> {
     super::variable("HOIST_STEP_KEY")
@@ -65,17 +65,18 @@ pub fn is_needed() -> bool {
 }
 
 /// Records the end of a child for the thread that waits for it.
-pub fn note_end(pid: i32, code: u8) {
+pub fn record_exit(pid: i32, code: u8) {
     if is_needed() {
-        ENDED.lock().unwrap_or_else(PoisonError::into_inner).push((pid, code));
-        NEWS.notify_all();
+        EXITED_CHILDREN.lock().unwrap_or_else(PoisonError::into_inner).push((pid, code));
+        CHILD_EXITED.notify_all();
     }
 }
 
 /// Starts listening; each request is served by a separate thread.
 pub fn listen() -> Result<(), String> {
-    let listener = TcpListener::bind(("::", PORT)).or_else(|_| TcpListener::bind(("0.0.0.0", PORT)));
-    let listener = listener.map_err(|error| format!("cannot listen on port {PORT} for steps of the job: {error}"))?;
+    let listener = TcpListener::bind(("::", SLURMD_PORT)).or_else(|_| TcpListener::bind(("0.0.0.0", SLURMD_PORT)));
+    let listener =
+        listener.map_err(|error| format!("cannot listen on port {SLURMD_PORT} for steps of the job: {error}"))?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             thread::spawn(move || drop(serve(stream)));
@@ -86,8 +87,8 @@ pub fn listen() -> Result<(), String> {
 
 fn serve(mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    let mut budget = MOST;
+    stream.set_read_timeout(Some(CONTAINER_START_TIMEOUT))?;
+    let mut budget = MAX_REQUEST_BYTES;
     let mut list = || read_list(&mut stream, &mut budget);
     let head = list()?;
     if head.first().map(|given| given.as_bytes()) != key().as_ref().map(String::as_bytes) {
@@ -103,20 +104,20 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
         let Some(at) = bytes.iter().position(|byte| *byte == b'=') else { continue };
         command.env(OsStr::from_bytes(&bytes[..at]), OsStr::from_bytes(&bytes[at + 1..]));
     }
-    command.envs(env::vars_os().filter(|(name, _)| OWN.iter().any(|own| name == own)));
+    command.envs(env::vars_os().filter(|(name, _)| PER_CONTAINER_VARIABLES.iter().any(|own| name == own)));
     // If the directory does not exist here, the step runs in the container's working directory, as in Slurm.
     if let Some(dir) = head.get(1).filter(|dir| std::path::Path::new(dir).is_dir()) {
         command.current_dir(dir);
     }
-    sys::hear_signals(&mut command);
+    sys::unblock_signals_for(&mut command);
     let mut child = match command.spawn() {
         Ok(child) => child,
-        Err(error) => return write_frame(&mut stream, FAILED, error.to_string().as_bytes()),
+        Err(error) => return write_frame(&mut stream, FRAME_FAILED, error.to_string().as_bytes()),
     };
     let pid = i32::try_from(child.id()).unwrap_or(0);
     let answers = Arc::new(Mutex::new(stream.try_clone()?));
-    let out = child.stdout.take().map(|from| relay(from, OUT, answers.clone()));
-    let err = child.stderr.take().map(|from| relay(from, ERR, answers.clone()));
+    let out = child.stdout.take().map(|from| relay(from, FRAME_STDOUT, answers.clone()));
+    let err = child.stderr.take().map(|from| relay(from, FRAME_STDERR, answers.clone()));
     let asks = thread::spawn(move || {
         let mut signal = [0];
         while stream.read_exact(&mut signal).is_ok() {
@@ -130,7 +131,7 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
         let _ = thread.join();
     }
     let answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
-    write_frame(&mut &*answers, END, &[code])?;
+    write_frame(&mut &*answers, FRAME_EXIT, &[code])?;
     answers.shutdown(std::net::Shutdown::Both)?;
     drop(answers);
     let _ = asks.join();
@@ -138,12 +139,12 @@ fn serve(mut stream: TcpStream) -> io::Result<()> {
 }
 
 fn wait(pid: i32) -> u8 {
-    let mut ended = ENDED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut ended = EXITED_CHILDREN.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         if let Some(at) = ended.iter().position(|(child, _)| *child == pid) {
             return ended.swap_remove(at).1;
         }
-        ended = NEWS.wait(ended).unwrap_or_else(PoisonError::into_inner);
+        ended = CHILD_EXITED.wait(ended).unwrap_or_else(PoisonError::into_inner);
     }
 }
 
@@ -160,16 +161,16 @@ fn relay(mut from: impl Read + Send + 'static, kind: u8, to: Arc<Mutex<TcpStream
 }
 
 /// A task on another node.
-pub struct Remote(TcpStream);
+pub struct RemoteTask(TcpStream);
 
-impl Remote {
+impl RemoteTask {
     /// Starts a command on another node, whose container may still be starting.
     pub fn start(host: &str, dir: &OsStr, command: &[OsString], variables: Vec<OsString>) -> io::Result<Self> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + CONTAINER_START_TIMEOUT;
         let mut stream = loop {
             let connected = resolve::lookup(host).map_err(io::Error::other).and_then(|addresses| {
                 let address = addresses.first().ok_or_else(|| io::Error::other("it has no address"))?;
-                TcpStream::connect_timeout(&SocketAddr::new(*address, PORT), Duration::from_secs(5))
+                TcpStream::connect_timeout(&SocketAddr::new(*address, SLURMD_PORT), Duration::from_secs(5))
             });
             match connected {
                 Ok(stream) => break stream,
@@ -196,12 +197,12 @@ impl Remote {
     }
 
     /// Waits for the next output, or for the task's end.
-    pub fn next(&mut self) -> News {
+    pub fn next(&mut self) -> RemoteTaskEvent {
         let mut head = [0; 5];
         let mut read = |stream: &mut TcpStream| {
             stream.read_exact(&mut head)?;
             let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;
-            if length > MOST {
+            if length > MAX_REQUEST_BYTES {
                 return Err(io::Error::other("the response is too long"));
             }
             let mut bytes = vec![0; length];
@@ -209,11 +210,11 @@ impl Remote {
             Ok((head[0], bytes))
         };
         match read(&mut self.0) {
-            Ok((OUT, bytes)) => News::Out(bytes),
-            Ok((ERR, bytes)) => News::Err(bytes),
-            Ok((END, bytes)) => News::End(bytes.first().copied().unwrap_or(1)),
-            Ok((_, bytes)) => News::Failed(String::from_utf8_lossy(&bytes).into_owned()),
-            Err(error) => News::Failed(format!("lost the connection to its node: {error}")),
+            Ok((FRAME_STDOUT, bytes)) => RemoteTaskEvent::Out(bytes),
+            Ok((FRAME_STDERR, bytes)) => RemoteTaskEvent::Err(bytes),
+            Ok((FRAME_EXIT, bytes)) => RemoteTaskEvent::End(bytes.first().copied().unwrap_or(1)),
+            Ok((_, bytes)) => RemoteTaskEvent::Failed(String::from_utf8_lossy(&bytes).into_owned()),
+            Err(error) => RemoteTaskEvent::Failed(format!("lost the connection to its node: {error}")),
         }
     }
 }
@@ -261,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_cross_the_wire_within_their_budget() {
+    fn lists_round_trip_within_the_size_limit() {
         let items = vec![OsString::from("a"), OsString::new(), OsString::from("b c")];
         let mut bytes = Vec::new();
         write_list(&mut bytes, &items).unwrap();

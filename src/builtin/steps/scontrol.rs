@@ -28,8 +28,8 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
             let pid = super::number("HOIST_BATCH_PID").and_then(|pid| i32::try_from(pid).ok());
             let pid = pid.ok_or("cannot requeue the job: only its script and programs that the script starts on the first node can do that")?;
             // Every process of the job now gets SIGTERM. This one must still exit with 0, which its caller checks.
-            sys::hold_signals();
-            sys::send(pid, batch::AGAIN);
+            sys::block_signals();
+            sys::send(pid, batch::REQUEUE_SIGNAL);
             Ok(0)
         }
         [] => Err("missing command: expected show hostnames [LIST] or requeue JOB".to_owned()),

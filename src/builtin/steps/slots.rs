@@ -1,5 +1,4 @@
-//! The job's processors, which its steps share: `srun … &` in a loop runs as many steps at once as there are free
-//! processors.
+//! The job's CPUs, which its steps share: `srun … &` in a loop runs as many steps at once as there are free CPUs.
 
 use std::{
     env,
@@ -10,15 +9,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Processors that a step holds until it ends. The kernel frees them even if the step is killed.
-pub struct Slots {
+/// CPUs that a step holds until it exits. The kernel releases them even if the step is killed.
+pub struct CpuSlots {
     _held: Vec<File>,
 }
 
-/// Interval at which a step looks for free processors.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Interval at which a step polls for free CPUs.
+const CPU_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time after which a step reports that it is waiting.
-const SAY_AFTER: Duration = Duration::from_secs(5);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
 /// Opens a file that the steps of this job share. Returns `None` in a container without a writable directory.
 fn shared(name: &str) -> Option<File> {
@@ -31,13 +30,13 @@ fn shared(name: &str) -> Option<File> {
     })
 }
 
-/// Waits until this many of the job's processors are free. Returns `None` if files cannot be locked; steps then share
-/// the processors.
-pub fn take(wanted: u32, all: u32) -> Option<Slots> {
-    // Only one step at a time collects processors: otherwise two steps with half of theirs could wait for each other.
+/// Waits until this many of the job's CPUs are free. Returns `None` if files cannot be locked; steps then share the
+/// CPUs.
+pub fn take(wanted: u32, all: u32) -> Option<CpuSlots> {
+    // Only one step at a time acquires CPUs: otherwise two steps that each hold half of theirs could deadlock.
     let gate = shared("gate")?;
     let wanted = wanted.min(all) as usize;
-    let mut say_at = Some(Instant::now() + SAY_AFTER);
+    let mut say_at = Some(Instant::now() + WAIT_NOTICE_DELAY);
     loop {
         gate.lock().ok()?;
         let mut held = Vec::new();
@@ -49,13 +48,13 @@ pub fn take(wanted: u32, all: u32) -> Option<Slots> {
         }
         gate.unlock().ok()?;
         if held.len() == wanted {
-            return Some(Slots { _held: held });
+            return Some(CpuSlots { _held: held });
         }
         drop(held);
         if say_at.take_if(|at| *at <= Instant::now()).is_some() {
-            eprintln!("srun: waiting: other steps use the job's processors; use --overlap to share them");
+            eprintln!("srun: waiting: other steps use the job's CPUs; use --overlap to share them");
         }
-        thread::sleep(PAUSE);
+        thread::sleep(CPU_POLL_INTERVAL);
     }
 }
 

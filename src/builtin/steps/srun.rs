@@ -3,13 +3,13 @@
 use std::{collections::VecDeque, ffi::OsString, os::unix::process::CommandExt, path::PathBuf, process::Command};
 
 use super::{
-    launch::{self, Step, Task},
+    launch::{self, JobStep, StepTask},
     names::hosts,
     number, slots, variable,
 };
 
 /// Options with a value that have an effect here.
-const WITH_VALUE: &[(&str, &str)] = &[
+const VALUE_OPTIONS: &[(&str, &str)] = &[
     ("n", "ntasks"),
     ("N", "nodes"),
     ("c", "cpus-per-task"),
@@ -28,7 +28,7 @@ const WITH_VALUE: &[(&str, &str)] = &[
     ("", "container-workdir"),
 ];
 /// Options with a value that have no effect inside a job's container, as the job's resources are fixed.
-const WITH_VALUE_ADVICE: &[(&str, &str)] = &[
+const IGNORED_VALUE_OPTIONS: &[(&str, &str)] = &[
     ("J", "job-name"),
     ("t", "time"),
     ("m", "distribution"),
@@ -80,7 +80,7 @@ const WITH_VALUE_ADVICE: &[(&str, &str)] = &[
     ("", "container-env"),
 ];
 /// Options that need no value; long ones accept one after `=`, such as `--kill-on-bad-exit=1`.
-const WITHOUT_VALUE: &[(&str, &str)] = &[
+const FLAG_OPTIONS: &[(&str, &str)] = &[
     ("l", "label"),
     ("u", "unbuffered"),
     ("K", "kill-on-bad-exit"),
@@ -104,9 +104,8 @@ const WITHOUT_VALUE: &[(&str, &str)] = &[
     ("", "no-container-entrypoint"),
 ];
 
-/// The options of the command line.
 #[derive(Debug, Default)]
-struct Options {
+struct SrunOptions {
     tasks: Option<u32>,
     nodes: Option<u32>,
     per_node: Option<u32>,
@@ -127,7 +126,7 @@ struct Options {
     command: Vec<OsString>,
 }
 
-impl Options {
+impl SrunOptions {
     fn parse(arguments: &[OsString]) -> Result<Self, String> {
         let mut options = Self { kill: number("SLURM_KILL_BAD_EXIT") == Some(1), ..Self::default() };
         let find = |table: &'static [(&str, &'static str)], name: &str| {
@@ -157,7 +156,7 @@ impl Options {
                     (letter, Some(after).filter(|after| !after.is_empty()))
                 }
             };
-            if let Some(known) = find(WITHOUT_VALUE, &name) {
+            if let Some(known) = find(FLAG_OPTIONS, &name) {
                 let is_group =
                     name.len() == 1 && value.as_ref().is_some_and(|rest| !rest.starts_with(char::is_numeric));
                 if is_group {
@@ -169,8 +168,8 @@ impl Options {
                 }
                 continue;
             }
-            let known = find(WITH_VALUE, &name);
-            if known.is_none() && find(WITH_VALUE_ADVICE, &name).is_none() {
+            let known = find(VALUE_OPTIONS, &name);
+            if known.is_none() && find(IGNORED_VALUE_OPTIONS, &name).is_none() {
                 let hint = if name.starts_with("container-") {
                     ": a job has a single container; set its options in the script's #SBATCH lines"
                 } else {
@@ -249,7 +248,7 @@ fn check_mounts(asked: &str) -> Result<(), String> {
 
 /// Runs a step and returns the highest exit code of its tasks.
 pub fn main(arguments: &[OsString]) -> Result<u8, String> {
-    let options = Options::parse(arguments)?;
+    let options = SrunOptions::parse(arguments)?;
     if options.command.is_empty() {
         return Err("missing command: usage: srun [OPTIONS] COMMAND [ARG...]".to_owned());
     }
@@ -269,14 +268,14 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     let own_cpus = number("SLURM_CPUS_PER_TASK").unwrap_or(1);
     let cpus = options.cpus.unwrap_or(own_cpus);
     let on_nodes = number("SLURM_CPUS_ON_NODE").unwrap_or(1).saturating_mul(u32::try_from(nodes.len()).unwrap_or(1));
-    // Tasks may share processors, but all tasks of a job must be able to run at the same time.
+    // Tasks may share CPUs, but all tasks of a job must be able to run at the same time.
     let of_tasks = number("SLURM_NTASKS").unwrap_or(1).saturating_mul(own_cpus);
     let all = on_nodes.max(of_tasks).min(4096);
     let wanted = cpus.saturating_mul(u32::try_from(tasks.len()).unwrap_or(u32::MAX));
-    // A step inside another step uses that step's processors.
+    // A step inside another step uses that step's CPUs.
     let shares = options.overlap || is_alone || variable("SLURM_STEP_ID").is_some();
     let _slots = if shares { None } else { slots::take(wanted, all) };
-    launch::run(&Step {
+    launch::run(&JobStep {
         number: step,
         nodes,
         tasks,
@@ -294,13 +293,13 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     })
 }
 
-fn this_task() -> Task {
+fn this_task() -> StepTask {
     let number = |name| number(name).unwrap_or(0);
-    Task { rank: number("SLURM_PROCID"), local: 0, node: number("SLURM_NODEID"), is_here: true, on_node: 1 }
+    StepTask { rank: number("SLURM_PROCID"), local: 0, node: number("SLURM_NODEID"), is_here: true, on_node: 1 }
 }
 
 /// Distributes the step's tasks over the job's nodes: like the job's own tasks, or evenly.
-fn plan(options: &Options, nodes: &[String]) -> Result<Vec<Task>, String> {
+fn plan(options: &SrunOptions, nodes: &[String]) -> Result<Vec<StepTask>, String> {
     let mut places: Vec<usize> = match &options.on {
         Some(names) => {
             let place = |name: &String| nodes.iter().position(|node| node == name);
@@ -333,7 +332,7 @@ fn plan(options: &Options, nodes: &[String]) -> Result<Vec<Task>, String> {
     let mut planned = Vec::new();
     for (at, place) in (0..).zip(places) {
         let on_node = each + u32::from(at < more);
-        planned.extend((0..on_node).map(|local| Task {
+        planned.extend((0..on_node).map(|local| StepTask {
             rank: 0,
             local,
             node: u32::try_from(place).unwrap_or(0),
@@ -349,12 +348,12 @@ fn plan(options: &Options, nodes: &[String]) -> Result<Vec<Task>, String> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Options, String> {
-        Options::parse(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
+    fn parse(line: &str) -> Result<SrunOptions, String> {
+        SrunOptions::parse(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
     }
 
     #[test]
-    fn options_end_at_the_command() {
+    fn option_parsing_stops_at_the_command() {
         let options = parse("-n4 --unbuffered -o out%t --cpu-bind none -ul --kill-on-bad-exit=1 python -n 3").unwrap();
         assert_eq!((options.tasks, options.label, options.kill), (Some(4), true, true));
         assert_eq!((options.output.as_deref(), options.command.len()), (Some("out%t"), 3));
@@ -365,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_lie_on_nodes_in_blocks() {
+    fn tasks_are_distributed_over_nodes_in_blocks() {
         let nodes = ["a".to_owned(), "b".to_owned()];
         let planned = |line: &str| {
             let tasks = plan(&parse(line).unwrap(), &nodes)?;

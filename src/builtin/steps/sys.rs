@@ -36,8 +36,8 @@ fn all_signals() -> SignalSet {
 }
 
 /// Blocks all signals, so that [`next_signal`] receives them. Threads and programs that are started later inherit this,
-/// except for programs prepared with [`hear_signals`].
-pub fn hold_signals() {
+/// except for programs prepared with [`unblock_signals_for`].
+pub fn block_signals() {
     const SIG_BLOCK: c_int = 0;
     let set = all_signals();
     // SAFETY: the set is initialised, and a null pointer means that the old one is not returned.
@@ -45,7 +45,7 @@ pub fn hold_signals() {
 }
 
 /// Lets a program that is about to be started receive signals again.
-pub fn hear_signals(command: &mut Command) {
+pub fn unblock_signals_for(command: &mut Command) {
     let unblock = || {
         const SIG_SETMASK: c_int = 2;
         let none: SignalSet = [0; 16];
@@ -85,7 +85,7 @@ pub fn adopt_orphans() {
     unsafe { prctl(PR_SET_CHILD_SUBREAPER, 1_usize, 0_usize, 0_usize, 0_usize) };
 }
 
-/// Reaps the next child that has ended; returns its id and exit code.
+/// Reaps the next child that has exited; returns its pid and exit code.
 pub fn reap() -> Option<(i32, u8)> {
     const WNOHANG: c_int = 1;
     let mut status = 0;
@@ -102,15 +102,15 @@ fn exit_code(status: i32) -> u8 {
 
 /// A descendant of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Process {
+pub struct DescendantProcess {
     pub pid: i32,
     pub parent: i32,
     pub name: String,
 }
 
 /// Returns all descendants of this process.
-pub fn descendants() -> Vec<Process> {
-    let mut all: Vec<Process> = fs::read_dir("/proc")
+pub fn descendants() -> Vec<DescendantProcess> {
+    let mut all: Vec<DescendantProcess> = fs::read_dir("/proc")
         .into_iter()
         .flatten()
         .filter_map(|entry| {
@@ -130,16 +130,16 @@ pub fn descendants() -> Vec<Process> {
 }
 
 /// Parses `/proc/PID/stat`, in which the name can contain any character. Returns `None` for a process that has ended.
-fn process(pid: i32, stat: &str) -> Option<Process> {
+fn process(pid: i32, stat: &str) -> Option<DescendantProcess> {
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
     let mut fields = rest.split_whitespace();
     let ended = fields.next()? == "Z";
     let parent = fields.next()?.parse().ok()?;
-    (!ended).then(|| Process { pid, parent, name: name.to_owned() })
+    (!ended).then(|| DescendantProcess { pid, parent, name: name.to_owned() })
 }
 
 /// Returns whether a process has a handler for a signal.
-pub fn catches(pid: i32, signal: i32) -> bool {
+pub fn has_signal_handler(pid: i32, signal: i32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
@@ -153,7 +153,7 @@ pub fn owner() -> Option<(u32, u32)> {
 
 /// Makes the user who submitted the job the owner of a new file. Only root can do that; the files of other users
 /// already belong to them.
-pub fn give(path: &std::path::Path) -> io::Result<()> {
+pub fn chown_to_submitter(path: &std::path::Path) -> io::Result<()> {
     match owner() {
         Some((user, group)) => std::os::unix::fs::chown(path, Some(user), Some(group)),
         None => Ok(()),
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn processes_and_exit_codes_are_read() {
+    fn proc_stat_and_wait_status_are_parsed() {
         let found = process(7, "7 (a) b (c) S 3 7 7 0").unwrap();
         assert_eq!((found.parent, found.name.as_str()), (3, "a) b (c"));
         assert_eq!(process(7, "7 (sh) Z 3 7"), None);

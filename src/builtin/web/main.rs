@@ -26,7 +26,7 @@ fn main() -> ExitCode {
         _ => "serve".to_owned(),
     };
     let outcome = match command.as_str() {
-        "serve" => serve::Options::parse(arguments).and_then(|options| serve::run(&options)),
+        "serve" => serve::ServeOptions::parse(arguments).and_then(|options| serve::run(&options)),
         "check" => {
             let target = arguments.first().map_or("127.0.0.1:80", String::as_str);
             serve::fetch(target, "/healthz").map(|_| ())

@@ -123,14 +123,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_file_names_and_comments() {
+    fn hosts_file_lookup_matches_names_and_skips_comments() {
         let hosts = "127.0.0.1 localhost # loop\n10.0.0.2 store Store.example\n# 10.0.0.3 store\n";
         assert_eq!(in_hosts(hosts, "store"), [IpAddr::from([10, 0, 0, 2])]);
         assert!(in_hosts(hosts, "loop").is_empty());
     }
 
     #[test]
-    fn an_answer_with_a_compressed_name() {
+    fn dns_response_with_compressed_name_is_parsed() {
         let mut answer = question("store", TYPE_A).unwrap();
         answer[7] = 1;
         answer.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 10, 0, 0, 9]);
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_have_their_limits() {
+    fn dns_label_length_is_limited() {
         assert!(question("a..b", TYPE_A).is_err());
         assert!(question(&"x".repeat(64), TYPE_A).is_err());
     }

@@ -12,18 +12,18 @@ use std::{
 
 use super::{USAGE, resolve};
 
-const TIMEOUT: Duration = Duration::from_secs(5);
-const LARGEST_REQUEST: u64 = 64 * 1024;
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_REQUEST_BYTES: u64 = 64 * 1024;
 
 /// The command line's options for `serve`.
-pub struct Options {
+pub struct ServeOptions {
     listen: String,
     peer: Option<String>,
     visits: Option<PathBuf>,
     show: Vec<PathBuf>,
 }
 
-impl Options {
+impl ServeOptions {
     /// Parses the arguments after `serve`.
     pub fn parse(arguments: Vec<String>) -> Result<Self, String> {
         let mut options = Self { listen: "0.0.0.0:80".into(), peer: None, visits: None, show: Vec::new() };
@@ -46,10 +46,10 @@ impl Options {
     }
 }
 
-/// Serves requests until the process is told to end.
-pub fn run(options: &Options) -> Result<(), String> {
+/// Serves requests until the process is terminated.
+pub fn run(options: &ServeOptions) -> Result<(), String> {
     #[cfg(not(test))]
-    super::signals::end_on_signals();
+    super::signals::exit_on_signals();
     let listener =
         TcpListener::bind(&options.listen).map_err(|e| format!("cannot listen on {}: {e}", options.listen))?;
     println!("listening on {}", options.listen);
@@ -66,11 +66,11 @@ pub fn run(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
-fn answer(stream: TcpStream, options: &Options, writing: &Mutex<()>) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(TIMEOUT))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
+fn answer(stream: TcpStream, options: &ServeOptions, writing: &Mutex<()>) -> std::io::Result<()> {
+    stream.set_read_timeout(Some(SOCKET_TIMEOUT))?;
+    stream.set_write_timeout(Some(SOCKET_TIMEOUT))?;
     let remote = stream.peer_addr()?;
-    let mut lines = BufReader::new(stream.try_clone()?.take(LARGEST_REQUEST)).lines();
+    let mut lines = BufReader::new(stream.try_clone()?.take(MAX_REQUEST_BYTES)).lines();
     let request = lines.next().transpose()?.unwrap_or_default();
     let mut headers = Vec::new();
     for line in lines {
@@ -95,7 +95,7 @@ fn answer(stream: TcpStream, options: &Options, writing: &Mutex<()>) -> std::io:
 }
 
 fn page(
-    options: &Options,
+    options: &ServeOptions,
     writing: &Mutex<()>,
     remote: SocketAddr,
     request: &str,
@@ -155,14 +155,14 @@ pub fn fetch(target: &str, path: &str) -> Result<String, String> {
     let fail = |error: std::io::Error| format!("cannot reach {target}: {error}");
     let mut last = format!("cannot resolve {host:?}");
     for address in resolve::lookup(host)? {
-        let mut stream = match TcpStream::connect_timeout(&(address, port).into(), TIMEOUT) {
+        let mut stream = match TcpStream::connect_timeout(&(address, port).into(), SOCKET_TIMEOUT) {
             Ok(stream) => stream,
             Err(error) => {
                 last = format!("cannot reach {target} at {address}: {error}");
                 continue;
             }
         };
-        stream.set_read_timeout(Some(TIMEOUT)).map_err(fail)?;
+        stream.set_read_timeout(Some(SOCKET_TIMEOUT)).map_err(fail)?;
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {target}\r\nConnection: close\r\n\r\n").map_err(fail)?;
         let mut answer = String::new();
         stream.take(1 << 20).read_to_string(&mut answer).map_err(fail)?;

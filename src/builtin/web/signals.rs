@@ -1,7 +1,7 @@
 //! The first process of a PID namespace only receives signals for which it has a handler.
 
-/// Ends the process on SIGINT and SIGTERM.
-pub fn end_on_signals() {
+/// Exits the process on SIGINT and SIGTERM.
+pub fn exit_on_signals() {
     unsafe extern "C" {
         fn signal(number: i32, handler: extern "C" fn(i32)) -> usize;
         fn _exit(code: i32) -> !;

@@ -7,24 +7,24 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{Host, wait_until};
+use crate::support::{TestHost, wait_until};
 
 /// Chromium, driven through its WebDriver.
 pub struct Browser<'a> {
-    host: &'a Host,
+    host: &'a TestHost,
     driver: Child,
     session: String,
 }
 
-const DRIVER: &str = "http://127.0.0.1:9515";
+const WEBDRIVER_URL: &str = "http://127.0.0.1:9515";
 
 impl<'a> Browser<'a> {
-    pub fn new(host: &'a Host, scripts: bool) -> Self {
+    pub fn new(host: &'a TestHost, scripts: bool) -> Self {
         let mut driver = host.command("chromedriver");
         driver.args(["--port=9515", "--log-level=OFF"]).stdout(Stdio::null()).stderr(Stdio::null());
         let driver = driver.spawn().expect("chromedriver starts");
         let mut browser = Self { host, driver, session: String::new() };
-        host.get(&format!("{DRIVER}/status"));
+        host.get(&format!("{WEBDRIVER_URL}/status"));
         let profile = format!("--user-data-dir={}", host.path().join("chromium").display());
         let args = [
             "--headless=new",
@@ -48,7 +48,7 @@ impl<'a> Browser<'a> {
 
     /// Sends a command; the error is the driver's message.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> Result<Value, String> {
-        let (address, body) = (format!("{DRIVER}{}{path}", self.session), body.to_string());
+        let (address, body) = (format!("{WEBDRIVER_URL}{}{path}", self.session), body.to_string());
         // Scripts are too long for an argument.
         let file = format!("@{}", self.host.write("request.json", &body).display());
         let mut args = vec!["-s", "--max-time", "60", "-X", method, &address];
@@ -96,9 +96,9 @@ impl<'a> Browser<'a> {
     /// Types on the keyboard, wherever the focus is.
     #[track_caller]
     pub fn press(&self, keys: &str) {
-        const ENTER: &str = "\u{e007}";
+        const ENTER_KEY: &str = "\u{e007}";
         let stroke = |key: char| ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key }));
-        let strokes: Vec<Value> = keys.replace('\n', ENTER).chars().flat_map(stroke).collect();
+        let strokes: Vec<Value> = keys.replace('\n', ENTER_KEY).chars().flat_map(stroke).collect();
         // Sent to the keyboard and not to an element, which a live update may replace meanwhile.
         let actions = json!({ "actions": [{ "type": "key", "id": "keyboard", "actions": strokes }] });
         self.call("POST", "/actions", &actions).unwrap();

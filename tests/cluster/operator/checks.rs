@@ -7,26 +7,26 @@ use super::{
     client::{self, Client},
     project::traces,
 };
-use crate::support::lab::Lab;
+use crate::support::lab::TestLab;
 
 fn lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// Returns the processes that wrote a service's or job's trace, in the order in which they took turns.
-pub fn runs(lab: &Lab, name: &str) -> Vec<String> {
+pub fn runs(lab: &TestLab, name: &str) -> Vec<String> {
     let mut turns = lines(&traces(lab).join("beats").join(name));
     turns.dedup();
     turns
 }
 
 /// Returns how often a job ran to its end.
-pub fn completions(lab: &Lab, name: &str) -> usize {
+pub fn completions(lab: &TestLab, name: &str) -> usize {
     lines(&traces(lab).join("finished").join(name)).len()
 }
 
 /// Checks what has to hold at every moment, also during a fault.
-pub fn assert_safe(lab: &Lab, client: &Client) {
+pub fn assert_safe(lab: &TestLab, client: &Client) {
     let acknowledged = client.acknowledged();
     let volume = |node: &&str| lab.path().join("d/lab/lab").join(node).join("volumes/shop_data/_data");
     let holders: Vec<&str> = NODES.into_iter().filter(|node| volume(node).exists()).collect();
@@ -44,7 +44,7 @@ pub fn assert_safe(lab: &Lab, client: &Client) {
 }
 
 /// Returns the nodes on which the managers report running tasks of a service, one entry for each task.
-pub fn reported_nodes(lab: &Lab, service: &str) -> Vec<String> {
+pub fn reported_nodes(lab: &TestLab, service: &str) -> Vec<String> {
     let list = ["service", "ps", "--format", "{{.Node}} {{.CurrentState}}", &format!("shop_{service}")];
     let tasks = lab.on(MANAGERS[0], &list).stdout;
     let mut nodes: Vec<String> =
@@ -54,7 +54,7 @@ pub fn reported_nodes(lab: &Lab, service: &str) -> Vec<String> {
 }
 
 /// Returns the node and id of each container of a service that runs or restarts.
-fn containers(lab: &Lab, service: &str) -> Vec<(&'static str, String)> {
+fn containers(lab: &TestLab, service: &str) -> Vec<(&'static str, String)> {
     let filter = format!("label=hoist.service.name=shop_{service}");
     let on = |node: &'static str| {
         let ids = lab.on(node, &["ps", "-q", "-f", &filter]).stdout;
@@ -64,7 +64,7 @@ fn containers(lab: &Lab, service: &str) -> Vec<(&'static str, String)> {
 }
 
 /// Says which node is not back yet.
-pub fn all_nodes_ready(lab: &Lab) -> Result<(), String> {
+pub fn all_nodes_ready(lab: &TestLab) -> Result<(), String> {
     for manager in MANAGERS {
         let done = lab.on(manager, &["node", "ls", "--format", "{{.Status}} {{.ManagerStatus}}"]);
         let count = |word: &str| done.stdout.lines().filter(|line| line.contains(word)).count();
@@ -77,7 +77,7 @@ pub fn all_nodes_ready(lab: &Lab) -> Result<(), String> {
 }
 
 /// Says in what the cluster has not converged.
-pub fn converged(lab: &Lab, jobs: &[String]) -> Result<(), String> {
+pub fn converged(lab: &TestLab, jobs: &[String]) -> Result<(), String> {
     all_nodes_ready(lab)?;
     let update = "{{with .UpdateStatus}}{{.State}}{{end}}";
     let update = lab.on(MANAGERS[0], &["service", "inspect", "-f", update, "shop_web"]).stdout;
@@ -98,7 +98,7 @@ pub fn converged(lab: &Lab, jobs: &[String]) -> Result<(), String> {
     }
 }
 
-fn report_is_true(lab: &Lab, service: &str) -> Result<(), String> {
+fn report_is_true(lab: &TestLab, service: &str) -> Result<(), String> {
     let real: Vec<&str> = containers(lab, service).into_iter().map(|(node, _)| node).collect();
     let reported = reported_nodes(lab, service);
     let list = ["service", "ls", "--format", "{{.Replicas}}", "-f", &format!("name=shop_{service}")];
@@ -109,7 +109,7 @@ fn report_is_true(lab: &Lab, service: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn web_runs_one_good_release(lab: &Lab) -> Result<(), String> {
+fn web_runs_one_good_release(lab: &TestLab) -> Result<(), String> {
     let describe = |(node, id): (&str, String)| {
         lab.on(node, &["exec", &id, "sh", "-c", "echo $QUALITY $RELEASE $(cat /run/secrets/release)"]).stdout
     };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{NODES, project::PORT};
-use crate::support::{lab::Lab, run};
+use crate::support::{lab::TestLab, run};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -21,7 +21,7 @@ pub struct Client {
 
 impl Client {
     /// Sends rows until the returned sender is dropped.
-    pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, lab: &'scope Lab) -> Sender<()> {
+    pub fn start<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>, lab: &'scope TestLab) -> Sender<()> {
         let (keep_going, stop) = mpsc::channel();
         scope.spawn(move || {
             for row in (1..).take_while(|_| stop.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout)) {
@@ -39,7 +39,7 @@ impl Client {
 }
 
 /// Sends a row to the node with this index; returns whether it was stored.
-pub fn send(lab: &Lab, node: usize, row: usize) -> bool {
+pub fn send(lab: &TestLab, node: usize, row: usize) -> bool {
     let url = format!("http://10.213.0.{}:{PORT}/cgi-bin/append?{row}", node + 1);
     run(lab.command("curl").args(["-s", "--noproxy", "*", "--max-time", "2", &url])).stdout == "stored"
 }

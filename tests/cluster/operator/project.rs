@@ -7,7 +7,7 @@
 use std::{fs, os::unix::fs::PermissionsExt, path::PathBuf};
 
 use super::{MANAGERS, plan::Quality};
-use crate::support::{busybox_tar, lab::Lab};
+use crate::support::{busybox_tar, lab::TestLab};
 
 pub const PORT: u16 = 8080;
 
@@ -30,17 +30,17 @@ exec httpd -f -h /trace/www
 
 const CHECK_VOLUME: &str = "test -s /data/rows || echo \"$1 started on an empty volume\" >>/trace/violations\n";
 
-pub fn traces(lab: &Lab) -> PathBuf {
+pub fn traces(lab: &TestLab) -> PathBuf {
     lab.path().join("trace")
 }
 
-pub fn compose_file(lab: &Lab) -> String {
+pub fn compose_file(lab: &TestLab) -> String {
     lab.path().join("shop/compose.yaml").display().to_string()
 }
 
 /// Starts a lab, and writes the scripts and the archive of the common image.
-pub fn start_lab() -> Lab {
-    let lab = Lab::up(&["--managers", "3", "--workers", "2"]);
+pub fn start_lab() -> TestLab {
+    let lab = TestLab::up(&["--managers", "3", "--workers", "2"]);
     for directory in ["shop", "shared", "trace/beats", "trace/finished", "trace/www/cgi-bin"] {
         fs::create_dir_all(lab.path().join(directory)).unwrap();
     }
@@ -58,7 +58,7 @@ pub fn start_lab() -> Lab {
 }
 
 /// Writes the files of a release. Each has an image and a secret of its own.
-pub fn write_release(lab: &Lab, number: u32, quality: Quality) {
+pub fn write_release(lab: &TestLab, number: u32, quality: Quality) {
     let command = match quality {
         Quality::Good => "touch /healthy; exec sleep 100000",
         Quality::Crashing => "touch /healthy; sleep 1; exit 3",

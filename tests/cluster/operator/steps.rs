@@ -12,14 +12,14 @@ use super::{
     plan::{Quality, Step, Target},
     project,
 };
-use crate::support::{Done, HOIST, cluster::until, lab::Lab, run};
+use crate::support::{CommandOutput, HOIST, cluster::until, lab::TestLab, run};
 
 /// After how many seconds the operator interrupts a command, while something is broken and otherwise.
 const TIMEOUT_WITH_FAULTS: &str = "5";
 const TIMEOUT: &str = "90";
 
 pub struct Operator<'a> {
-    lab: &'a Lab,
+    lab: &'a TestLab,
     client: &'a Client,
     last_release: u32,
     last_good_release: u32,
@@ -46,7 +46,7 @@ struct Round {
 
 impl<'a> Operator<'a> {
     /// Brings the first release up.
-    pub fn deploy(lab: &'a Lab, client: &'a Client) -> Self {
+    pub fn deploy(lab: &'a TestLab, client: &'a Client) -> Self {
         let mut operator =
             Self { lab, client, last_release: 1, last_good_release: 1, submissions: 0, round: Round::default() };
         operator.up(MANAGERS[0], 1, Quality::Good).ok();
@@ -171,13 +171,13 @@ impl<'a> Operator<'a> {
         }
     }
 
-    fn on(&self, node: &str, words: &[&str]) -> Done {
+    fn on(&self, node: &str, words: &[&str]) -> CommandOutput {
         let timeout = if self.round.has_faults { TIMEOUT_WITH_FAULTS } else { TIMEOUT };
         run(self.lab.command("timeout").args(["-k1", timeout, HOIST, "-c", &format!("lab-{node}")]).args(words))
     }
 
     /// Runs a command on a manager whose daemon is running, if there is one.
-    fn manage(&self, words: &[&str]) -> Done {
+    fn manage(&self, words: &[&str]) -> CommandOutput {
         self.on(self.manager(), words)
     }
 
@@ -185,7 +185,7 @@ impl<'a> Operator<'a> {
         MANAGERS.into_iter().find(|node| !self.round.off.contains(node)).unwrap_or(MANAGERS[0])
     }
 
-    fn release(&mut self, quality: Quality, on: &str) -> Done {
+    fn release(&mut self, quality: Quality, on: &str) -> CommandOutput {
         self.last_release += 1;
         if quality == Quality::Good {
             self.last_good_release = self.last_release;
@@ -193,7 +193,7 @@ impl<'a> Operator<'a> {
         self.up(on, self.last_release, quality)
     }
 
-    fn up(&self, on: &str, release: u32, quality: Quality) -> Done {
+    fn up(&self, on: &str, release: u32, quality: Quality) -> CommandOutput {
         project::write_release(self.lab, release, quality);
         self.on(on, &["load", "-i", "busybox.tar"]);
         let image = format!("web:{release}");
@@ -203,7 +203,7 @@ impl<'a> Operator<'a> {
         self.on(on, &["compose", "-f", &project::compose_file(self.lab), "up", "-d"])
     }
 
-    fn drain(&mut self, node: &'static str) -> Done {
+    fn drain(&mut self, node: &'static str) -> CommandOutput {
         let done = self.manage(&["node", "update", "--availability", "drain", node]);
         // From now on, tasks may have nowhere to run.
         self.round.has_faults = true;
@@ -212,13 +212,13 @@ impl<'a> Operator<'a> {
         done
     }
 
-    fn prune(&self, node: &str) -> Done {
+    fn prune(&self, node: &str) -> CommandOutput {
         self.on(node, &["system", "prune", "--all", "--force"]);
         self.on(node, &["volume", "prune", "--all", "--force"])
     }
 
     /// Submits a job for a node, and gives it a moment to start.
-    fn job(&mut self, node: &str) -> Done {
+    fn job(&mut self, node: &str) -> CommandOutput {
         self.submissions += 1;
         let name = format!("job{}", self.submissions);
         // It can also run on a manager, so that a second attempt would have somewhere to go.
@@ -233,7 +233,7 @@ impl<'a> Operator<'a> {
         done
     }
 
-    fn submit(&mut self, flags: &[&str], script: &[&str]) -> Done {
+    fn submit(&mut self, flags: &[&str], script: &[&str]) -> CommandOutput {
         self.manage(&["load", "-i", "busybox.tar"]);
         let traces = format!("--volume={}:/trace", project::traces(self.lab).display());
         let submit = ["job", "submit", "--init", "--cpus=0.1", &traces];
@@ -242,7 +242,7 @@ impl<'a> Operator<'a> {
         done
     }
 
-    fn backup_container(&self, node: &str) -> Done {
+    fn backup_container(&self, node: &str) -> CommandOutput {
         self.on(node, &["load", "-i", "busybox.tar"]);
         let traces = format!("--volume={}:/trace", project::traces(self.lab).display());
         let run = ["run", "--rm", "--pull=never", "--volume=shop_data:/data:ro", &traces, "busybox"];
@@ -250,7 +250,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Lets a worker leave the cluster and join it again, and removes the node that it was.
-    fn rejoin(&mut self, node: &'static str) -> Done {
+    fn rejoin(&mut self, node: &'static str) -> CommandOutput {
         self.reconnect();
         let lab = self.lab;
         let former = lab.on(node, &["info", "-f", "{{.Swarm.NodeID}}"]).ok();
@@ -263,6 +263,6 @@ impl<'a> Operator<'a> {
     }
 }
 
-fn succeeded(done: Done) -> Result<(), String> {
+fn succeeded(done: CommandOutput) -> Result<(), String> {
     if done.code == 0 { Ok(()) } else { Err(done.stderr) }
 }

@@ -2,19 +2,19 @@
 
 use std::fs;
 
-use super::Plain;
+use super::UnprivilegedUser;
 use crate::support::{HOIST, run, wait_until};
 
 /// Returns a user who has an image that Apptainer wrote, and a shell to mount into it.
-fn with_image() -> Plain {
-    let plain = Plain::new();
+fn with_image() -> UnprivilegedUser {
+    let plain = UnprivilegedUser::new();
     plain.busybox("base");
     fs::write(plain.path("home/project/written.sif"), include_bytes!("../../data/apptainer/written.sif")).unwrap();
     plain
 }
 
 #[test]
-fn an_image_that_apptainer_wrote_runs_and_is_shown_as_there() {
+fn image_written_by_apptainer_runs_and_inspects_the_same() {
     let plain = with_image();
     let says = |line: &str| plain.says(&format!("apptainer -q {line}")).ok();
     assert_eq!(says("run -B base/bin:/bin written.sif a 'b c'"), "run image a b c\n");
@@ -36,7 +36,7 @@ fn an_image_that_apptainer_wrote_runs_and_is_shown_as_there() {
 }
 
 #[test]
-fn flags_mean_what_they_mean_to_apptainer() {
+fn flags_behave_as_in_apptainer() {
     let plain = with_image();
     plain.says("mkdir work; printf 'A=1\\nB=$A-$ON_HOST\\n' >variables").ok();
     for (flags, script, wanted) in [
@@ -63,7 +63,7 @@ fn flags_mean_what_they_mean_to_apptainer() {
 }
 
 #[test]
-fn instances_are_found_where_apptainer_has_them() {
+fn instances_use_the_same_location_as_apptainer() {
     let plain = with_image();
     plain.says("apptainer instance run --pid-file pid -B base/bin:/bin written.sif web a").ok();
     let listed = plain.says("apptainer instance list | tail -n1 | awk '{print $2}'").ok();
@@ -77,7 +77,7 @@ fn instances_are_found_where_apptainer_has_them() {
 }
 
 #[test]
-fn the_driver_s_libraries_and_the_job_s_gpus_reach_the_container() {
+fn driver_libraries_and_job_gpus_reach_the_container() {
     let plain = with_image();
     // A driver that exists only in the mount namespace of this command.
     let driver = "mount -t tmpfs none /proc/driver; mkdir /proc/driver/nvidia $R/driver

@@ -8,24 +8,24 @@ use std::{
 };
 
 use crate::support::{
-    Done, run,
-    user::{User, processes},
+    CommandOutput, run,
+    user::{TestUser, processes},
     wait_until,
 };
 
 /// A Slurm with one node, on the machine of a user who has the image `busybox` and the directory `image`.
-struct Slurm {
+struct SlurmFixture {
     daemons: Vec<Child>,
-    user: User,
+    user: TestUser,
 }
 
-impl Slurm {
+impl SlurmFixture {
     fn new(id: u32) -> Self {
-        // Slurm looks its addresses up only for the kinds that the machine has beside loopback.
+        // Slurm only resolves addresses of families that the machine has on an interface other than loopback.
         let prepare = "ip link add wire type veth peer name end; ip addr add 198.51.100.1/24 dev wire
             mkdir -m 755 bin state spool; mkdir -m 1777 scratch; mknod gpu0 c 1 3; mknod gpu1 c 1 5
             head -c 128 /dev/urandom >key; chmod 600 key; mount --bind scratch /tmp";
-        let user = User::on(id, "", prepare);
+        let user = TestUser::on(id, "", prepare);
         let root = user.root.path().display().to_string();
         let name = run(Command::new("uname").arg("-n")).ok();
         let name = name.trim().split('.').next().unwrap();
@@ -65,7 +65,7 @@ impl Slurm {
     }
 
     /// Runs a line in the user's shell.
-    fn says(&self, line: &str) -> Done {
+    fn says(&self, line: &str) -> CommandOutput {
         let mut command = self.user.command("env");
         command.arg(format!("SLURM_CONF={}", self.path("slurm.conf").display()));
         run(command.arg(format!("PATH={}:/usr/bin:/bin", self.path("bin").display())).args(["sh", "-c", line]))
@@ -92,7 +92,7 @@ impl Slurm {
     }
 }
 
-impl Drop for Slurm {
+impl Drop for SlurmFixture {
     fn drop(&mut self) {
         self.says("scancel --me --signal=KILL --full");
         for daemon in self.daemons.iter_mut().rev() {
@@ -110,7 +110,7 @@ fn sorted(text: &str) -> Vec<&str> {
 
 #[test]
 fn the_tasks_of_a_real_slurm_run_containers() {
-    let slurm = Slurm::new(64110);
+    let slurm = SlurmFixture::new(64110);
     slurm.says("hoist tag busybox registry.example/lab/tool:1").ok();
     // The task that starts the daemon ends first. The login's daemon has the images.
     let task = "if [ $SLURM_PROCID = 1 ]; then until [ -e first ]; do sleep 0.1; done; fi
@@ -139,7 +139,7 @@ fn the_tasks_of_a_real_slurm_run_containers() {
         hoist apptainer -q instance start image left\n\
         hoist run -d --name left hoist/hello serve >/dev/null\nsrun -n1 hoist ps --format 'sees {{.Names}}'\n";
     slurm.user.write("job.sh", script);
-    // With --wait, sbatch looks ever more rarely.
+    // With --wait, sbatch polls at growing intervals.
     slurm.says("sbatch job.sh && while [ -n \"$(squeue -h)\" ]; do sleep 0.2; done").ok();
     let out = slurm.read("out");
     let said: Vec<&str> = sorted(&out).into_iter().filter(|line| !line.starts_with("srun: ")).collect();
@@ -148,8 +148,8 @@ fn the_tasks_of_a_real_slurm_run_containers() {
 }
 
 #[test]
-fn containers_of_a_cancelled_job_save_their_work_and_end() {
-    let slurm = Slurm::new(64111);
+fn containers_of_a_cancelled_job_save_their_work_and_exit() {
+    let slurm = SlurmFixture::new(64111);
     slurm.end_the_login();
     let work = "sh -c 'trap \"sleep 1; echo saved; exit\" TERM; echo ready; while :; do sleep 0.1; done'";
     // The script outlives the signal, so that Slurm waits for its steps.

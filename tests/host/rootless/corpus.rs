@@ -2,10 +2,10 @@
 
 use std::{path::Path, process::Command};
 
-use crate::support::{Done, HOIST, Host, busybox_tar, run, user::User, wait_until};
+use crate::support::{CommandOutput, HOIST, TestHost, busybox_tar, run, user::TestUser, wait_until};
 
 /// Each file that needs nothing but images, with the states in which its containers settle.
-const FILES: [(&str, &str); 20] = [
+const COMPOSE_CORPUS: [(&str, &str); 20] = [
     ("examples/files/compose.yaml", "web running"),
     ("examples/hello/compose.yaml", "store running, web running"),
     ("compose/tests/cases/as-written/compose.yaml", "brackets 2, labelled 0, twice 0"),
@@ -35,14 +35,14 @@ const FILES: [(&str, &str); 20] = [
 ];
 
 /// Copies the files to `to`, and brings each up with `hoist`, which runs there.
-fn bring_up(to: &Path, owner: u32, hoist: &dyn Fn(&[&str]) -> Done) {
+fn bring_up(to: &Path, owner: u32, hoist: &dyn Fn(&[&str]) -> CommandOutput) {
     let mut copy = Command::new("cp");
     copy.args(["-r", "--parents", "examples", "compose/tests/cases", "tests/data/projects"]).arg(to);
     run(copy.current_dir(env!("CARGO_MANIFEST_DIR"))).ok();
     run(Command::new("chown").args(["-R", &owner.to_string(), "examples", "compose", "tests"]).current_dir(to)).ok();
     busybox_tar(&to.join("busybox.tar"));
     hoist(&["import", "-c", "CMD [\"sleep\", \"1000\"]", "busybox.tar", "stand-in"]).ok();
-    for (file, wanted) in FILES {
+    for (file, wanted) in COMPOSE_CORPUS {
         let compose = |args: &[&str]| hoist(&[&["compose", "-f", file], args].concat());
         for image in compose(&["config", "--images"]).ok().lines() {
             if image != "busybox" && !image.starts_with("hoist/") {
@@ -65,7 +65,7 @@ fn bring_up(to: &Path, owner: u32, hoist: &dyn Fn(&[&str]) -> Done) {
 
 #[test]
 fn twenty_compose_files_come_up_for_root() {
-    let host = Host::new();
+    let host = TestHost::new();
     host.busybox();
     bring_up(host.path(), 0, &|args| run(host.command(HOIST).env("TOKEN", "x").args(args).current_dir(host.path())));
 }
@@ -73,6 +73,6 @@ fn twenty_compose_files_come_up_for_root() {
 #[test]
 fn twenty_compose_files_come_up_with_one_id() {
     // One of them publishes port 81. The setting belongs to the user's network namespace.
-    let user = User::on(64112, "", "sysctl -qw net.ipv4.ip_unprivileged_port_start=80");
+    let user = TestUser::on(64112, "", "sysctl -qw net.ipv4.ip_unprivileged_port_start=80");
     bring_up(&user.home(), user.id, &|args| run(user.command("env").arg("TOKEN=x").arg(&user.program).args(args)));
 }

@@ -1,9 +1,9 @@
 //! The parts of the agent that run on every machine. Each module only uses those above it.
 
-use super::Rooms;
+use super::ModuleRules;
 
 /// Pulls, stores, mounts and pushes images.
-const IMAGE: Rooms = Rooms {
+const IMAGE_MODULES: ModuleRules = ModuleRules {
     name: "image",
     folder: "agent/image/src",
     layered: true,
@@ -43,7 +43,7 @@ const IMAGE: Rooms = Rooms {
 };
 
 /// Builds images from Dockerfiles.
-const BUILD: Rooms = Rooms {
+const BUILD_MODULES: ModuleRules = ModuleRules {
     name: "build",
     folder: "agent/build/src",
     layered: true,
@@ -86,7 +86,7 @@ const BUILD: Rooms = Rooms {
 };
 
 /// Connects containers.
-const NETWORK: Rooms = Rooms {
+const NETWORK_MODULES: ModuleRules = ModuleRules {
     name: "network",
     folder: "agent/network/src",
     layered: true,
@@ -130,8 +130,8 @@ const NETWORK: Rooms = Rooms {
     ],
 };
 
-/// Containers as users know them.
-const ENGINE: Rooms = Rooms {
+/// Manages containers.
+const ENGINE_MODULES: ModuleRules = ModuleRules {
     name: "engine",
     folder: "agent/engine/src",
     layered: true,
@@ -217,21 +217,21 @@ const ENGINE: Rooms = Rooms {
 };
 
 #[test]
-fn the_image_store_s_modules_are_in_layers() {
-    IMAGE.check();
+fn image_store_modules_are_layered() {
+    IMAGE_MODULES.check();
 }
 
 #[test]
-fn the_builder_s_modules_are_in_layers() {
-    BUILD.check();
+fn builder_modules_are_layered() {
+    BUILD_MODULES.check();
 }
 
 #[test]
-fn the_network_s_modules_are_in_layers() {
-    NETWORK.check();
+fn network_modules_are_layered() {
+    NETWORK_MODULES.check();
 }
 
 #[test]
-fn the_engine_s_modules_are_in_layers() {
-    ENGINE.check();
+fn engine_modules_are_layered() {
+    ENGINE_MODULES.check();
 }

@@ -1,8 +1,8 @@
 //! The API server. Its modules are not layered: the state and the proxy refer back to the handlers and their routes.
 
-use super::Rooms;
+use super::ModuleRules;
 
-const API: Rooms = Rooms {
+const API_MODULES: ModuleRules = ModuleRules {
     name: "api",
     folder: "api/src",
     layered: false,
@@ -52,5 +52,5 @@ const API: Rooms = Rooms {
 
 #[test]
 fn api_modules_use_only_the_listed_siblings() {
-    API.check();
+    API_MODULES.check();
 }

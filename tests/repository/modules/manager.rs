@@ -1,9 +1,9 @@
 //! The control plane. Its loops (`orchestrator`, `queue`, `allocator` and `scheduler`) and its API (`control`) share
 //! only the store and the modules above them in the table, which answer questions about what the store has.
 
-use super::Rooms;
+use super::ModuleRules;
 
-const MANAGER: Rooms = Rooms {
+const MANAGER_MODULES: ModuleRules = ModuleRules {
     name: "manager",
     folder: "manager/src",
     layered: true,
@@ -18,7 +18,7 @@ const MANAGER: Rooms = Rooms {
         ("retry", &[]),
         ("sweep", &[]),
         ("protocol_version", &["retry", "sweep"]),
-        // Questions about the tables.
+        // Queries on the tables.
         ("networks", &[]),
         ("tasks", &["marks", "networks"]),
         ("placement", &["marks", "networks", "tasks"]),
@@ -33,7 +33,7 @@ const MANAGER: Rooms = Rooms {
         ("peers", &["caller", "sweep"]),
         ("members", &["peers", "protocol_version"]),
         ("ca", &["caller", "leader", "members", "peers", "protocol_version", "retry", "sweep"]),
-        // What others call.
+        // Entry points for other components.
         (
             "dispatcher",
             &[
@@ -89,6 +89,6 @@ const MANAGER: Rooms = Rooms {
 };
 
 #[test]
-fn the_manager_s_modules_are_apart() {
-    MANAGER.check();
+fn manager_modules_use_only_the_listed_siblings() {
+    MANAGER_MODULES.check();
 }

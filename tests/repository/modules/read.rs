@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 
 /// A module's path from its crate's root; empty for the root.
-pub type Module = Vec<String>;
+pub type ModulePath = Vec<String>;
 
 /// One place where a file names a path of its own crate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Use {
+pub struct PathUse {
     /// The path from the crate's root.
-    pub path: Module,
+    pub path: ModulePath,
     /// The name that an import gives to the path's end.
     pub name: Option<String>,
     pub line: usize,
@@ -20,18 +20,18 @@ pub struct Use {
 
 /// A source file of a crate.
 #[derive(Debug)]
-pub struct Source {
+pub struct SourceFile {
     pub file: PathBuf,
-    pub module: Module,
-    pub uses: Vec<Use>,
+    pub module: ModulePath,
+    pub uses: Vec<PathUse>,
     /// The modules that this one declares for tests only.
-    tests: Vec<Module>,
+    tests: Vec<ModulePath>,
 }
 
 /// Reads all source files below a crate's root directory, except those for tests.
-pub fn sources(root: &Path) -> Vec<Source> {
-    let mut sources: Vec<Source> = files(root).into_iter().map(|file| source(root, file)).collect();
-    let tests: Vec<Module> = sources.iter().flat_map(|source| source.tests.clone()).collect();
+pub fn sources(root: &Path) -> Vec<SourceFile> {
+    let mut sources: Vec<SourceFile> = files(root).into_iter().map(|file| source(root, file)).collect();
+    let tests: Vec<ModulePath> = sources.iter().flat_map(|source| source.tests.clone()).collect();
     sources.retain(|source| !tests.iter().any(|test| source.module.starts_with(test)));
     sources
 }
@@ -45,8 +45,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files.chain(directories.iter().flat_map(|directory| self::files(directory))).collect()
 }
 
-fn source(root: &Path, file: PathBuf) -> Source {
-    let mut module: Module = file
+fn source(root: &Path, file: PathBuf) -> SourceFile {
+    let mut module: ModulePath = file
         .strip_prefix(root)
         .unwrap()
         .with_extension("")
@@ -57,25 +57,25 @@ fn source(root: &Path, file: PathBuf) -> Source {
         module.pop();
     }
     let text = std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
-    let mut reader = Reader::new(&text, module.clone());
+    let mut reader = UseParser::new(&text, module.clone());
     reader.read();
-    Source { file, module, uses: reader.uses, tests: reader.tests }
+    SourceFile { file, module, uses: reader.uses, tests: reader.tests }
 }
 
 /// A word, `::`, or another character, with its line.
-type Token = (String, usize);
+type SourceToken = (String, usize);
 
-struct Reader {
-    tokens: Vec<Token>,
+struct UseParser {
+    tokens: Vec<SourceToken>,
     at: usize,
     /// The module that the current place belongs to: the file's, or one inside it.
-    module: Module,
-    uses: Vec<Use>,
-    tests: Vec<Module>,
+    module: ModulePath,
+    uses: Vec<PathUse>,
+    tests: Vec<ModulePath>,
 }
 
-impl Reader {
-    fn new(text: &str, module: Module) -> Self {
+impl UseParser {
+    fn new(text: &str, module: ModulePath) -> Self {
         Self { tokens: tokens(text), at: 0, module, uses: Vec::new(), tests: Vec::new() }
     }
 
@@ -87,7 +87,7 @@ impl Reader {
         expected.iter().enumerate().all(|(ahead, text)| self.look(ahead) == *text)
     }
 
-    fn take(&mut self) -> Token {
+    fn take(&mut self) -> SourceToken {
         self.at += 1;
         self.tokens.get(self.at - 1).cloned().unwrap_or_default()
     }
@@ -235,12 +235,12 @@ impl Reader {
             _ => {}
         }
         module.extend_from_slice(rest);
-        self.uses.push(Use { path: module, name, line });
+        self.uses.push(PathUse { path: module, name, line });
     }
 }
 
 /// Splits Rust code into words, `::` and single characters, without comments, literals and lifetimes.
-fn tokens(text: &str) -> Vec<Token> {
+fn tokens(text: &str) -> Vec<SourceToken> {
     let (mut tokens, mut rest, mut line) = (Vec::new(), text, 1);
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     while let Some(first) = rest.chars().next() {
@@ -314,7 +314,7 @@ fn comment(text: &str) -> usize {
 }
 
 #[test]
-fn paths_are_read_as_the_compiler_reads_them() {
+fn paths_are_resolved_like_the_compiler_does() {
     let code = r##"
         // crate::comment
         use crate::{a::{self, B as C}, d::*};
@@ -334,7 +334,7 @@ fn paths_are_read_as_the_compiler_reads_them() {
         }
         use super::super::n;
     "##;
-    let mut reader = Reader::new(code, vec!["x".into(), "y".into()]);
+    let mut reader = UseParser::new(code, vec!["x".into(), "y".into()]);
     reader.read();
     let found = reader.uses.iter().map(|one| {
         let name = one.name.as_ref().map(|name| format!(" as {name}")).unwrap_or_default();

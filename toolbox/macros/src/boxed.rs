@@ -1,8 +1,8 @@
 //! The attribute `boxed`.
 //!
-//! The crates async-trait and async-recursion do the same, but give each function bounds on its lifetimes. Under such
-//! bounds the compiler remembers nothing, and proves for every function again that the whole engine is `Send`. Here all
-//! borrowed arguments get one lifetime, which needs no bounds.
+//! The crates async-trait and async-recursion do the same, but give each function bounds on its lifetimes. With such
+//! bounds the compiler cannot cache its results, and proves again for every function that the whole engine is `Send`.
+//! Here all borrowed arguments get one lifetime, which needs no bounds.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -13,16 +13,16 @@ use syn::{
 };
 
 pub fn expand(mut item: Item, is_send: bool) -> TokenStream {
-    Functions { is_send }.visit_item_mut(&mut item);
+    AsyncFnRewriter { is_send }.visit_item_mut(&mut item);
     quote!(#item)
 }
 
 /// Rewrites a function, or those of a trait or an implementation. Functions inside of bodies stay as they are.
-struct Functions {
+struct AsyncFnRewriter {
     is_send: bool,
 }
 
-impl VisitMut for Functions {
+impl VisitMut for AsyncFnRewriter {
     fn visit_item_fn_mut(&mut self, function: &mut ItemFn) {
         rewrite(&mut function.sig, Some(&mut function.block), self.is_send);
     }
@@ -40,7 +40,7 @@ fn rewrite(signature: &mut Signature, body: Option<&mut Block>, is_send: bool) {
     if signature.asyncness.take().is_none() {
         return;
     }
-    let mut borrows = Borrows(parse_quote!('future));
+    let mut borrows = ElidedLifetimeNamer(parse_quote!('future));
     for argument in &mut signature.inputs {
         borrows.visit_fn_arg_mut(argument);
     }
@@ -66,7 +66,7 @@ fn rewrite(signature: &mut Signature, body: Option<&mut Block>, is_send: bool) {
             _ => None,
         },
     });
-    // The body is not parsed again, and keeps its place for the compiler's messages.
+    // The body is not parsed again, and keeps its spans for compiler diagnostics.
     let future = quote! {
         ::std::boxed::Box::pin(async move {
             // As in an async function, arguments that the body does not name live as long as the future.
@@ -82,9 +82,9 @@ fn rewrite(signature: &mut Signature, body: Option<&mut Block>, is_send: bool) {
 }
 
 /// Names the outermost lifetimes that a type leaves out. Those behind a reference are known to outlive it.
-struct Borrows(Lifetime);
+struct ElidedLifetimeNamer(Lifetime);
 
-impl VisitMut for Borrows {
+impl VisitMut for ElidedLifetimeNamer {
     fn visit_receiver_mut(&mut self, receiver: &mut Receiver) {
         match &mut receiver.kind {
             ReceiverKind::Reference(_, lifetime @ None, _) => *lifetime = Some(self.0.clone()),

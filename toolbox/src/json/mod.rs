@@ -17,12 +17,12 @@ use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny};
 use serde_json::{Error, Value};
 use sha2::{Digest, Sha256};
 
-use reader::Reader;
-use tape::Tape;
+use reader::TapeDeserializer;
+use tape::JsonTape;
 
-/// Reads JSON text. An error has the position of a fault in the syntax, or the path of a wrong value.
+/// Parses JSON. An error includes the position of a syntax error, or the path of an invalid value.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    Document::parse(bytes)?.read()
+    JsonDocument::parse(bytes)?.read()
 }
 
 /// As [`from_slice`].
@@ -32,19 +32,19 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
 
 /// Reads an untyped value. An error has the path of the wrong value.
 pub fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, Error> {
-    Document::of(value)?.read()
+    JsonDocument::of(value)?.read()
 }
 
 /// JSON with valid syntax, which has not been given a type yet.
-pub struct Document {
-    tape: Tape,
+pub struct JsonDocument {
+    tape: JsonTape,
     /// The error for reading a string that is not Unicode, if there is one.
     undecodable: String,
 }
 
-impl Document {
+impl JsonDocument {
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let error = match Tape::parse(bytes) {
+        let error = match JsonTape::parse(bytes) {
             Ok(tape) => return Ok(Self { tape, undecodable: String::new() }),
             Err(error) => error,
         };
@@ -52,13 +52,13 @@ impl Document {
             return Err(error);
         }
         let (bytes, positions) = undecodable::emptied(bytes);
-        let Ok(tape) = Tape::parse(&bytes) else { return Err(error) };
+        let Ok(tape) = JsonTape::parse(&bytes) else { return Err(error) };
         tape.mark_undecodable(&positions);
         Ok(Self { tape, undecodable: error.to_string() })
     }
 
     pub fn of(value: &Value) -> Result<Self, Error> {
-        let mut tape = Tape::default();
+        let mut tape = JsonTape::default();
         tape.deserialize(value)?;
         Ok(Self { tape, undecodable: String::new() })
     }
@@ -66,7 +66,7 @@ impl Document {
     /// Ignores the case of field names, as Go's decoder does. Values without fixed fields, such as maps of labels, keep
     /// their names.
     #[must_use]
-    pub fn in_any_case(mut self) -> Self {
+    pub fn case_insensitive(mut self) -> Self {
         self.tape.any_case = true;
         self
     }
@@ -82,7 +82,7 @@ impl Document {
     /// As [`Self::read`], but the error only has the reason. [`Self::path`] says where.
     pub fn read_bare<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.tape.rewind();
-        let read = T::deserialize(Reader { tape: &self.tape, at: 0 });
+        let read = T::deserialize(TapeDeserializer { tape: &self.tape, at: 0 });
         match self.read_undecodable() {
             Some(error) => Err(error),
             None => read,
@@ -110,7 +110,7 @@ impl Document {
     }
 }
 
-/// As `serde_json`'s function, by way of compact text, which is the one form that types are written in.
+/// Like `serde_json`'s function, but goes through compact JSON text, the only format to which types are serialized.
 pub fn to_value<T: Serialize + ?Sized>(value: &T) -> Result<Value, Error> {
     untyped(serde_json::to_vec(value))
 }
@@ -131,7 +131,7 @@ pub fn digest(value: &impl Serialize) -> String {
 
 fn untyped(text: Result<Vec<u8>, Error>) -> Result<Value, Error> {
     let text = text?;
-    let (mut tape, mut parser) = (Tape::default(), serde_json::Deserializer::from_slice(&text));
+    let (mut tape, mut parser) = (JsonTape::default(), serde_json::Deserializer::from_slice(&text));
     // The text is only as deep as the value that it was just written from.
     parser.disable_recursion_limit();
     tape.deserialize(&mut parser)?;

@@ -1,13 +1,13 @@
-//! The deserializer for the name of an entry.
+//! The deserializer for object keys.
 
 use serde::de::{Deserializer, IntoDeserializer, Visitor};
 use serde::forward_to_deserialize_any;
 use serde_json::Error;
 
-/// In JSON a name is always text, so numbers and booleans are parsed from it.
-pub(super) struct Name<'a>(pub(super) &'a str);
+/// JSON keys are always strings, so numbers and booleans are parsed from them.
+pub(super) struct KeyDeserializer<'a>(pub(super) &'a str);
 
-impl Name<'_> {
+impl KeyDeserializer<'_> {
     fn number<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match (self.0.parse::<u64>(), self.0.parse::<i64>()) {
             (Ok(number), _) => visitor.visit_u64(number),
@@ -25,7 +25,7 @@ macro_rules! numbers {
     };
 }
 
-impl<'de> Deserializer<'de> for Name<'_> {
+impl<'de> Deserializer<'de> for KeyDeserializer<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

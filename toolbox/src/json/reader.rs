@@ -1,7 +1,7 @@
-//! The deserializer that reads typed values from a [`Tape`].
+//! The deserializer that reads typed values from a [`JsonTape`].
 //!
-//! The compiler generates the methods with a type parameter for every type that is read. So they only pass on what the
-//! functions without one have found, and they offer a visitor no form but the one that it asked for.
+//! The compiler instantiates the generic methods for every type that is read. So they only forward the results of
+//! non-generic functions, and call only the visitor method for the form that was requested.
 
 use serde::de::{
     DeserializeSeed, Deserializer, EnumAccess, Error as _, Expected, MapAccess, SeqAccess, Unexpected, VariantAccess,
@@ -10,22 +10,22 @@ use serde::de::{
 use serde::forward_to_deserialize_any;
 use serde_json::Error;
 
-use super::name::Name;
-use super::tape::{Tape, Token};
+use super::name::KeyDeserializer;
+use super::tape::{JsonTape, JsonToken};
 
 /// One value of the document.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
-    pub(super) tape: &'a Tape,
+pub(super) struct TapeDeserializer<'a> {
+    pub(super) tape: &'a JsonTape,
     pub(super) at: usize,
 }
 
-impl<'a> Reader<'a> {
-    fn token(self) -> Token {
+impl<'a> TapeDeserializer<'a> {
+    fn token(self) -> JsonToken {
         self.tape.token(self.at)
     }
 
-    /// Moves to another value, which errors are then about.
+    /// Moves to another value, to which later errors refer.
     fn enter(self, at: usize) -> Self {
         self.tape.last.set(at);
         Self { at, ..self }
@@ -36,8 +36,8 @@ impl<'a> Reader<'a> {
         Error::invalid_type(self.tape.unexpected(self.at), expected)
     }
 
-    fn content(self, length: u32) -> Content<'a> {
-        Content { outer: self, next: self.at + 1, left: length as usize }
+    fn content(self, length: u32) -> RemainingItems<'a> {
+        RemainingItems { outer: self, next: self.at + 1, left: length as usize }
     }
 
     #[inline(never)]
@@ -46,16 +46,16 @@ impl<'a> Reader<'a> {
     }
 
     #[inline(never)]
-    fn items(self, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+    fn items(self, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.token() {
-            Token::Array { length, .. } => Ok(self.content(length)),
+            JsonToken::Array { length, .. } => Ok(self.content(length)),
             _ => Err(self.wrong(expected)),
         }
     }
 
     /// As [`Self::items`], for a visitor that stops after so many.
     #[inline(never)]
-    fn tuple(self, length: usize, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+    fn tuple(self, length: usize, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.items(expected)? {
             items if items.left > length => Err(Error::invalid_length(items.left, &"fewer elements in array")),
             items => Ok(items),
@@ -63,17 +63,17 @@ impl<'a> Reader<'a> {
     }
 
     #[inline(never)]
-    fn entries(self, expected: &dyn Expected) -> Result<Content<'a>, Error> {
+    fn entries(self, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.token() {
-            Token::Object { length, .. } => Ok(self.content(length)),
+            JsonToken::Object { length, .. } => Ok(self.content(length)),
             _ => Err(self.wrong(expected)),
         }
     }
 
     #[inline(never)]
-    fn fields(self, names: &'static [&'static str], expected: &dyn Expected) -> Result<Content<'a>, Error> {
+    fn fields(self, names: &'static [&'static str], expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         // Languages such as PHP write an empty object as an empty array.
-        if let Token::Array { length: 0, .. } = self.token() {
+        if let JsonToken::Array { length: 0, .. } = self.token() {
             return Ok(self.content(0));
         }
         let entries = self.entries(expected)?;
@@ -83,30 +83,30 @@ impl<'a> Reader<'a> {
 
     /// Splits the value of an enum into the name of the variant and its content.
     #[inline(never)]
-    fn variant(self) -> Result<Variant<'a>, Error> {
+    fn variant(self) -> Result<EnumVariantAccess<'a>, Error> {
         match self.token() {
-            Token::Object { length: 1, .. } => Ok(Variant { outer: self, name: self.at + 1 }),
-            Token::Object { .. } => Err(Error::invalid_value(Unexpected::Map, &"map with a single key")),
-            _ => self.text(&"string or map").map(|_| Variant { outer: self, name: self.at }),
+            JsonToken::Object { length: 1, .. } => Ok(EnumVariantAccess { outer: self, name: self.at + 1 }),
+            JsonToken::Object { .. } => Err(Error::invalid_value(Unexpected::Map, &"map with a single key")),
+            _ => self.text(&"string or map").map(|_| EnumVariantAccess { outer: self, name: self.at }),
         }
     }
 }
 
-impl<'de> Deserializer<'de> for Reader<'_> {
+impl<'de> Deserializer<'de> for TapeDeserializer<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.token() {
-            Token::Null => visitor.visit_unit(),
-            Token::Bool(truth) => visitor.visit_bool(truth),
-            Token::Unsigned(number) => visitor.visit_u64(number),
-            Token::Signed(number) => visitor.visit_i64(number),
-            Token::Float(number) => visitor.visit_f64(number),
-            Token::Text { .. } | Token::Field(_) | Token::Undecodable => {
+            JsonToken::Null => visitor.visit_unit(),
+            JsonToken::Bool(truth) => visitor.visit_bool(truth),
+            JsonToken::Unsigned(number) => visitor.visit_u64(number),
+            JsonToken::Signed(number) => visitor.visit_i64(number),
+            JsonToken::Float(number) => visitor.visit_f64(number),
+            JsonToken::Text { .. } | JsonToken::Field(_) | JsonToken::Undecodable => {
                 visitor.visit_str(self.tape.text(self.at).unwrap_or_default())
             }
-            Token::Array { length, .. } => visitor.visit_seq(self.content(length)),
-            Token::Object { length, .. } => visitor.visit_map(self.content(length)),
+            JsonToken::Array { length, .. } => visitor.visit_seq(self.content(length)),
+            JsonToken::Object { length, .. } => visitor.visit_map(self.content(length)),
         }
     }
 
@@ -127,7 +127,7 @@ impl<'de> Deserializer<'de> for Reader<'_> {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.token() {
-            Token::Null => visitor.visit_none(),
+            JsonToken::Null => visitor.visit_none(),
             _ => visitor.visit_some(self),
         }
     }
@@ -200,13 +200,13 @@ impl<'de> Deserializer<'de> for Reader<'_> {
 }
 
 /// What is left of an array or an object.
-struct Content<'a> {
-    outer: Reader<'a>,
+struct RemainingItems<'a> {
+    outer: TapeDeserializer<'a>,
     next: usize,
     left: usize,
 }
 
-impl<'a> Content<'a> {
+impl<'a> RemainingItems<'a> {
     /// Counts one more item or entry. An error that follows, such as a missing field, is about the whole.
     #[inline(never)]
     fn has_more(&mut self) -> bool {
@@ -217,22 +217,22 @@ impl<'a> Content<'a> {
     }
 
     #[inline(never)]
-    fn name(&mut self) -> Option<Name<'a>> {
+    fn name(&mut self) -> Option<KeyDeserializer<'a>> {
         self.has_more().then(|| {
             self.next += 1;
-            Name(self.outer.tape.text(self.next - 1).unwrap_or_default())
+            KeyDeserializer(self.outer.tape.text(self.next - 1).unwrap_or_default())
         })
     }
 
     #[inline(never)]
-    fn value(&mut self) -> Reader<'a> {
+    fn value(&mut self) -> TapeDeserializer<'a> {
         let value = self.outer.enter(self.next);
         self.next = value.tape.after(value.at);
         value
     }
 }
 
-impl<'de> SeqAccess<'de> for Content<'_> {
+impl<'de> SeqAccess<'de> for RemainingItems<'_> {
     type Error = Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
@@ -250,7 +250,7 @@ impl<'de> SeqAccess<'de> for Content<'_> {
     }
 }
 
-impl<'de> MapAccess<'de> for Content<'_> {
+impl<'de> MapAccess<'de> for RemainingItems<'_> {
     type Error = Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
@@ -271,19 +271,19 @@ impl<'de> MapAccess<'de> for Content<'_> {
 }
 
 /// The value of an enum: a name, or an object with one entry.
-struct Variant<'a> {
-    outer: Reader<'a>,
+struct EnumVariantAccess<'a> {
+    outer: TapeDeserializer<'a>,
     name: usize,
 }
 
-impl<'a> Variant<'a> {
+impl<'a> EnumVariantAccess<'a> {
     #[inline(never)]
-    fn name(&self) -> Name<'a> {
-        Name(self.outer.tape.text(self.name).unwrap_or_default())
+    fn name(&self) -> KeyDeserializer<'a> {
+        KeyDeserializer(self.outer.tape.text(self.name).unwrap_or_default())
     }
 
     #[inline(never)]
-    fn content(self, expected: &str) -> Result<Reader<'a>, Error> {
+    fn content(self, expected: &str) -> Result<TapeDeserializer<'a>, Error> {
         match self.name == self.outer.at {
             true => {
                 self.outer.tape.lacks_content.set(true);
@@ -294,7 +294,7 @@ impl<'a> Variant<'a> {
     }
 }
 
-impl<'de> EnumAccess<'de> for Variant<'_> {
+impl<'de> EnumAccess<'de> for EnumVariantAccess<'_> {
     type Error = Error;
     type Variant = Self;
 
@@ -306,7 +306,7 @@ impl<'de> EnumAccess<'de> for Variant<'_> {
     }
 }
 
-impl<'de> VariantAccess<'de> for Variant<'_> {
+impl<'de> VariantAccess<'de> for EnumVariantAccess<'_> {
     type Error = Error;
 
     #[inline(never)]
@@ -316,7 +316,7 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
         }
         let content = self.outer.enter(self.name + 1);
         match content.token() {
-            Token::Null => Ok(()),
+            JsonToken::Null => Ok(()),
             _ => Err(content.wrong(&"unit variant")),
         }
     }

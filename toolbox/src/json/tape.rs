@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// An array is followed by its items, an object by the name and the value of each entry. `end` is the index of the
 /// first token after them.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Token {
+pub(super) enum JsonToken {
     Null,
     Bool(bool),
     Unsigned(u64),
@@ -35,19 +35,19 @@ pub(super) enum Token {
 }
 
 #[derive(Default)]
-pub(super) struct Tape {
-    tokens: Vec<Cell<Token>>,
+pub(super) struct JsonTape {
+    tokens: Vec<Cell<JsonToken>>,
     texts: String,
     pub(super) any_case: bool,
     /// The value that was read last, which is the one that an error is about.
     pub(super) last: Cell<usize>,
     /// Whether that value is the name of a variant whose content is missing.
     pub(super) lacks_content: Cell<bool>,
-    /// Whether a [`Token::Undecodable`] was read, as an empty text.
+    /// Whether a [`JsonToken::Undecodable`] was read, as an empty text.
     pub(super) met_undecodable: Cell<bool>,
 }
 
-impl Tape {
+impl JsonTape {
     pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
         let (mut tape, mut parser) = (Self::default(), serde_json::Deserializer::from_slice(bytes));
         tape.deserialize(&mut parser)?;
@@ -57,10 +57,10 @@ impl Tape {
 
     /// Marks strings by their positions among all strings, in ascending order.
     pub(super) fn mark_undecodable(&self, positions: &[usize]) {
-        let strings = self.tokens.iter().filter(|token| matches!(token.get(), Token::Text { .. }));
+        let strings = self.tokens.iter().filter(|token| matches!(token.get(), JsonToken::Text { .. }));
         for (position, token) in strings.enumerate() {
             if positions.binary_search(&position).is_ok() {
-                token.set(Token::Undecodable);
+                token.set(JsonToken::Undecodable);
             }
         }
     }
@@ -72,16 +72,16 @@ impl Tape {
         self.met_undecodable.set(false);
     }
 
-    pub(super) fn token(&self, at: usize) -> Token {
+    pub(super) fn token(&self, at: usize) -> JsonToken {
         self.tokens[at].get()
     }
 
     /// Returns the text at this index, if there is one.
     pub(super) fn text(&self, at: usize) -> Option<&str> {
         match self.token(at) {
-            Token::Text { start, length } => Some(&self.texts[start..start + length as usize]),
-            Token::Field(name) => Some(name),
-            Token::Undecodable => {
+            JsonToken::Text { start, length } => Some(&self.texts[start..start + length as usize]),
+            JsonToken::Field(name) => Some(name),
+            JsonToken::Undecodable => {
                 self.met_undecodable.set(true);
                 Some("")
             }
@@ -92,7 +92,7 @@ impl Tape {
     /// Returns the index of the first token after the value at this index.
     pub(super) fn after(&self, at: usize) -> usize {
         match self.token(at) {
-            Token::Array { end, .. } | Token::Object { end, .. } => end,
+            JsonToken::Array { end, .. } | JsonToken::Object { end, .. } => end,
             _ => at + 1,
         }
     }
@@ -101,13 +101,13 @@ impl Tape {
     pub(super) fn value(&self, at: usize) -> Value {
         let mut next = at + 1;
         match self.token(at) {
-            Token::Null => Value::Null,
-            Token::Bool(truth) => truth.into(),
-            Token::Unsigned(number) => number.into(),
-            Token::Signed(number) => number.into(),
-            Token::Float(number) => number.into(),
-            Token::Text { .. } | Token::Field(_) | Token::Undecodable => self.text(at).into(),
-            Token::Array { end, length } => {
+            JsonToken::Null => Value::Null,
+            JsonToken::Bool(truth) => truth.into(),
+            JsonToken::Unsigned(number) => number.into(),
+            JsonToken::Signed(number) => number.into(),
+            JsonToken::Float(number) => number.into(),
+            JsonToken::Text { .. } | JsonToken::Field(_) | JsonToken::Undecodable => self.text(at).into(),
+            JsonToken::Array { end, length } => {
                 let mut items = Vec::with_capacity(length as usize);
                 while next < end {
                     items.push(self.value(next));
@@ -115,7 +115,7 @@ impl Tape {
                 }
                 items.into()
             }
-            Token::Object { end, length } => {
+            JsonToken::Object { end, length } => {
                 let mut entries = Map::with_capacity(length as usize);
                 while next < end {
                     entries.insert(self.text(next).unwrap_or_default().to_owned(), self.value(next + 1));
@@ -129,16 +129,16 @@ impl Tape {
     /// Describes the value at this index for an error message.
     pub(super) fn unexpected(&self, at: usize) -> Unexpected<'_> {
         match self.token(at) {
-            Token::Null => Unexpected::Unit,
-            Token::Bool(truth) => Unexpected::Bool(truth),
-            Token::Unsigned(number) => Unexpected::Unsigned(number),
-            Token::Signed(number) => Unexpected::Signed(number),
-            Token::Float(number) => Unexpected::Float(number),
-            Token::Text { .. } | Token::Field(_) | Token::Undecodable => {
+            JsonToken::Null => Unexpected::Unit,
+            JsonToken::Bool(truth) => Unexpected::Bool(truth),
+            JsonToken::Unsigned(number) => Unexpected::Unsigned(number),
+            JsonToken::Signed(number) => Unexpected::Signed(number),
+            JsonToken::Float(number) => Unexpected::Float(number),
+            JsonToken::Text { .. } | JsonToken::Field(_) | JsonToken::Undecodable => {
                 Unexpected::Str(self.text(at).unwrap_or_default())
             }
-            Token::Array { .. } => Unexpected::Seq,
-            Token::Object { .. } => Unexpected::Map,
+            JsonToken::Array { .. } => Unexpected::Seq,
+            JsonToken::Object { .. } => Unexpected::Map,
         }
     }
 
@@ -162,7 +162,7 @@ impl Tape {
             let meant = fields.iter().position(|field| field.eq_ignore_ascii_case(name));
             if let Some(field) = meant.filter(|field| !taken[*field]) {
                 taken[field] = true;
-                self.tokens[entry].set(Token::Field(&fields[field]));
+                self.tokens[entry].set(JsonToken::Field(&fields[field]));
             }
         }
     }
@@ -171,7 +171,7 @@ impl Tape {
     pub(super) fn path(&self) -> String {
         let (goal, mut at, mut path) = (self.last.get(), 0, String::new());
         while at < goal {
-            let is_object = matches!(self.token(at), Token::Object { .. });
+            let is_object = matches!(self.token(at), JsonToken::Object { .. });
             let to_value = usize::from(is_object);
             let (mut entry, mut index) = (at + 1, 0);
             while self.after(entry + to_value) <= goal {
@@ -191,14 +191,14 @@ impl Tape {
         path
     }
 
-    fn push<E>(&mut self, token: Token) -> Result<(), E> {
+    fn push<E>(&mut self, token: JsonToken) -> Result<(), E> {
         self.tokens.push(Cell::new(token));
         Ok(())
     }
 }
 
 /// Appends one value. The recursion is as deep as the document, which the parser limits to 128 levels.
-impl<'de> DeserializeSeed<'de> for &mut Tape {
+impl<'de> DeserializeSeed<'de> for &mut JsonTape {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -206,7 +206,7 @@ impl<'de> DeserializeSeed<'de> for &mut Tape {
     }
 }
 
-impl<'de> Visitor<'de> for &mut Tape {
+impl<'de> Visitor<'de> for &mut JsonTape {
     type Value = ();
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -214,50 +214,50 @@ impl<'de> Visitor<'de> for &mut Tape {
     }
 
     fn visit_unit<E>(self) -> Result<(), E> {
-        self.push(Token::Null)
+        self.push(JsonToken::Null)
     }
 
     fn visit_bool<E>(self, truth: bool) -> Result<(), E> {
-        self.push(Token::Bool(truth))
+        self.push(JsonToken::Bool(truth))
     }
 
     fn visit_u64<E>(self, number: u64) -> Result<(), E> {
-        self.push(Token::Unsigned(number))
+        self.push(JsonToken::Unsigned(number))
     }
 
     fn visit_i64<E>(self, number: i64) -> Result<(), E> {
-        self.push(Token::Signed(number))
+        self.push(JsonToken::Signed(number))
     }
 
     fn visit_f64<E>(self, number: f64) -> Result<(), E> {
-        self.push(Token::Float(number))
+        self.push(JsonToken::Float(number))
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         let length = u32::try_from(text.len()).map_err(|_| E::custom("a string is longer than 4 GiB"))?;
         let start = self.texts.len();
         self.texts.push_str(text);
-        self.push(Token::Text { start, length })
+        self.push(JsonToken::Text { start, length })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
         let (at, mut length) = (self.tokens.len(), 0u32);
-        self.push(Token::Null)?;
+        self.push(JsonToken::Null)?;
         while items.next_element_seed(&mut *self)?.is_some() {
             length = length.saturating_add(1);
         }
-        self.tokens[at].set(Token::Array { end: self.tokens.len(), length });
+        self.tokens[at].set(JsonToken::Array { end: self.tokens.len(), length });
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         let (at, mut length) = (self.tokens.len(), 0u32);
-        self.push(Token::Null)?;
+        self.push(JsonToken::Null)?;
         while entries.next_key_seed(&mut *self)?.is_some() {
             entries.next_value_seed(&mut *self)?;
             length = length.saturating_add(1);
         }
-        self.tokens[at].set(Token::Object { end: self.tokens.len(), length });
+        self.tokens[at].set(JsonToken::Object { end: self.tokens.len(), length });
         Ok(())
     }
 }

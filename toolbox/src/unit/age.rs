@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages() {
+    fn ages_are_formatted_like_docker() {
         for (seconds, text) in [
             (0, "Less than a second"),
             (59, "59 seconds"),

@@ -40,16 +40,16 @@ fn scaled(bytes: u64, base: f64, digits: usize, units: &[&str]) -> String {
     format!("{number}{}", units[index])
 }
 
-const DECIMAL: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
+const DECIMAL_UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 
 /// Formats a size in powers of 1000 with at most four digits, as in summaries: `1.394GB`.
 pub fn format_bytes(bytes: u64) -> String {
-    scaled(bytes, 1000.0, 4, &DECIMAL)
+    scaled(bytes, 1000.0, 4, &DECIMAL_UNITS)
 }
 
 /// Formats a size in powers of 1000 with at most three digits, as in lists: `1.39GB`.
 pub fn format_bytes_short(bytes: u64) -> String {
-    scaled(bytes, 1000.0, 3, &DECIMAL)
+    scaled(bytes, 1000.0, 3, &DECIMAL_UNITS)
 }
 
 /// Formats a size in powers of 1024, as in memory columns: `23.44GiB`.
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accepted_sizes() {
+    fn sizes_are_parsed_with_optional_units() {
         for (text, bytes) in [
             ("0", 0),
             ("12", 12),
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn written_sizes() {
+    fn sizes_are_formatted_like_docker() {
         for (bytes, long, short, binary) in [
             (0, "0B", "0B", "0B"),
             (999, "999B", "999B", "999B"),

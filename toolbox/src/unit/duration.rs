@@ -4,7 +4,7 @@ use super::UnitError;
 
 /// The units and spaces that are accepted beyond Go's own syntax.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum DurationSyntax {
     Go,
     /// Days and weeks.
     Compose,
@@ -18,22 +18,22 @@ pub fn go_duration(text: &str) -> Option<i64> {
         Some(rest) => (-1, rest),
         None => (1, text.strip_prefix('+').unwrap_or(text)),
     };
-    nanoseconds(text, Form::Go).map(|nanoseconds| sign * nanoseconds)
+    nanoseconds(text, DurationSyntax::Go).map(|nanoseconds| sign * nanoseconds)
 }
 
 /// Parses a duration as in Compose files: Go's units, days (`2d`) and weeks (`1w`).
 pub fn compose_duration(text: &str) -> Option<Duration> {
-    nanoseconds(text, Form::Compose).map(|nanoseconds| Duration::from_nanos(nanoseconds.unsigned_abs()))
+    nanoseconds(text, DurationSyntax::Compose).map(|nanoseconds| Duration::from_nanos(nanoseconds.unsigned_abs()))
 }
 
 /// Parses a duration as in flags and settings: as in Compose files, but with optional spaces around its parts.
 pub fn parse_duration(text: &str) -> Result<Duration, UnitError> {
-    nanoseconds(text.trim(), Form::Flag)
+    nanoseconds(text.trim(), DurationSyntax::Flag)
         .map(|nanoseconds| Duration::from_nanos(nanoseconds.unsigned_abs()))
         .ok_or_else(|| UnitError::Duration(text.to_owned()))
 }
 
-fn nanoseconds(text: &str, form: Form) -> Option<i64> {
+fn nanoseconds(text: &str, form: DurationSyntax) -> Option<i64> {
     match text {
         "" => return None,
         "0" => return Some(0),
@@ -45,7 +45,7 @@ fn nanoseconds(text: &str, form: Form) -> Option<i64> {
         let (number, tail) = rest.split_at(digits);
         let letters = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(letters);
-        let unit = match if form == Form::Flag { unit.trim() } else { unit } {
+        let unit = match if form == DurationSyntax::Flag { unit.trim() } else { unit } {
             "ns" => 1,
             // The micro sign and the Greek letter look the same.
             "us" | "\u{b5}s" | "\u{3bc}s" => 1_000,
@@ -53,8 +53,8 @@ fn nanoseconds(text: &str, form: Form) -> Option<i64> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
-            "d" if form != Form::Go => 86_400_000_000_000,
-            "w" if form != Form::Go => 604_800_000_000_000,
+            "d" if form != DurationSyntax::Go => 86_400_000_000_000,
+            "w" if form != DurationSyntax::Go => 604_800_000_000_000,
             _ => return None,
         };
         total = total.checked_add(times(number, unit)?)?;
@@ -124,35 +124,35 @@ mod tests {
 
     /// Checks which of Go, Compose files and flags accept a text, and how Go prints it.
     #[test]
-    fn accepted_durations() {
-        const ALL: [bool; 3] = [true, true, true];
-        const DAYS: [bool; 3] = [false, true, true];
-        const SPACED: [bool; 3] = [false, false, true];
-        const NONE: [bool; 3] = [false, false, false];
+    fn each_syntax_accepts_its_own_durations() {
+        const ALL_SYNTAXES: [bool; 3] = [true, true, true];
+        const COMPOSE_AND_FLAGS: [bool; 3] = [false, true, true];
+        const FLAGS_ONLY: [bool; 3] = [false, false, true];
+        const NO_SYNTAX: [bool; 3] = [false, false, false];
         for (text, accepted, nanoseconds, printed) in [
-            ("0", ALL, 0, "0s"),
-            ("0s", ALL, 0, "0s"),
-            ("1m30s", ALL, 90_000_000_000, "1m30s"),
-            ("90s", ALL, 90_000_000_000, "1m30s"),
-            ("1h5m30s20ms", ALL, 3_930_020_000_000, "1h5m30.02s"),
-            ("1.5s", ALL, 1_500_000_000, "1.5s"),
-            (".5s", ALL, 500_000_000, "500ms"),
-            ("1.5h", ALL, 5_400_000_000_000, "1h30m0s"),
-            ("10us", ALL, 10_000, "10\u{b5}s"),
-            ("10\u{b5}s", ALL, 10_000, "10\u{b5}s"),
-            ("10\u{3bc}s", ALL, 10_000, "10\u{b5}s"),
-            ("7ns", ALL, 7, "7ns"),
-            ("1d", DAYS, 86_400_000_000_000, "24h0m0s"),
-            ("1w", DAYS, 604_800_000_000_000, "168h0m0s"),
-            (" 1m 2s ", SPACED, 62_000_000_000, "1m2s"),
-            ("1 m", SPACED, 60_000_000_000, "1m0s"),
-            ("", NONE, 0, ""),
-            ("5", NONE, 0, ""),
-            ("s", NONE, 0, ""),
-            (".s", NONE, 0, ""),
-            ("1x", NONE, 0, ""),
-            ("1..2s", NONE, 0, ""),
-            ("99999999999999h", NONE, 0, ""),
+            ("0", ALL_SYNTAXES, 0, "0s"),
+            ("0s", ALL_SYNTAXES, 0, "0s"),
+            ("1m30s", ALL_SYNTAXES, 90_000_000_000, "1m30s"),
+            ("90s", ALL_SYNTAXES, 90_000_000_000, "1m30s"),
+            ("1h5m30s20ms", ALL_SYNTAXES, 3_930_020_000_000, "1h5m30.02s"),
+            ("1.5s", ALL_SYNTAXES, 1_500_000_000, "1.5s"),
+            (".5s", ALL_SYNTAXES, 500_000_000, "500ms"),
+            ("1.5h", ALL_SYNTAXES, 5_400_000_000_000, "1h30m0s"),
+            ("10us", ALL_SYNTAXES, 10_000, "10\u{b5}s"),
+            ("10\u{b5}s", ALL_SYNTAXES, 10_000, "10\u{b5}s"),
+            ("10\u{3bc}s", ALL_SYNTAXES, 10_000, "10\u{b5}s"),
+            ("7ns", ALL_SYNTAXES, 7, "7ns"),
+            ("1d", COMPOSE_AND_FLAGS, 86_400_000_000_000, "24h0m0s"),
+            ("1w", COMPOSE_AND_FLAGS, 604_800_000_000_000, "168h0m0s"),
+            (" 1m 2s ", FLAGS_ONLY, 62_000_000_000, "1m2s"),
+            ("1 m", FLAGS_ONLY, 60_000_000_000, "1m0s"),
+            ("", NO_SYNTAX, 0, ""),
+            ("5", NO_SYNTAX, 0, ""),
+            ("s", NO_SYNTAX, 0, ""),
+            (".s", NO_SYNTAX, 0, ""),
+            ("1x", NO_SYNTAX, 0, ""),
+            ("1..2s", NO_SYNTAX, 0, ""),
+            ("99999999999999h", NO_SYNTAX, 0, ""),
         ] {
             let span = Duration::from_nanos(nanoseconds);
             let found = [
@@ -161,14 +161,14 @@ mod tests {
                 parse_duration(text).ok(),
             ];
             assert_eq!(found, accepted.map(|accepted| accepted.then_some(span)), "{text:?}");
-            if accepted != NONE {
+            if accepted != NO_SYNTAX {
                 assert_eq!(format_duration(span), printed);
             }
         }
     }
 
     #[test]
-    fn only_go_s_own_durations_have_a_sign() {
+    fn only_go_durations_may_have_a_sign() {
         for (text, nanoseconds) in [("-1.5s", -1_500_000_000), ("+2m", 120_000_000_000)] {
             assert_eq!(go_duration(text), Some(nanoseconds), "{text}");
             assert_eq!((compose_duration(text), parse_duration(text).is_ok()), (None, false), "{text}");

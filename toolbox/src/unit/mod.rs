@@ -8,7 +8,7 @@ pub use age::format_age;
 pub use bytes::{format_bytes, format_bytes_binary, format_bytes_short, parse_bytes};
 pub use duration::{compose_duration, format_duration, format_nanoseconds, go_duration, parse_duration};
 
-/// A text that is not a size or a duration.
+/// The error for a string that is not a valid size or duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
     /// Not `NUMBER[b|k|m|g|t|p][b|ib]`.

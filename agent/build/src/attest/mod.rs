@@ -9,13 +9,13 @@ use std::sync::Arc;
 
 use hoist_oci::{Attestation, Platform};
 
-use crate::solve::{Solve, Tree};
-use crate::{BuildError, Worker};
+use crate::solve::{GraphSolver, LayeredTree};
+use crate::{BuildBackend, BuildError};
 
 /// Creates the requested attestations for one platform's result.
-pub(crate) async fn make<W: Worker>(
-    solve: &Arc<Solve<W>>,
-    tree: &Tree,
+pub(crate) async fn make<W: BuildBackend>(
+    solve: &Arc<GraphSolver<W>>,
+    tree: &LayeredTree,
     platform: &Platform,
     begun: i64,
 ) -> Result<Vec<Attestation>, BuildError> {
@@ -31,6 +31,6 @@ pub(crate) async fn make<W: Worker>(
 }
 
 /// Formats a time in seconds as RFC 3339.
-fn moment(seconds: i64) -> String {
+fn format_rfc3339(seconds: i64) -> String {
     hoist_proto::clock::Timestamp::from_second(seconds).map_or_else(|_| String::new(), |moment| moment.to_string())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// An installed package.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Package {
+pub(super) struct InstalledPackage {
     pub name: String,
     pub version: String,
     pub architecture: String,
@@ -25,13 +25,13 @@ fn blocks<'t>(text: &'t str, separator: &'t str) -> impl Iterator<Item = BTreeMa
 }
 
 /// Parses dpkg's `status`, or a file of `status.d`.
-pub(super) fn dpkg(text: &str) -> Vec<Package> {
+pub(super) fn dpkg(text: &str) -> Vec<InstalledPackage> {
     let package = |fields: BTreeMap<&str, &str>| {
         let field = |name: &str| fields.get(name).map(|value| value.trim().to_owned()).unwrap_or_default();
         // Removed packages may still be listed.
         let installed = fields.get("Status").is_none_or(|status| status.trim().ends_with(" installed"));
         let (name, version) = (field("Package"), field("Version"));
-        (installed && !name.is_empty() && !version.is_empty()).then(|| Package {
+        (installed && !name.is_empty() && !version.is_empty()).then(|| InstalledPackage {
             name,
             version,
             architecture: field("Architecture"),
@@ -44,11 +44,11 @@ pub(super) fn dpkg(text: &str) -> Vec<Package> {
 }
 
 /// Parses apk's `installed`.
-pub(super) fn apk(text: &str) -> Vec<Package> {
+pub(super) fn apk(text: &str) -> Vec<InstalledPackage> {
     let package = |fields: BTreeMap<&str, &str>| {
         let field = |name: &str| fields.get(name).map(|value| (*value).to_owned()).unwrap_or_default();
         let (name, version) = (field("P"), field("V"));
-        (!name.is_empty() && !version.is_empty()).then(|| Package {
+        (!name.is_empty() && !version.is_empty()).then(|| InstalledPackage {
             name,
             version,
             architecture: field("A"),
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn databases_are_read() {
+    fn package_databases_are_parsed() {
         let status = "Package: bash\nStatus: install ok installed\nMaintainer: M <m@x>\nArchitecture: amd64\n\
             Version: 5.2-1\nDescription: shell\n Version: 9\n\nPackage: gone\nStatus: deinstall ok config-files\nVersion: 1\n";
         let found = dpkg(status);

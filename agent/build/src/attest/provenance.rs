@@ -4,21 +4,26 @@ use base64::Engine as _;
 use hoist_oci::{Attestation, Platform};
 use serde_json::{Map, Value, json};
 
-use super::moment;
+use super::format_rfc3339;
 use crate::cache::now;
-use crate::graph::Op;
-use crate::solve::Solve;
-use crate::{NamedContext, Provenance, Worker};
+use crate::graph::StepOp;
+use crate::solve::GraphSolver;
+use crate::{BuildBackend, NamedContext, ProvenanceOptions};
 
 /// Identifies Hoist's builds to tools that compare provenances.
 const BUILD_TYPE: &str = "urn:hoist:build:dockerfile:v1";
 
-pub(super) fn make<W: Worker>(solve: &Solve<W>, how: &Provenance, platform: &Platform, begun: i64) -> Attestation {
+pub(super) fn make<W: BuildBackend>(
+    solve: &GraphSolver<W>,
+    how: &ProvenanceOptions,
+    platform: &Platform,
+    begun: i64,
+) -> Attestation {
     let request = &solve.request;
     // With a fixed date, a build must produce the same bytes again.
     let times = match request.source_date_epoch {
-        Some(epoch) => (moment(epoch), moment(epoch)),
-        None => (moment(begun), moment(now())),
+        Some(epoch) => (format_rfc3339(epoch), format_rfc3339(epoch)),
+        None => (format_rfc3339(begun), format_rfc3339(now())),
     };
     let materials = materials(solve, platform);
     let mut parameters = json!({
@@ -98,7 +103,7 @@ fn insert(into: &mut Value, key: &str, value: Option<Value>) {
 }
 
 /// Returns the contexts that a client has sent.
-fn locals<W: Worker>(solve: &Solve<W>) -> Vec<Value> {
+fn locals<W: BuildBackend>(solve: &GraphSolver<W>) -> Vec<Value> {
     let main = solve.request.context.iter().map(|_| json!({ "name": "context" }));
     let named = solve.request.contexts.iter().filter_map(|(name, context)| match context {
         NamedContext::Directory(_) => Some(json!({ "name": name })),
@@ -108,7 +113,7 @@ fn locals<W: Worker>(solve: &Solve<W>) -> Vec<Value> {
 }
 
 /// Returns everything that came from elsewhere: images, downloads, repositories; each with what identifies it.
-fn materials<W: Worker>(solve: &Solve<W>, platform: &Platform) -> Vec<(String, Map<String, Value>)> {
+fn materials<W: BuildBackend>(solve: &GraphSolver<W>, platform: &Platform) -> Vec<(String, Map<String, Value>)> {
     let digest = |text: &str| -> Map<String, Value> {
         let (algorithm, hex) = text.split_once(':').unwrap_or(("sha256", text));
         [(algorithm.to_owned(), Value::from(hex))].into_iter().collect()
@@ -120,7 +125,7 @@ fn materials<W: Worker>(solve: &Solve<W>, platform: &Platform) -> Vec<(String, M
         }
     };
     for node in &solve.graph.nodes {
-        if let Op::Image(image) = &node.op {
+        if let StepOp::Image(image) = &node.op {
             let (name, pinned) = image.name.split_once('@').unwrap_or((&image.name, &image.id));
             let name = name.trim_start_matches("docker.io/library/").trim_start_matches("docker.io/");
             let (path, tag) = match name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {

@@ -8,17 +8,17 @@ use hoist_toolbox::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::moment;
-use super::packages::{Package, apk, distribution, dpkg};
+use super::format_rfc3339;
+use super::packages::{InstalledPackage, apk, distribution, dpkg};
 use crate::cache::now;
-use crate::solve::{Solve, Tree, blocking};
-use crate::tree::{Root, names};
-use crate::{BuildError, Worker};
+use crate::solve::{GraphSolver, LayeredTree, blocking};
+use crate::tree::{ConfinedRoot, names};
+use crate::{BuildBackend, BuildError};
 
 /// The predicate's type.
-const SPDX: &str = "https://spdx.dev/Document";
+const SPDX_PREDICATE_TYPE: &str = "https://spdx.dev/Document";
 /// The paths of rpm's databases, in all their forms.
-const RPM: [&str; 6] = [
+const RPM_DATABASE_PATHS: [&str; 6] = [
     "var/lib/rpm/rpmdb.sqlite",
     "var/lib/rpm/Packages",
     "var/lib/rpm/Packages.db",
@@ -27,22 +27,28 @@ const RPM: [&str; 6] = [
     "usr/lib/sysimage/rpm/Packages.db",
 ];
 
-pub(super) async fn make<W: Worker>(solve: &Arc<Solve<W>>, tree: &Tree) -> Result<Attestation, BuildError> {
+pub(super) async fn make<W: BuildBackend>(
+    solve: &Arc<GraphSolver<W>>,
+    tree: &LayeredTree,
+) -> Result<Attestation, BuildError> {
     let dirs = solve.dirs(tree);
     let (packages, distribution) = if dirs.is_empty() {
         Default::default()
     } else {
-        let root = Root::new(solve.shared.worker.mount(dirs, None).await?);
+        let root = ConfinedRoot::new(solve.shared.worker.mount(dirs, None).await?);
         blocking(move || scan(&root)).await?
     };
-    let created = moment(solve.request.source_date_epoch.unwrap_or_else(now));
+    let created = format_rfc3339(solve.request.source_date_epoch.unwrap_or_else(now));
     let name = solve.request.first_name().cloned().unwrap_or_else(|| "image".into());
-    Ok(Attestation { predicate_type: SPDX.into(), predicate: document(&name, &packages, &distribution, &created) })
+    Ok(Attestation {
+        predicate_type: SPDX_PREDICATE_TYPE.into(),
+        predicate: document(&name, &packages, &distribution, &created),
+    })
 }
 
 /// Reads the databases that exist.
-fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
-    if let Some(rpm) = RPM.iter().find(|path| root.lstat(Path::new(path)).is_ok()) {
+fn scan(root: &ConfinedRoot) -> Result<(Vec<InstalledPackage>, (String, String)), BuildError> {
+    if let Some(rpm) = RPM_DATABASE_PATHS.iter().find(|path| root.lstat(Path::new(path)).is_ok()) {
         return Err(BuildError::Request(format!(
             "a bill of materials (--sbom) of an image with rpm packages is not supported: /{rpm} is a database that is \
              not read here"
@@ -80,7 +86,7 @@ fn scan(root: &Root) -> Result<(Vec<Package>, (String, String)), BuildError> {
     Ok((packages, distribution(&release.unwrap_or_default())))
 }
 
-fn document(name: &str, packages: &[Package], (id, version): &(String, String), created: &str) -> Value {
+fn document(name: &str, packages: &[InstalledPackage], (id, version): &(String, String), created: &str) -> Value {
     let listed: Vec<Value> = packages.iter().enumerate().map(|(at, package)| entry(at, package, id, version)).collect();
     let relations: Vec<Value> = (0..packages.len())
         .map(|at| {
@@ -104,8 +110,8 @@ fn document(name: &str, packages: &[Package], (id, version): &(String, String), 
     })
 }
 
-fn entry(at: usize, package: &Package, id: &str, version: &str) -> Value {
-    let Package { name, version: own, architecture, kind, license, maintainer } = package;
+fn entry(at: usize, package: &InstalledPackage, id: &str, version: &str) -> Value {
+    let InstalledPackage { name, version: own, architecture, kind, license, maintainer } = package;
     let or_none = |text: &str| if text.is_empty() { "NOASSERTION".to_owned() } else { text.to_owned() };
     let distro = if id.is_empty() { String::new() } else { format!("&distro={id}-{version}") };
     let owner = if id.is_empty() { String::new() } else { format!("{id}/") };

@@ -1,4 +1,4 @@
-//! The upkeep of the build cache: what is in it, and what is removed from it.
+//! Build cache maintenance: listing, pruning and background trimming.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,47 +7,47 @@ use std::time::Instant;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::Builder;
-use crate::cache::{choose, now};
+use crate::cache::{now, select_for_eviction};
 use crate::solve::blocking;
-use crate::{BuildError, CacheEntry, PruneOptions, PruneReport, Worker};
+use crate::{BuildBackend, BuildError, CacheEntry, PruneOptions, PruneReport};
 
-/// Docker's name for the kind of cache mounts.
-const MOUNT: &str = "exec.cachemount";
+/// Docker's record type for cache mounts.
+const CACHE_MOUNT_TYPE: &str = "exec.cachemount";
 /// After a run, the cache is left alone for this many times the run's duration. Trimming thus takes at most about 1/20
 /// of a busy builder's time.
-const SHARE: u32 = 20;
+const TRIM_PAUSE_FACTOR: u32 = 20;
 
 /// When the cache is trimmed, and to which size.
-pub(super) struct Upkeep {
+pub(super) struct CacheMaintenance {
     /// The size in bytes to which it is trimmed after a build.
     cache_limit: u64,
     /// Held while entries are chosen and removed.
     collecting: tokio::sync::Mutex<()>,
-    schedule: Mutex<Schedule>,
+    schedule: Mutex<TrimSchedule>,
     /// The planned and current runs. They keep the cache's database open, and thus locked.
     runs: TaskTracker,
     closing: CancellationToken,
 }
 
 /// The schedule for trimming the cache. Each run reads all records, so the pause after it grows with its duration.
-struct Schedule {
+struct TrimSchedule {
     is_planned: bool,
     not_before: Instant,
 }
 
-impl Upkeep {
+impl CacheMaintenance {
     pub(super) fn new(cache_limit: u64) -> Self {
-        let schedule = Mutex::new(Schedule { is_planned: false, not_before: Instant::now() });
+        let schedule = Mutex::new(TrimSchedule { is_planned: false, not_before: Instant::now() });
         let (runs, closing) = (TaskTracker::new(), CancellationToken::new());
         Self { cache_limit, collecting: tokio::sync::Mutex::new(()), schedule, runs, closing }
     }
 
-    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+    fn schedule(&self) -> MutexGuard<'_, TrimSchedule> {
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<W: Worker> Builder<W> {
+impl<W: BuildBackend> Builder<W> {
     /// Removes records whose layers are missing, which are useless, and layers without a record, which interrupted
     /// builds left behind.
     pub(super) async fn reconcile(&self) -> Result<(), BuildError> {
@@ -55,7 +55,7 @@ impl<W: Worker> Builder<W> {
         let records = self.shared.cache.all()?;
         let broken: Vec<String> = records.broken(|layer| kept.contains(layer)).into_iter().map(str::to_owned).collect();
         if !broken.is_empty() {
-            self.shared.cache.forget(&broken)?;
+            self.shared.cache.delete_records(&broken)?;
         }
         self.sweep().await.map(drop)
     }
@@ -71,12 +71,12 @@ impl<W: Worker> Builder<W> {
         if loose.is_empty() {
             return Ok(0);
         }
-        self.shared.cache.forget_layers(&loose);
+        self.shared.cache.delete_layer_digests(&loose);
         self.shared.worker.release(loose).await
     }
 
     /// Trims the cache to its limit in the background.
-    pub(super) fn tidy_later(&self) {
+    pub(super) fn schedule_trim(&self) {
         let builder = self.clone();
         let not_before = {
             let mut schedule = self.upkeep.schedule();
@@ -97,7 +97,7 @@ impl<W: Worker> Builder<W> {
             if let Err(error) = builder.tidy().await {
                 tracing::warn!(error = %error.message(), "cannot trim the build cache");
             }
-            builder.upkeep.schedule().not_before = Instant::now() + began.elapsed() * SHARE;
+            builder.upkeep.schedule().not_before = Instant::now() + began.elapsed() * TRIM_PAUSE_FACTOR;
         });
     }
 
@@ -116,11 +116,11 @@ impl<W: Worker> Builder<W> {
         let options = PruneOptions { keep: Some(self.upkeep.cache_limit), ..PruneOptions::default() };
         let doomed = blocking(move || {
             let records = shared.cache.all()?;
-            Ok(choose(&records, &options, &|layer| shared.cache.is_in_use(layer), now()))
+            Ok(select_for_eviction(&records, &options, &|layer| shared.cache.is_in_use(layer), now()))
         })
         .await?;
         if !doomed.is_empty() {
-            self.shared.cache.forget(&doomed)?;
+            self.shared.cache.delete_records(&doomed)?;
         }
         self.sweep().await.map(drop)
     }
@@ -155,7 +155,7 @@ impl<W: Worker> Builder<W> {
             entries.extend(shared.mounts.list().into_iter().map(|(id, path, size, modified)| CacheEntry {
                 id,
                 parents: Vec::new(),
-                kind: MOUNT.into(),
+                kind: CACHE_MOUNT_TYPE.into(),
                 description: format!("cache mount {}", path.display()),
                 size,
                 created_at: modified,
@@ -180,23 +180,23 @@ impl<W: Worker> Builder<W> {
         let (removed, mut reclaimed) = blocking(move || {
             let records = shared.cache.all()?;
             let disk = rustix::fs::statvfs(&*root);
-            let disk = disk.map_err(|error| BuildError::io("look at the disk of", &root, error))?;
+            let disk = disk.map_err(|error| BuildError::io("check the disk space of", &root, error))?;
             let total = records.steps.values().map(|record| record.size).sum();
-            let keep = options.room(total, disk.f_bavail.saturating_mul(disk.f_frsize));
+            let keep = options.allowed_bytes(total, disk.f_bavail.saturating_mul(disk.f_frsize));
             let options = PruneOptions { keep, ..options };
-            let mut doomed = choose(&records, &options, &|layer| shared.cache.is_in_use(layer), now());
+            let mut doomed = select_for_eviction(&records, &options, &|layer| shared.cache.is_in_use(layer), now());
             if !options.all && options.ids.is_empty() && options.keep.is_none() {
                 // As in Docker, entries whose layers belong to an image are kept: removing them would free no space.
                 let of_images = shared.worker.in_images();
                 let with_images = records.with_layer(|layer| of_images.contains(layer));
                 doomed.retain(|key| !with_images.contains(key.as_str()));
             }
-            let mut removed = shared.cache.forget(&doomed)?;
+            let mut removed = shared.cache.delete_records(&doomed)?;
             let mut reclaimed = 0;
             for (id, path, size, modified) in shared.mounts.list() {
                 let old = options.unused_for.is_none_or(|age| now() - modified >= age.cast_signed());
                 let meant = (options.ids.is_empty() || options.ids.contains(&id))
-                    && (options.kinds.is_empty() || options.kinds.iter().any(|kind| kind == MOUNT));
+                    && (options.kinds.is_empty() || options.kinds.iter().any(|kind| kind == CACHE_MOUNT_TYPE));
                 if old && meant && (options.all || !options.ids.is_empty()) && shared.mounts.remove(&path)? {
                     removed.push(id);
                     reclaimed += size;

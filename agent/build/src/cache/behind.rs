@@ -1,9 +1,9 @@
 //! Writes changes to the disk in the background. No build waits for a disk: new entries are visible at once, and a
 //! separate thread writes them.
 //!
-//! Steps are also written to a journal beside the database, which is not synced, so that they survive the end of the
-//! daemon. After a power failure, a partly written line is recognised by its digest. A step is only as good as its
-//! layers, and layers that were not synced are not used.
+//! Steps are also written to an unsynced journal beside the database, so that they survive a daemon exit. After a power
+//! failure, a partly written line is detected by its digest. A step is only usable with its layers, and layers that
+//! were not synced are not used.
 
 use std::collections::HashMap;
 use std::io::Write;
@@ -12,20 +12,20 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hoist_toolbox::json;
-use hoist_toolbox::{Room, hex};
+use hoist_toolbox::{DiskReservation, hex};
 use redb::{Database, ReadableDatabase};
 use sha2::{Digest, Sha256};
 
-use super::store::{ALIASES, FILES, LAYERS, LINKS, RECORDS, transact};
+use super::store::{ALIASES_TABLE, FILE_DIGESTS_TABLE, LAYERS_TABLE, LINKS_TABLE, RECORDS_TABLE, transact};
 use super::tree::SavedLink;
 use crate::BuildError;
 
 /// A failed write is repeated after this time.
-const RETRY: Duration = Duration::from_secs(10);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// New values; `None` means that the entry is deleted.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(super) struct CacheChanges {
     pub steps: HashMap<String, Option<Vec<u8>>>,
     pub links: HashMap<String, Option<Vec<u8>>>,
     pub aliases: HashMap<String, String>,
@@ -33,14 +33,15 @@ pub(super) struct Changes {
     pub files: HashMap<[u8; 56], [u8; 32]>,
 }
 
-impl Changes {
+impl CacheChanges {
     fn is_nothing(&self) -> bool {
         let entries = [&self.steps, &self.links, &self.layers];
         entries.iter().all(|changes| changes.is_empty()) && self.aliases.is_empty() && self.files.is_empty()
     }
 
     fn write(&self, txn: &redb::WriteTransaction) -> Result<(), redb::Error> {
-        for (table, changes) in [(RECORDS, &self.steps), (LINKS, &self.links), (LAYERS, &self.layers)] {
+        for (table, changes) in [(RECORDS_TABLE, &self.steps), (LINKS_TABLE, &self.links), (LAYERS_TABLE, &self.layers)]
+        {
             let mut table = txn.open_table(table)?;
             for (key, value) in changes {
                 match value {
@@ -49,11 +50,11 @@ impl Changes {
                 }
             }
         }
-        let mut aliases = txn.open_table(ALIASES)?;
+        let mut aliases = txn.open_table(ALIASES_TABLE)?;
         for (definition, key) in &self.aliases {
             aliases.insert(definition.as_str(), key.as_str())?;
         }
-        let mut files = txn.open_table(FILES)?;
+        let mut files = txn.open_table(FILE_DIGESTS_TABLE)?;
         for (identity, digest) in &self.files {
             files.insert(identity.as_slice(), digest.as_slice())?;
         }
@@ -61,7 +62,7 @@ impl Changes {
     }
 
     /// Puts back changes that could not be written; newer ones take precedence.
-    fn under(&mut self, older: &Self) {
+    fn merge_older(&mut self, older: &Self) {
         for (newer, older) in
             [(&mut self.steps, &older.steps), (&mut self.links, &older.links), (&mut self.layers, &older.layers)]
         {
@@ -80,17 +81,17 @@ impl Changes {
 
 /// The changes that readers must check before the database.
 #[derive(Default)]
-pub(super) struct Waiting {
-    pub fresh: Changes,
+pub(super) struct PendingWrites {
+    pub fresh: CacheChanges,
     /// The changes that are being written.
-    pub writing: Arc<Changes>,
+    pub writing: Arc<CacheChanges>,
     journal: Option<fs_err::File>,
     stop: bool,
     /// Whether a call waits for everything to be written.
     urgent: bool,
 }
 
-impl Waiting {
+impl PendingWrites {
     pub(super) fn step(&self, key: &str) -> Option<&Option<Vec<u8>>> {
         self.fresh.steps.get(key).or_else(|| self.writing.steps.get(key))
     }
@@ -113,38 +114,38 @@ impl Waiting {
 }
 
 /// The database, and the changes that are not in it yet.
-pub(super) struct Behind {
+pub(super) struct WriteBehindDatabase {
     pub db: Database,
     pub path: PathBuf,
     /// Declared after the database, which truncates its file when it is closed.
-    room: Mutex<Option<Room>>,
-    waiting: Mutex<Waiting>,
+    room: Mutex<Option<DiskReservation>>,
+    waiting: Mutex<PendingWrites>,
     /// Signals new changes, and that everything is written.
     changed: Condvar,
     /// How long changes are collected before they are written together.
     gather: Duration,
 }
 
-impl Behind {
+impl WriteBehindDatabase {
     pub(super) fn new(db: Database, path: PathBuf, gather: Duration) -> Self {
-        let room = Mutex::new(Room::open(&path));
+        let room = Mutex::new(DiskReservation::open(&path));
         Self { db, path, room, waiting: Mutex::default(), changed: Condvar::new(), gather }
     }
 
-    pub(super) fn waiting(&self) -> MutexGuard<'_, Waiting> {
+    pub(super) fn lock_pending(&self) -> MutexGuard<'_, PendingWrites> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records changes, which every reader sees from now on.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Waiting) -> T) -> T {
-        let value = change(&mut self.waiting());
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut PendingWrites) -> T) -> T {
+        let value = change(&mut self.lock_pending());
         self.changed.notify_all();
         value
     }
 
     /// Records a step and links of its tree in the journal, so that a later daemon finds them.
     pub(super) fn journal(&self, key: &str, record: &[u8], links: &[SavedLink]) -> std::io::Result<()> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_pending();
         let file = match &mut waiting.journal {
             Some(file) => file,
             none => {
@@ -171,28 +172,28 @@ impl Behind {
 
     /// Waits until all changes so far are on the disk.
     #[cfg(test)]
-    pub(super) fn settle(&self) {
-        let mut waiting = self.waiting();
+    pub(super) fn wait_until_written(&self) {
+        let mut waiting = self.lock_pending();
         // Changes that are recorded later are not urgent.
         waiting.urgent = !waiting.fresh.is_nothing();
         self.changed.notify_all();
-        let busy = |waiting: &mut Waiting| !(waiting.fresh.is_nothing() && waiting.writing.is_nothing());
+        let busy = |waiting: &mut PendingWrites| !(waiting.fresh.is_nothing() && waiting.writing.is_nothing());
         drop(self.changed.wait_while(waiting, busy));
     }
 
-    /// Makes [`Behind::run`] return once everything is written.
+    /// Makes [`WriteBehindDatabase::run`] return once everything is written.
     pub(super) fn stop(&self) {
-        self.waiting().stop = true;
+        self.lock_pending().stop = true;
         self.changed.notify_all();
     }
 
     /// Writes changes until it is stopped.
     pub(super) fn run(&self) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.lock_pending();
         loop {
-            let idle = |waiting: &mut Waiting| waiting.fresh.is_nothing() && !waiting.stop;
+            let idle = |waiting: &mut PendingWrites| waiting.fresh.is_nothing() && !waiting.stop;
             waiting = self.changed.wait_while(waiting, idle).unwrap_or_else(PoisonError::into_inner);
-            let calm = |waiting: &mut Waiting| !waiting.stop && !waiting.urgent;
+            let calm = |waiting: &mut PendingWrites| !waiting.stop && !waiting.urgent;
             waiting = pause(self.changed.wait_timeout_while(waiting, self.gather, calm));
             waiting.urgent = false;
             if waiting.fresh.is_nothing() {
@@ -210,19 +211,19 @@ impl Behind {
             if let Some(room) = &mut *self.room.lock().unwrap_or_else(PoisonError::into_inner) {
                 room.renew();
             }
-            waiting = self.waiting();
+            waiting = self.lock_pending();
             waiting.writing = Arc::default();
             match written {
                 Ok(()) if set_aside => drop(fs_err::remove_file(&old)),
                 Ok(()) => {}
                 Err(error) => {
                     tracing::warn!(%error, path = %self.path.display(), "cannot write the build cache");
-                    waiting.fresh.under(&batch);
+                    waiting.fresh.merge_older(&batch);
                     if waiting.stop {
                         return;
                     }
-                    let patient = |waiting: &mut Waiting| !waiting.stop;
-                    waiting = pause(self.changed.wait_timeout_while(waiting, RETRY, patient));
+                    let patient = |waiting: &mut PendingWrites| !waiting.stop;
+                    waiting = pause(self.changed.wait_timeout_while(waiting, WRITE_RETRY_DELAY, patient));
                 }
             }
             self.changed.notify_all();
@@ -243,9 +244,9 @@ impl Behind {
     }
 }
 
-type Timed<'a> = (MutexGuard<'a, Waiting>, std::sync::WaitTimeoutResult);
+type TimedWaitResult<'a> = (MutexGuard<'a, PendingWrites>, std::sync::WaitTimeoutResult);
 
-fn pause<'a>(waited: Result<Timed<'a>, PoisonError<Timed<'a>>>) -> MutexGuard<'a, Waiting> {
+fn pause<'a>(waited: Result<TimedWaitResult<'a>, PoisonError<TimedWaitResult<'a>>>) -> MutexGuard<'a, PendingWrites> {
     waited.unwrap_or_else(PoisonError::into_inner).0
 }
 
@@ -259,14 +260,14 @@ fn old_journal_path(db: &Path) -> PathBuf {
 
 /// A step in the journal.
 #[derive(Debug)]
-pub(super) struct Noted {
+pub(super) struct JournaledStep {
     pub key: String,
     pub record: String,
     /// `None` in the journals of earlier releases, whose records contain their whole trees.
     pub links: Option<Vec<SavedLink>>,
 }
 
-impl Noted {
+impl JournaledStep {
     fn parse(body: &[u8]) -> Option<Self> {
         if let Ok((key, record, links)) = json::from_slice(body) {
             return Some(Self { key, record, links: Some(links) });
@@ -277,7 +278,7 @@ impl Noted {
 }
 
 /// Returns the steps that an earlier daemon has recorded but not written to the database; leaves out incomplete ones.
-pub(super) fn recover(db: &Path) -> Vec<Noted> {
+pub(super) fn recover(db: &Path) -> Vec<JournaledStep> {
     let mut found = Vec::new();
     for path in [old_journal_path(db), journal_path(db)] {
         let bytes = fs_err::read(&path).unwrap_or_default();
@@ -285,7 +286,7 @@ pub(super) fn recover(db: &Path) -> Vec<Noted> {
             let Some((head, body)) = line.split_at_checked(64) else { continue };
             let Some(body) = body.strip_prefix(b" ") else { continue };
             if head == digest(body).as_bytes() {
-                found.extend(Noted::parse(body));
+                found.extend(JournaledStep::parse(body));
             }
         }
     }
@@ -293,7 +294,7 @@ pub(super) fn recover(db: &Path) -> Vec<Noted> {
 }
 
 /// Removes the journals once their contents are in the database.
-pub(super) fn recovered(db: &Path) {
+pub(super) fn remove_journals(db: &Path) {
     for path in [old_journal_path(db), journal_path(db)] {
         drop(fs_err::remove_file(&path));
     }

@@ -3,20 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap, HashSet};
 
-use super::{Record, Records};
+use super::{CacheRecords, StepRecord};
 use crate::PruneOptions;
 
 /// Counts what still refers to each part of the trees, while records are removed one after the other.
-struct Uses<'a> {
-    all: &'a Records,
+struct CacheRefCounts<'a> {
+    all: &'a CacheRecords,
     /// For each link, the number of records that end with it and of links directly above it.
     links: HashMap<&'a str, usize>,
     /// For each layer, the number of links that have it: a linked copy may use the layer of another step.
     layers: HashMap<&'a str, usize>,
 }
 
-impl<'a> Uses<'a> {
-    fn new(all: &'a Records) -> Self {
+impl<'a> CacheRefCounts<'a> {
+    fn new(all: &'a CacheRecords) -> Self {
         let mut uses = Self { all, links: HashMap::new(), layers: HashMap::new() };
         for record in all.steps.values() {
             let mut next = Some(record.tree.as_str());
@@ -37,13 +37,13 @@ impl<'a> Uses<'a> {
     }
 
     /// Returns whether removing a record would remove its layer, or it has none.
-    fn is_free(&self, record: &Record) -> bool {
+    fn is_free(&self, record: &StepRecord) -> bool {
         let once = |counts: &HashMap<&str, usize>, key: &str| counts.get(key).is_none_or(|count| *count <= 1);
         record.own.as_deref().is_none_or(|own| once(&self.links, &record.tree) && once(&self.layers, own))
     }
 
-    /// Counts a removed record; returns the layers of which one user fewer is left.
-    fn remove(&mut self, record: &'a Record) -> Vec<&'a str> {
+    /// Accounts for a removed record; returns the layers whose reference count was decremented.
+    fn remove(&mut self, record: &'a StepRecord) -> Vec<&'a str> {
         let (mut next, mut fewer) = (Some(record.tree.as_str()), Vec::new());
         while let Some(id) = next {
             let link = self.all.links.get(id);
@@ -68,9 +68,14 @@ impl<'a> Uses<'a> {
 /// Removing a record frees space only if no other record builds on it, so such records come first. Among them the least
 /// useful comes first: a record is worth more the longer it took to make and the more often it was used, and less the
 /// longer ago that was and the more space it takes.
-pub(crate) fn choose(all: &Records, options: &PruneOptions, in_use: &dyn Fn(&str) -> bool, now: i64) -> Vec<String> {
+pub(crate) fn select_for_eviction(
+    all: &CacheRecords,
+    options: &PruneOptions,
+    in_use: &dyn Fn(&str) -> bool,
+    now: i64,
+) -> Vec<String> {
     let mut total: u64 = all.steps.values().map(|record| record.size).sum();
-    let mut uses = Uses::new(all);
+    let mut uses = CacheRefCounts::new(all);
     let busy = all.with_layer(in_use);
     let mut left: HashSet<&String> = all
         .steps
@@ -115,10 +120,10 @@ pub(crate) fn choose(all: &Records, options: &PruneOptions, in_use: &dyn Fn(&str
     chosen
 }
 
-fn usefulness(record: &Record, now: i64) -> f64 {
-    const HOUR: f64 = 3600.0;
+fn usefulness(record: &StepRecord, now: i64) -> f64 {
+    const SECONDS_PER_HOUR: f64 = 3600.0;
     const MIB: f64 = 1_048_576.0;
-    let age = (now - record.last_used_at).max(0) as f64 + HOUR;
+    let age = (now - record.last_used_at).max(0) as f64 + SECONDS_PER_HOUR;
     let saved = (record.took as f64 + 1.0) * (record.uses as f64 + 1.0);
     saved / age / (record.size as f64 + MIB)
 }
@@ -130,8 +135,8 @@ mod tests {
     use crate::cache::tree::SavedLink;
 
     /// Records of trees with these layers, oldest first.
-    fn records<const N: usize>(steps: [(&str, &[&str], Record); N]) -> Records {
-        let mut all = Records::default();
+    fn records<const N: usize>(steps: [(&str, &[&str], StepRecord); N]) -> CacheRecords {
+        let mut all = CacheRecords::default();
         for (key, layers, mut record) in steps {
             let mut below = None;
             for layer in layers {
@@ -146,31 +151,32 @@ mod tests {
         all
     }
 
-    fn record(own: &str, took: u64, uses: u64, last_used_at: i64) -> Record {
-        Record { own: Some(own.to_owned()), size: 100, took, uses, last_used_at, ..Record::default() }
+    fn record(own: &str, took: u64, uses: u64, last_used_at: i64) -> StepRecord {
+        StepRecord { own: Some(own.to_owned()), size: 100, took, uses, last_used_at, ..StepRecord::default() }
     }
 
     #[test]
-    fn leaves_go_first_and_the_least_useful_of_them() {
+    fn least_useful_leaf_records_are_evicted_first() {
         let records = records([
             ("base", &["1"], record("1", 10, 9, 900)),
             ("useful", &["1", "2"], record("2", 60_000, 5, 1000)),
             ("useless", &["1", "3"], record("3", 10, 0, 0)),
         ]);
-        let choose = |keep| choose(&records, &PruneOptions { keep, ..PruneOptions::default() }, &|_| false, 1000);
+        let choose =
+            |keep| select_for_eviction(&records, &PruneOptions { keep, ..PruneOptions::default() }, &|_| false, 1000);
         assert!(choose(Some(300)).is_empty());
         assert_eq!(choose(Some(200)), ["useless"]);
         assert_eq!(choose(Some(199)), ["useless", "useful"]);
         assert_eq!(choose(None), ["useless", "useful", "base"]);
-        let kept = super::choose(&records, &PruneOptions::default(), &|layer| layer == "1", 1000);
+        let kept = super::select_for_eviction(&records, &PruneOptions::default(), &|layer| layer == "1", 1000);
         assert!(kept.is_empty());
     }
 
     #[test]
-    fn a_layer_that_a_linked_copy_uses_goes_after_it() {
-        let copy = Record { own: None, size: 0, ..record("", 60_000, 9, 1000) };
+    fn layer_is_evicted_after_the_linked_copy_that_uses_it() {
+        let copy = StepRecord { own: None, size: 0, ..record("", 60_000, 9, 1000) };
         let records = records([("first", &["1", "2"], record("2", 1, 0, 0)), ("again", &["3", "2"], copy)]);
-        let choose = |options| choose(&records, &options, &|_| false, 1000);
+        let choose = |options| select_for_eviction(&records, &options, &|_| false, 1000);
         assert_eq!(choose(PruneOptions::default()), ["again", "first"]);
         assert!(choose(PruneOptions { ids: vec!["first".into()], ..PruneOptions::default() }).is_empty());
     }

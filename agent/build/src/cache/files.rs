@@ -3,12 +3,12 @@
 use redb::ReadableDatabase;
 use rustix::fs::Stat;
 
-use super::store::{Cache, FILES, now};
+use super::store::{BuildCacheStore, FILE_DIGESTS_TABLE, now};
 use crate::tree::FileDigests;
 
-/// A file that was changed less than this many seconds before it was read may change again without a difference in its
-/// times.
-const RACY: i64 = 2;
+/// A file modified less than this many seconds before it was read may be modified again without its timestamps
+/// changing.
+const RACY_WINDOW_SECONDS: i64 = 2;
 
 /// Returns the identity of a file, which stays the same as long as the file is unchanged.
 fn identity(stat: &Stat) -> [u8; 56] {
@@ -29,29 +29,29 @@ fn identity(stat: &Stat) -> [u8; 56] {
 }
 
 /// The digests of files by their identities, looked up in a single transaction for a whole context.
-pub(crate) struct Files<'a> {
-    cache: &'a Cache,
+pub(crate) struct FileDigestCache<'a> {
+    cache: &'a BuildCacheStore,
     table: Option<redb::ReadOnlyTable<&'static [u8], &'static [u8]>>,
 }
 
-impl Cache {
-    pub(crate) fn files(&self) -> Files<'_> {
-        let table = self.behind.db.begin_read().ok().and_then(|txn| txn.open_table(FILES).ok());
-        Files { cache: self, table }
+impl BuildCacheStore {
+    pub(crate) fn files(&self) -> FileDigestCache<'_> {
+        let table = self.behind.db.begin_read().ok().and_then(|txn| txn.open_table(FILE_DIGESTS_TABLE).ok());
+        FileDigestCache { cache: self, table }
     }
 }
 
-impl FileDigests for Files<'_> {
+impl FileDigests for FileDigestCache<'_> {
     fn get(&self, stat: &Stat) -> Option<[u8; 32]> {
         let identity = identity(stat);
-        if let Some(digest) = self.cache.behind.waiting().file(&identity) {
+        if let Some(digest) = self.cache.behind.lock_pending().file(&identity) {
             return Some(*digest);
         }
         self.table.as_ref()?.get(identity.as_slice()).ok()??.value().try_into().ok()
     }
 
     fn put(&self, read: Vec<(Stat, [u8; 32])>) {
-        let settled = now() - RACY;
+        let settled = now() - RACY_WINDOW_SECONDS;
         let lasting = read.into_iter().filter(|(stat, _)| stat.st_ctime < settled && stat.st_mtime < settled);
         self.cache.behind.change(|waiting| {
             waiting.fresh.files.extend(lasting.map(|(stat, digest)| (identity(&stat), digest)));

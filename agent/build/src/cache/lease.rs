@@ -3,23 +3,23 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::tree::Link;
+use super::tree::TreeLink;
 
 /// Layers that must not be removed while this exists.
-pub(crate) struct Lease {
+pub(crate) struct LayerLease {
     /// For each layer, how many leases hold it.
     in_use: Arc<Mutex<HashMap<String, usize>>>,
-    held: Mutex<Held>,
+    held: Mutex<LeasedLayers>,
 }
 
 #[derive(Default)]
-struct Held {
+struct LeasedLayers {
     layers: HashSet<String>,
     /// The ids of links whose whole trees are held.
     trees: HashSet<String>,
 }
 
-impl Lease {
+impl LayerLease {
     pub(super) fn new(in_use: Arc<Mutex<HashMap<String, usize>>>) -> Self {
         Self { in_use, held: Mutex::default() }
     }
@@ -30,9 +30,9 @@ impl Lease {
     }
 
     /// Holds all layers of a tree.
-    pub(crate) fn hold(&self, tree: &Link) {
+    pub(crate) fn hold(&self, tree: &TreeLink) {
         self.with(|held, in_use| {
-            for link in tree.down() {
+            for link in tree.iter_from_top() {
                 if !held.trees.insert(link.id.clone()) {
                     break;
                 }
@@ -43,19 +43,19 @@ impl Lease {
         });
     }
 
-    fn with(&self, change: impl FnOnce(&mut Held, &mut HashMap<String, usize>)) {
+    fn with(&self, change: impl FnOnce(&mut LeasedLayers, &mut HashMap<String, usize>)) {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut self.held.lock().unwrap_or_else(PoisonError::into_inner), &mut in_use);
     }
 }
 
-fn hold(held: &mut Held, in_use: &mut HashMap<String, usize>, layer: &str) {
+fn hold(held: &mut LeasedLayers, in_use: &mut HashMap<String, usize>, layer: &str) {
     if held.layers.insert(layer.to_owned()) {
         *in_use.entry(layer.to_owned()).or_default() += 1;
     }
 }
 
-impl Drop for Lease {
+impl Drop for LayerLease {
     fn drop(&mut self) {
         self.with(|held, in_use| {
             for layer in held.layers.drain() {

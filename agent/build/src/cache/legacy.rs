@@ -4,24 +4,24 @@ use hoist_toolbox::json;
 use redb::{ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction};
 use serde::Deserialize;
 
-use super::Record;
-use super::store::{LINKS, RECORDS};
+use super::StepRecord;
+use super::store::{LINKS_TABLE, RECORDS_TABLE};
 use super::tree::SavedLink;
 
-const STEPS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("steps");
+const LEGACY_STEPS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("steps");
 
 #[derive(Deserialize)]
-struct Whole {
+struct LegacyRecord {
     #[serde(default)]
     chain: Vec<SavedLink>,
     #[serde(flatten)]
-    record: Record,
+    record: StepRecord,
 }
 
 /// Converts all records of earlier releases in the database.
 pub(super) fn convert_all(txn: &WriteTransaction) -> Result<(), redb::Error> {
     {
-        let steps = txn.open_table(STEPS)?;
+        let steps = txn.open_table(LEGACY_STEPS_TABLE)?;
         if steps.is_empty()? {
             return Ok(());
         }
@@ -30,14 +30,14 @@ pub(super) fn convert_all(txn: &WriteTransaction) -> Result<(), redb::Error> {
             convert(txn, key.value(), bytes.value())?;
         }
     }
-    txn.delete_table(STEPS)?;
+    txn.delete_table(LEGACY_STEPS_TABLE)?;
     Ok(())
 }
 
 /// Stores a record of an earlier release in today's form. Damaged ones are left out, as their steps can be run again.
 pub(super) fn convert(txn: &WriteTransaction, key: &str, bytes: &[u8]) -> Result<(), redb::Error> {
-    let Ok(Whole { chain, mut record }) = json::from_slice(bytes) else { return Ok(()) };
-    let mut links = txn.open_table(LINKS)?;
+    let Ok(LegacyRecord { chain, mut record }) = json::from_slice(bytes) else { return Ok(()) };
+    let mut links = txn.open_table(LINKS_TABLE)?;
     let mut below = None;
     for link in chain {
         let link = SavedLink { below, ..link };
@@ -51,7 +51,7 @@ pub(super) fn convert(txn: &WriteTransaction, key: &str, bytes: &[u8]) -> Result
     if let Some(top) = below {
         record.tree = top;
         if let Ok(bytes) = serde_json::to_vec(&record) {
-            txn.open_table(RECORDS)?.insert(key, bytes.as_slice())?;
+            txn.open_table(RECORDS_TABLE)?.insert(key, bytes.as_slice())?;
         }
     }
     Ok(())
@@ -62,7 +62,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::cache::Cache;
+    use crate::cache::BuildCacheStore;
     use crate::cache::store::transact;
 
     /// Writes a cache as an earlier release did: one step in the database, and a later one in the journal.
@@ -77,8 +77,8 @@ mod tests {
         let db = redb::Database::create(path).unwrap();
         transact(&db, |txn| {
             let bytes = record(r#""l1""#, one, "l1");
-            txn.open_table(STEPS)?.insert("one", bytes.as_bytes())?;
-            txn.open_table(STEPS)?.insert("damaged", b"{".as_slice())?;
+            txn.open_table(LEGACY_STEPS_TABLE)?.insert("one", bytes.as_bytes())?;
+            txn.open_table(LEGACY_STEPS_TABLE)?.insert("damaged", b"{".as_slice())?;
             Ok(())
         })
         .unwrap();
@@ -90,20 +90,20 @@ mod tests {
     }
 
     #[test]
-    fn caches_of_earlier_releases_open() {
+    fn legacy_cache_is_converted_on_open() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache.redb");
         earlier(&path);
         for _ in 0..2 {
-            let cache = Cache::open(&path).unwrap();
+            let cache = BuildCacheStore::open(&path).unwrap();
             assert_eq!(cache.all().unwrap().steps.len(), 2);
             let lease = cache.lease();
             let (record, tree) = cache.find("three", &lease).unwrap().unwrap();
             assert_eq!((record.description.as_str(), record.size, record.uses), ("RUN l3", 3, 2));
-            let links: Vec<_> = tree.down().map(|link| (link.key.as_str(), link.own.as_deref())).collect();
+            let links: Vec<_> = tree.iter_from_top().map(|link| (link.key.as_str(), link.own.as_deref())).collect();
             assert_eq!(links, [("three", Some("l3")), ("two", None), ("one", Some("l1"))]);
             let (_, one) = cache.find("one", &lease).unwrap().unwrap();
-            assert!(std::ptr::eq(&*one, tree.down().last().unwrap()), "the trees share their links");
+            assert!(std::ptr::eq(&*one, tree.iter_from_top().last().unwrap()), "the trees share their links");
         }
     }
 }

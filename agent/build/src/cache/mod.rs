@@ -11,7 +11,7 @@ mod legacy;
 mod store;
 mod tree;
 
-pub(crate) use collect::choose;
-pub(crate) use lease::Lease;
-pub(crate) use store::{Cache, Record, now};
-pub(crate) use tree::{Link, Records};
+pub(crate) use collect::select_for_eviction;
+pub(crate) use lease::LayerLease;
+pub(crate) use store::{BuildCacheStore, StepRecord, now};
+pub(crate) use tree::{CacheRecords, TreeLink};

@@ -10,32 +10,32 @@ use hoist_toolbox::json;
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
-use super::behind::{self, Behind, Waiting};
-use super::lease::Lease;
+use super::behind::{self, PendingWrites, WriteBehindDatabase};
+use super::lease::LayerLease;
 use super::legacy;
-use super::tree::{Link, Live, Records, SavedLink};
+use super::tree::{CacheRecords, LiveLinks, SavedLink, TreeLink};
 use crate::{BuildError, LayerDigest};
 
 /// The records of steps by key.
-pub(super) const RECORDS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
+pub(super) const RECORDS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
 /// The links of their trees by id.
-pub(super) const LINKS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("links");
-pub(super) const ALIASES: TableDefinition<'_, &str, &str> = TableDefinition::new("aliases");
-pub(super) const LAYERS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("layers");
+pub(super) const LINKS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("links");
+pub(super) const ALIASES_TABLE: TableDefinition<'_, &str, &str> = TableDefinition::new("aliases");
+pub(super) const LAYERS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("layers");
 /// Maps the identity of a file (device, inode, size, changes) to the digest of its content.
-pub(super) const FILES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("files");
+pub(super) const FILE_DIGESTS_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("files");
 
 /// The maximum number of file digests. Beyond it all are deleted, after which files must be read again.
-const FILES_MAX: u64 = 2_000_000;
+const MAX_FILE_DIGESTS: u64 = 2_000_000;
 /// The memory that the database may use.
-const MEMORY: usize = 16 << 20;
+const DATABASE_CACHE_BYTES: usize = 16 << 20;
 /// How long changes are collected before they are written together.
-const GATHER: Duration = Duration::from_secs(1);
+const WRITE_BATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The record of a step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Record {
+pub(crate) struct StepRecord {
     /// The id of the last link of its tree.
     pub tree: String,
     /// The layer that this step has created.
@@ -56,13 +56,13 @@ pub(crate) struct Record {
 }
 
 /// The build cache of one builder.
-pub(crate) struct Cache {
-    pub(super) behind: Arc<Behind>,
+pub(crate) struct BuildCacheStore {
+    pub(super) behind: Arc<WriteBehindDatabase>,
     writer: Option<JoinHandle<()>>,
     /// Layers that current builds use.
     in_use: Arc<Mutex<HashMap<String, usize>>>,
     /// The trees that current builds use.
-    live: Live,
+    live: LiveLinks,
 }
 
 pub(crate) fn now() -> i64 {
@@ -82,31 +82,31 @@ pub(super) fn transact<T>(
 }
 
 /// Opens or creates the database with all its tables, and adds the steps from an earlier daemon's journal.
-fn begin(path: &Path) -> Result<Database, redb::Error> {
-    let db = Database::builder().set_cache_size(MEMORY).create(path)?;
+fn open_database(path: &Path) -> Result<Database, redb::Error> {
+    let db = Database::builder().set_cache_size(DATABASE_CACHE_BYTES).create(path)?;
     let noted = behind::recover(path);
     transact(&db, |txn| {
-        txn.open_table(RECORDS)?;
-        txn.open_table(LINKS)?;
+        txn.open_table(RECORDS_TABLE)?;
+        txn.open_table(LINKS_TABLE)?;
         legacy::convert_all(txn)?;
         for step in &noted {
             let Some(links) = &step.links else {
                 legacy::convert(txn, &step.key, step.record.as_bytes())?;
                 continue;
             };
-            txn.open_table(RECORDS)?.insert(step.key.as_str(), step.record.as_bytes())?;
+            txn.open_table(RECORDS_TABLE)?.insert(step.key.as_str(), step.record.as_bytes())?;
             for link in links {
                 let Ok(bytes) = serde_json::to_vec(link) else { continue };
-                txn.open_table(LINKS)?.insert(link.id().as_str(), bytes.as_slice())?;
+                txn.open_table(LINKS_TABLE)?.insert(link.id().as_str(), bytes.as_slice())?;
             }
         }
-        txn.open_table(ALIASES)?;
-        txn.open_table(LAYERS)?;
-        let files = txn.open_table(FILES)?;
-        if files.len()? > FILES_MAX {
+        txn.open_table(ALIASES_TABLE)?;
+        txn.open_table(LAYERS_TABLE)?;
+        let files = txn.open_table(FILE_DIGESTS_TABLE)?;
+        if files.len()? > MAX_FILE_DIGESTS {
             drop(files);
-            txn.delete_table(FILES)?;
-            txn.open_table(FILES)?;
+            txn.delete_table(FILE_DIGESTS_TABLE)?;
+            txn.open_table(FILE_DIGESTS_TABLE)?;
         }
         Ok(())
     })?;
@@ -123,15 +123,15 @@ fn is_in_use(error: &redb::Error) -> bool {
     matches!(error, redb::Error::DatabaseAlreadyOpen)
 }
 
-impl Cache {
+impl BuildCacheStore {
     /// Opens the database. A damaged one is set aside: everything in it can be built again.
     pub(crate) fn open(path: &Path) -> Result<Self, BuildError> {
-        Self::open_with(path, GATHER)
+        Self::open_with(path, WRITE_BATCH_INTERVAL)
     }
 
     fn open_with(path: &Path, gather: Duration) -> Result<Self, BuildError> {
         let failed = |error: String| BuildError::Cache { path: path.display().to_string(), message: error };
-        let db = match begin(path) {
+        let db = match open_database(path) {
             Ok(db) => db,
             Err(error) if is_in_use(&error) => return Err(failed("another daemon uses it".into())),
             Err(error) if is_full(&error) => return Err(failed(error.to_string())),
@@ -139,15 +139,15 @@ impl Cache {
                 let aside = path.with_extension("damaged");
                 tracing::warn!(%error, path = %path.display(), "the build cache is damaged: starting with an empty one");
                 fs_err::rename(path, &aside).map_err(|error| BuildError::io("set aside", path, error))?;
-                begin(path).map_err(|error| failed(error.to_string()))?
+                open_database(path).map_err(|error| failed(error.to_string()))?
             }
         };
-        behind::recovered(path);
-        let behind = Arc::new(Behind::new(db, path.to_owned(), gather));
+        behind::remove_journals(path);
+        let behind = Arc::new(WriteBehindDatabase::new(db, path.to_owned(), gather));
         let theirs = Arc::clone(&behind);
         let writer = std::thread::Builder::new().name("build-cache".into()).spawn(move || theirs.run());
         let writer = writer.map_err(|error| failed(format!("cannot start a thread: {error}")))?;
-        Ok(Self { behind, writer: Some(writer), in_use: Arc::default(), live: Live::default() })
+        Ok(Self { behind, writer: Some(writer), in_use: Arc::default(), live: LiveLinks::default() })
     }
 
     fn error(&self, error: impl std::fmt::Display) -> BuildError {
@@ -156,35 +156,41 @@ impl Cache {
 
     /// Waits until everything so far would survive a power failure.
     #[cfg(test)]
-    pub(crate) fn settle(&self) {
-        self.behind.settle();
+    pub(crate) fn wait_until_durable(&self) {
+        self.behind.wait_until_written();
     }
 
-    pub(crate) fn lease(&self) -> Lease {
-        Lease::new(Arc::clone(&self.in_use))
+    pub(crate) fn lease(&self) -> LayerLease {
+        LayerLease::new(Arc::clone(&self.in_use))
     }
 
     /// Returns a step's link on top of the tree that the step is based on.
-    pub(crate) fn link(&self, key: &str, own: Option<String>, created_at: i64, below: Option<Arc<Link>>) -> Arc<Link> {
+    pub(crate) fn link(
+        &self,
+        key: &str,
+        own: Option<String>,
+        created_at: i64,
+        below: Option<Arc<TreeLink>>,
+    ) -> Arc<TreeLink> {
         let saved =
             SavedLink { key: key.to_owned(), own, created_at, below: below.as_ref().map(|below| below.id.clone()) };
         self.live.link(saved, below)
     }
 
     /// Returns the current record of a step.
-    fn step(&self, waiting: &Waiting, key: &str) -> Result<Option<Record>, BuildError> {
+    fn step(&self, waiting: &PendingWrites, key: &str) -> Result<Option<StepRecord>, BuildError> {
         match waiting.step(key) {
             Some(bytes) => Ok(bytes.as_deref().and_then(parse)),
-            None => {
-                self.behind.read(|txn| Ok(txn.open_table(RECORDS)?.get(key)?.and_then(|bytes| parse(bytes.value()))))
-            }
+            None => self
+                .behind
+                .read(|txn| Ok(txn.open_table(RECORDS_TABLE)?.get(key)?.and_then(|bytes| parse(bytes.value())))),
         }
     }
 
     /// Returns the tree with this id; `None` if a part of it is missing.
-    fn tree(&self, waiting: &Waiting, id: &str) -> Result<Option<Arc<Link>>, BuildError> {
+    fn tree(&self, waiting: &PendingWrites, id: &str) -> Result<Option<Arc<TreeLink>>, BuildError> {
         self.behind.read(|txn| {
-            let links = txn.open_table(LINKS)?;
+            let links = txn.open_table(LINKS_TABLE)?;
             self.live.tree(id, |id| match waiting.link(id) {
                 Some(bytes) => Ok(bytes.as_deref().and_then(parse)),
                 None => Ok(links.get(id)?.and_then(|bytes| parse(bytes.value()))),
@@ -193,15 +199,19 @@ impl Cache {
     }
 
     /// Returns the record for a step's key.
-    pub(crate) fn record(&self, key: &str) -> Result<Option<Record>, BuildError> {
-        self.step(&self.behind.waiting(), key)
+    pub(crate) fn record(&self, key: &str) -> Result<Option<StepRecord>, BuildError> {
+        self.step(&self.behind.lock_pending(), key)
     }
 
     /// Returns the record for a step's key, and its tree. The lease holds the tree's layers before anything can remove
     /// them.
-    pub(crate) fn find(&self, key: &str, lease: &Lease) -> Result<Option<(Record, Arc<Link>)>, BuildError> {
+    pub(crate) fn find(
+        &self,
+        key: &str,
+        lease: &LayerLease,
+    ) -> Result<Option<(StepRecord, Arc<TreeLink>)>, BuildError> {
         let (record, tree) = {
-            let waiting = self.behind.waiting();
+            let waiting = self.behind.lock_pending();
             let Some(record) = self.step(&waiting, key)? else { return Ok(None) };
             let Some(tree) = self.tree(&waiting, &record.tree)? else { return Ok(None) };
             (record, tree)
@@ -211,19 +221,18 @@ impl Cache {
         Ok(self.record(key)?.is_some().then_some((record, tree)))
     }
 
-    /// Stores the record of a step and its tree, replacing the previous one with that key. It survives the end of the
-    /// daemon.
-    pub(crate) fn put(&self, key: &str, record: Record, tree: &Link) -> Result<(), BuildError> {
-        let record = Record { tree: tree.id.clone(), ..record };
+    /// Stores the record of a step and its tree, replacing the previous one with that key. It survives a daemon exit.
+    pub(crate) fn put(&self, key: &str, record: StepRecord, tree: &TreeLink) -> Result<(), BuildError> {
+        let record = StepRecord { tree: tree.id.clone(), ..record };
         let bytes = serde_json::to_vec(&record).map_err(|error| self.error(error))?;
         // The other links were stored with the steps below. Only merged layers belong to no step, and they are at the
         // bottom of a tree, directly below the next step.
-        let links: Vec<SavedLink> = tree.down().take(2).map(Link::saved).collect();
+        let links: Vec<SavedLink> = tree.iter_from_top().take(2).map(TreeLink::saved).collect();
         self.behind.journal(key, &bytes, &links).map_err(|error| self.error(error))
     }
 
     /// Counts one more use of these steps.
-    pub(crate) fn used(&self, keys: &[String]) -> Result<(), BuildError> {
+    pub(crate) fn record_use(&self, keys: &[String]) -> Result<(), BuildError> {
         let now = now();
         self.behind.change(|waiting| {
             for key in keys {
@@ -241,10 +250,10 @@ impl Cache {
 
     /// Returns the content key that last belonged to a definition key.
     pub(crate) fn alias(&self, definition: &str) -> Result<Option<String>, BuildError> {
-        if let Some(key) = self.behind.waiting().alias(definition) {
+        if let Some(key) = self.behind.lock_pending().alias(definition) {
             return Ok(Some(key.clone()));
         }
-        self.behind.read(|txn| Ok(txn.open_table(ALIASES)?.get(definition)?.map(|key| key.value().to_owned())))
+        self.behind.read(|txn| Ok(txn.open_table(ALIASES_TABLE)?.get(definition)?.map(|key| key.value().to_owned())))
     }
 
     pub(crate) fn put_alias(&self, definition: &str, key: &str) {
@@ -253,10 +262,10 @@ impl Cache {
 
     /// Returns the digest of a layer's archive.
     pub(crate) fn layer(&self, name: &str) -> Result<Option<LayerDigest>, BuildError> {
-        if let Some(bytes) = self.behind.waiting().layer(name) {
+        if let Some(bytes) = self.behind.lock_pending().layer(name) {
             return Ok(bytes.as_deref().and_then(parse));
         }
-        self.behind.read(|txn| Ok(txn.open_table(LAYERS)?.get(name)?.and_then(|bytes| parse(bytes.value()))))
+        self.behind.read(|txn| Ok(txn.open_table(LAYERS_TABLE)?.get(name)?.and_then(|bytes| parse(bytes.value()))))
     }
 
     pub(crate) fn put_layer(&self, name: &str, digest: &LayerDigest) -> Result<(), BuildError> {
@@ -266,17 +275,18 @@ impl Cache {
     }
 
     /// Returns all records with their trees.
-    pub(crate) fn all(&self) -> Result<Records, BuildError> {
-        self.all_of(&self.behind.waiting())
+    pub(crate) fn all(&self) -> Result<CacheRecords, BuildError> {
+        self.all_of(&self.behind.lock_pending())
     }
 
-    fn all_of(&self, waiting: &Waiting) -> Result<Records, BuildError> {
-        let (mut steps, mut links) = self.behind.read(|txn| Ok((read(txn, RECORDS)?, read(txn, LINKS)?)))?;
+    fn all_of(&self, waiting: &PendingWrites) -> Result<CacheRecords, BuildError> {
+        let (mut steps, mut links) =
+            self.behind.read(|txn| Ok((read(txn, RECORDS_TABLE)?, read(txn, LINKS_TABLE)?)))?;
         for changes in [&*waiting.writing, &waiting.fresh] {
             apply(&mut steps, &changes.steps);
             apply(&mut links, &changes.links);
         }
-        Ok(Records { steps: steps.into_iter().collect(), links })
+        Ok(CacheRecords { steps: steps.into_iter().collect(), links })
     }
 
     /// Returns the layers in the trees of all records and builds, and deletes the links that no tree has any more.
@@ -298,7 +308,7 @@ impl Cache {
     }
 
     /// Deletes records, except those whose layers are in use; returns the deleted keys.
-    pub(crate) fn forget(&self, keys: &[String]) -> Result<Vec<String>, BuildError> {
+    pub(crate) fn delete_records(&self, keys: &[String]) -> Result<Vec<String>, BuildError> {
         // Held throughout, so that a build that finds a record now notices its deletion.
         let in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         self.behind.change(|waiting| {
@@ -312,7 +322,7 @@ impl Cache {
     }
 
     /// Deletes the digests of layers.
-    pub(crate) fn forget_layers(&self, names: &[String]) {
+    pub(crate) fn delete_layer_digests(&self, names: &[String]) {
         self.behind.change(|waiting| {
             waiting.fresh.layers.extend(names.iter().map(|name| (name.clone(), None)));
         });
@@ -324,7 +334,7 @@ impl Cache {
     }
 }
 
-impl Drop for Cache {
+impl Drop for BuildCacheStore {
     fn drop(&mut self) {
         self.behind.stop();
         if let Some(writer) = self.writer.take() {
@@ -368,15 +378,15 @@ mod tests {
     use super::*;
 
     /// Stores a step whose tree has one layer of the same name.
-    fn put(cache: &Cache, key: &str) {
+    fn put(cache: &BuildCacheStore, key: &str) {
         let link = cache.link(key, Some(key.to_owned()), 0, None);
-        cache.put(key, Record { own: Some(key.to_owned()), ..Record::default() }, &link).unwrap();
+        cache.put(key, StepRecord { own: Some(key.to_owned()), ..StepRecord::default() }, &link).unwrap();
     }
 
     /// Returns a database from the time when its journal contained three steps, and that journal.
     fn interrupted(dir: &Path) -> (std::path::PathBuf, Vec<u8>) {
         let (path, later) = (dir.join("cache.redb"), dir.join("later.redb"));
-        let cache = Cache::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
         std::fs::copy(&path, &later).unwrap();
         for key in ["one", "two", "three"] {
             put(&cache, key);
@@ -386,7 +396,7 @@ mod tests {
     }
 
     fn keys(path: &Path) -> Vec<String> {
-        let cache = Cache::open(path).unwrap();
+        let cache = BuildCacheStore::open(path).unwrap();
         let all = cache.all().unwrap();
         for (key, record) in &all.steps {
             let (found, tree) = cache.find(key, &cache.lease()).unwrap().unwrap();
@@ -397,7 +407,7 @@ mod tests {
 
     /// A daemon is killed before it has written anything: the next one finds the recorded steps.
     #[test]
-    fn what_was_noted_is_not_lost_with_the_daemon() {
+    fn journaled_steps_survive_a_daemon_crash() {
         let dir = tempfile::tempdir().unwrap();
         let (path, journal) = interrupted(dir.path());
         std::fs::write(path.with_extension("journal"), &journal).unwrap();
@@ -409,7 +419,7 @@ mod tests {
     /// After a power failure, the journal may be truncated anywhere, or parts of it may never have reached the disk.
     /// Every complete step before that point is found, and no incomplete one.
     #[test]
-    fn a_torn_journal_is_read_up_to_where_it_is_torn() {
+    fn torn_journal_yields_only_complete_steps() {
         let dir = tempfile::tempdir().unwrap();
         let (path, journal) = interrupted(dir.path());
         let whole: Vec<usize> = ["one", "two", "three"]
@@ -451,34 +461,34 @@ mod tests {
     }
 
     #[test]
-    fn a_step_takes_the_same_room_however_many_are_below_it() {
+    fn stored_step_size_is_independent_of_tree_depth() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache.redb");
-        let cache = Cache::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
         let (mut top, mut sizes) = (None, Vec::new());
         for number in 1000..3000 {
             let key = number.to_string();
             let tree = cache.link(&key, Some(key.clone()), 0, top);
-            cache.put(&key, Record::default(), &tree).unwrap();
+            cache.put(&key, StepRecord::default(), &tree).unwrap();
             sizes.push(std::fs::metadata(path.with_extension("journal")).unwrap().len());
             top = Some(tree);
         }
         assert_eq!(sizes[1999] - sizes[1998], sizes[2] - sizes[1]);
-        // Without its last steps, the tree below is still whole, and what only they had is gone.
+        // After the last steps are removed, the tree below is still complete, and what only they referenced is gone.
         drop(top);
         let last: Vec<String> = (2000..3000).map(|number| number.to_string()).collect();
-        assert_eq!(cache.forget(&last).unwrap().len(), 1000);
+        assert_eq!(cache.delete_records(&last).unwrap().len(), 1000);
         assert_eq!(cache.layers().unwrap().len(), 1000);
-        assert_eq!(cache.find("1999", &cache.lease()).unwrap().unwrap().1.down().count(), 1000);
+        assert_eq!(cache.find("1999", &cache.lease()).unwrap().unwrap().1.iter_from_top().count(), 1000);
         assert_eq!(cache.layers().unwrap().len(), 1000);
     }
 
     #[test]
-    fn what_is_written_is_what_was_known_before() {
+    fn reads_are_the_same_before_and_after_a_flush() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("cache.redb");
-        let cache = Cache::open_with(&path, Duration::from_secs(3600)).unwrap();
-        let known = |cache: &Cache| {
+        let cache = BuildCacheStore::open_with(&path, Duration::from_secs(3600)).unwrap();
+        let known = |cache: &BuildCacheStore| {
             let keys: Vec<String> = cache.all().unwrap().steps.into_keys().collect();
             let uses = cache.find("used", &cache.lease()).unwrap().map(|(record, _)| record.uses);
             (keys, uses, cache.alias("a").unwrap(), cache.layer("kept").unwrap().is_some())
@@ -488,19 +498,19 @@ mod tests {
             put(&cache, key);
             cache.put_layer(key, &digest).unwrap();
         }
-        cache.settle();
+        cache.wait_until_durable();
         assert!(!path.with_extension("journal").exists() && !path.with_extension("journal.old").exists());
         let lease = cache.lease();
         cache.find("held", &lease).unwrap();
         let all = ["used", "held", "gone"].map(str::to_owned);
-        assert_eq!(cache.forget(&all[1..]).unwrap(), ["gone"]);
+        assert_eq!(cache.delete_records(&all[1..]).unwrap(), ["gone"]);
         cache.put_layer("kept", &digest).unwrap();
         cache.put_alias("a", "b");
-        cache.used(&all).unwrap();
+        cache.record_use(&all).unwrap();
         let before = known(&cache);
         assert_eq!(before, (vec!["held".to_owned(), "used".to_owned()], Some(1), Some("b".to_owned()), true));
         drop(lease);
         drop(cache);
-        assert_eq!(known(&Cache::open(&path).unwrap()), before);
+        assert_eq!(known(&BuildCacheStore::open(&path).unwrap()), before);
     }
 }

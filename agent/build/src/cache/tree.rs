@@ -8,11 +8,11 @@ use hoist_toolbox::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::Record;
+use super::StepRecord;
 
 /// The part of a tree that comes from one step, with everything below it. It never changes.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct TreeLink {
     /// Identifies the whole tree up to this link.
     pub id: String,
     /// The step's key.
@@ -21,16 +21,16 @@ pub(crate) struct Link {
     pub own: Option<String>,
     /// Seconds since 1970.
     pub created_at: i64,
-    below: Option<Arc<Link>>,
+    below: Option<Arc<TreeLink>>,
 }
 
-impl Link {
+impl TreeLink {
     /// Returns the links of the tree, this one first.
-    pub(crate) fn down(&self) -> impl Iterator<Item = &Link> {
+    pub(crate) fn iter_from_top(&self) -> impl Iterator<Item = &TreeLink> {
         std::iter::successors(Some(self), |link| link.below.as_deref())
     }
 
-    pub(crate) fn below(&self) -> Option<&Link> {
+    pub(crate) fn below(&self) -> Option<&TreeLink> {
         self.below.as_deref()
     }
 
@@ -44,7 +44,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for TreeLink {
     /// Drops the links below in a loop: the default would call itself for each of them.
     fn drop(&mut self) {
         let mut next = self.below.take();
@@ -77,22 +77,22 @@ impl SavedLink {
 /// The links that are in memory, by id. Those that a build holds must stay in the database, even if no record names
 /// them, because the build may record further steps on top.
 #[derive(Debug, Default)]
-pub(super) struct Live(Mutex<HashMap<String, Weak<Link>>>);
+pub(super) struct LiveLinks(Mutex<HashMap<String, Weak<TreeLink>>>);
 
-impl Live {
-    fn links(&self) -> MutexGuard<'_, HashMap<String, Weak<Link>>> {
+impl LiveLinks {
+    fn links(&self) -> MutexGuard<'_, HashMap<String, Weak<TreeLink>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns a link on top of another one.
-    pub(super) fn link(&self, saved: SavedLink, below: Option<Arc<Link>>) -> Arc<Link> {
+    pub(super) fn link(&self, saved: SavedLink, below: Option<Arc<TreeLink>>) -> Arc<TreeLink> {
         let id = saved.id();
         let mut links = self.links();
         if let Some(link) = links.get(&id).and_then(Weak::upgrade) {
             return link;
         }
         let SavedLink { key, own, created_at, .. } = saved;
-        let link = Arc::new(Link { id: id.clone(), key, own, created_at, below });
+        let link = Arc::new(TreeLink { id: id.clone(), key, own, created_at, below });
         links.insert(id, Arc::downgrade(&link));
         link
     }
@@ -102,7 +102,7 @@ impl Live {
         &self,
         id: &str,
         mut read: impl FnMut(&str) -> Result<Option<SavedLink>, E>,
-    ) -> Result<Option<Arc<Link>>, E> {
+    ) -> Result<Option<Arc<TreeLink>>, E> {
         let (mut above, mut next, mut tree) = (Vec::new(), Some(id.to_owned()), None);
         while let Some(id) = next {
             tree = self.links().get(&id).and_then(Weak::upgrade);
@@ -129,12 +129,12 @@ impl Live {
 
 /// All records and links of the cache at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct Records {
-    pub steps: BTreeMap<String, Record>,
+pub(crate) struct CacheRecords {
+    pub steps: BTreeMap<String, StepRecord>,
     pub(super) links: HashMap<String, SavedLink>,
 }
 
-impl Records {
+impl CacheRecords {
     /// Returns the keys of the steps whose trees have a layer for which `meant` is true.
     pub(crate) fn with_layer(&self, meant: impl Fn(&str) -> bool) -> HashSet<&str> {
         self.having(|link| link.is_some_and(|link| link.own.as_deref().is_some_and(&meant)))
@@ -189,14 +189,14 @@ impl Records {
 mod tests {
     use super::*;
 
-    fn saved(key: &str, below: Option<&Arc<Link>>) -> SavedLink {
+    fn saved(key: &str, below: Option<&Arc<TreeLink>>) -> SavedLink {
         let own = (!key.starts_with('-')).then(|| format!("layer {key}"));
         SavedLink { key: key.into(), own, created_at: 0, below: below.map(|below| below.id.clone()) }
     }
 
     #[test]
-    fn a_long_tree_is_shared_and_needs_no_stack() {
-        let live = Live::default();
+    fn deep_tree_is_shared_and_does_not_overflow_the_stack() {
+        let live = LiveLinks::default();
         let mut top = live.link(saved("0", None), None);
         let mut stored = HashMap::from([(top.id.clone(), top.saved())]);
         for key in 1..100_000 {
@@ -209,18 +209,18 @@ mod tests {
         drop(top);
         assert!(live.ids().is_empty());
         let again = live.tree(&id, read).unwrap().unwrap();
-        assert_eq!((again.down().count(), again.down().last().unwrap().key.as_str()), (100_000, "0"));
+        assert_eq!((again.iter_from_top().count(), again.iter_from_top().last().unwrap().key.as_str()), (100_000, "0"));
         assert!(live.tree("missing", read).unwrap().is_none());
     }
 
     #[test]
-    fn steps_are_found_by_what_is_below_them() {
-        let live = Live::default();
+    fn steps_are_found_by_their_ancestor_layers() {
+        let live = LiveLinks::default();
         let one = live.link(saved("one", None), None);
         let two = live.link(saved("-two", Some(&one)), Some(Arc::clone(&one)));
         let lost = SavedLink { below: Some("gone".into()), ..saved("lost", None) };
-        let record = |tree: String| Record { tree, ..Record::default() };
-        let records = Records {
+        let record = |tree: String| StepRecord { tree, ..StepRecord::default() };
+        let records = CacheRecords {
             steps: [("a", one.id.clone()), ("b", two.id.clone()), ("c", lost.id()), ("d", "none".into())]
                 .map(|(key, tree)| (key.to_owned(), record(tree)))
                 .into(),

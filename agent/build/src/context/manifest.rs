@@ -8,14 +8,14 @@ use super::ContextError;
 
 /// All entries of a context, each directory before its contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Manifest {
-    pub entries: Vec<Entry>,
+pub struct ContextManifest {
+    pub entries: Vec<ContextEntry>,
 }
 
 /// A file, directory or link. It is sent as a short list instead of a map, because there are many.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "Row", from = "Row")]
-pub struct Entry {
+#[serde(into = "ContextEntryTuple", from = "ContextEntryTuple")]
+pub struct ContextEntry {
     /// The relative path, with `/` as the separator.
     pub path: String,
     pub kind: EntryKind,
@@ -41,29 +41,29 @@ pub enum EntryKind {
 }
 
 /// The stamp of a named pipe, which has neither a size nor a target.
-const PIPE: u64 = 1;
+const PIPE_STAMP: u64 = 1;
 
 /// Path, mode, modification time, size, stamp, link target. The last three determine the kind of entry.
-type Row = (String, u32, i64, Option<u64>, u64, Option<String>);
+type ContextEntryTuple = (String, u32, i64, Option<u64>, u64, Option<String>);
 
-impl From<Entry> for Row {
-    fn from(entry: Entry) -> Self {
+impl From<ContextEntry> for ContextEntryTuple {
+    fn from(entry: ContextEntry) -> Self {
         let (size, stamp, link) = match entry.kind {
             EntryKind::Directory => (None, 0, None),
             EntryKind::File { size, stamp } => (Some(size), stamp, None),
             EntryKind::Link { target } => (None, 0, Some(target)),
-            EntryKind::Pipe => (None, PIPE, None),
+            EntryKind::Pipe => (None, PIPE_STAMP, None),
         };
         (entry.path, entry.mode, entry.modified, size, stamp, link)
     }
 }
 
-impl From<Row> for Entry {
-    fn from((path, mode, modified, size, stamp, link): Row) -> Self {
+impl From<ContextEntryTuple> for ContextEntry {
+    fn from((path, mode, modified, size, stamp, link): ContextEntryTuple) -> Self {
         let kind = match (size, link) {
             (Some(size), _) => EntryKind::File { size, stamp },
             (None, Some(target)) => EntryKind::Link { target },
-            (None, None) if stamp == PIPE => EntryKind::Pipe,
+            (None, None) if stamp == PIPE_STAMP => EntryKind::Pipe,
             (None, None) => EntryKind::Directory,
         };
         Self { path, kind, mode: mode & 0o7777, modified }
@@ -72,7 +72,7 @@ impl From<Row> for Entry {
 
 /// The changes that turn one tree into another. Indices refer to the new manifest.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct ContextDiff {
     /// Paths to remove, the contents of a directory before the directory itself.
     pub remove: Vec<String>,
     /// Directories and links to create, in this order.
@@ -83,13 +83,13 @@ pub(super) struct Change {
     pub touch: Vec<usize>,
 }
 
-impl Change {
+impl ContextDiff {
     pub fn is_nothing(&self) -> bool {
         self.remove.is_empty() && self.make.is_empty() && self.files.is_empty() && self.touch.is_empty()
     }
 }
 
-impl Manifest {
+impl ContextManifest {
     /// Returns the total size of all files in bytes.
     pub fn size(&self) -> u64 {
         self.entries.iter().map(|entry| if let EntryKind::File { size, .. } = entry.kind { size } else { 0 }).sum()
@@ -131,10 +131,11 @@ impl Manifest {
     }
 
     /// Returns the changes needed in a tree that contains `old`.
-    pub(super) fn change_from(&self, old: &Manifest) -> Change {
-        let before: BTreeMap<&str, &Entry> = old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
+    pub(super) fn change_from(&self, old: &ContextManifest) -> ContextDiff {
+        let before: BTreeMap<&str, &ContextEntry> =
+            old.entries.iter().map(|entry| (entry.path.as_str(), entry)).collect();
         let mut kept: BTreeMap<&str, ()> = BTreeMap::new();
-        let mut change = Change::default();
+        let mut change = ContextDiff::default();
         for (index, entry) in self.entries.iter().enumerate() {
             let same = before.get(entry.path.as_str()).filter(|old| match (&old.kind, &entry.kind) {
                 (EntryKind::File { size: a, stamp: x }, EntryKind::File { size: b, stamp: y }) => {
@@ -154,7 +155,7 @@ impl Manifest {
                 (None, _) => change.make.push(index),
             }
         }
-        let gone = |entry: &&Entry| !kept.contains_key(entry.path.as_str());
+        let gone = |entry: &&ContextEntry| !kept.contains_key(entry.path.as_str());
         change.remove = old.entries.iter().rev().filter(gone).map(|entry| entry.path.clone()).collect();
         change
     }

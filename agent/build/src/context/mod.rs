@@ -1,8 +1,8 @@
 //! Transfers build contexts from a client's disk to a directory on this machine, sending only what has changed.
 //!
-//! The client walks its directory ([`walk`]) and sends a [`Manifest`]: a list of its entries, with a stamp for each
+//! The client walks its directory ([`walk`]) and sends a [`ContextManifest`]: a list of its entries, with a stamp for each
 //! file's content. The [`ContextStore`] keeps the last tree received for each directory of a client. It replies which
-//! files it lacks, receives them ([`Incoming::receive`]), and lends the tree to a build ([`Lease`]). Several builds can
+//! files it lacks, receives them ([`IncomingContext::receive`]), and lends the tree to a build ([`ContextLease`]). Several builds can
 //! use a tree at once only if all of them need the same contents; it never changes while a build uses it.
 
 mod error;
@@ -14,6 +14,6 @@ mod tree;
 mod walk;
 
 pub use error::ContextError;
-pub use manifest::{Entry, EntryKind, Manifest};
-pub use store::{ContextStore, Incoming, Lease};
+pub use manifest::{ContextEntry, ContextManifest, EntryKind};
+pub use store::{ContextLease, ContextStore, IncomingContext};
 pub use walk::{walk, write_files};

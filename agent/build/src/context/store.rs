@@ -8,39 +8,39 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use sha2::{Digest, Sha256};
 
 use super::{
-    ContextError, Manifest,
-    manifest::{Change, EntryKind},
+    ContextError, ContextManifest,
+    manifest::{ContextDiff, EntryKind},
     tree,
 };
 
 /// Maximum number of unused trees that are kept per client directory. There can be several because concurrent builds
 /// may see different files.
-const SPARES: usize = 2;
+const MAX_SPARE_TREES: usize = 2;
 
 /// Trees of directories that have not been built for this long are removed.
-const UNUSED: Duration = Duration::from_secs(14 * 24 * 3600);
+const UNUSED_TREE_TTL: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// All stored trees. Clones share one store.
 #[derive(Clone, Debug)]
 pub struct ContextStore {
-    inner: Arc<Inner>,
+    inner: Arc<ContextStoreInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct ContextStoreInner {
     root: PathBuf,
-    trees: Mutex<BTreeMap<u64, Tree>>,
+    trees: Mutex<BTreeMap<u64, StoredContext>>,
 }
 
 #[derive(Debug)]
-struct Tree {
+struct StoredContext {
     key: String,
-    manifest: Arc<Manifest>,
+    manifest: Arc<ContextManifest>,
     /// The number of builds that use it.
     users: usize,
     /// Whether a build is changing it.
@@ -50,7 +50,7 @@ struct Tree {
 
 /// A tree that a build uses; it does not change until this is dropped.
 #[derive(Debug)]
-pub struct Lease {
+pub struct ContextLease {
     store: ContextStore,
     id: u64,
     path: PathBuf,
@@ -58,16 +58,16 @@ pub struct Lease {
 
 /// A tree that still lacks files.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct IncomingContext {
     store: ContextStore,
     id: u64,
-    manifest: Arc<Manifest>,
-    change: Change,
+    manifest: Arc<ContextManifest>,
+    change: ContextDiff,
     done: bool,
 }
 
 impl ContextStore {
-    /// Opens the store, and removes trees that were being changed when the last daemon ended.
+    /// Opens the store, and removes trees that were being modified when the previous daemon exited.
     ///
     /// # Errors
     /// A directory that cannot be created or read.
@@ -82,12 +82,12 @@ impl ContextStore {
                 _ => remove(&path)?,
             }
         }
-        let store = Self { inner: Arc::new(Inner { root: root.to_owned(), trees: Mutex::new(trees) }) };
-        store.collect(|tree| tree.last_used.elapsed().is_ok_and(|age| age > UNUSED))?;
+        let store = Self { inner: Arc::new(ContextStoreInner { root: root.to_owned(), trees: Mutex::new(trees) }) };
+        store.collect(|tree| tree.last_used.elapsed().is_ok_and(|age| age > UNUSED_TREE_TTL))?;
         Ok(store)
     }
 
-    fn trees(&self) -> MutexGuard<'_, BTreeMap<u64, Tree>> {
+    fn trees(&self) -> MutexGuard<'_, BTreeMap<u64, StoredContext>> {
         self.inner.trees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -99,13 +99,14 @@ impl ContextStore {
     ///
     /// # Errors
     /// A manifest with paths outside the tree; a full disk.
-    pub fn begin(&self, key: &str, manifest: Manifest) -> Result<Incoming, ContextError> {
+    pub fn begin(&self, key: &str, manifest: ContextManifest) -> Result<IncomingContext, ContextError> {
         manifest.validate()?;
         let manifest = Arc::new(manifest);
         let complete = !manifest.entries.iter().any(|entry| matches!(entry.kind, EntryKind::File { stamp: 0, .. }));
         let (id, change) = {
             let mut trees = self.trees();
-            let same = |tree: &Tree| tree.key == key && !tree.changing && complete && *tree.manifest == *manifest;
+            let same =
+                |tree: &StoredContext| tree.key == key && !tree.changing && complete && *tree.manifest == *manifest;
             let shared = trees.iter().find(|(_, tree)| same(tree)).map(|(id, _)| *id);
             let free = || trees.iter().find(|(_, tree)| tree.key == key && !tree.changing && tree.users == 0);
             let id = match shared.or_else(|| free().map(|(id, _)| *id)) {
@@ -115,18 +116,18 @@ impl ContextStore {
                     let manifest = Arc::default();
                     let key = key.to_owned();
                     let last_used = SystemTime::now();
-                    trees.insert(id, Tree { key, manifest, users: 0, changing: false, last_used });
+                    trees.insert(id, StoredContext { key, manifest, users: 0, changing: false, last_used });
                     id
                 }
             };
-            let tree = trees.get_mut(&id).expect("the id was found or made above, and the lock is held");
+            let tree = trees.get_mut(&id).expect("the id was found or created above, and the lock is held");
             let change = manifest.change_from(&tree.manifest);
             tree.users += 1;
             tree.changing = !change.is_nothing();
             tree.last_used = SystemTime::now();
             (id, change)
         };
-        let incoming = Incoming { store: self.clone(), id, manifest, change, done: false };
+        let incoming = IncomingContext { store: self.clone(), id, manifest, change, done: false };
         if !incoming.change.is_nothing() {
             let home = self.home(id);
             let root = home.join("tree");
@@ -156,7 +157,7 @@ impl ContextStore {
         self.collect(|_| true)
     }
 
-    fn collect(&self, unwanted: impl Fn(&Tree) -> bool) -> Result<u64, ContextError> {
+    fn collect(&self, unwanted: impl Fn(&StoredContext) -> bool) -> Result<u64, ContextError> {
         let mut freed = 0;
         let mut trees = self.trees();
         let gone: Vec<u64> =
@@ -169,7 +170,7 @@ impl ContextStore {
     }
 
     /// Ends one use of a tree. Removes the tree if it is `broken`, or else the directory's unused trees beyond
-    /// [`SPARES`].
+    /// [`MAX_SPARE_TREES`].
     fn release(&self, id: u64, broken: bool) {
         let mut trees = self.trees();
         let Some(tree) = trees.get_mut(&id) else { return };
@@ -182,14 +183,14 @@ impl ContextStore {
         }
         let idle: Vec<u64> =
             trees.iter().filter(|(_, tree)| tree.key == key && tree.users == 0).map(|(id, _)| *id).collect();
-        for id in idle.iter().take(idle.len().saturating_sub(SPARES)) {
+        for id in idle.iter().take(idle.len().saturating_sub(MAX_SPARE_TREES)) {
             trees.remove(id);
             let _ = remove(&self.home(*id));
         }
     }
 }
 
-impl Incoming {
+impl IncomingContext {
     /// Returns the files whose content the store lacks, as indices into the manifest.
     pub fn missing(&self) -> Vec<u32> {
         self.change.files.iter().map(|index| *index as u32).collect()
@@ -199,7 +200,7 @@ impl Incoming {
     ///
     /// # Errors
     /// A stream that ends early or contains other files; a full disk. The tree is then removed.
-    pub fn receive(mut self, from: &mut impl Read) -> Result<Lease, ContextError> {
+    pub fn receive(mut self, from: &mut impl Read) -> Result<ContextLease, ContextError> {
         let home = self.store.home(self.id);
         let root = home.join("tree");
         let manifest = Arc::clone(&self.manifest);
@@ -238,7 +239,7 @@ impl Incoming {
         Ok(self.finished(Arc::new(kept), root))
     }
 
-    fn finished(&mut self, manifest: Arc<Manifest>, path: PathBuf) -> Lease {
+    fn finished(&mut self, manifest: Arc<ContextManifest>, path: PathBuf) -> ContextLease {
         self.done = true;
         let mut trees = self.store.trees();
         if let Some(tree) = trees.get_mut(&self.id) {
@@ -250,11 +251,11 @@ impl Incoming {
         }
         drop(trees);
         let _ = std::fs::create_dir_all(&path);
-        Lease { store: self.store.clone(), id: self.id, path }
+        ContextLease { store: self.store.clone(), id: self.id, path }
     }
 }
 
-impl Drop for Incoming {
+impl Drop for IncomingContext {
     fn drop(&mut self) {
         if !self.done {
             self.store.release(self.id, !self.change.is_nothing());
@@ -262,14 +263,14 @@ impl Drop for Incoming {
     }
 }
 
-impl Lease {
+impl ContextLease {
     /// Returns the tree's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-impl Drop for Lease {
+impl Drop for ContextLease {
     fn drop(&mut self) {
         self.store.release(self.id, false);
     }
@@ -295,27 +296,27 @@ fn remove(path: &Path) -> Result<(), ContextError> {
 
 /// The format of the file beside a tree. Its first line contains this name and the digest of the rest, which is the key
 /// and the manifest.
-const FORMAT: &str = "hoist-context-1";
+const CONTEXT_STATE_FORMAT: &str = "hoist-context-1";
 
-fn write_state(home: &Path, store: &ContextStore, id: u64, manifest: &Manifest) -> Result<(), ContextError> {
+fn write_state(home: &Path, store: &ContextStore, id: u64, manifest: &ContextManifest) -> Result<(), ContextError> {
     let key = store.trees().get(&id).map(|tree| tree.key.clone()).unwrap_or_default();
     let body = serde_json::to_vec(&(key, manifest)).map_err(|error| ContextError::Manifest(error.to_string()))?;
-    let mut text = format!("{FORMAT} {}\n", digest(&body)).into_bytes();
+    let mut text = format!("{CONTEXT_STATE_FORMAT} {}\n", digest(&body)).into_bytes();
     text.extend_from_slice(&body);
     let state = home.join("state");
-    Replace::PUBLIC.durable(false).write(&state, &text).map_err(ContextError::io("write", &state))
+    AtomicWrite::PUBLIC.durable(false).write(&state, &text).map_err(ContextError::io("write", &state))
 }
 
-fn read_state(home: &Path) -> Option<Tree> {
+fn read_state(home: &Path) -> Option<StoredContext> {
     let text = std::fs::read(home.join("state")).ok()?;
     let end = text.iter().position(|byte| *byte == b'\n')?;
     let (head, body) = (text.get(..end)?, text.get(end + 1..)?);
-    if head != format!("{FORMAT} {}", digest(body)).as_bytes() {
+    if head != format!("{CONTEXT_STATE_FORMAT} {}", digest(body)).as_bytes() {
         return None;
     }
-    let (key, manifest): (String, Manifest) = json::from_slice(body).ok()?;
+    let (key, manifest): (String, ContextManifest) = json::from_slice(body).ok()?;
     let last_used = home.join("state").metadata().ok()?.modified().ok()?;
-    Some(Tree { key, manifest: Arc::new(manifest), users: 0, changing: false, last_used })
+    Some(StoredContext { key, manifest: Arc::new(manifest), users: 0, changing: false, last_used })
 }
 
 fn digest(bytes: &[u8]) -> String {

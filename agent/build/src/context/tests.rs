@@ -5,7 +5,7 @@ use std::{os::unix::fs::PermissionsExt, path::Path};
 use super::*;
 use crate::dockerfile::IgnoreFile;
 
-fn send(store: &ContextStore, from: &Path, rules: &str) -> (Lease, Vec<String>) {
+fn send(store: &ContextStore, from: &Path, rules: &str) -> (ContextLease, Vec<String>) {
     let ignore = IgnoreFile::parse("i", rules).unwrap();
     let manifest = walk(from, &ignore).unwrap();
     let incoming = store.begin("key", manifest.clone()).unwrap();
@@ -27,7 +27,7 @@ fn listing(root: &Path) -> Vec<String> {
 }
 
 #[test]
-fn only_what_changed_is_sent() {
+fn only_changed_files_are_sent() {
     let dir = tempfile::tempdir().unwrap();
     let (from, root) = (dir.path().join("from"), dir.path().join("store"));
     std::fs::create_dir_all(from.join("a/b")).unwrap();
@@ -76,7 +76,7 @@ fn only_what_changed_is_sent() {
 }
 
 #[test]
-fn a_broken_stream_leaves_nothing() {
+fn interrupted_transfer_leaves_no_tree() {
     let dir = tempfile::tempdir().unwrap();
     let (from, root) = (dir.path().join("from"), dir.path().join("store"));
     std::fs::create_dir_all(&from).unwrap();
@@ -99,12 +99,12 @@ fn a_broken_stream_leaves_nothing() {
 }
 
 /// A writer that removes or truncates the file once part of it was sent.
-struct Meddler<'a> {
+struct FileTamperingWriter<'a> {
     file: &'a Path,
     gone: bool,
 }
 
-impl std::io::Write for Meddler<'_> {
+impl std::io::Write for FileTamperingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
         match self.gone {
             true => std::fs::remove_file(self.file).or_else(|error| match error.kind() {
@@ -123,7 +123,7 @@ impl std::io::Write for Meddler<'_> {
 }
 
 #[test]
-fn a_file_that_changes_while_it_is_sent_is_named() {
+fn error_names_file_that_changed_during_transfer() {
     let dir = tempfile::tempdir().unwrap();
     let from = dir.path();
     for (gone, how) in [(false, "became shorter"), (true, "is gone")] {
@@ -131,17 +131,18 @@ fn a_file_that_changes_while_it_is_sent_is_named() {
         std::fs::write(from.join("b"), vec![0; 2 << 20]).unwrap();
         let manifest = walk(from, &IgnoreFile::default()).unwrap();
         let file = from.join("b");
-        let error = write_files(from, &manifest, &[0, 1], &mut Meddler { file: &file, gone }, &mut |_| {}).unwrap_err();
+        let error = write_files(from, &manifest, &[0, 1], &mut FileTamperingWriter { file: &file, gone }, &mut |_| {})
+            .unwrap_err();
         let said = error.to_string();
         assert!(said.starts_with(&format!("{} changed while", file.display())) && said.contains(how), "{said}");
     }
 }
 
 #[test]
-fn lists_that_lead_out_are_refused() {
+fn manifests_with_escaping_paths_are_rejected() {
     let store = tempfile::tempdir().unwrap();
     let store = ContextStore::open(store.path()).unwrap();
-    let entry = |path: &str, kind: EntryKind| Entry { path: path.into(), kind, mode: 0o755, modified: 0 };
+    let entry = |path: &str, kind: EntryKind| ContextEntry { path: path.into(), kind, mode: 0o755, modified: 0 };
     let link = EntryKind::Link { target: "/etc".into() };
     let file = EntryKind::File { size: 0, stamp: 1 };
     for entries in [
@@ -152,12 +153,12 @@ fn lists_that_lead_out_are_refused() {
         vec![entry("a", EntryKind::Directory), entry("a", link)],
         vec![entry("b/a", file)],
     ] {
-        assert!(matches!(store.begin("key", Manifest { entries }), Err(ContextError::Manifest(_))));
+        assert!(matches!(store.begin("key", ContextManifest { entries }), Err(ContextError::Manifest(_))));
     }
 }
 
 #[test]
-fn kept_files_bring_their_excluded_directories() {
+fn reincluded_files_bring_their_excluded_parents() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
     std::fs::create_dir_all(dir.path().join("a/c")).unwrap();
@@ -170,7 +171,7 @@ fn kept_files_bring_their_excluded_directories() {
 }
 
 #[test]
-fn a_daemons_data_root_is_no_part_of_a_home_directory() {
+fn walk_skips_daemon_data_root() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join(".local/share/hoist");
     std::fs::create_dir_all(data.join("volumes")).unwrap();
@@ -183,7 +184,7 @@ fn a_daemons_data_root_is_no_part_of_a_home_directory() {
 }
 
 #[test]
-fn deep_directories_cost_no_stack() {
+fn deep_directories_do_not_overflow_the_stack() {
     let dir = tempfile::tempdir().unwrap();
     let deep = dir.path().join(vec!["d"; 1000].join("/"));
     std::fs::create_dir_all(&deep).unwrap();

@@ -13,10 +13,10 @@ use std::{
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, mknodat, utimensat};
 
-use super::{ContextError, Entry, EntryKind, Manifest, manifest::Change};
+use super::{ContextEntry, ContextError, ContextManifest, EntryKind, manifest::ContextDiff};
 
 /// Removes and creates everything except the contents of files.
-pub(super) fn prepare(root: &Path, manifest: &Manifest, change: &Change) -> Result<(), ContextError> {
+pub(super) fn prepare(root: &Path, manifest: &ContextManifest, change: &ContextDiff) -> Result<(), ContextError> {
     for path in &change.remove {
         let path = root.join(path);
         let is_directory =
@@ -42,7 +42,7 @@ pub(super) fn prepare(root: &Path, manifest: &Manifest, change: &Change) -> Resu
 /// Writes one file's content.
 pub(super) fn write_file(
     root: &Path,
-    entry: &Entry,
+    entry: &ContextEntry,
     size: u64,
     from: &mut impl Read,
     buffer: &mut [u8],
@@ -66,7 +66,7 @@ pub(super) fn write_file(
 }
 
 /// Sets the modes and times that have changed, or that writing has changed; directories from the deepest up.
-pub(super) fn finish(root: &Path, manifest: &Manifest, change: &Change) -> Result<(), ContextError> {
+pub(super) fn finish(root: &Path, manifest: &ContextManifest, change: &ContextDiff) -> Result<(), ContextError> {
     let moved: BTreeSet<&str> = change
         .remove
         .iter()

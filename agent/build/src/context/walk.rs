@@ -8,30 +8,35 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use super::{ContextError, Entry, EntryKind, Manifest};
-use crate::dockerfile::{IgnoreFile, Matches};
+use super::{ContextEntry, ContextError, ContextManifest, EntryKind};
+use crate::dockerfile::{IgnoreFile, RuleMatches};
 
-/// A file that was changed less than this long ago may change again without a difference in its times.
-const SETTLED_NS: i128 = 20_000_000;
+/// A file modified less than this long ago may be modified again without its timestamps changing.
+const RACY_WINDOW_NS: i128 = 20_000_000;
 
-/// Files that every data root of a daemon has. An ordinary user's is in the home directory, with images that others may
-/// not even read.
-const DATA_ROOT: [&str; 2] = ["daemon.lock", "engine-id"];
+/// Files that identify a daemon's data root. A rootless daemon's is in the home directory, and holds images that others
+/// may not even be allowed to read.
+const DATA_ROOT_MARKERS: [&str; 2] = ["daemon.lock", "engine-id"];
 
 /// A directory that is being walked.
-struct Level {
+struct WalkLevel {
     path: PathBuf,
     /// The path in the manifest.
     relative: String,
-    matches: Matches,
+    matches: RuleMatches,
     /// Names that are not processed yet, the next one last.
     left: Vec<OsString>,
     /// Its index among the entries, if it is excluded and only listed because something below it is not.
     skipped: Option<usize>,
 }
 
-impl Level {
-    fn new(path: PathBuf, relative: String, matches: Matches, skipped: Option<usize>) -> Result<Self, ContextError> {
+impl WalkLevel {
+    fn new(
+        path: PathBuf,
+        relative: String,
+        matches: RuleMatches,
+        skipped: Option<usize>,
+    ) -> Result<Self, ContextError> {
         let mut left = Vec::new();
         for entry in std::fs::read_dir(&path).map_err(ContextError::io("list", &path))? {
             left.push(entry.map_err(ContextError::io("list", &path))?.file_name());
@@ -41,7 +46,7 @@ impl Level {
     }
 
     fn is_data_root(&self) -> bool {
-        DATA_ROOT.iter().all(|name| self.left.iter().any(|other| *other == **name))
+        DATA_ROOT_MARKERS.iter().all(|name| self.left.iter().any(|other| *other == **name))
     }
 }
 
@@ -50,10 +55,10 @@ impl Level {
 ///
 /// # Errors
 /// If a file cannot be read, a name is not UTF-8, or the directory contains a device.
-pub fn walk(root: &Path, ignore: &IgnoreFile) -> Result<Manifest, ContextError> {
+pub fn walk(root: &Path, ignore: &IgnoreFile) -> Result<ContextManifest, ContextError> {
     let mut entries = Vec::new();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_nanos() as i128);
-    let mut levels = vec![Level::new(root.to_owned(), String::new(), Matches::default(), None)?];
+    let mut levels = vec![WalkLevel::new(root.to_owned(), String::new(), RuleMatches::default(), None)?];
     while let Some(level) = levels.last_mut() {
         let Some(name) = level.left.pop() else {
             if level.skipped.is_some_and(|at| entries.len() == at + 1) {
@@ -67,7 +72,7 @@ pub fn walk(root: &Path, ignore: &IgnoreFile) -> Result<Manifest, ContextError> 
             return Err(ContextError::Kind { path: full, what: "a name that is not UTF-8" });
         };
         let relative = if level.relative.is_empty() { name.to_owned() } else { format!("{}/{name}", level.relative) };
-        let below = ignore.step(&level.matches, &relative);
+        let below = ignore.match_child(&level.matches, &relative);
         let skipped = ignore.ignores(&below);
         let meta = match full.symlink_metadata() {
             Ok(meta) => meta,
@@ -82,9 +87,9 @@ pub fn walk(root: &Path, ignore: &IgnoreFile) -> Result<Manifest, ContextError> 
         let Some(kind) = kind(&full, &meta, now)? else { continue };
         let modified = meta.mtime().saturating_mul(1_000_000_000).saturating_add(meta.mtime_nsec());
         let at = entries.len();
-        entries.push(Entry { path: relative.clone(), kind, mode: meta.mode() & 0o7777, modified });
+        entries.push(ContextEntry { path: relative.clone(), kind, mode: meta.mode() & 0o7777, modified });
         if directory {
-            let level = Level::new(full, relative, below, skipped.then_some(at))?;
+            let level = WalkLevel::new(full, relative, below, skipped.then_some(at))?;
             if level.is_data_root() {
                 entries.pop();
             } else {
@@ -92,7 +97,7 @@ pub fn walk(root: &Path, ignore: &IgnoreFile) -> Result<Manifest, ContextError> 
             }
         }
     }
-    Ok(Manifest { entries })
+    Ok(ContextManifest { entries })
 }
 
 /// Returns the kind of an entry, or `None` for a socket, which has no meaning without the process that created it.
@@ -122,7 +127,7 @@ fn kind(path: &Path, meta: &std::fs::Metadata, now: i128) -> Result<Option<Entry
 /// Returns a file's stamp, or 0 if it was changed so recently that the clock cannot tell the next change from the last.
 fn stamp(meta: &std::fs::Metadata, now: i128) -> u64 {
     let changed = i128::from(meta.ctime()) * 1_000_000_000 + i128::from(meta.ctime_nsec());
-    if now - changed < SETTLED_NS {
+    if now - changed < RACY_WINDOW_NS {
         return 0;
     }
     // FNV-1a: fast, and nobody gains anything from a collision in their own context.
@@ -142,13 +147,14 @@ fn stamp(meta: &std::fs::Metadata, now: i128) -> u64 {
     hash.max(1)
 }
 
-/// Writes the requested files, each as its index, its length and its bytes, and finally an index that stands for none.
+/// Writes the requested files, each as its index, its length and its bytes, followed by a sentinel index that marks the
+/// end.
 ///
 /// # Errors
 /// If a file cannot be read, or becomes shorter in the meantime.
 pub fn write_files(
     root: &Path,
-    manifest: &Manifest,
+    manifest: &ContextManifest,
     missing: &[u32],
     to: &mut impl Write,
     sent: &mut dyn FnMut(u64),

@@ -4,7 +4,7 @@ use super::Span;
 
 /// A piece of the file: the text with continued lines joined, quotes and variables as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Word {
+pub struct SpannedWord {
     pub text: String,
     pub span: Span,
 }
@@ -14,7 +14,7 @@ pub struct Word {
 pub struct Dockerfile {
     /// The name of the file in errors and warnings.
     pub name: String,
-    pub directives: Directives,
+    pub directives: ParserDirectives,
     /// In the order of the file, including the global `ARG`s before the first `FROM`.
     pub instructions: Vec<Instruction>,
     /// Instructions that contain an empty line, which is deprecated: the index in `instructions`, and the position of
@@ -24,8 +24,8 @@ pub struct Dockerfile {
 
 /// The parser directives at the top of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Directives {
-    pub syntax: Option<Word>,
+pub struct ParserDirectives {
+    pub syntax: Option<SpannedWord>,
     /// `\` unless the file says `` ` ``.
     pub escape: char,
     pub check: Option<CheckDirective>,
@@ -35,9 +35,9 @@ pub struct Directives {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckDirective {
     /// The names of checks not to run; `all` disables every check.
-    pub skip: Vec<Word>,
+    pub skip: Vec<SpannedWord>,
     /// The names of experimental checks to run; `all` enables every one.
-    pub experimental: Vec<Word>,
+    pub experimental: Vec<SpannedWord>,
     /// Whether a warning fails the build.
     pub error: bool,
     pub span: Span,
@@ -47,70 +47,70 @@ pub struct CheckDirective {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instruction {
     /// As written; comparisons must ignore case.
-    pub keyword: Word,
+    pub keyword: SpannedWord,
     pub span: Span,
     /// The instruction as one line (continued lines joined, no comments): for progress and history.
     pub source: String,
     /// The comment lines directly above it, without `#`.
-    pub doc: Vec<Word>,
-    pub kind: Kind,
+    pub doc: Vec<SpannedWord>,
+    pub kind: InstructionKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Kind {
-    From(From),
+pub enum InstructionKind {
+    From(FromInstruction),
     Arg(Vec<ArgDecl>),
-    Env(Vec<Pair>),
-    Label(Vec<Pair>),
-    Run(Run),
-    Copy(Copy),
-    Add(Add),
-    Cmd(Command),
-    Entrypoint(Command),
-    Shell(Vec<Word>),
+    Env(Vec<NameValuePair>),
+    Label(Vec<NameValuePair>),
+    Run(RunInstruction),
+    Copy(CopyInstruction),
+    Add(AddInstruction),
+    Cmd(CommandForm),
+    Entrypoint(CommandForm),
+    Shell(Vec<SpannedWord>),
     Healthcheck(Healthcheck),
-    Expose(Vec<Word>),
-    Volume(Vec<Word>),
-    User(Word),
-    Workdir(Word),
-    Stopsignal(Word),
-    Maintainer(Word),
+    Expose(Vec<SpannedWord>),
+    Volume(Vec<SpannedWord>),
+    User(SpannedWord),
+    Workdir(SpannedWord),
+    Stopsignal(SpannedWord),
+    Maintainer(SpannedWord),
     /// The trigger, parsed now but run by a build that uses the image; its `source` is what the image records.
     Onbuild(Box<Instruction>),
 }
 
 /// `FROM [--platform=…] image [AS name]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct From {
-    pub platform: Option<Word>,
-    pub image: Word,
+pub struct FromInstruction {
+    pub platform: Option<SpannedWord>,
+    pub image: SpannedWord,
     /// The keyword `AS` as written, and the name.
-    pub alias: Option<(Word, Word)>,
+    pub alias: Option<(SpannedWord, SpannedWord)>,
 }
 
 /// `ARG name[=default]`; one of possibly several.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArgDecl {
-    pub name: Word,
-    pub default: Option<Word>,
+    pub name: SpannedWord,
+    pub default: Option<SpannedWord>,
 }
 
 /// `name=value` of `ENV` and `LABEL`; both are expanded for labels, the value alone for variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
-    pub name: Word,
-    pub value: Word,
+pub struct NameValuePair {
+    pub name: SpannedWord,
+    pub value: SpannedWord,
     /// Whether it was written as `ENV name value`.
     pub legacy: bool,
 }
 
 /// A command in one of its two forms.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum CommandForm {
     /// A command for the current shell, without its heredocs.
-    Shell(Word),
+    Shell(SpannedWord),
     /// A JSON array, as decoded words.
-    Exec(Vec<Word>),
+    Exec(Vec<SpannedWord>),
 }
 
 /// A here-document.
@@ -134,20 +134,20 @@ pub struct Heredoc {
 
 /// A boolean flag: `--link`, `--link=false`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Flag {
+pub struct BoolFlag {
     pub on: bool,
     pub span: Option<Span>,
 }
 
 /// `RUN`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Run {
-    pub mounts: Vec<Mount>,
+pub struct RunInstruction {
+    pub mounts: Vec<MountFlag>,
     pub network: Option<(NetworkMode, Span)>,
     pub security: Option<(SecurityMode, Span)>,
-    pub devices: Vec<Device>,
-    pub command: Command,
-    /// In the order of their `<<` words; see [`Run::script`].
+    pub devices: Vec<RunDevice>,
+    pub command: CommandForm,
+    /// In the order of their `<<` words; see [`RunInstruction::script`].
     pub heredocs: Vec<Heredoc>,
 }
 
@@ -166,60 +166,60 @@ pub enum SecurityMode {
 
 /// `--device=name[,required]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Device {
-    pub name: Word,
+pub struct RunDevice {
+    pub name: SpannedWord,
     pub required: bool,
 }
 
 /// `--mount=…`; words may contain variables, except in `from` and the kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mount {
+pub struct MountFlag {
     pub kind: MountKind,
-    pub target: Option<Word>,
+    pub target: Option<SpannedWord>,
     pub span: Span,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MountKind {
     /// From the context, unless `from` is given.
-    Bind { from: Option<Word>, source: Option<Word>, writable: bool },
+    Bind { from: Option<SpannedWord>, source: Option<SpannedWord>, writable: bool },
     Cache {
         /// Defaults to the target's path.
-        id: Option<Word>,
-        from: Option<Word>,
-        source: Option<Word>,
-        sharing: Sharing,
+        id: Option<SpannedWord>,
+        from: Option<SpannedWord>,
+        source: Option<SpannedWord>,
+        sharing: CacheSharing,
         read_only: bool,
         /// Octal; defaults to 0755.
-        mode: Option<Word>,
-        uid: Option<Word>,
-        gid: Option<Word>,
+        mode: Option<SpannedWord>,
+        uid: Option<SpannedWord>,
+        gid: Option<SpannedWord>,
     },
     /// `size` as written, such as `64m`.
-    Tmpfs { size: Option<Word> },
+    Tmpfs { size: Option<SpannedWord> },
     Secret {
         /// Defaults to the last component of the target's path.
-        id: Option<Word>,
-        env: Option<Word>,
+        id: Option<SpannedWord>,
+        env: Option<SpannedWord>,
         required: bool,
         /// Octal; defaults to 0400.
-        mode: Option<Word>,
-        uid: Option<Word>,
-        gid: Option<Word>,
+        mode: Option<SpannedWord>,
+        uid: Option<SpannedWord>,
+        gid: Option<SpannedWord>,
     },
     Ssh {
         /// Defaults to `default`.
-        id: Option<Word>,
+        id: Option<SpannedWord>,
         required: bool,
         /// Octal; defaults to 0600.
-        mode: Option<Word>,
-        uid: Option<Word>,
-        gid: Option<Word>,
+        mode: Option<SpannedWord>,
+        uid: Option<SpannedWord>,
+        gid: Option<SpannedWord>,
     },
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sharing {
+pub enum CacheSharing {
     #[default]
     Shared,
     Private,
@@ -228,41 +228,41 @@ pub enum Sharing {
 
 /// The common part of `COPY` and `ADD`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transfer {
-    pub sources: Vec<Source>,
-    pub destination: Word,
-    pub chown: Option<Word>,
-    pub chmod: Option<Word>,
-    pub link: Flag,
-    pub exclude: Vec<Word>,
+pub struct CopyArguments {
+    pub sources: Vec<CopySource>,
+    pub destination: SpannedWord,
+    pub chown: Option<SpannedWord>,
+    pub chmod: Option<SpannedWord>,
+    pub link: BoolFlag,
+    pub exclude: Vec<SpannedWord>,
     /// Whether it was written as a JSON array.
     pub exec_form: bool,
 }
 
 /// One source of a `COPY` or `ADD`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum CopySource {
     /// A path or pattern; for `ADD` also a URL or git repository.
-    Path(Word),
+    Path(SpannedWord),
     Heredoc(Heredoc),
 }
 
 /// `COPY`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Copy {
-    pub transfer: Transfer,
-    pub from: Option<Word>,
-    pub parents: Flag,
+pub struct CopyInstruction {
+    pub transfer: CopyArguments,
+    pub from: Option<SpannedWord>,
+    pub parents: BoolFlag,
 }
 
 /// `ADD`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Add {
-    pub transfer: Transfer,
-    pub checksum: Option<Word>,
-    pub keep_git_dir: Flag,
+pub struct AddInstruction {
+    pub transfer: CopyArguments,
+    pub checksum: Option<SpannedWord>,
+    pub keep_git_dir: BoolFlag,
     /// If unset, local archives are unpacked and downloaded ones are not.
-    pub unpack: Option<Flag>,
+    pub unpack: Option<BoolFlag>,
 }
 
 /// `HEALTHCHECK`.
@@ -271,7 +271,7 @@ pub enum Healthcheck {
     None,
     /// The times are Go durations. They and the retries are 0 if not given.
     Cmd {
-        command: Command,
+        command: CommandForm,
         interval_ns: u64,
         timeout_ns: u64,
         start_period_ns: u64,
@@ -287,7 +287,7 @@ impl Instruction {
     }
 }
 
-impl Word {
+impl SpannedWord {
     pub fn new(text: impl Into<String>, span: Span) -> Self {
         Self { text: text.into(), span }
     }

@@ -8,13 +8,14 @@ use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Dockerfile, Error, GlobalScope, Instruction, Kind, MountKind, Origin, Plan, Span, StageScope, Word, check::Warning,
+    Dockerfile, Error, GlobalScope, Instruction, InstructionKind, MountKind, Span, SpannedWord, StageOrigin, StagePlan,
+    StageScope, check::CheckWarning,
 };
 
 /// The requested information.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Question {
+pub enum DescribeRequest {
     /// The parameters of the target.
     Outline,
     /// The stages.
@@ -23,7 +24,7 @@ pub enum Question {
     Lint,
 }
 
-impl std::str::FromStr for Question {
+impl std::str::FromStr for DescribeRequest {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -38,7 +39,7 @@ impl std::str::FromStr for Question {
 
 /// A description in both forms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Description {
+pub struct DockerfileDescription {
     pub json: String,
     pub text: String,
     /// Whether the checks have found anything.
@@ -46,79 +47,79 @@ pub struct Description {
 }
 
 #[derive(Serialize)]
-struct Location {
-    ranges: Vec<Range>,
+struct LocationJson {
+    ranges: Vec<RangeJson>,
 }
 
 #[derive(Serialize)]
-struct Range {
-    start: Position,
-    end: Position,
+struct RangeJson {
+    start: PositionJson,
+    end: PositionJson,
 }
 
 #[derive(Serialize)]
-struct Position {
+struct PositionJson {
     line: u32,
 }
 
-impl From<Span> for Location {
+impl From<Span> for LocationJson {
     fn from(span: Span) -> Self {
-        let line = |line| Position { line };
-        Self { ranges: vec![Range { start: line(span.start.line), end: line(span.end.line) }] }
+        let line = |line| PositionJson { line };
+        Self { ranges: vec![RangeJson { start: line(span.start.line), end: line(span.end.line) }] }
     }
 }
 
 #[derive(Default, Serialize)]
-struct Outline {
+struct TargetOutline {
     #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     description: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    args: Vec<Parameter>,
+    args: Vec<OutlineArgument>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    secrets: Vec<Offer>,
+    secrets: Vec<OutlineCredential>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    ssh: Vec<Offer>,
+    ssh: Vec<OutlineCredential>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     cache: Vec<CacheMount>,
     sources: Vec<String>,
 }
 
 #[derive(Serialize)]
-struct Parameter {
+struct OutlineArgument {
     name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     description: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     value: String,
-    location: Location,
+    location: LocationJson,
 }
 
-/// A secret or an agent that the client may provide.
+/// A secret or an SSH agent that the client may provide.
 #[derive(Serialize)]
-struct Offer {
+struct OutlineCredential {
     name: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     required: bool,
-    location: Location,
+    location: LocationJson,
 }
 
 #[derive(Serialize)]
 struct CacheMount {
     #[serde(rename = "ID")]
     id: String,
-    location: Location,
+    location: LocationJson,
 }
 
 #[derive(Serialize)]
-struct Targets {
-    targets: Vec<Target>,
+struct TargetList {
+    targets: Vec<TargetSummary>,
     sources: Vec<String>,
 }
 
 #[derive(Serialize)]
-struct Target {
+struct TargetSummary {
     #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -129,86 +130,86 @@ struct Target {
     base: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     platform: String,
-    location: Location,
+    location: LocationJson,
 }
 
 #[derive(Serialize)]
-struct Lint {
-    warnings: Vec<Finding>,
-    sources: Vec<Source>,
+struct LintReport {
+    warnings: Vec<LintFinding>,
+    sources: Vec<LintSourceFile>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Finding {
+struct LintFinding {
     rule_name: String,
     url: String,
     detail: String,
-    location: Location,
+    location: LocationJson,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Source {
+struct LintSourceFile {
     file_name: String,
     language: &'static str,
     data: String,
 }
 
-/// Answers a question about a file; `text` is the file's own text, `warnings` are the findings of the checks.
+/// Returns the requested description of a file; `text` is its source, `warnings` are the findings of the checks.
 ///
 /// # Errors
 /// If a word cannot be expanded.
 pub fn describe(
-    question: Question,
+    question: DescribeRequest,
     (file, text): (&Dockerfile, &str),
     global: &GlobalScope,
-    plan: &Plan,
-    warnings: &[Warning],
-) -> Result<Description, Error> {
+    plan: &StagePlan,
+    warnings: &[CheckWarning],
+) -> Result<DockerfileDescription, Error> {
     let data = base64::prelude::BASE64_STANDARD.encode(text);
     match question {
-        Question::Outline => {
-            let outline = Outline { sources: vec![data], ..outline(file, global, plan)? };
-            Ok(Description { json: json(&outline), text: outline.text(), found: false })
+        DescribeRequest::Outline => {
+            let outline = TargetOutline { sources: vec![data], ..outline(file, global, plan)? };
+            Ok(DockerfileDescription { json: json(&outline), text: outline.text(), found: false })
         }
-        Question::Targets => {
-            let targets = Targets { targets: targets(file, plan), sources: vec![data] };
-            Ok(Description { json: json(&targets), text: targets.text(), found: false })
+        DescribeRequest::Targets => {
+            let targets = TargetList { targets: targets(file, plan), sources: vec![data] };
+            Ok(DockerfileDescription { json: json(&targets), text: targets.text(), found: false })
         }
-        Question::Lint => {
-            let finding = |warning: &Warning| Finding {
+        DescribeRequest::Lint => {
+            let finding = |warning: &CheckWarning| LintFinding {
                 rule_name: warning.rule.clone(),
                 url: warning.url(),
                 detail: warning.message.clone(),
                 location: warning.span.into(),
             };
-            let source = Source { file_name: file.name.clone(), language: "Dockerfile", data };
-            let lint = Lint { warnings: warnings.iter().map(finding).collect(), sources: vec![source] };
+            let source = LintSourceFile { file_name: file.name.clone(), language: "Dockerfile", data };
+            let lint = LintReport { warnings: warnings.iter().map(finding).collect(), sources: vec![source] };
             let said = findings(&file.name, text, warnings);
-            Ok(Description { json: json(&lint), text: said, found: !warnings.is_empty() })
+            Ok(DockerfileDescription { json: json(&lint), text: said, found: !warnings.is_empty() })
         }
     }
 }
 
 fn json(value: &impl Serialize) -> String {
-    json::to_string_pretty(value).expect("names are text, and text can always be written")
+    json::to_string_pretty(value).expect("JSON with string keys always serializes")
 }
 
 /// Returns the description of a name from the comment above an instruction: `# NAME does this`.
-fn said_of(instruction: &Instruction, name: &str) -> String {
-    let about = |word: &Word| {
+fn description_from_comment(instruction: &Instruction, name: &str) -> String {
+    let about = |word: &SpannedWord| {
         let rest = word.text.trim().strip_prefix(name)?;
         rest.strip_prefix(char::is_whitespace).map(|rest| rest.trim().to_owned())
     };
     if name.is_empty() { String::new() } else { instruction.doc.iter().find_map(about).unwrap_or_default() }
 }
 
-fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outline, Error> {
-    let mut found = Outline::default();
+fn outline(file: &Dockerfile, global: &GlobalScope, plan: &StagePlan) -> Result<TargetOutline, Error> {
+    let mut found = TargetOutline::default();
     let target = &plan.stages[plan.target];
     found.name = target.name.clone().unwrap_or_default();
-    found.description = said_of(&file.instructions[target.from], &found.name);
+    found.description = description_from_comment(&file.instructions[target.from], &found.name);
     let used = RefCell::new(BTreeSet::new());
     let mut seen = BTreeSet::new();
     let mut secrets = BTreeSet::new();
@@ -217,7 +218,7 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
     let mut own = Vec::new();
     for index in &plan.order {
         let stage = &plan.stages[*index];
-        if let Kind::From(from) = &file.instructions[stage.from].kind {
+        if let InstructionKind::From(from) = &file.instructions[stage.from].kind {
             let note = |name: &str| {
                 used.borrow_mut().insert(name.to_owned());
                 global.lookup(name)
@@ -228,39 +229,48 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
         }
         let mut scope = StageScope::default();
         for instruction in &file.instructions[stage.body.clone()] {
-            let location = || Location::from(instruction.span);
+            let location = || LocationJson::from(instruction.span);
             match &instruction.kind {
-                Kind::Arg(declared) => {
+                InstructionKind::Arg(declared) => {
                     for arg in declared {
                         scope.declare(arg, global)?;
                         let name = arg.name.text.clone();
                         used.borrow_mut().insert(name.clone());
                         if seen.insert(name.clone()) {
                             let value = scope.lookup(&name).unwrap_or_default();
-                            let description = said_of(instruction, &name);
-                            own.push(Parameter { name, description, value, location: location() });
+                            let description = description_from_comment(instruction, &name);
+                            own.push(OutlineArgument { name, description, value, location: location() });
                         }
                     }
                 }
-                Kind::Env(pairs) => drop(scope.set_env(pairs, global)?),
-                Kind::Run(run) => {
+                InstructionKind::Env(pairs) => drop(scope.set_env(pairs, global)?),
+                InstructionKind::Run(run) => {
                     for mount in &run.mounts {
-                        let last = |word: &Option<Word>| {
+                        let last = |word: &Option<SpannedWord>| {
                             let text = word.as_ref().map_or("", |word| word.text.as_str());
                             text.rsplit('/').next().unwrap_or(text).to_owned()
                         };
-                        let named = |id: &Option<Word>, other: String| id.as_ref().map_or(other, |id| id.text.clone());
+                        let named =
+                            |id: &Option<SpannedWord>, other: String| id.as_ref().map_or(other, |id| id.text.clone());
                         match &mount.kind {
                             MountKind::Secret { id, required, .. } => {
                                 let name = named(id, last(&mount.target));
                                 if secrets.insert(name.clone()) {
-                                    found.secrets.push(Offer { name, required: *required, location: location() });
+                                    found.secrets.push(OutlineCredential {
+                                        name,
+                                        required: *required,
+                                        location: location(),
+                                    });
                                 }
                             }
                             MountKind::Ssh { id, required, .. } => {
                                 let name = named(id, "default".to_owned());
                                 if agents.insert(name.clone()) {
-                                    found.ssh.push(Offer { name, required: *required, location: location() });
+                                    found.ssh.push(OutlineCredential {
+                                        name,
+                                        required: *required,
+                                        location: location(),
+                                    });
                                 }
                             }
                             MountKind::Cache { id, .. } => {
@@ -281,16 +291,16 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
     let used = used.into_inner();
     let first = plan.stages.first().map_or(0, |stage| stage.from);
     for instruction in &file.instructions[..first] {
-        let Kind::Arg(declared) = &instruction.kind else { continue };
+        let InstructionKind::Arg(declared) = &instruction.kind else { continue };
         for arg in declared.iter().filter(|arg| used.contains(&arg.name.text)) {
             let name = arg.name.text.clone();
-            let description = said_of(instruction, &name);
+            let description = description_from_comment(instruction, &name);
             match own.iter_mut().find(|parameter| parameter.name == name) {
                 Some(known) if known.description.is_empty() => known.description = description,
                 Some(_) => {}
                 None => {
                     let value = global.lookup(&name).unwrap_or_default();
-                    found.args.push(Parameter { name, description, value, location: instruction.span.into() });
+                    found.args.push(OutlineArgument { name, description, value, location: instruction.span.into() });
                 }
             }
         }
@@ -299,18 +309,18 @@ fn outline(file: &Dockerfile, global: &GlobalScope, plan: &Plan) -> Result<Outli
     Ok(found)
 }
 
-fn targets(file: &Dockerfile, plan: &Plan) -> Vec<Target> {
-    let one = |(index, stage): (usize, &super::plan::Stage)| {
+fn targets(file: &Dockerfile, plan: &StagePlan) -> Vec<TargetSummary> {
+    let one = |(index, stage): (usize, &super::plan::PlannedStage)| {
         let from = &file.instructions[stage.from];
         let name = stage.name.clone().unwrap_or_default();
-        Target {
-            description: said_of(from, &name),
+        TargetSummary {
+            description: description_from_comment(from, &name),
             default: index + 1 == plan.stages.len(),
             base: match &stage.base {
-                Origin::Scratch => "scratch".to_owned(),
-                Origin::Stage(other) => plan.stages[*other].name.clone().unwrap_or_else(|| other.to_string()),
-                Origin::Image { reference, .. } => reference.clone(),
-                Origin::Context(name) => name.clone(),
+                StageOrigin::Scratch => "scratch".to_owned(),
+                StageOrigin::Stage(other) => plan.stages[*other].name.clone().unwrap_or_else(|| other.to_string()),
+                StageOrigin::Image { reference, .. } => reference.clone(),
+                StageOrigin::Context(name) => name.clone(),
             },
             platform: stage.platform.clone().unwrap_or_default(),
             location: from.span.into(),
@@ -343,7 +353,7 @@ fn row<const N: usize>(words: [&str; N]) -> Vec<String> {
     words.map(str::to_owned).to_vec()
 }
 
-impl Outline {
+impl TargetOutline {
     fn text(&self) -> String {
         let mut text = String::new();
         if !(self.name.is_empty() && self.description.is_empty()) {
@@ -369,7 +379,7 @@ impl Outline {
     }
 }
 
-impl Targets {
+impl TargetList {
     fn text(&self) -> String {
         let mut rows = vec![row(["TARGET", "DESCRIPTION"])];
         rows.extend(self.targets.iter().map(|target| {
@@ -384,7 +394,7 @@ impl Targets {
     }
 }
 
-fn findings(name: &str, text: &str, warnings: &[Warning]) -> String {
+fn findings(name: &str, text: &str, warnings: &[CheckWarning]) -> String {
     let lines: Vec<&str> = text.lines().collect();
     let mut said = String::new();
     for warning in warnings {
@@ -408,22 +418,22 @@ mod tests {
     use super::*;
     use crate::dockerfile::{Platform, parse};
 
-    const TEXT: &str = "# BASE is where all begins\nARG BASE=busybox\nARG UNUSED=1\nFROM $BASE AS one\n\
+    const SAMPLE_DOCKERFILE: &str = "# BASE is where all begins\nARG BASE=busybox\nARG UNUSED=1\nFROM $BASE AS one\n\
         # WHO is greeted\nARG WHO=world\nARG WHO2=$WHO\nRUN --mount=type=secret,id=s,required=true true\n\
         # two is the last\nFROM one AS two\nRUN --mount=type=ssh --mount=type=cache,target=/c true\nFROM one\n";
 
-    fn ask(question: Question, target: Option<&str>) -> Description {
-        let file = parse("Dockerfile", TEXT.as_bytes()).unwrap();
+    fn ask(question: DescribeRequest, target: Option<&str>) -> DockerfileDescription {
+        let file = parse("Dockerfile", SAMPLE_DOCKERFILE.as_bytes()).unwrap();
         let local = Platform::host();
         let args = BTreeMap::from([("WHO".to_owned(), "you".to_owned())]);
         let global = GlobalScope::new(&file, &args, &local, &local).unwrap();
-        let plan = Plan::new(&file, &global, [], target).unwrap();
-        describe(question, (&file, TEXT), &global, &plan, &[]).unwrap()
+        let plan = StagePlan::new(&file, &global, [], target).unwrap();
+        describe(question, (&file, SAMPLE_DOCKERFILE), &global, &plan, &[]).unwrap()
     }
 
     #[test]
-    fn an_outline_has_what_the_target_takes() {
-        let outline = ask(Question::Outline, Some("two"));
+    fn outline_lists_the_parameters_of_the_target() {
+        let outline = ask(DescribeRequest::Outline, Some("two"));
         assert_eq!(
             outline.text,
             "TARGET:        two\nDESCRIPTION:   is the last\n\n\
@@ -437,8 +447,8 @@ mod tests {
     }
 
     #[test]
-    fn targets_are_named_and_the_last_is_the_default() {
-        let targets = ask(Question::Targets, None);
+    fn targets_lists_stages_with_the_last_as_default() {
+        let targets = ask(DescribeRequest::Targets, None);
         assert_eq!(targets.text, "TARGET      DESCRIPTION\none\ntwo         is the last\n(default)\n\n");
         let json: serde_json::Value = serde_json::from_str(&targets.json).unwrap();
         assert_eq!(

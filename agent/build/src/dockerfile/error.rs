@@ -1,6 +1,6 @@
 //! Errors in a Dockerfile, with their position.
 
-use super::{Pos, Span};
+use super::{SourcePos, Span};
 
 /// An error in a Dockerfile: `Dockerfile:LINE:COLUMN: what was found, what was expected; did you mean …`. Or an error
 /// in the options of a build, which has no position in the file.
@@ -10,7 +10,7 @@ pub struct Error {
     /// The name of the file in messages; for an error in the options, the flag instead.
     pub file: String,
     /// Where the error starts.
-    pub at: Pos,
+    pub at: SourcePos,
     /// The text that is wrong.
     pub span: Span,
     pub message: String,
@@ -18,7 +18,7 @@ pub struct Error {
     pub suggestion: Option<String>,
 }
 
-fn place(at: &Pos) -> String {
+fn place(at: &SourcePos) -> String {
     if at.line == 0 { String::new() } else { format!(":{at}") }
 }
 

@@ -24,7 +24,7 @@ pub enum ExpandError {
 
 /// An expanded word, and the unset variables that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Expanded {
+pub struct ExpandedWord {
     pub text: String,
     /// In the order of the word, without repetitions, and without variables that have a default.
     pub unset: Vec<String>,
@@ -34,31 +34,31 @@ pub struct Expanded {
 #[derive(Clone, Copy, Debug)]
 pub struct Lexer {
     escape: char,
-    quotes: Quotes,
+    quotes: QuoteHandling,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Quotes {
+enum QuoteHandling {
     /// Removed, as in an instruction's words.
     Removed,
     /// Ordinary characters, as in a heredoc; the escape character only has an effect before `$`, itself and a line end.
     Kept,
 }
 
-const DEEPEST: usize = 50;
+const MAX_EXPANSION_DEPTH: usize = 50;
 
 /// The maximum number of bytes after expansion: variables that contain variables grow fast.
-const LONGEST: usize = 8 << 20;
+const MAX_EXPANDED_WORD_BYTES: usize = 8 << 20;
 
 impl Lexer {
     /// Returns a lexer for the words of instructions; `escape` is the file's escape character.
     pub fn new(escape: char) -> Self {
-        Self { escape, quotes: Quotes::Removed }
+        Self { escape, quotes: QuoteHandling::Removed }
     }
 
     /// Returns a lexer for a heredoc of `COPY` or `ADD` whose delimiter is not quoted.
     pub fn heredoc() -> Self {
-        Self { escape: '\\', quotes: Quotes::Kept }
+        Self { escape: '\\', quotes: QuoteHandling::Kept }
     }
 
     /// Returns the word with its variables expanded and its quotes removed. An unset variable becomes empty.
@@ -66,17 +66,21 @@ impl Lexer {
     /// # Errors
     /// If a quote or brace is not closed, a modifier does not exist, or a variable required by `?` is not set.
     pub fn expand(&self, word: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<String, ExpandError> {
-        Ok(self.expand_noting(word, lookup)?.text)
+        Ok(self.expand_tracking_unset(word, lookup)?.text)
     }
 
     /// Like [`Lexer::expand`], and also returns which variables were not set.
     ///
     /// # Errors
     /// As [`Lexer::expand`].
-    pub fn expand_noting(&self, word: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<Expanded, ExpandError> {
-        let mut walk = Walk::new(self, word, lookup);
+    pub fn expand_tracking_unset(
+        &self,
+        word: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<ExpandedWord, ExpandError> {
+        let mut walk = WordExpander::new(self, word, lookup);
         walk.until(None, 0)?;
-        Ok(Expanded { text: walk.out.concat(), unset: walk.unset })
+        Ok(ExpandedWord { text: walk.out.concat(), unset: walk.unset })
     }
 
     /// Splits the expanded text into words. White space outside quotes separates them, even if it comes from a
@@ -89,14 +93,14 @@ impl Lexer {
         text: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Vec<String>, ExpandError> {
-        let mut walk = Walk::new(self, text, lookup);
+        let mut walk = WordExpander::new(self, text, lookup);
         walk.until(None, 0)?;
         let mut fields = Vec::new();
         let mut field: Option<String> = None;
         for piece in walk.out.pieces {
             match piece {
-                Piece::Quoted(text) => field.get_or_insert_default().push_str(&text),
-                Piece::Plain(text) => {
+                ExpandedPiece::Quoted(text) => field.get_or_insert_default().push_str(&text),
+                ExpandedPiece::Plain(text) => {
                     for c in text.chars() {
                         match c.is_whitespace() {
                             true => fields.extend(field.take()),
@@ -111,41 +115,41 @@ impl Lexer {
     }
 }
 
-impl From<pattern::Refused> for ExpandError {
-    fn from(refused: pattern::Refused) -> Self {
+impl From<pattern::PatternLimitError> for ExpandError {
+    fn from(refused: pattern::PatternLimitError) -> Self {
         match refused {
-            pattern::Refused::Slow(characters) => Self::Slow(characters),
-            pattern::Refused::Long => Self::Long(LONGEST >> 20),
+            pattern::PatternLimitError::Slow(characters) => Self::Slow(characters),
+            pattern::PatternLimitError::Long => Self::Long(MAX_EXPANDED_WORD_BYTES >> 20),
         }
     }
 }
 
-enum Piece {
+enum ExpandedPiece {
     /// Text in which white space separates words.
     Plain(String),
     Quoted(String),
 }
 
 #[derive(Default)]
-struct Output {
-    pieces: Vec<Piece>,
+struct ExpansionBuffer {
+    pieces: Vec<ExpandedPiece>,
     bytes: usize,
 }
 
-impl Output {
+impl ExpansionBuffer {
     fn plain(&mut self, text: &str) {
         self.bytes += text.len();
         match self.pieces.last_mut() {
-            Some(Piece::Plain(last)) => last.push_str(text),
-            _ => self.pieces.push(Piece::Plain(text.to_owned())),
+            Some(ExpandedPiece::Plain(last)) => last.push_str(text),
+            _ => self.pieces.push(ExpandedPiece::Plain(text.to_owned())),
         }
     }
 
     fn quoted(&mut self, text: &str) {
         self.bytes += text.len();
         match self.pieces.last_mut() {
-            Some(Piece::Quoted(last)) => last.push_str(text),
-            _ => self.pieces.push(Piece::Quoted(text.to_owned())),
+            Some(ExpandedPiece::Quoted(last)) => last.push_str(text),
+            _ => self.pieces.push(ExpandedPiece::Quoted(text.to_owned())),
         }
     }
 
@@ -157,22 +161,22 @@ impl Output {
     }
 
     fn concat(&self) -> String {
-        self.pieces.iter().map(|(Piece::Plain(text) | Piece::Quoted(text))| text.as_str()).collect()
+        self.pieces.iter().map(|(ExpandedPiece::Plain(text) | ExpandedPiece::Quoted(text))| text.as_str()).collect()
     }
 }
 
-struct Walk<'a> {
+struct WordExpander<'a> {
     lexer: &'a Lexer,
     word: &'a str,
     chars: std::iter::Peekable<std::str::Chars<'a>>,
     lookup: &'a dyn Fn(&str) -> Option<String>,
-    out: Output,
+    out: ExpansionBuffer,
     unset: Vec<String>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> WordExpander<'a> {
     fn new(lexer: &'a Lexer, word: &'a str, lookup: &'a dyn Fn(&str) -> Option<String>) -> Self {
-        Self { lexer, word, chars: word.chars().peekable(), lookup, out: Output::default(), unset: Vec::new() }
+        Self { lexer, word, chars: word.chars().peekable(), lookup, out: ExpansionBuffer::default(), unset: Vec::new() }
     }
 
     fn open(&self, closing: char) -> ExpandError {
@@ -181,14 +185,14 @@ impl<'a> Walk<'a> {
 
     /// Expands up to the closing character outside quotes, and consumes that; without `stop`, expands to the end.
     fn until(&mut self, stop: Option<char>, depth: usize) -> Result<(), ExpandError> {
-        if depth > DEEPEST {
-            return Err(ExpandError::Deep(DEEPEST));
+        if depth > MAX_EXPANSION_DEPTH {
+            return Err(ExpandError::Deep(MAX_EXPANSION_DEPTH));
         }
         while let Some(c) = self.chars.next() {
             match c {
                 _ if Some(c) == stop => return Ok(()),
-                '\'' if self.lexer.quotes == Quotes::Removed => self.single_quoted()?,
-                '"' if self.lexer.quotes == Quotes::Removed => self.double_quoted(depth)?,
+                '\'' if self.lexer.quotes == QuoteHandling::Removed => self.single_quoted()?,
+                '"' if self.lexer.quotes == QuoteHandling::Removed => self.double_quoted(depth)?,
                 '$' => self.dollar(false, depth)?,
                 _ if c == self.lexer.escape => self.escaped(),
                 c => self.out.plain(c.encode_utf8(&mut [0; 4])),
@@ -199,7 +203,7 @@ impl<'a> Walk<'a> {
 
     fn escaped(&mut self) {
         let escape = self.lexer.escape;
-        if self.lexer.quotes == Quotes::Removed {
+        if self.lexer.quotes == QuoteHandling::Removed {
             if let Some(c) = self.chars.next() {
                 self.out.quoted(c.encode_utf8(&mut [0; 4]));
             }
@@ -305,7 +309,7 @@ impl<'a> Walk<'a> {
                 let all = self.chars.next_if_eq(&'/').is_some();
                 let pattern = self.pattern('/', depth)?;
                 let replacement = self.nested('}', depth)?;
-                pattern::replace(&self.value(&name), &pattern, &replacement, all, LONGEST)?
+                pattern::replace(&self.value(&name), &pattern, &replacement, all, MAX_EXPANDED_WORD_BYTES)?
             }
             c => return Err(ExpandError::Modifier(c.to_string(), self.word.to_owned())),
         };
@@ -315,7 +319,11 @@ impl<'a> Walk<'a> {
     /// Adds the value of a variable.
     fn add(&mut self, quoted: bool, value: &str) -> Result<(), ExpandError> {
         self.out.add(quoted, value);
-        if self.out.bytes > LONGEST { Err(ExpandError::Long(LONGEST >> 20)) } else { Ok(()) }
+        if self.out.bytes > MAX_EXPANDED_WORD_BYTES {
+            Err(ExpandError::Long(MAX_EXPANDED_WORD_BYTES >> 20))
+        } else {
+            Ok(())
+        }
     }
 
     fn value(&mut self, name: &str) -> String {
@@ -361,14 +369,14 @@ impl<'a> Walk<'a> {
         Ok(std::mem::replace(&mut self.out, outer).concat())
     }
 
-    /// Like [`Walk::nested`], but for a pattern; an escaped or quoted `*` or `?` is an ordinary character.
-    fn pattern(&mut self, stop: char, depth: usize) -> Result<pattern::Pattern, ExpandError> {
+    /// Like [`WordExpander::nested`], but for a pattern; an escaped or quoted `*` or `?` is an ordinary character.
+    fn pattern(&mut self, stop: char, depth: usize) -> Result<pattern::ExpansionPattern, ExpandError> {
         let outer = std::mem::take(&mut self.out);
         self.until(Some(stop), depth + 1)?;
         let inner = std::mem::replace(&mut self.out, outer);
-        Ok(pattern::Pattern::new(inner.pieces.iter().map(|piece| match piece {
-            Piece::Plain(text) => (text.as_str(), false),
-            Piece::Quoted(text) => (text.as_str(), true),
+        Ok(pattern::ExpansionPattern::new(inner.pieces.iter().map(|piece| match piece {
+            ExpandedPiece::Plain(text) => (text.as_str(), false),
+            ExpandedPiece::Quoted(text) => (text.as_str(), true),
         })))
     }
 }
@@ -395,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn every_form() {
+    fn all_expansion_forms_are_supported() {
         for (word, expanded) in [
             ("", ""),
             ("$foo/${foo}x", "bar/barx"),
@@ -430,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes() {
+    fn invalid_expansions_are_reported() {
         for (word, message) in [
             ("'a", "error: found no closing ' in \"'a\", expected one"),
             ("\"a", "error: found no closing \" in \"\\\"a\", expected one"),
@@ -450,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn small_texts_do_not_become_huge() {
+    fn expansion_size_and_time_are_limited() {
         let large = |name: &str| match name {
             "a" => Some("ab".repeat(2_000_000)),
             "short" => Some("ab".repeat(1000)),
@@ -469,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn the_escape_character_is_the_files() {
+    fn expansion_uses_the_configured_escape_character() {
         assert_eq!(Lexer::new('`').expand("c:\\$foo\\`$foo", &lookup), Ok("c:\\bar\\$foo".into()));
     }
 
@@ -480,21 +488,22 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_split_behind_expansion() {
+    fn fields_are_split_after_expansion() {
         let fields = |text: &str| Lexer::new('\\').expand_fields(text, &lookup).unwrap();
         assert_eq!(fields("80 $two \"$two\" x$empty $empty ''"), ["80", "a", "b", "a  b", "x", ""]);
         assert_eq!(fields("a\\ b  c"), ["a b", "c"]);
     }
 
     #[test]
-    fn unset_variables_are_noted() {
-        let noted = Lexer::new('\\').expand_noting("$a ${b:-x} $a ${foo:+$c} ${foo:-$d} $foo", &lookup).unwrap();
+    fn unset_variables_are_reported() {
+        let noted =
+            Lexer::new('\\').expand_tracking_unset("$a ${b:-x} $a ${foo:+$c} ${foo:-$d} $foo", &lookup).unwrap();
         assert_eq!(noted.unset, ["a", "c"]);
     }
 
     proptest::proptest! {
         #[test]
-        fn never_panics(word in "[$\\{\\}:+?#%/*\\\\'\"a-c -]{0,40}") {
+        fn expansion_never_panics(word in "[$\\{\\}:+?#%/*\\\\'\"a-c -]{0,40}") {
             let _ = Lexer::new('\\').expand(&word, &lookup);
             let _ = Lexer::heredoc().expand_fields(&word, &lookup);
         }

@@ -2,38 +2,38 @@
 
 use std::ops::Range;
 
-use super::{Error, Flag, Span, Word, text::Text, words::near};
+use super::{BoolFlag, Error, Span, SpannedWord, text::InstructionText, words::closest_match};
 
 /// A flag with quotes and escapes removed; every character keeps its original position.
 pub(super) struct RawFlag<'t> {
     pub name: String,
-    pub value: Option<Value<'t>>,
+    pub value: Option<FlagValue<'t>>,
     pub span: Span,
 }
 
-pub(super) struct Value<'t> {
-    text: &'t Text,
+pub(super) struct FlagValue<'t> {
+    text: &'t InstructionText,
     /// The characters with their offsets in the text.
     chars: Vec<(char, usize)>,
     at: Span,
 }
 
-impl Value<'_> {
-    pub fn word(&self) -> Word {
+impl FlagValue<'_> {
+    pub fn word(&self) -> SpannedWord {
         self.part(0..self.chars.len())
     }
 
-    fn part(&self, range: Range<usize>) -> Word {
+    fn part(&self, range: Range<usize>) -> SpannedWord {
         let chars = self.chars.get(range).unwrap_or_default();
         let span = match (chars.first(), chars.last()) {
             (Some((_, first)), Some((c, last))) => self.text.span(*first..last + c.len_utf8()),
             _ => self.at,
         };
-        Word::new(chars.iter().map(|(c, _)| *c).collect::<String>(), span)
+        SpannedWord::new(chars.iter().map(|(c, _)| *c).collect::<String>(), span)
     }
 
     /// Splits a comma-separated value into fields, which may be in double quotes.
-    pub fn comma_separated(&self) -> Vec<(Word, Option<Word>)> {
+    pub fn comma_separated(&self) -> Vec<(SpannedWord, Option<SpannedWord>)> {
         let mut fields = Vec::new();
         let mut start = 0;
         let mut quoted = false;
@@ -51,7 +51,7 @@ impl Value<'_> {
         fields
     }
 
-    fn field(&self, range: Range<usize>) -> (Word, Option<Word>) {
+    fn field(&self, range: Range<usize>) -> (SpannedWord, Option<SpannedWord>) {
         let is_quote = |index: usize| self.chars.get(index).is_some_and(|(c, _)| *c == '"');
         let range = match range.len() >= 2 && is_quote(range.start) && is_quote(range.end - 1) {
             true => range.start + 1..range.end - 1,
@@ -66,7 +66,7 @@ impl Value<'_> {
 }
 
 /// Removes the flags from the front; the rest begins at the first word that is not a flag. A lone `--` ends them.
-pub(super) fn extract(text: &Text, range: Range<usize>, escape: char) -> (Vec<RawFlag<'_>>, Range<usize>) {
+pub(super) fn extract(text: &InstructionText, range: Range<usize>, escape: char) -> (Vec<RawFlag<'_>>, Range<usize>) {
     let mut flags = Vec::new();
     let mut rest = text.trim(range);
     loop {
@@ -85,7 +85,7 @@ pub(super) fn extract(text: &Text, range: Range<usize>, escape: char) -> (Vec<Ra
     }
 }
 
-fn unquoted(text: &Text, word: Range<usize>, escape: char) -> RawFlag<'_> {
+fn unquoted(text: &InstructionText, word: Range<usize>, escape: char) -> RawFlag<'_> {
     let mut chars = Vec::new();
     let mut quote = None;
     let mut source = text.text.get(word.clone()).unwrap_or_default().char_indices();
@@ -115,24 +115,24 @@ fn unquoted(text: &Text, word: Range<usize>, escape: char) -> RawFlag<'_> {
     }
     let span = text.span(word);
     let equals = chars.iter().position(|(c, _)| *c == '=');
-    let value = equals.map(|equals| Value { text, at: span, chars: chars.split_off(equals + 1) });
+    let value = equals.map(|equals| FlagValue { text, at: span, chars: chars.split_off(equals + 1) });
     let name = chars.iter().map(|(c, _)| *c).filter(|c| *c != '=').skip(2).collect();
     RawFlag { name, value, span }
 }
 
-/// The flags of one instruction, which are taken out by name; [`Flags::check`] refuses what is left.
-pub(super) struct Flags<'t> {
+/// The flags of one instruction, which are taken out by name; [`InstructionFlags::check`] refuses what is left.
+pub(super) struct InstructionFlags<'t> {
     instruction: String,
     flags: Vec<RawFlag<'t>>,
     known: Vec<&'static str>,
 }
 
-impl<'t> Flags<'t> {
+impl<'t> InstructionFlags<'t> {
     pub fn new(instruction: &str, flags: Vec<RawFlag<'t>>) -> Self {
         Self { instruction: instruction.to_owned(), flags, known: Vec::new() }
     }
 
-    pub fn values(&mut self, name: &'static str) -> Result<Vec<(Value<'t>, Span)>, Error> {
+    pub fn values(&mut self, name: &'static str) -> Result<Vec<(FlagValue<'t>, Span)>, Error> {
         self.known.push(name);
         let (found, rest): (Vec<RawFlag<'t>>, Vec<RawFlag<'t>>) =
             std::mem::take(&mut self.flags).into_iter().partition(|flag| flag.name == name);
@@ -146,11 +146,11 @@ impl<'t> Flags<'t> {
             .collect()
     }
 
-    pub fn words(&mut self, name: &'static str) -> Result<Vec<Word>, Error> {
+    pub fn words(&mut self, name: &'static str) -> Result<Vec<SpannedWord>, Error> {
         Ok(self.values(name)?.into_iter().map(|(value, _)| value.word()).collect())
     }
 
-    pub fn word(&mut self, name: &'static str) -> Result<Option<Word>, Error> {
+    pub fn word(&mut self, name: &'static str) -> Result<Option<SpannedWord>, Error> {
         let mut found = self.values(name)?;
         if let Some((_, second)) = found.get(1) {
             return Err(Error::at(*second, format!("found --{name} a second time, expected it once")));
@@ -158,7 +158,7 @@ impl<'t> Flags<'t> {
         Ok(found.pop().map(|(value, _)| value.word()))
     }
 
-    pub fn flag(&mut self, name: &'static str) -> Result<Option<Flag>, Error> {
+    pub fn flag(&mut self, name: &'static str) -> Result<Option<BoolFlag>, Error> {
         self.known.push(name);
         let (mut found, rest): (Vec<RawFlag<'t>>, Vec<RawFlag<'t>>) =
             std::mem::take(&mut self.flags).into_iter().partition(|flag| flag.name == name);
@@ -171,7 +171,7 @@ impl<'t> Flags<'t> {
             None => true,
             Some(word) => boolean(&word, name)?,
         };
-        Ok(Some(Flag { on, span: Some(flag.span) }))
+        Ok(Some(BoolFlag { on, span: Some(flag.span) }))
     }
 
     /// Checks that no unknown flag is left.
@@ -180,7 +180,7 @@ impl<'t> Flags<'t> {
     /// If there is a flag that the instruction does not have.
     pub fn check(&self) -> Result<(), Error> {
         let Some(flag) = self.flags.first() else { return Ok(()) };
-        let near = near(&flag.name, self.known.iter().copied()).map(|name| format!("--{name}"));
+        let near = closest_match(&flag.name, self.known.iter().copied()).map(|name| format!("--{name}"));
         let expected = match self.known.as_slice() {
             [] if ["CMD", "ENTRYPOINT"].contains(&self.instruction.as_str()) => {
                 "which has no flags; write the command as a JSON array if it begins with --".to_owned()
@@ -195,7 +195,7 @@ impl<'t> Flags<'t> {
     }
 }
 
-pub(super) fn boolean(word: &Word, of: &str) -> Result<bool, Error> {
-    hoist_toolbox::truth(&word.text)
+pub(super) fn boolean(word: &SpannedWord, of: &str) -> Result<bool, Error> {
+    hoist_toolbox::parse_bool(&word.text)
         .ok_or_else(|| Error::at(word.span, format!("found {:?} for {of}, expected true or false", word.text)))
 }

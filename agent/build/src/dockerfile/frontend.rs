@@ -1,15 +1,15 @@
 //! Checks `# syntax=…`, which names the language of a file.
 
-use super::{Directives, Error, Span};
+use super::{Error, ParserDirectives, Span};
 
-impl Directives {
+impl ParserDirectives {
     /// Refuses files in languages other than Dockerfile's, as these need a frontend program from a registry. `chosen`
     /// is the build's replacement for the file's own directive (`BUILDKIT_SYNTAX`).
     ///
     /// # Errors
     /// Another language, with the position of the directive.
     pub fn check_frontend(&self, chosen: Option<&str>) -> Result<(), Error> {
-        let expected = "expected docker/dockerfile: readers of other languages are not supported";
+        let expected = "expected docker/dockerfile: other frontends are not supported";
         match (chosen.filter(|text| !text.is_empty()), &self.syntax) {
             (Some(text), _) if !is_dockerfile(text) => {
                 Err(Error::at(Span::default(), format!("found {text:?}, {expected}")).in_file("BUILDKIT_SYNTAX"))
@@ -42,7 +42,7 @@ mod tests {
     use crate::dockerfile::parse;
 
     #[test]
-    fn only_dockerfiles_are_read() {
+    fn only_the_dockerfile_frontend_is_accepted() {
         for syntax in [
             "docker/dockerfile:1",
             "docker.io/docker/dockerfile:1.7-labs@sha256:00",
@@ -55,7 +55,7 @@ mod tests {
         let other = parse("Dockerfile", b"# syntax = x/mocker:1\napiVersion: v1\nimages: []").unwrap_err();
         assert_eq!(
             other.to_string(),
-            "Dockerfile:1:12: found the syntax \"x/mocker:1\", expected docker/dockerfile: readers of other languages are \
+            "Dockerfile:1:12: found the syntax \"x/mocker:1\", expected docker/dockerfile: other frontends are \
              not supported"
         );
         assert!(!super::is_dockerfile("mydocker/dockerfile") && !super::is_dockerfile("docker/dockerfile/x"));

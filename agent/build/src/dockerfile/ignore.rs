@@ -2,16 +2,16 @@
 
 use regex::Regex;
 
-use super::{Error, Pos, Span};
+use super::{Error, SourcePos, Span};
 
 /// The rules of a file in their order; the last one that matches a path or a directory above it decides.
 #[derive(Clone, Debug, Default)]
 pub struct IgnoreFile {
-    rules: Vec<Rule>,
+    rules: Vec<IgnoreRule>,
 }
 
 #[derive(Clone, Debug)]
-struct Rule {
+struct IgnoreRule {
     /// Whether it is a `!pattern`, which keeps what it matches.
     keep: bool,
     regex: Regex,
@@ -22,7 +22,7 @@ struct Rule {
 
 /// Which rules match a directory, so that they need not be checked again for its contents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Matches(Vec<bool>);
+pub struct RuleMatches(Vec<bool>);
 
 /// Returns the ignore files for a Dockerfile, of which the first existing one is used: `NAME.dockerignore` beside the
 /// Dockerfile, then `.dockerignore` at the context's root.
@@ -42,9 +42,9 @@ impl IgnoreFile {
             if line.starts_with('#') || line.trim().is_empty() {
                 continue;
             }
-            let rule = Rule::read(line.trim()).map_err(|message| {
-                let start = Pos { line: index as u32 + 1, column: 1 };
-                let end = Pos { line: start.line, column: 1 + line.chars().count() as u32 };
+            let rule = IgnoreRule::read(line.trim()).map_err(|message| {
+                let start = SourcePos { line: index as u32 + 1, column: 1 };
+                let end = SourcePos { line: start.line, column: 1 + line.chars().count() as u32 };
                 Error::at(Span { start, end }, message).in_file(name)
             })?;
             rules.extend(rule);
@@ -59,7 +59,7 @@ impl IgnoreFile {
     pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let mut rules = Vec::new();
         for pattern in patterns {
-            rules.extend(Rule::read(pattern.trim())?);
+            rules.extend(IgnoreRule::read(pattern.trim())?);
         }
         Ok(Self { rules })
     }
@@ -70,22 +70,22 @@ impl IgnoreFile {
 
     /// Returns whether a path relative to the context (`a/b`, without `./`) is left out.
     pub fn is_ignored(&self, path: &str) -> bool {
-        let mut matches = Matches::default();
+        let mut matches = RuleMatches::default();
         for end in path.match_indices('/').map(|(at, _)| at).chain([path.len()]) {
-            matches = self.step(&matches, path.get(..end).unwrap_or_default());
+            matches = self.match_child(&matches, path.get(..end).unwrap_or_default());
         }
         self.ignores(&matches)
     }
 
-    /// Returns the rules that match a path, based on those of its directory (`Matches::default()` at the root).
-    pub fn step(&self, parent: &Matches, path: &str) -> Matches {
+    /// Returns the rules that match a path, based on those of its directory (`RuleMatches::default()` at the root).
+    pub fn match_child(&self, parent: &RuleMatches, path: &str) -> RuleMatches {
         let above = |index: usize| parent.0.get(index).copied().unwrap_or(false);
-        let matched = |(index, rule): (usize, &Rule)| above(index) || rule.regex.is_match(path);
-        Matches(self.rules.iter().enumerate().map(matched).collect())
+        let matched = |(index, rule): (usize, &IgnoreRule)| above(index) || rule.regex.is_match(path);
+        RuleMatches(self.rules.iter().enumerate().map(matched).collect())
     }
 
     /// Returns whether a path with these matches is left out.
-    pub fn ignores(&self, matches: &Matches) -> bool {
+    pub fn ignores(&self, matches: &RuleMatches) -> bool {
         let decided = self.rules.iter().zip(&matches.0).rfind(|(_, matched)| **matched);
         decided.is_some_and(|(rule, _)| !rule.keep)
     }
@@ -97,7 +97,7 @@ impl IgnoreFile {
     }
 }
 
-impl Rule {
+impl IgnoreRule {
     fn read(line: &str) -> Result<Option<Self>, String> {
         let (keep, pattern) = match line.strip_prefix('!') {
             Some(pattern) => (true, pattern.trim()),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_as_go_matches_them() {
+    fn ignore_patterns_match_as_in_go() {
         for (rules, path, expected) in [
             ("a", "a", true),
             ("a", "a/b/c", true),
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn walking_skips_what_no_rule_can_keep() {
+    fn directory_is_walked_only_if_a_negation_can_match_below() {
         let rules = IgnoreFile::parse("i", "*\n!src/*/lib\n!**/x.md\n").unwrap();
         assert!(rules.may_keep_below("any"));
         let rules = IgnoreFile::parse("i", "*\n!src/*/lib").unwrap();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_a_line() {
+    fn invalid_pattern_error_has_line_number() {
         let error = |text| IgnoreFile::parse("x.dockerignore", text).unwrap_err().to_string();
         assert!(error("a\n[b").starts_with("x.dockerignore:2:1: found the pattern \"[b\""));
         assert!(error("!").contains("found ! with no pattern"));
@@ -257,7 +257,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn never_panics(rules in "[!*?/a-c.\\[\\]\\\\^&~|-]{0,20}", path in "[a-c/.]{0,10}") {
+        fn ignore_matching_never_panics(rules in "[!*?/a-c.\\[\\]\\\\^&~|-]{0,20}", path in "[a-c/.]{0,10}") {
             if let Ok(file) = IgnoreFile::parse("i", &rules) {
                 file.is_ignored(&path);
                 file.may_keep_below(&path);

@@ -5,21 +5,22 @@ use std::ops::Range;
 use hoist_toolbox::unit::go_duration;
 
 use super::{
-    Add, ArgDecl, Command, Copy, Error, From, Healthcheck, Heredoc, Instruction, Kind, NetworkMode, Pair, Run,
-    SecurityMode, Source, Transfer, Word,
-    flags::Flags,
+    AddInstruction, ArgDecl, CommandForm, CopyArguments, CopyInstruction, CopySource, Error, FromInstruction,
+    Healthcheck, Heredoc, Instruction, InstructionKind, NameValuePair, NetworkMode, RunInstruction, SecurityMode,
+    SpannedWord,
+    flags::InstructionFlags,
     mount,
-    text::Text,
-    words::{json_array, near},
+    text::InstructionText,
+    words::{closest_match, json_array},
 };
 
 /// The shortest duration other than 0 in a health check, in nanoseconds.
-const SHORTEST: u64 = 1_000_000;
+const MIN_HEALTHCHECK_DURATION_NS: u64 = 1_000_000;
 
 /// Refuses instructions that are not allowed in `ONBUILD`.
 pub(super) fn check_trigger(trigger: &Instruction) -> Result<(), Error> {
     match trigger.kind {
-        Kind::From(_) | Kind::Maintainer(_) | Kind::Onbuild(_) => {
+        InstructionKind::From(_) | InstructionKind::Maintainer(_) | InstructionKind::Onbuild(_) => {
             let message = format!("found {} in ONBUILD, expected another instruction", trigger.name());
             Err(Error::at(trigger.keyword.span, message))
         }
@@ -28,55 +29,55 @@ pub(super) fn check_trigger(trigger: &Instruction) -> Result<(), Error> {
 }
 
 /// An instruction, split into the parts that all instructions have in common.
-pub(super) struct Context<'t> {
-    pub text: &'t Text,
+pub(super) struct InstructionParser<'t> {
+    pub text: &'t InstructionText,
     /// The arguments after the flags.
     pub rest: Range<usize>,
     pub escape: char,
-    pub keyword: &'t Word,
+    pub keyword: &'t SpannedWord,
     pub name: &'t str,
-    pub flags: Flags<'t>,
+    pub flags: InstructionFlags<'t>,
 }
 
-impl Context<'_> {
-    pub fn kind(&mut self, heredocs: &[Heredoc]) -> Result<Kind, Error> {
+impl InstructionParser<'_> {
+    pub fn kind(&mut self, heredocs: &[Heredoc]) -> Result<InstructionKind, Error> {
         Ok(match self.name {
-            "FROM" => Kind::From(self.from()?),
-            "ARG" => Kind::Arg(self.arg()?),
-            "ENV" => Kind::Env(self.pairs()?),
-            "LABEL" => Kind::Label(self.pairs()?),
-            "RUN" => Kind::Run(self.run(heredocs)?),
+            "FROM" => InstructionKind::From(self.from()?),
+            "ARG" => InstructionKind::Arg(self.arg()?),
+            "ENV" => InstructionKind::Env(self.pairs()?),
+            "LABEL" => InstructionKind::Label(self.pairs()?),
+            "RUN" => InstructionKind::Run(self.run(heredocs)?),
             "COPY" => {
                 let from = self.flags.word("from")?;
                 if let Some(from) = from.as_ref().filter(|from| from.text.contains('$')) {
                     return Err(Error::at(
                         from.span,
-                        "found a variable in --from, which expands none; name a stage for it with FROM … AS and use \
+                        "found a variable in --from, which does not expand variables; name a stage for it with FROM … AS and use \
                          that name",
                     ));
                 }
                 let parents = self.flags.flag("parents")?.unwrap_or_default();
-                Kind::Copy(Copy { transfer: self.transfer(heredocs)?, from, parents })
+                InstructionKind::Copy(CopyInstruction { transfer: self.transfer(heredocs)?, from, parents })
             }
-            "ADD" => Kind::Add(Add {
+            "ADD" => InstructionKind::Add(AddInstruction {
                 checksum: self.flags.word("checksum")?,
                 keep_git_dir: self.flags.flag("keep-git-dir")?.unwrap_or_default(),
                 unpack: self.flags.flag("unpack")?,
                 transfer: self.transfer(heredocs)?,
             }),
-            "CMD" => Kind::Cmd(self.command(true)?),
-            "ENTRYPOINT" => Kind::Entrypoint(self.command(true)?),
+            "CMD" => InstructionKind::Cmd(self.command(true)?),
+            "ENTRYPOINT" => InstructionKind::Entrypoint(self.command(true)?),
             "SHELL" => match json_array(self.text, self.rest.clone())? {
-                Some(words) if !words.is_empty() => Kind::Shell(words),
+                Some(words) if !words.is_empty() => InstructionKind::Shell(words),
                 _ => return Err(self.wrong("a JSON array such as [\"/bin/sh\", \"-c\"]")),
             },
-            "HEALTHCHECK" => Kind::Healthcheck(self.healthcheck()?),
-            "EXPOSE" => Kind::Expose(self.words("a port such as 80 or 53/udp")?),
-            "VOLUME" => Kind::Volume(self.volume()?),
-            "USER" => Kind::User(self.single("a user, or user:group")?),
-            "WORKDIR" => Kind::Workdir(self.single("a path")?),
-            "STOPSIGNAL" => Kind::Stopsignal(self.single("a signal such as SIGTERM")?),
-            _ => Kind::Maintainer(self.single("a name")?),
+            "HEALTHCHECK" => InstructionKind::Healthcheck(self.healthcheck()?),
+            "EXPOSE" => InstructionKind::Expose(self.words("a port such as 80 or 53/udp")?),
+            "VOLUME" => InstructionKind::Volume(self.volume()?),
+            "USER" => InstructionKind::User(self.single("a user, or user:group")?),
+            "WORKDIR" => InstructionKind::Workdir(self.single("a path")?),
+            "STOPSIGNAL" => InstructionKind::Stopsignal(self.single("a signal such as SIGTERM")?),
+            _ => InstructionKind::Maintainer(self.single("a name")?),
         })
     }
 
@@ -95,21 +96,21 @@ impl Context<'_> {
         }
     }
 
-    fn single(&self, expected: &str) -> Result<Word, Error> {
+    fn single(&self, expected: &str) -> Result<SpannedWord, Error> {
         if self.rest.is_empty() {
             return Err(self.wrong(expected));
         }
         Ok(self.text.word(self.rest.clone()))
     }
 
-    fn words(&self, expected: &str) -> Result<Vec<Word>, Error> {
+    fn words(&self, expected: &str) -> Result<Vec<SpannedWord>, Error> {
         if self.rest.is_empty() {
             return Err(self.wrong(expected));
         }
         Ok(self.text.fields(self.rest.clone()).into_iter().map(|field| self.text.word(field)).collect())
     }
 
-    fn from(&mut self) -> Result<From, Error> {
+    fn from(&mut self) -> Result<FromInstruction, Error> {
         let platform = self.flags.word("platform")?;
         let mut words = self.words("an image or a stage")?;
         let image = words.remove(0);
@@ -132,18 +133,18 @@ impl Context<'_> {
                 Some((keyword.clone(), name.clone()))
             }
             [keyword] if keyword.text.eq_ignore_ascii_case("as") => {
-                return Err(Error::at(keyword.span, "found AS at the end of FROM, expected a stage name behind it"));
+                return Err(Error::at(keyword.span, "found AS at the end of FROM, expected a stage name after it"));
             }
             [first, .., last] | [first @ last] => {
-                let near = near(&first.text, ["AS"]);
+                let near = closest_match(&first.text, ["AS"]);
                 return Err(Error::at(
                     first.span.to(last.span),
-                    format!("found {:?} behind the image of FROM, expected AS NAME or nothing", first.text),
+                    format!("found {:?} after the image of FROM, expected AS NAME or nothing", first.text),
                 )
                 .suggest(near));
             }
         };
-        Ok(From { platform, image, alias })
+        Ok(FromInstruction { platform, image, alias })
     }
 
     fn arg(&self) -> Result<Vec<ArgDecl>, Error> {
@@ -163,7 +164,7 @@ impl Context<'_> {
     }
 
     /// Splits `name=value`; there is no value if the field is only a name.
-    fn assignment(&self, field: Range<usize>) -> (Word, Option<Word>) {
+    fn assignment(&self, field: Range<usize>) -> (SpannedWord, Option<SpannedWord>) {
         let source = self.text.text.get(field.clone()).unwrap_or_default();
         match source.find('=') {
             Some(equals) => (
@@ -174,7 +175,7 @@ impl Context<'_> {
         }
     }
 
-    fn pairs(&self) -> Result<Vec<Pair>, Error> {
+    fn pairs(&self) -> Result<Vec<NameValuePair>, Error> {
         let fields = self.text.quoted_fields(self.rest.clone(), self.escape);
         let expected = "NAME=VALUE";
         let Some(first) = fields.first().cloned() else { return Err(self.wrong(expected)) };
@@ -187,7 +188,7 @@ impl Context<'_> {
                     format!("found {} {} without a value, expected {}=VALUE", self.name, name.text, name.text),
                 ));
             }
-            return Ok(vec![Pair { name, value: self.text.word(value), legacy: true }]);
+            return Ok(vec![NameValuePair { name, value: self.text.word(value), legacy: true }]);
         }
         let mut pairs = Vec::new();
         for field in fields {
@@ -207,23 +208,23 @@ impl Context<'_> {
                     format!("found {} with an empty name, expected {expected}", self.name),
                 ));
             }
-            pairs.push(Pair { name, value, legacy: false });
+            pairs.push(NameValuePair { name, value, legacy: false });
         }
         Ok(pairs)
     }
 
-    fn command(&self, may_be_empty_array: bool) -> Result<Command, Error> {
+    fn command(&self, may_be_empty_array: bool) -> Result<CommandForm, Error> {
         if self.rest.is_empty() {
             return Err(self.wrong("a command"));
         }
         match json_array(self.text, self.rest.clone())? {
-            Some(words) if !words.is_empty() || may_be_empty_array => Ok(Command::Exec(words)),
+            Some(words) if !words.is_empty() || may_be_empty_array => Ok(CommandForm::Exec(words)),
             Some(_) => Err(self.wrong("a command in the JSON array")),
-            None => Ok(Command::Shell(self.text.word(self.rest.clone()))),
+            None => Ok(CommandForm::Shell(self.text.word(self.rest.clone()))),
         }
     }
 
-    fn run(&mut self, heredocs: &[Heredoc]) -> Result<Run, Error> {
+    fn run(&mut self, heredocs: &[Heredoc]) -> Result<RunInstruction, Error> {
         let mut mounts = Vec::new();
         for (value, span) in self.flags.values("mount")? {
             mounts.push(mount::mount(&value, span)?);
@@ -241,7 +242,7 @@ impl Context<'_> {
                             word.span,
                             format!("found --network={other}, expected default, none or host"),
                         )
-                        .suggest(near(other, known)));
+                        .suggest(closest_match(other, known)));
                     }
                 };
                 Some((mode, word.span))
@@ -259,7 +260,7 @@ impl Context<'_> {
                             word.span,
                             format!("found --security={other}, expected sandbox or insecure"),
                         )
-                        .suggest(near(other, known)));
+                        .suggest(closest_match(other, known)));
                     }
                 };
                 Some((mode, word.span))
@@ -270,10 +271,10 @@ impl Context<'_> {
             devices.push(mount::device(&value, span)?);
         }
         let command = self.command(false)?;
-        Ok(Run { mounts, network, security, devices, command, heredocs: heredocs.to_vec() })
+        Ok(RunInstruction { mounts, network, security, devices, command, heredocs: heredocs.to_vec() })
     }
 
-    fn transfer(&mut self, heredocs: &[Heredoc]) -> Result<Transfer, Error> {
+    fn transfer(&mut self, heredocs: &[Heredoc]) -> Result<CopyArguments, Error> {
         let chown = self.flags.word("chown")?;
         let chmod = self.flags.word("chmod")?;
         let link = self.flags.flag("link")?.unwrap_or_default();
@@ -301,12 +302,12 @@ impl Context<'_> {
         }
         let sources = words.iter().take(words.len() - 1).map(|word| {
             let heredoc = heredocs.iter().find(|heredoc| heredoc.span == word.span && !exec_form);
-            heredoc.cloned().map_or_else(|| Source::Path(word.clone()), Source::Heredoc)
+            heredoc.cloned().map_or_else(|| CopySource::Path(word.clone()), CopySource::Heredoc)
         });
-        Ok(Transfer { sources: sources.collect(), destination, chown, chmod, link, exclude, exec_form })
+        Ok(CopyArguments { sources: sources.collect(), destination, chown, chmod, link, exclude, exec_form })
     }
 
-    fn volume(&self) -> Result<Vec<Word>, Error> {
+    fn volume(&self) -> Result<Vec<SpannedWord>, Error> {
         let words = match json_array(self.text, self.rest.clone())? {
             Some(words) => words,
             None => self.words("a path")?,
@@ -323,7 +324,7 @@ impl Context<'_> {
         for (slot, name) in times.iter_mut().zip(["interval", "timeout", "start-period", "start-interval"]) {
             if let Some(word) = self.flags.word(name)? {
                 let time = go_duration(&word.text).and_then(|time| u64::try_from(time).ok());
-                *slot = time.filter(|time| *time == 0 || *time >= SHORTEST).ok_or_else(|| {
+                *slot = time.filter(|time| *time == 0 || *time >= MIN_HEALTHCHECK_DURATION_NS).ok_or_else(|| {
                     Error::at(
                         word.span,
                         format!("found --{name}={}, expected 0 or at least 1ms, such as 30s or 1m30s", word.text),
@@ -335,7 +336,7 @@ impl Context<'_> {
         let retries = match self.flags.word("retries")? {
             None => 0,
             Some(word) => word.text.parse().map_err(|_| {
-                Error::at(word.span, format!("found --retries={}, expected a number from 0", word.text))
+                Error::at(word.span, format!("found --retries={}, expected a non-negative number", word.text))
             })?,
         };
         let source = self.source();
@@ -345,7 +346,9 @@ impl Context<'_> {
         let arguments = self.text.trim(self.rest.start + length..self.rest.end);
         match word.as_str() {
             "NONE" if arguments.is_empty() => Ok(Healthcheck::None),
-            "NONE" => Err(Error::at(self.text.span(arguments), "found words behind HEALTHCHECK NONE, expected none")),
+            "NONE" => {
+                Err(Error::at(self.text.span(arguments), "found arguments after HEALTHCHECK NONE, expected none"))
+            }
             "CMD" if arguments.is_empty() => {
                 Err(Error::at(form.span, "found HEALTHCHECK CMD without a command, expected one"))
             }
@@ -354,7 +357,7 @@ impl Context<'_> {
                 let command = self.command(false)?;
                 Ok(Healthcheck::Cmd { command, interval_ns, timeout_ns, start_period_ns, start_interval_ns, retries })
             }
-            _ => Err(self.wrong("CMD command or NONE").suggest(near(&word, ["CMD", "NONE"]))),
+            _ => Err(self.wrong("CMD command or NONE").suggest(closest_match(&word, ["CMD", "NONE"]))),
         }
     }
 }

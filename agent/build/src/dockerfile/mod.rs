@@ -1,7 +1,7 @@
 //! Implements the Dockerfile language, as in Docker's Dockerfile reference, in pure functions from text to values.
 //!
 //! [`parse`] turns a text into a [`Dockerfile`]: directives and instructions in which nothing is expanded, and every
-//! word has its [`Span`]. [`Lexer`] expands words; [`GlobalScope`] and [`StageScope`] supply the variables. [`Plan`]
+//! word has its [`Span`]. [`Lexer`] expands words; [`GlobalScope`] and [`StageScope`] supply the variables. [`StagePlan`]
 //! determines which stages a target needs and what each `FROM`, `--from` and `from=` refers to. [`IgnoreFile`] matches
 //! `.dockerignore`. [`check`] implements the build checks, and [`describe`] answers `--call`: a target's parameters,
 //! the targets, and the findings of the checks.
@@ -32,18 +32,19 @@ mod words;
 mod parse_tests;
 
 pub use ast::{
-    Add, ArgDecl, CheckDirective, Command, Copy, Device, Directives, Dockerfile, Flag, From, Healthcheck, Heredoc,
-    Instruction, Kind, Mount, MountKind, NetworkMode, Pair, Run, SecurityMode, Sharing, Source, Transfer, Word,
+    AddInstruction, ArgDecl, BoolFlag, CacheSharing, CheckDirective, CommandForm, CopyArguments, CopyInstruction,
+    CopySource, Dockerfile, FromInstruction, Healthcheck, Heredoc, Instruction, InstructionKind, MountFlag, MountKind,
+    NameValuePair, NetworkMode, ParserDirectives, RunDevice, RunInstruction, SecurityMode, SpannedWord,
 };
 pub use error::Error;
-pub use expand::{ExpandError, Expanded, Lexer};
+pub use expand::{ExpandError, ExpandedWord, Lexer};
 pub use frontend::is_dockerfile;
 pub use hoist_oci::Platform;
-pub use ignore::{IgnoreFile, Matches, ignore_file_names};
+pub use ignore::{IgnoreFile, RuleMatches, ignore_file_names};
 pub use parse::{parse, parse_trigger};
-pub use plan::{Origin, Plan, Stage};
-pub(crate) use scope::ENTRY;
+pub use plan::{PlannedStage, StageOrigin, StagePlan};
+pub(crate) use scope::VARIABLE_OVERHEAD_BYTES;
 pub use scope::{BUILDER_ARGS, GlobalScope, PLATFORM_ARGS, PROXY_ARGS, StageScope, expand_pairs};
-pub use script::Script;
-pub use span::{Pos, Span};
-pub(crate) use words::near;
+pub use script::RunScript;
+pub use span::{SourcePos, Span};
+pub(crate) use words::closest_match;

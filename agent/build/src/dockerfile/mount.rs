@@ -1,12 +1,12 @@
 //! Parses `RUN --mount=…` and `--device=…`.
 
 use super::{
-    Device, Error, Mount, MountKind, Sharing, Span, Word,
-    flags::{Value, boolean},
-    words::near,
+    CacheSharing, Error, MountFlag, MountKind, RunDevice, Span, SpannedWord,
+    flags::{FlagValue, boolean},
+    words::closest_match,
 };
 
-const KEYS: [&str; 17] = [
+const MOUNT_OPTION_KEYS: [&str; 17] = [
     "type",
     "target",
     "dst",
@@ -27,24 +27,24 @@ const KEYS: [&str; 17] = [
 ];
 
 #[derive(Default)]
-struct Options {
-    kind: Option<Word>,
-    target: Option<Word>,
-    source: Option<Word>,
-    from: Option<Word>,
-    id: Option<Word>,
-    sharing: Option<Word>,
-    size: Option<Word>,
-    mode: Option<Word>,
-    uid: Option<Word>,
-    gid: Option<Word>,
-    env: Option<Word>,
+struct RawMountOptions {
+    kind: Option<SpannedWord>,
+    target: Option<SpannedWord>,
+    source: Option<SpannedWord>,
+    from: Option<SpannedWord>,
+    id: Option<SpannedWord>,
+    sharing: Option<SpannedWord>,
+    size: Option<SpannedWord>,
+    mode: Option<SpannedWord>,
+    uid: Option<SpannedWord>,
+    gid: Option<SpannedWord>,
+    env: Option<SpannedWord>,
     required: Option<(bool, Span)>,
     read_only: Option<(bool, Span)>,
 }
 
-pub(super) fn mount(value: &Value<'_>, span: Span) -> Result<Mount, Error> {
-    let mut options = Options::default();
+pub(super) fn mount(value: &FlagValue<'_>, span: Span) -> Result<MountFlag, Error> {
+    let mut options = RawMountOptions::default();
     for (key, value) in value.comma_separated() {
         options.set(key, value)?;
     }
@@ -68,7 +68,7 @@ pub(super) fn mount(value: &Value<'_>, span: Span) -> Result<Mount, Error> {
             source: options.source.take(),
             sharing: match options.sharing.take() {
                 Some(word) => sharing(&word)?,
-                None => Sharing::default(),
+                None => CacheSharing::default(),
             },
             read_only: read_only.is_some_and(|(read_only, _)| read_only),
             mode: octal(options.mode.take())?,
@@ -102,7 +102,7 @@ pub(super) fn mount(value: &Value<'_>, span: Span) -> Result<Mount, Error> {
             let at = kind.map_or(span, |kind| kind.span);
             let known = ["bind", "cache", "tmpfs", "secret", "ssh"];
             return Err(Error::at(at, format!("found mount type {other:?}, expected {}", known.join(", ")))
-                .suggest(near(other, known)));
+                .suggest(closest_match(other, known)));
         }
     };
     if let (Some((_, at)), true) = (required, ["bind", "cache", "tmpfs"].contains(&name.as_str())) {
@@ -114,13 +114,13 @@ pub(super) fn mount(value: &Value<'_>, span: Span) -> Result<Mount, Error> {
     if let Some((key, at)) = options.left() {
         return Err(Error::at(at, format!("found {key} on a {name} mount, which has no such option")));
     }
-    Ok(Mount { kind, target, span })
+    Ok(MountFlag { kind, target, span })
 }
 
-impl Options {
-    fn set(&mut self, key: Word, value: Option<Word>) -> Result<(), Error> {
+impl RawMountOptions {
+    fn set(&mut self, key: SpannedWord, value: Option<SpannedWord>) -> Result<(), Error> {
         let name = key.text.to_ascii_lowercase();
-        let said = |value: Option<Word>| match value {
+        let said = |value: Option<SpannedWord>| match value {
             Some(word) => boolean(&word, &name),
             None => Ok(true),
         };
@@ -153,7 +153,7 @@ impl Options {
             "env" => &mut self.env,
             _ => {
                 return Err(Error::at(key.span, format!("found unknown mount option {:?}", key.text))
-                    .suggest(near(&name, KEYS)));
+                    .suggest(closest_match(&name, MOUNT_OPTION_KEYS)));
             }
         };
         let Some(value) = value else {
@@ -162,7 +162,7 @@ impl Options {
         if name == "from" && value.text.contains('$') {
             return Err(Error::at(
                 value.span,
-                "found a variable in from=, which expands none; name a stage for it with FROM … AS and use that name",
+                "found a variable in from=, which does not expand variables; name a stage for it with FROM … AS and use that name",
             ));
         }
         *slot = Some(value);
@@ -186,21 +186,21 @@ impl Options {
     }
 }
 
-fn sharing(word: &Word) -> Result<Sharing, Error> {
+fn sharing(word: &SpannedWord) -> Result<CacheSharing, Error> {
     match word.text.to_ascii_lowercase().as_str() {
-        "shared" => Ok(Sharing::Shared),
-        "private" => Ok(Sharing::Private),
-        "locked" => Ok(Sharing::Locked),
+        "shared" => Ok(CacheSharing::Shared),
+        "private" => Ok(CacheSharing::Private),
+        "locked" => Ok(CacheSharing::Locked),
         other => {
             let known = ["shared", "private", "locked"];
             Err(Error::at(word.span, format!("found sharing={other}, expected {}", known.join(", ")))
-                .suggest(near(other, known)))
+                .suggest(closest_match(other, known)))
         }
     }
 }
 
 /// Checks an octal mode, unless it contains variables.
-fn octal(word: Option<Word>) -> Result<Option<Word>, Error> {
+fn octal(word: Option<SpannedWord>) -> Result<Option<SpannedWord>, Error> {
     if let Some(word) = &word {
         let fits = u32::from_str_radix(&word.text, 8).is_ok_and(|mode| mode <= 0o7777);
         if !word.text.contains('$') && !fits {
@@ -210,21 +210,21 @@ fn octal(word: Option<Word>) -> Result<Option<Word>, Error> {
     Ok(word)
 }
 
-pub(super) fn device(value: &Value<'_>, span: Span) -> Result<Device, Error> {
-    let mut device: Option<Device> = None;
+pub(super) fn device(value: &FlagValue<'_>, span: Span) -> Result<RunDevice, Error> {
+    let mut device: Option<RunDevice> = None;
     let mut required = false;
     for (key, value) in value.comma_separated() {
         match (key.text.as_str(), value) {
             ("required", None) => required = true,
             ("required", Some(value)) => required = boolean(&value, "required")?,
-            ("name", Some(value)) if device.is_none() => device = Some(Device { name: value, required }),
+            ("name", Some(value)) if device.is_none() => device = Some(RunDevice { name: value, required }),
             (_, value) if device.is_none() => {
                 // `vendor.com/class=name` is a single name.
                 let name = match value {
-                    Some(value) => Word::new(format!("{}={}", key.text, value.text), key.span.to(value.span)),
+                    Some(value) => SpannedWord::new(format!("{}={}", key.text, value.text), key.span.to(value.span)),
                     None => key,
                 };
-                device = Some(Device { name, required });
+                device = Some(RunDevice { name, required });
             }
             _ => {
                 return Err(Error::at(key.span, format!("found device option {:?}, expected required", key.text)));
@@ -232,7 +232,7 @@ pub(super) fn device(value: &Value<'_>, span: Span) -> Result<Device, Error> {
         }
     }
     match device {
-        Some(device) if !device.name.text.is_empty() => Ok(Device { required, ..device }),
+        Some(device) if !device.name.text.is_empty() => Ok(RunDevice { required, ..device }),
         _ => Err(Error::at(span, "found a device flag without a name, expected --device=NAME[,required]")),
     }
 }

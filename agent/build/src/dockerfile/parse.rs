@@ -3,16 +3,16 @@
 use std::ops::Range;
 
 use super::{
-    Dockerfile, Error, Heredoc, Instruction, Kind, Pos, Span, Word,
-    flags::{Flags, extract},
-    instructions::{self, Context},
-    reader::{Logical, Reader},
-    text::Text,
-    words::{Marker, near},
+    Dockerfile, Error, Heredoc, Instruction, InstructionKind, SourcePos, Span, SpannedWord,
+    flags::{InstructionFlags, extract},
+    instructions::{self, InstructionParser},
+    reader::{DockerfileReader, LogicalLine},
+    text::InstructionText,
+    words::{HeredocMarker, closest_match},
 };
 
 /// The keywords of all instructions.
-pub(super) const KEYWORDS: [&str; 18] = [
+pub(super) const INSTRUCTION_KEYWORDS: [&str; 18] = [
     "ADD",
     "ARG",
     "CMD",
@@ -45,7 +45,7 @@ pub fn parse(name: &str, source: &[u8]) -> Result<Dockerfile, Error> {
     };
     parse_text(name, source).map_err(|error| {
         // A file for another frontend is not a Dockerfile, and usually names its frontend.
-        let other = Reader::new(source).ok().and_then(|reader| reader.directives.check_frontend(None).err());
+        let other = DockerfileReader::new(source).ok().and_then(|reader| reader.directives.check_frontend(None).err());
         other.unwrap_or(error).in_file(name)
     })
 }
@@ -56,14 +56,16 @@ pub fn parse(name: &str, source: &[u8]) -> Result<Dockerfile, Error> {
 /// As [`parse`], and for instructions that are not allowed there; `name` should identify the image and the trigger.
 pub fn parse_trigger(name: &str, source: &str) -> Result<Instruction, Error> {
     let read = || {
-        let mut reader = Reader::new(source)?;
+        let mut reader = DockerfileReader::new(source)?;
         let Some(logical) = reader.next() else {
             return Err(Error::at(Span::default(), "found an empty trigger, expected an instruction"));
         };
         let trigger = instruction(&mut reader, &logical)?;
         instructions::check_trigger(&trigger)?;
         match reader.next() {
-            Some(next) => Err(Error::at(next.text.whole(), "found a second instruction in a trigger, expected one")),
+            Some(next) => {
+                Err(Error::at(next.text.full_span(), "found a second instruction in a trigger, expected one"))
+            }
             None => Ok(trigger),
         }
     };
@@ -74,20 +76,20 @@ fn not_text(source: &[u8], valid: usize) -> Error {
     let before = String::from_utf8_lossy(source.get(..valid).unwrap_or_default()).into_owned();
     let line = before.matches('\n').count() as u32 + 1;
     let column = before.rsplit('\n').next().map_or(0, |text| text.chars().count()) as u32 + 1;
-    let at = Pos { line, column };
+    let at = SourcePos { line, column };
     Error::at(Span { start: at, end: at }, "found bytes that are not UTF-8, expected text")
 }
 
 fn parse_text(name: &str, source: &str) -> Result<Dockerfile, Error> {
-    let mut reader = Reader::new(source)?;
+    let mut reader = DockerfileReader::new(source)?;
     let mut instructions: Vec<Instruction> = Vec::new();
     let mut empty_continuations = Vec::new();
     let mut in_stage = false;
     while let Some(logical) = reader.next() {
         let found = instruction(&mut reader, &logical)?;
         match found.kind {
-            Kind::From(_) => in_stage = true,
-            Kind::Arg(_) => {}
+            InstructionKind::From(_) => in_stage = true,
+            InstructionKind::Arg(_) => {}
             _ if in_stage => {}
             _ => {
                 let message = format!("found {} before the first FROM, expected FROM or ARG", found.name());
@@ -98,14 +100,14 @@ fn parse_text(name: &str, source: &str) -> Result<Dockerfile, Error> {
         instructions.push(found);
     }
     if !in_stage {
-        let at = Pos { line: source.lines().count().max(1) as u32, column: 1 };
+        let at = SourcePos { line: source.lines().count().max(1) as u32, column: 1 };
         let found = if instructions.is_empty() { "no instruction" } else { "no FROM" };
         return Err(Error::at(Span { start: at, end: at }, format!("found {found}, expected at least one FROM")));
     }
     Ok(Dockerfile { name: name.to_owned(), directives: reader.directives, instructions, empty_continuations })
 }
 
-fn instruction(reader: &mut Reader<'_>, logical: &Logical) -> Result<Instruction, Error> {
+fn instruction(reader: &mut DockerfileReader<'_>, logical: &LogicalLine) -> Result<Instruction, Error> {
     let text = &logical.text;
     let mut found = single(reader, text, 0..text.text.len(), true)?;
     found.doc.clone_from(&logical.doc);
@@ -114,8 +116,8 @@ fn instruction(reader: &mut Reader<'_>, logical: &Logical) -> Result<Instruction
 
 /// Parses one instruction in a range of a text; for a trigger, the range begins after `ONBUILD`.
 pub(super) fn single(
-    reader: &mut Reader<'_>,
-    text: &Text,
+    reader: &mut DockerfileReader<'_>,
+    text: &InstructionText,
     range: Range<usize>,
     outermost: bool,
 ) -> Result<Instruction, Error> {
@@ -124,12 +126,16 @@ pub(super) fn single(
     let length = source.find(char::is_whitespace).unwrap_or(source.len());
     let keyword = text.word(range.start..range.start + length);
     let name = keyword.text.to_ascii_uppercase();
-    if !KEYWORDS.contains(&name.as_str()) {
+    if !INSTRUCTION_KEYWORDS.contains(&name.as_str()) {
         return Err(Error::at(
             keyword.span,
-            format!("found unknown instruction {:?}, expected one of {}", keyword.text, KEYWORDS.join(", ")),
+            format!(
+                "found unknown instruction {:?}, expected one of {}",
+                keyword.text,
+                INSTRUCTION_KEYWORDS.join(", ")
+            ),
         )
-        .suggest(near(&name, KEYWORDS)));
+        .suggest(closest_match(&name, INSTRUCTION_KEYWORDS)));
     }
     let escape = reader.directives.escape;
     let arguments = range.start + length..range.end;
@@ -148,15 +154,21 @@ pub(super) fn single(
             trigger.source.push_str(&heredoc.content);
             trigger.source.push_str(&heredoc.name);
         }
-        (Kind::Onbuild(Box::new(trigger)), Vec::new())
+        (InstructionKind::Onbuild(Box::new(trigger)), Vec::new())
     } else {
         let (flags, rest) = extract(text, arguments, escape);
         let heredocs = match name.as_str() {
             "RUN" | "COPY" | "ADD" => heredocs(reader, text, rest.clone(), escape)?,
             _ => Vec::new(),
         };
-        let mut context =
-            Context { text, rest, escape, keyword: &keyword, name: &name, flags: Flags::new(&name, flags) };
+        let mut context = InstructionParser {
+            text,
+            rest,
+            escape,
+            keyword: &keyword,
+            name: &name,
+            flags: InstructionFlags::new(&name, flags),
+        };
         if !["FROM", "RUN", "COPY", "ADD", "HEALTHCHECK"].contains(&name.as_str()) {
             context.flags.check()?;
         }
@@ -171,41 +183,46 @@ pub(super) fn single(
     Ok(Instruction { keyword, span, source: source.to_owned(), doc: Vec::new(), kind })
 }
 
-fn heredocs(reader: &mut Reader<'_>, text: &Text, range: Range<usize>, escape: char) -> Result<Vec<Heredoc>, Error> {
+fn heredocs(
+    reader: &mut DockerfileReader<'_>,
+    text: &InstructionText,
+    range: Range<usize>,
+    escape: char,
+) -> Result<Vec<Heredoc>, Error> {
     let mut heredocs = Vec::new();
     if !text.text.get(range.clone()).unwrap_or_default().contains("<<") {
         return Ok(heredocs);
     }
     for field in text.quoted_fields(range, escape) {
-        let Some(marker) = text.text.get(field.clone()).and_then(Marker::parse) else { continue };
+        let Some(marker) = text.text.get(field.clone()).and_then(HeredocMarker::parse) else { continue };
         let span = text.span(field);
         let (content, content_span) = reader.heredoc(&marker.name, marker.strip_tabs, span)?;
-        let Marker { name, fd, strip_tabs, expand } = marker;
+        let HeredocMarker { name, fd, strip_tabs, expand } = marker;
         heredocs.push(Heredoc { name, content, expand, strip_tabs, fd, span, content_span });
     }
     Ok(heredocs)
 }
 
-fn heredocs_of(kind: &Kind) -> Vec<&Heredoc> {
+fn heredocs_of(kind: &InstructionKind) -> Vec<&Heredoc> {
     let transfer = match kind {
-        Kind::Run(run) => return run.heredocs.iter().collect(),
-        Kind::Copy(copy) => &copy.transfer,
-        Kind::Add(add) => &add.transfer,
+        InstructionKind::Run(run) => return run.heredocs.iter().collect(),
+        InstructionKind::Copy(copy) => &copy.transfer,
+        InstructionKind::Add(add) => &add.transfer,
         _ => return Vec::new(),
     };
     transfer
         .sources
         .iter()
         .filter_map(|source| match source {
-            super::Source::Heredoc(heredoc) => Some(heredoc),
-            super::Source::Path(_) => None,
+            super::CopySource::Heredoc(heredoc) => Some(heredoc),
+            super::CopySource::Path(_) => None,
         })
         .collect()
 }
 
 /// Creates a word without a position, for callers that expand text from outside a file.
-impl std::convert::From<&str> for Word {
+impl std::convert::From<&str> for SpannedWord {
     fn from(text: &str) -> Self {
-        Word::new(text, Span::default())
+        SpannedWord::new(text, Span::default())
     }
 }

@@ -1,22 +1,22 @@
 //! Patterns of `${name#pattern}` and similar expansions: `*` matches any text, `?` any character.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum PatternToken {
     Literal(char),
     One,
     Any,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Pattern(Vec<Part>);
+pub(super) struct ExpansionPattern(Vec<PatternToken>);
 
-impl Pattern {
+impl ExpansionPattern {
     /// Creates a pattern from pieces; those with the flag set are literal text.
     pub fn new<'a>(pieces: impl Iterator<Item = (&'a str, bool)>) -> Self {
         let part = |c: char, literal: bool| match c {
-            '*' if !literal => Part::Any,
-            '?' if !literal => Part::One,
-            c => Part::Literal(c),
+            '*' if !literal => PatternToken::Any,
+            '?' if !literal => PatternToken::One,
+            c => PatternToken::Literal(c),
         };
         Self(pieces.flat_map(|(text, literal)| text.chars().map(move |c| part(c, literal))).collect())
     }
@@ -31,12 +31,14 @@ impl Pattern {
             let mut any = false;
             for index in 0..=text.len() {
                 match part {
-                    Part::Any => {
+                    PatternToken::Any => {
                         any |= reachable[index];
                         next[index] = any;
                     }
-                    Part::One => next[index] = index > 0 && reachable[index - 1],
-                    Part::Literal(c) => next[index] = index > 0 && reachable[index - 1] && text[index - 1] == *c,
+                    PatternToken::One => next[index] = index > 0 && reachable[index - 1],
+                    PatternToken::Literal(c) => {
+                        next[index] = index > 0 && reachable[index - 1] && text[index - 1] == *c
+                    }
                 }
             }
             reachable = next;
@@ -54,41 +56,41 @@ fn pick(lengths: &[usize], longest: bool) -> Option<usize> {
 }
 
 /// The maximum number of steps for a match, which take some tenths of a second.
-const STEPS: usize = 50_000_000;
+const MAX_MATCH_STEPS: usize = 50_000_000;
 
 /// Why a pattern was not applied.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Refused {
+pub(super) enum PatternLimitError {
     /// A text with this many characters would need too many steps.
     Slow(usize),
     /// The result would be longer than allowed.
     Long,
 }
 
-impl Pattern {
-    fn cost(&self, text: usize, starts: usize) -> Result<(), Refused> {
+impl ExpansionPattern {
+    fn cost(&self, text: usize, starts: usize) -> Result<(), PatternLimitError> {
         let steps = text.saturating_mul(self.0.len()).saturating_mul(starts);
-        if steps > STEPS { Err(Refused::Slow(text)) } else { Ok(()) }
+        if steps > MAX_MATCH_STEPS { Err(PatternLimitError::Slow(text)) } else { Ok(()) }
     }
 
     /// Returns the length of the longest match at the beginning of the text.
     fn longest(&self, text: &[char]) -> Option<usize> {
-        if self.0.contains(&Part::Any) {
+        if self.0.contains(&PatternToken::Any) {
             return self.prefixes(text).last().copied();
         }
-        let fits = |(part, c): (&Part, &char)| *part == Part::One || *part == Part::Literal(*c);
+        let fits = |(part, c): (&PatternToken, &char)| *part == PatternToken::One || *part == PatternToken::Literal(*c);
         (text.len() >= self.0.len() && self.0.iter().zip(text).all(fits)).then_some(self.0.len())
     }
 }
 
-pub(super) fn trim_prefix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
+pub(super) fn trim_prefix(text: &str, pattern: &ExpansionPattern, longest: bool) -> Result<String, PatternLimitError> {
     let chars: Vec<char> = text.chars().collect();
     pattern.cost(chars.len(), 1)?;
     let length = pick(&pattern.prefixes(&chars), longest).unwrap_or(0);
     Ok(chars.into_iter().skip(length).collect())
 }
 
-pub(super) fn trim_suffix(text: &str, pattern: &Pattern, longest: bool) -> Result<String, Refused> {
+pub(super) fn trim_suffix(text: &str, pattern: &ExpansionPattern, longest: bool) -> Result<String, PatternLimitError> {
     let reversed: Vec<char> = text.chars().rev().collect();
     pattern.cost(reversed.len(), 1)?;
     let length = pick(&pattern.reversed().prefixes(&reversed), longest).unwrap_or(0);
@@ -98,13 +100,13 @@ pub(super) fn trim_suffix(text: &str, pattern: &Pattern, longest: bool) -> Resul
 /// Replaces the longest match at each position, the first one or all; the result has at most `most` bytes.
 pub(super) fn replace(
     text: &str,
-    pattern: &Pattern,
+    pattern: &ExpansionPattern,
     replacement: &str,
     all: bool,
     most: usize,
-) -> Result<String, Refused> {
+) -> Result<String, PatternLimitError> {
     let chars: Vec<char> = text.chars().collect();
-    pattern.cost(chars.len(), if pattern.0.contains(&Part::Any) { chars.len() } else { 1 })?;
+    pattern.cost(chars.len(), if pattern.0.contains(&PatternToken::Any) { chars.len() } else { 1 })?;
     let mut out = String::new();
     let mut at = 0;
     let mut done = false;
@@ -123,7 +125,7 @@ pub(super) fn replace(
             }
         }
         if out.len() > most {
-            return Err(Refused::Long);
+            return Err(PatternLimitError::Long);
         }
     }
     Ok(out)

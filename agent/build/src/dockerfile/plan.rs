@@ -2,11 +2,14 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use super::{Dockerfile, Error, From, GlobalScope, Instruction, Kind, MountKind, Span, Word, words::near};
+use super::{
+    Dockerfile, Error, FromInstruction, GlobalScope, Instruction, InstructionKind, MountKind, Span, SpannedWord,
+    words::closest_match,
+};
 
 /// The source of files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum StageOrigin {
     /// `FROM scratch`: no files.
     Scratch,
     /// A stage of the same file, by its index.
@@ -19,14 +22,14 @@ pub enum Origin {
 
 /// A stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stage {
+pub struct PlannedStage {
     /// In lower case.
     pub name: Option<String>,
     /// The index of its `FROM` in the file's instructions.
     pub from: usize,
     /// The instructions that follow the `FROM`.
     pub body: Range<usize>,
-    pub base: Origin,
+    pub base: StageOrigin,
     /// The platform that `FROM` requests, expanded; without one, the target's platform is used.
     pub platform: Option<String>,
     /// The stages that it uses, and where the file refers to them; its base comes first.
@@ -35,26 +38,26 @@ pub struct Stage {
 
 /// The state of a stage during the search.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mark {
+enum VisitState {
     New,
-    /// The search has reached the stage and is following its needs.
+    /// The search has reached the stage and is following its dependencies.
     Open,
     Done,
 }
 
 /// All stages, and those that the target needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Plan {
-    pub stages: Vec<Stage>,
+pub struct StagePlan {
+    pub stages: Vec<PlannedStage>,
     pub target: usize,
-    /// The target and all stages that it needs, each after those that it needs itself.
+    /// The target and all stages that it depends on, in dependency order.
     pub order: Vec<usize>,
-    /// All stages, each after those that it needs itself.
+    /// All stages, in dependency order.
     sorted: Vec<usize>,
     contexts: BTreeSet<String>,
 }
 
-impl Plan {
+impl StagePlan {
     /// Plans a file. `contexts` are the names of `--build-context`; `target` is a stage's name or index, by default the
     /// last stage.
     ///
@@ -77,12 +80,12 @@ impl Plan {
     }
 
     fn read(&mut self, file: &Dockerfile, global: &GlobalScope) -> Result<(), Error> {
-        let starts: Vec<(usize, &From)> = file
+        let starts: Vec<(usize, &FromInstruction)> = file
             .instructions
             .iter()
             .enumerate()
             .filter_map(|(index, instruction)| match &instruction.kind {
-                Kind::From(from) => Some((index, from)),
+                InstructionKind::From(from) => Some((index, from)),
                 _ => None,
             })
             .collect();
@@ -101,7 +104,7 @@ impl Plan {
             };
             let end = starts.get(number + 1).map_or(file.instructions.len(), |(next, _)| *next);
             let base = self.resolve(&image, number, false);
-            self.stages.push(Stage {
+            self.stages.push(PlannedStage {
                 name: from.alias.as_ref().map(|(_, name)| name.text.to_lowercase()),
                 from: *index,
                 body: index + 1..end,
@@ -114,30 +117,30 @@ impl Plan {
     }
 
     /// Returns what a name refers to when `stage` uses it. Indices and later stages are only considered outside `FROM`.
-    fn resolve(&self, name: &str, stage: usize, outside_from: bool) -> Origin {
+    fn resolve(&self, name: &str, stage: usize, outside_from: bool) -> StageOrigin {
         if self.contexts.contains(&familiar(name)) {
-            return Origin::Context(familiar(name));
+            return StageOrigin::Context(familiar(name));
         }
         if name == "scratch" {
-            return Origin::Scratch;
+            return StageOrigin::Scratch;
         }
         let lower = name.to_lowercase();
-        let named = |candidate: &Stage| candidate.name.as_deref() == Some(lower.as_str());
+        let named = |candidate: &PlannedStage| candidate.name.as_deref() == Some(lower.as_str());
         let earlier = self.stages.iter().take(stage).rposition(named);
         let later = || self.stages.iter().position(named).filter(|_| outside_from);
         if let Some(found) = earlier.or_else(later) {
-            return Origin::Stage(found);
+            return StageOrigin::Stage(found);
         }
         let index = name.parse().ok().filter(|index| outside_from && *index < self.stages.len());
         match index {
-            Some(index) => Origin::Stage(index),
-            None => Origin::Image { reference: name.to_owned() },
+            Some(index) => StageOrigin::Stage(index),
+            None => StageOrigin::Image { reference: name.to_owned() },
         }
     }
 
     /// Suggests a stage for the name of an image that does not exist.
-    pub fn near(&self, image: &str) -> Option<String> {
-        near(&image.to_lowercase(), self.names())
+    pub fn suggest_stage(&self, image: &str) -> Option<String> {
+        closest_match(&image.to_lowercase(), self.names())
     }
 
     fn names(&self) -> impl Iterator<Item = &str> {
@@ -149,11 +152,11 @@ impl Plan {
     ///
     /// # Errors
     /// If a number is not the index of a stage.
-    pub fn origin(&self, from: &Word, stage: usize) -> Result<Origin, Error> {
+    pub fn origin(&self, from: &SpannedWord, stage: usize) -> Result<StageOrigin, Error> {
         let origin = self.resolve(&from.text, stage, true);
         let number = !from.text.is_empty() && from.text.bytes().all(|byte| byte.is_ascii_digit());
         match origin {
-            Origin::Image { .. } if number => Err(Error::at(
+            StageOrigin::Image { .. } if number => Err(Error::at(
                 from.span,
                 format!("found stage {}, expected 0 to {} or a name", from.text, self.stages.len().saturating_sub(1)),
             )),
@@ -164,12 +167,12 @@ impl Plan {
     /// Returns each origin that an instruction names, with its position.
     ///
     /// # Errors
-    /// As [`Plan::origin`].
-    pub fn origins(&self, instruction: &Instruction, stage: usize) -> Result<Vec<(Origin, Span)>, Error> {
-        let mut words: Vec<&Word> = Vec::new();
+    /// As [`StagePlan::origin`].
+    pub fn origins(&self, instruction: &Instruction, stage: usize) -> Result<Vec<(StageOrigin, Span)>, Error> {
+        let mut words: Vec<&SpannedWord> = Vec::new();
         match &instruction.kind {
-            Kind::Copy(copy) => words.extend(&copy.from),
-            Kind::Run(run) => words.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {
+            InstructionKind::Copy(copy) => words.extend(&copy.from),
+            InstructionKind::Run(run) => words.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {
                 MountKind::Bind { from, .. } | MountKind::Cache { from, .. } => from.as_ref(),
                 _ => None,
             })),
@@ -191,7 +194,7 @@ impl Plan {
                 names => format!("expected one of {}", names.join(", ")),
             };
             Error::at(Span::default(), format!("{} has no such stage, {expected}", file.name))
-                .suggest(near(&lower, names))
+                .suggest(closest_match(&lower, names))
                 .in_file(&format!("--target {target}"))
         })
     }
@@ -200,7 +203,7 @@ impl Plan {
         for index in 0..self.stages.len() {
             let stage = &self.stages[index];
             let mut needs = Vec::new();
-            if let (Origin::Stage(base), Some(Kind::From(from))) =
+            if let (StageOrigin::Stage(base), Some(InstructionKind::From(from))) =
                 (&stage.base, file.instructions.get(stage.from).map(|instruction| &instruction.kind))
             {
                 needs.push((*base, from.image.span));
@@ -208,7 +211,7 @@ impl Plan {
             for instruction in file.instructions.get(stage.body.clone()).unwrap_or_default() {
                 for (origin, span) in self.origins(instruction, index)? {
                     match origin {
-                        Origin::Stage(need) if !needs.iter().any(|(known, _)| *known == need) => {
+                        StageOrigin::Stage(need) if !needs.iter().any(|(known, _)| *known == need) => {
                             needs.push((need, span));
                         }
                         _ => {}
@@ -222,30 +225,30 @@ impl Plan {
 
     /// Sorts the stages and detects cycles.
     fn sort(&mut self) -> Result<(), Error> {
-        let mut marks = vec![Mark::New; self.stages.len()];
+        let mut marks = vec![VisitState::New; self.stages.len()];
         for start in 0..self.stages.len() {
-            if marks[start] != Mark::New {
+            if marks[start] != VisitState::New {
                 continue;
             }
-            marks[start] = Mark::Open;
-            // The stages from the start to the current one, each with the number of its needs that were already
-            // followed.
+            marks[start] = VisitState::Open;
+            // The stages from the start to the current one, each with the number of its dependencies that were already
+            // visited.
             let mut path = vec![(start, 0)];
             while let Some((stage, followed)) = path.last_mut() {
                 let Some((need, span)) = self.stages[*stage].needs.get(*followed) else {
-                    marks[*stage] = Mark::Done;
+                    marks[*stage] = VisitState::Done;
                     self.sorted.push(*stage);
                     path.pop();
                     continue;
                 };
                 *followed += 1;
                 match marks[*need] {
-                    Mark::Done => {}
-                    Mark::New => {
-                        marks[*need] = Mark::Open;
+                    VisitState::Done => {}
+                    VisitState::New => {
+                        marks[*need] = VisitState::Open;
                         path.push((*need, 0));
                     }
-                    Mark::Open => return Err(self.cycle(&path, *need, *span)),
+                    VisitState::Open => return Err(self.cycle(&path, *need, *span)),
                 }
             }
         }
@@ -262,7 +265,7 @@ impl Plan {
         Error::at(span, format!("found a cycle of stages: {cycle}, expected none"))
     }
 
-    /// Returns a stage and all stages that it needs, each after those that it needs itself.
+    /// Returns a stage and all stages that it depends on, in dependency order.
     pub fn needed(&self, stage: usize) -> Vec<usize> {
         let mut needed = vec![false; self.stages.len()];
         needed[stage] = true;
@@ -294,66 +297,66 @@ mod tests {
     use super::*;
     use crate::dockerfile::{Platform, parse};
 
-    fn plan_with(source: &str, contexts: &[&str], target: Option<&str>) -> Result<Plan, String> {
+    fn plan_with(source: &str, contexts: &[&str], target: Option<&str>) -> Result<StagePlan, String> {
         let file = parse("Dockerfile", source.as_bytes()).unwrap();
         let local = Platform::host();
         let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
-        Plan::new(&file, &global, contexts.iter().map(|name| (*name).to_owned()), target)
+        StagePlan::new(&file, &global, contexts.iter().map(|name| (*name).to_owned()), target)
             .map_err(|error| error.to_string())
     }
 
-    fn plan(source: &str) -> Plan {
+    fn plan(source: &str) -> StagePlan {
         plan_with(source, &[], None).unwrap()
     }
 
-    const FIVE: &str = "ARG base=a\nFROM img:1 AS Base\nFROM ${base:+base} AS left\nRUN x\nFROM --platform=$NONE base AS \
+    const MULTI_STAGE_DOCKERFILE: &str = "ARG base=a\nFROM img:1 AS Base\nFROM ${base:+base} AS left\nRUN x\nFROM --platform=$NONE base AS \
         right\nRUN --mount=from=extra,target=/x y\nFROM other AS unused\nFROM scratch AS extra\nFROM scratch\nCOPY \
         --from=left / /l\nCOPY --from=2 / /r\nCOPY --from=busybox:1 /bin /bin";
 
     #[test]
-    fn only_needed_stages_in_an_order_that_works() {
-        let plan = plan(FIVE);
+    fn plan_has_only_needed_stages_in_dependency_order() {
+        let plan = plan(MULTI_STAGE_DOCKERFILE);
         assert_eq!(plan.stages.len(), 6);
         assert_eq!(plan.target, 5);
         assert_eq!(plan.order, [0, 1, 4, 2, 5]);
-        assert_eq!(plan.stages[1].base, Origin::Stage(0));
+        assert_eq!(plan.stages[1].base, StageOrigin::Stage(0));
         assert_eq!(plan.stages[2].platform, None);
         assert_eq!(plan.stages[5].needs.iter().map(|(need, _)| *need).collect::<Vec<_>>(), [1, 2]);
         assert_eq!((plan.label(0), plan.label(5)), ("base".into(), "stage-5".into()));
     }
 
     #[test]
-    fn targets_by_name_and_number() {
-        assert_eq!(plan_with(FIVE, &[], Some("LEFT")).unwrap().order, [0, 1]);
-        assert_eq!(plan_with(FIVE, &[], Some("3")).unwrap().order, [3]);
+    fn target_is_selected_by_name_or_index() {
+        assert_eq!(plan_with(MULTI_STAGE_DOCKERFILE, &[], Some("LEFT")).unwrap().order, [0, 1]);
+        assert_eq!(plan_with(MULTI_STAGE_DOCKERFILE, &[], Some("3")).unwrap().order, [3]);
         assert_eq!(
-            plan_with(FIVE, &[], Some("rigth")).unwrap_err(),
+            plan_with(MULTI_STAGE_DOCKERFILE, &[], Some("rigth")).unwrap_err(),
             "--target rigth: Dockerfile has no such stage, expected one of base, left, right, unused, extra; did you \
              mean right?"
         );
     }
 
     #[test]
-    fn named_contexts_come_first() {
-        let plan = plan_with(FIVE, &["docker.io/library/img:1", "extra", "busybox:1"], None).unwrap();
-        assert_eq!(plan.stages[0].base, Origin::Context("img:1".into()));
+    fn named_contexts_override_stages_and_images() {
+        let plan = plan_with(MULTI_STAGE_DOCKERFILE, &["docker.io/library/img:1", "extra", "busybox:1"], None).unwrap();
+        assert_eq!(plan.stages[0].base, StageOrigin::Context("img:1".into()));
         assert_eq!(plan.order, [0, 1, 2, 5]);
     }
 
     #[test]
-    fn names_lead_to_stages_before_images() {
+    fn names_resolve_to_stages_before_images() {
         let plan =
             plan("FROM a AS a\nFROM a AS a\nFROM bild\nCOPY --from=a x y\nFROM b AS build\nCOPY --from=biuld / /");
-        assert_eq!(plan.stages[0].base, Origin::Image { reference: "a".into() });
-        assert_eq!(plan.stages[1].base, Origin::Stage(0));
+        assert_eq!(plan.stages[0].base, StageOrigin::Image { reference: "a".into() });
+        assert_eq!(plan.stages[1].base, StageOrigin::Stage(0));
         assert_eq!(plan.stages[2].needs[0].0, 1);
-        let word = Word::from("biuld");
-        assert_eq!(plan.origin(&word, 3), Ok(Origin::Image { reference: "biuld".into() }));
-        assert_eq!(plan.near("Biuld"), Some("build".into()));
+        let word = SpannedWord::from("biuld");
+        assert_eq!(plan.origin(&word, 3), Ok(StageOrigin::Image { reference: "biuld".into() }));
+        assert_eq!(plan.suggest_stage("Biuld"), Some("build".into()));
     }
 
     #[test]
-    fn chains_may_be_long() {
+    fn long_stage_chains_are_planned() {
         let mut down = "FROM a AS s0\n".to_owned();
         let mut up = String::new();
         for stage in 1..2000 {
@@ -368,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes() {
+    fn cycles_and_invalid_stage_references_are_rejected() {
         assert_eq!(
             plan_with("FROM x AS a\nCOPY --from=b / /\nFROM x AS b\nRUN --mount=from=a,target=/t y", &[], None)
                 .unwrap_err(),

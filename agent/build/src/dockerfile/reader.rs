@@ -1,31 +1,33 @@
 //! Splits the lines of a file into instructions: handles directives, comments, continued lines and heredoc bodies.
 
-use super::{CheckDirective, Directives, Error, Pos, Span, Word, text::Text, words::near};
+use super::{
+    CheckDirective, Error, ParserDirectives, SourcePos, Span, SpannedWord, text::InstructionText, words::closest_match,
+};
 
 /// The text of one instruction, without its heredocs.
-pub(super) struct Logical {
-    pub text: Text,
-    pub doc: Vec<Word>,
+pub(super) struct LogicalLine {
+    pub text: InstructionText,
+    pub doc: Vec<SpannedWord>,
     /// Empty lines after a continued one.
     pub empty: Vec<Span>,
 }
 
 /// A reader for a file's lines.
-pub(super) struct Reader<'a> {
+pub(super) struct DockerfileReader<'a> {
     /// The lines with their ends, `\n` or `\r\n`.
     lines: Vec<&'a str>,
     at: usize,
-    pub directives: Directives,
+    pub directives: ParserDirectives,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> DockerfileReader<'a> {
     /// Reads the directives at the top, and stops after them.
     pub fn new(source: &'a str) -> Result<Self, Error> {
         let source = source.strip_prefix('\u{feff}').unwrap_or(source);
         let mut reader = Self {
             lines: source.split_inclusive('\n').collect(),
             at: 0,
-            directives: Directives { syntax: None, escape: '\\', check: None },
+            directives: ParserDirectives { syntax: None, escape: '\\', check: None },
         };
         let mut seen: Vec<String> = Vec::new();
         while let Some((key, value)) = reader.lines.get(reader.at).and_then(|line| directive(line, reader.at)) {
@@ -62,7 +64,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the next instruction's text, or `None` at the end of the file.
-    pub fn next(&mut self) -> Option<Logical> {
+    pub fn next(&mut self) -> Option<LogicalLine> {
         let mut doc = Vec::new();
         loop {
             let index = self.at;
@@ -78,7 +80,7 @@ impl<'a> Reader<'a> {
                 doc.clear();
                 continue;
             }
-            let mut text = Text::default();
+            let mut text = InstructionText::default();
             text.push(piece, place(line, line.len() - trimmed.len(), index));
             let mut empty = Vec::new();
             if continues {
@@ -88,11 +90,11 @@ impl<'a> Reader<'a> {
                 doc.clear();
                 continue;
             }
-            return Some(Logical { text, doc, empty });
+            return Some(LogicalLine { text, doc, empty });
         }
     }
 
-    fn rest(&mut self, text: &mut Text, empty: &mut Vec<Span>) {
+    fn rest(&mut self, text: &mut InstructionText, empty: &mut Vec<Span>) {
         while let Some(line) = self.lines.get(self.at) {
             let index = self.at;
             let line = without_end(line);
@@ -125,13 +127,13 @@ impl<'a> Reader<'a> {
 
     /// Returns the lines up to the delimiter, with the position of the content.
     pub fn heredoc(&mut self, name: &str, strip_tabs: bool, opened: Span) -> Result<(String, Span), Error> {
-        let start = Pos { line: self.at as u32 + 1, column: 1 };
+        let start = SourcePos { line: self.at as u32 + 1, column: 1 };
         let mut content = String::new();
         while let Some(line) = self.lines.get(self.at) {
             let line = if strip_tabs { line.trim_start_matches('\t') } else { line };
             self.at += 1;
             if without_end(line) == name {
-                return Ok((content, Span { start, end: Pos { line: self.at as u32, column: 1 } }));
+                return Ok((content, Span { start, end: SourcePos { line: self.at as u32, column: 1 } }));
             }
             content.push_str(line);
         }
@@ -146,21 +148,21 @@ fn without_end(line: &str) -> &str {
     line.trim_end_matches(['\n', '\r'])
 }
 
-fn place(line: &str, offset: usize, index: usize) -> Pos {
+fn place(line: &str, offset: usize, index: usize) -> SourcePos {
     let columns = line.get(..offset).map_or(0, |text| text.chars().count());
-    Pos { line: index as u32 + 1, column: columns as u32 + 1 }
+    SourcePos { line: index as u32 + 1, column: columns as u32 + 1 }
 }
 
 /// Returns the word for `part`, which must be a slice of `line`.
-fn slice_word(line: &str, part: &str, index: usize) -> Word {
+fn slice_word(line: &str, part: &str, index: usize) -> SpannedWord {
     let offset = (part.as_ptr() as usize).saturating_sub(line.as_ptr() as usize);
     let start = place(line, offset, index);
-    let end = Pos { line: start.line, column: start.column + part.chars().count() as u32 };
-    Word::new(part, Span { start, end })
+    let end = SourcePos { line: start.line, column: start.column + part.chars().count() as u32 };
+    SpannedWord::new(part, Span { start, end })
 }
 
 /// Parses `# key = value`.
-fn directive(line: &str, index: usize) -> Option<(Word, Word)> {
+fn directive(line: &str, index: usize) -> Option<(SpannedWord, SpannedWord)> {
     let line = without_end(line);
     let (key, value) = line.trim_start().strip_prefix('#')?.split_once('=')?;
     let (key, value) = (key.trim(), value.trim());
@@ -169,7 +171,7 @@ fn directive(line: &str, index: usize) -> Option<(Word, Word)> {
 }
 
 /// Parses the value of a check directive: `skip=A,B;error=true;experimental=C`.
-fn check_directive(value: &Word) -> Result<CheckDirective, Error> {
+fn check_directive(value: &SpannedWord) -> Result<CheckDirective, Error> {
     let mut check = CheckDirective { span: value.span, ..Default::default() };
     let mut offset = 0;
     for option in value.text.split(';') {
@@ -177,9 +179,9 @@ fn check_directive(value: &Word) -> Result<CheckDirective, Error> {
             let skipped = text.chars().count() - text.trim_start().chars().count();
             let trimmed = text.trim();
             let column = value.span.start.column + (at + skipped) as u32;
-            let start = Pos { line: value.span.start.line, column };
-            let end = Pos { line: start.line, column: column + trimmed.chars().count() as u32 };
-            Word::new(trimmed, Span { start, end })
+            let start = SourcePos { line: value.span.start.line, column };
+            let end = SourcePos { line: start.line, column: column + trimmed.chars().count() as u32 };
+            SpannedWord::new(trimmed, Span { start, end })
         };
         let whole = part(option, offset);
         let Some((key, list)) = option.split_once('=') else {
@@ -196,7 +198,7 @@ fn check_directive(value: &Word) -> Result<CheckDirective, Error> {
             "experimental" => check.experimental = items,
             "error" => {
                 let list = list.trim();
-                check.error = hoist_toolbox::truth(list)
+                check.error = hoist_toolbox::parse_bool(list)
                     .ok_or_else(|| Error::at(whole.span, format!("found error={list}, expected true or false")))?;
             }
             other => {
@@ -204,7 +206,7 @@ fn check_directive(value: &Word) -> Result<CheckDirective, Error> {
                     whole.span,
                     format!("found the check option {other:?}, expected skip, error or experimental"),
                 )
-                .suggest(near(other, ["skip", "error", "experimental"])));
+                .suggest(closest_match(other, ["skip", "error", "experimental"])));
             }
         }
         offset += option.chars().count() + 1;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use indexmap::IndexMap;
 
-use super::{ArgDecl, Dockerfile, Error, ExpandError, Kind, Lexer, Pair, Platform, Word};
+use super::{ArgDecl, Dockerfile, Error, ExpandError, InstructionKind, Lexer, NameValuePair, Platform, SpannedWord};
 
 /// Arguments that need no `ARG`: visible to `RUN`, but not part of the history or of the cache's keys.
 pub const PROXY_ARGS: [&str; 10] = [
@@ -45,21 +45,21 @@ pub const BUILDER_ARGS: [&str; 8] = [
 ];
 
 /// The maximum size in bytes of all variables of a stage together: more than any program can receive.
-const VARIABLES_MAX: usize = 8 << 20;
+const MAX_VARIABLES_BYTES: usize = 8 << 20;
 
-/// The bytes of memory that a variable takes beside its text.
-pub(crate) const ENTRY: usize = 50;
+/// The memory overhead of a variable in bytes, in addition to its text.
+pub(crate) const VARIABLE_OVERHEAD_BYTES: usize = 50;
 
 /// Refuses a value if the scope's variables would become too large.
-fn room(bytes: usize, word: &Word) -> Result<(), Error> {
-    if bytes <= VARIABLES_MAX {
+fn room(bytes: usize, word: &SpannedWord) -> Result<(), Error> {
+    if bytes <= MAX_VARIABLES_BYTES {
         return Ok(());
     }
-    let most = VARIABLES_MAX >> 20;
+    let most = MAX_VARIABLES_BYTES >> 20;
     Err(Error::at(word.span, format!("found variables with more than {most} MiB together, expected less")))
 }
 
-impl Word {
+impl SpannedWord {
     /// Returns the word with its variables expanded; an error contains the word's position, but not the name of the
     /// file.
     ///
@@ -118,7 +118,7 @@ impl GlobalScope {
         let mut scope = Self { build_args: build_args.clone(), values, declared: Vec::new(), bytes: 0, lexer };
         for instruction in &file.instructions {
             match &instruction.kind {
-                Kind::Arg(args) => {
+                InstructionKind::Arg(args) => {
                     for arg in args {
                         scope.declare(arg).map_err(|error| error.in_file(&file.name))?;
                     }
@@ -152,7 +152,7 @@ impl GlobalScope {
     }
 
     /// Returns whether the name is a platform argument, or an `ARG` before the first `FROM` declares it.
-    pub fn knows(&self, name: &str) -> bool {
+    pub fn is_declared(&self, name: &str) -> bool {
         self.values.contains_key(name) || self.declared.iter().any(|declared| declared == name)
     }
 
@@ -180,7 +180,7 @@ impl GlobalScope {
             .instructions
             .iter()
             .filter_map(|instruction| match &instruction.kind {
-                Kind::Arg(args) => Some(args.iter().map(|arg| arg.name.text.as_str())),
+                InstructionKind::Arg(args) => Some(args.iter().map(|arg| arg.name.text.as_str())),
                 _ => None,
             })
             .flatten()
@@ -199,7 +199,7 @@ impl GlobalScope {
 #[derive(Clone, Debug, Default)]
 pub struct StageScope {
     /// In the order of their declaration.
-    args: IndexMap<String, Argument>,
+    args: IndexMap<String, DeclaredArg>,
     /// In the order in which they were first set.
     env: IndexMap<String, String>,
     /// The size of all names and values in bytes.
@@ -209,7 +209,7 @@ pub struct StageScope {
 }
 
 #[derive(Clone, Debug)]
-struct Argument {
+struct DeclaredArg {
     /// `None` if it was declared without a value.
     value: Option<String>,
     /// Whether a later `ENV` has the same name.
@@ -253,12 +253,12 @@ impl StageScope {
         let before = match value {
             Some(_) => {
                 let length = name.len();
-                let before = self.args.insert(name, Argument { value, hidden: false });
+                let before = self.args.insert(name, DeclaredArg { value, hidden: false });
                 before.map_or(0, |before| length + before.value.map_or(0, |value| value.len()))
             }
             None if self.args.contains_key(&name) => bytes,
             None => {
-                self.args.insert(name, Argument { value, hidden: false });
+                self.args.insert(name, DeclaredArg { value, hidden: false });
                 0
             }
         };
@@ -270,7 +270,7 @@ impl StageScope {
     ///
     /// # Errors
     /// If a word cannot be expanded, or the variables become too large.
-    pub fn set_env(&mut self, pairs: &[Pair], global: &GlobalScope) -> Result<Vec<(String, String)>, Error> {
+    pub fn set_env(&mut self, pairs: &[NameValuePair], global: &GlobalScope) -> Result<Vec<(String, String)>, Error> {
         let set = expand_pairs(pairs, global.lexer, &|name| self.lookup(name))?;
         for ((name, value), pair) in set.iter().zip(pairs) {
             if let Some(arg) = self.args.get_mut(name) {
@@ -287,7 +287,7 @@ impl StageScope {
     /// Returns about how many bytes of memory the variables take.
     pub(crate) fn size(&self) -> usize {
         // Names are also keys, and the environment of commands is a copy.
-        2 * self.bytes + 2 * ENTRY * (self.args.len() + self.env.len())
+        2 * self.bytes + 2 * VARIABLE_OVERHEAD_BYTES * (self.args.len() + self.env.len())
     }
 
     /// Returns the image's environment as `NAME=value`: the variables of `ENV` and of the base image.
@@ -296,7 +296,7 @@ impl StageScope {
     }
 
     /// Returns the environment of `RUN`: the image's, in which arguments that were declared later replace variables.
-    pub fn seen(&mut self) -> Arc<Vec<String>> {
+    pub fn run_env(&mut self) -> Arc<Vec<String>> {
         if let Some(seen) = &self.seen {
             return Arc::clone(seen);
         }
@@ -313,7 +313,7 @@ impl StageScope {
     }
 
     /// Returns whether the name was declared or set in the stage or its base.
-    pub fn knows(&self, name: &str) -> bool {
+    pub fn is_declared(&self, name: &str) -> bool {
         self.args.contains_key(name) || self.env.contains_key(name)
     }
 
@@ -328,11 +328,11 @@ impl StageScope {
 /// # Errors
 /// If a word cannot be expanded.
 pub fn expand_pairs(
-    pairs: &[Pair],
+    pairs: &[NameValuePair],
     lexer: Lexer,
     lookup: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Vec<(String, String)>, Error> {
-    let expand = |pair: &Pair| Ok((pair.name.expand(lexer, lookup)?, pair.value.expand(lexer, lookup)?));
+    let expand = |pair: &NameValuePair| Ok((pair.name.expand(lexer, lookup)?, pair.value.expand(lexer, lookup)?));
     pairs.iter().map(expand).collect()
 }
 
@@ -349,8 +349,8 @@ mod tests {
         let mut stage = StageScope::on_image(&["PATH=/bin".to_owned()]);
         for instruction in &file.instructions[1..] {
             match &instruction.kind {
-                Kind::Arg(args) => args.iter().for_each(|arg| stage.declare(arg, &global).unwrap()),
-                Kind::Env(pairs) => drop(stage.set_env(pairs, &global).unwrap()),
+                InstructionKind::Arg(args) => args.iter().for_each(|arg| stage.declare(arg, &global).unwrap()),
+                InstructionKind::Env(pairs) => drop(stage.set_env(pairs, &global).unwrap()),
                 _ => {}
             }
         }
@@ -358,13 +358,13 @@ mod tests {
     }
 
     #[test]
-    fn global_arguments_are_for_from_and_for_arg_without_a_value() {
+    fn global_args_apply_to_from_and_to_arg_without_a_value() {
         let (global, stage) = scopes(
             "ARG V=1 W=$V-$TARGETARCH U X=x\nFROM a\nARG W TARGETPLATFORM\nARG X=y\nARG N",
             &[("V", "2"), ("ZZ", "1"), ("HTTP_PROXY", "p")],
         );
         assert_eq!(global.lookup("W"), Some("2-arm".into()));
-        assert!(global.knows("U") && global.lookup("U").is_none());
+        assert!(global.is_declared("U") && global.lookup("U").is_none());
         assert_eq!(stage.lookup("V"), None);
         assert_eq!(stage.lookup("W"), Some("2-arm".into()));
         assert_eq!(stage.lookup("X"), Some("y".into()));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn env_and_arg_hide_each_other_and_env_sees_its_own_line_late() {
+    fn env_and_arg_shadow_each_other_and_env_expands_before_assigning() {
         let (_, mut stage) = scopes(
             "FROM a\nENV abc=hello\nENV abc=bye def=$abc\nENV ghi=$abc P=$PATH:/x\n\
              ENV A=env B=env C=env\nARG A=arg\nARG B\nARG D=$A\nARG C=early\nENV C=late\nARG D",
@@ -394,21 +394,21 @@ mod tests {
             assert_eq!(stage.lookup(name).as_deref(), Some(value), "{name}");
         }
         assert_eq!(stage.args().collect::<Vec<_>>(), [("A", "arg"), ("B", "given"), ("D", "arg")]);
-        let seen = stage.seen();
+        let seen = stage.run_env();
         assert_eq!(seen[4..], ["P=/bin:/x", "A=arg", "B=given", "C=late", "D=arg"]);
         assert_eq!(stage.env()[5..], ["A=env", "B=env", "C=late"]);
     }
 
     #[test]
-    fn variables_that_double_are_refused() {
+    fn exponentially_growing_variables_are_rejected() {
         let growing = |line: &str| {
             let file = parse("Dockerfile", format!("FROM a\n{}", line.repeat(40)).as_bytes()).unwrap();
             let local = Platform::host();
             let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
             let mut stage = StageScope::on_image(&["A=0123456789".to_owned()]);
             let set = |instruction: &super::super::Instruction| match &instruction.kind {
-                Kind::Arg(args) => args.iter().try_for_each(|arg| stage.declare(arg, &global)),
-                Kind::Env(pairs) => stage.set_env(pairs, &global).map(drop),
+                InstructionKind::Arg(args) => args.iter().try_for_each(|arg| stage.declare(arg, &global)),
+                InstructionKind::Env(pairs) => stage.set_env(pairs, &global).map(drop),
                 _ => Ok(()),
             };
             file.instructions.iter().try_for_each(set).unwrap_err().to_string()
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_in_a_default_has_its_place() {
+    fn error_in_arg_default_has_a_position() {
         let file = parse("Dockerfile", b"ARG A=${B:?no-B}\nFROM a").unwrap();
         let local = Platform::host();
         let error = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap_err();

@@ -1,10 +1,10 @@
 //! Determines the command of a `RUN`, including its heredocs.
 
-use super::{Command, Run};
+use super::{CommandForm, RunInstruction};
 
 /// The command of a `RUN`, in the form in which it is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Script {
+pub enum RunScript {
     /// An argument for the current shell (`SHELL`, by default `/bin/sh -c`).
     Shell(String),
     /// A program and its arguments, without a shell.
@@ -13,20 +13,20 @@ pub enum Script {
     File { name: String, content: String },
 }
 
-impl Run {
+impl RunInstruction {
     /// Returns the command with its heredocs. A heredoc on its own is the script (a separate file if it begins with
     /// `#!`); others are passed to the shell as written.
-    pub fn script(&self) -> Script {
+    pub fn script(&self) -> RunScript {
         let line = match &self.command {
-            Command::Exec(words) => return Script::Exec(words.iter().map(|word| word.text.clone()).collect()),
-            Command::Shell(line) => line,
+            CommandForm::Exec(words) => return RunScript::Exec(words.iter().map(|word| word.text.clone()).collect()),
+            CommandForm::Shell(line) => line,
         };
         if let [heredoc] = self.heredocs.as_slice()
             && heredoc.span == line.span
         {
             return match heredoc.content.starts_with("#!") {
-                true => Script::File { name: heredoc.name.clone(), content: heredoc.content.clone() },
-                false => Script::Shell(heredoc.content.clone()),
+                true => RunScript::File { name: heredoc.name.clone(), content: heredoc.content.clone() },
+                false => RunScript::Shell(heredoc.content.clone()),
             };
         }
         let mut script = line.text.clone();
@@ -35,6 +35,6 @@ impl Run {
             script.push_str(&heredoc.content);
             script.push_str(&heredoc.name);
         }
-        Script::Shell(script)
+        RunScript::Shell(script)
     }
 }

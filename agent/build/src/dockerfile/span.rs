@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A position: line and column, both counted from 1, columns in characters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Pos {
+pub struct SourcePos {
     pub line: u32,
     pub column: u32,
 }
@@ -14,8 +14,8 @@ pub struct Pos {
 /// A range, from its first character to just after its last one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Span {
-    pub start: Pos,
-    pub end: Pos,
+    pub start: SourcePos,
+    pub end: SourcePos,
 }
 
 impl Span {
@@ -25,7 +25,7 @@ impl Span {
     }
 }
 
-impl fmt::Display for Pos {
+impl fmt::Display for SourcePos {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.line, self.column)
     }

@@ -2,30 +2,30 @@
 
 use std::{cell::Cell, ops::Range};
 
-use super::{Pos, Span, Word};
+use super::{SourcePos, Span, SpannedWord};
 
 /// An instruction's text with continued lines joined, and the position of every piece.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Text {
+pub(super) struct InstructionText {
     pub text: String,
     /// The start of each piece: its offset in `text` and its position in the file; ascending.
-    marks: Vec<(usize, Pos)>,
+    marks: Vec<(usize, SourcePos)>,
     /// The piece and the offset of the last query, and the characters between them: the next query is usually nearby.
     last: Cell<(usize, usize, usize)>,
 }
 
-impl Text {
-    pub fn push(&mut self, piece: &str, at: Pos) {
+impl InstructionText {
+    pub fn push(&mut self, piece: &str, at: SourcePos) {
         if !piece.is_empty() || self.marks.is_empty() {
             self.marks.push((self.text.len(), at));
             self.text.push_str(piece);
         }
     }
 
-    pub fn pos(&self, offset: usize) -> Pos {
+    pub fn pos(&self, offset: usize) -> SourcePos {
         let next = self.marks.partition_point(|(start, _)| *start <= offset);
         let Some((start, pos)) = next.checked_sub(1).and_then(|index| self.marks.get(index)) else {
-            return Pos { line: 1, column: 1 };
+            return SourcePos { line: 1, column: 1 };
         };
         let offset = offset.min(self.text.len());
         let (from, columns) = match self.last.get() {
@@ -34,7 +34,7 @@ impl Text {
         };
         let columns = columns + self.text.get(from..offset).map_or(0, |text| text.chars().count());
         self.last.set((*start, offset, columns));
-        Pos { line: pos.line, column: pos.column + columns as u32 }
+        SourcePos { line: pos.line, column: pos.column + columns as u32 }
     }
 
     pub fn span(&self, range: Range<usize>) -> Span {
@@ -43,18 +43,18 @@ impl Text {
         let end = match last {
             Some((offset, _)) => {
                 let pos = self.pos(range.start + offset);
-                Pos { line: pos.line, column: pos.column + 1 }
+                SourcePos { line: pos.line, column: pos.column + 1 }
             }
             None => start,
         };
         Span { start, end }
     }
 
-    pub fn word(&self, range: Range<usize>) -> Word {
-        Word::new(self.text.get(range.clone()).unwrap_or_default(), self.span(range))
+    pub fn word(&self, range: Range<usize>) -> SpannedWord {
+        SpannedWord::new(self.text.get(range.clone()).unwrap_or_default(), self.span(range))
     }
 
-    pub fn whole(&self) -> Span {
+    pub fn full_span(&self) -> Span {
         self.span(0..self.text.len())
     }
 

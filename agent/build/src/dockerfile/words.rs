@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use hoist_toolbox::json;
 
-use super::{Error, Word, text::Text};
+use super::{Error, SpannedWord, text::InstructionText};
 
 /// Returns the known word that was probably meant.
-pub(crate) fn near<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn closest_match<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let typed = typed.to_lowercase();
     let limit = (typed.chars().count() / 3).max(1);
     known
@@ -20,10 +20,10 @@ pub(crate) fn near<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) ->
 
 /// Returns the number of insertions, removals, replacements and swaps of neighbours that turn one word into the other.
 fn distance(a: &str, b: &str) -> usize {
-    const LONGEST: usize = 100;
+    const MAX_COMPARED_CHARS: usize = 100;
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    if a.len() > LONGEST || b.len() > LONGEST {
-        return if a == b { 0 } else { LONGEST };
+    if a.len() > MAX_COMPARED_CHARS || b.len() > MAX_COMPARED_CHARS {
+        return if a == b { 0 } else { MAX_COMPARED_CHARS };
     }
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
     for i in 1..=a.len() {
@@ -44,7 +44,7 @@ fn distance(a: &str, b: &str) -> usize {
 ///
 /// # Errors
 /// If the JSON array contains anything other than strings.
-pub(super) fn json_array(text: &Text, range: Range<usize>) -> Result<Option<Vec<Word>>, Error> {
+pub(super) fn json_array(text: &InstructionText, range: Range<usize>) -> Result<Option<Vec<SpannedWord>>, Error> {
     let range = text.trim(range);
     let source = text.text.get(range.clone()).unwrap_or_default();
     if !source.starts_with('[') {
@@ -64,7 +64,7 @@ pub(super) fn json_array(text: &Text, range: Range<usize>) -> Result<Option<Vec<
         };
         let Some(quoted) = next_string(source, offset) else { return Ok(None) };
         offset = quoted.end;
-        words.push(Word::new(value, text.span(range.start + quoted.start..range.start + quoted.end)));
+        words.push(SpannedWord::new(value, text.span(range.start + quoted.start..range.start + quoted.end)));
     }
     Ok(Some(words))
 }
@@ -86,14 +86,14 @@ fn next_string(source: &str, from: usize) -> Option<Range<usize>> {
 
 /// A word that starts a heredoc: `[fd]<<[-]delimiter`.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Marker {
+pub(super) struct HeredocMarker {
     pub name: String,
     pub fd: u32,
     pub strip_tabs: bool,
     pub expand: bool,
 }
 
-impl Marker {
+impl HeredocMarker {
     /// Parses a word as written. A character that ends a word in a shell (`;`, `|`, `>` …) ends the delimiter.
     pub fn parse(word: &str) -> Option<Self> {
         let digits = word.len() - word.trim_start_matches(|c: char| c.is_ascii_digit()).len();
@@ -131,23 +131,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markers_as_shells_read_them() {
-        let plain = Marker { name: "EOF".into(), fd: 0, strip_tabs: false, expand: true };
-        assert_eq!(Marker::parse("<<EOF"), Some(plain));
+    fn heredoc_markers_are_parsed_as_in_a_shell() {
+        let plain = HeredocMarker { name: "EOF".into(), fd: 0, strip_tabs: false, expand: true };
+        assert_eq!(HeredocMarker::parse("<<EOF"), Some(plain));
         assert_eq!(
-            Marker::parse("3<<-'E F'"),
-            Some(Marker { name: "E F".into(), fd: 3, strip_tabs: true, expand: false })
+            HeredocMarker::parse("3<<-'E F'"),
+            Some(HeredocMarker { name: "E F".into(), fd: 3, strip_tabs: true, expand: false })
         );
-        assert_eq!(Marker::parse("<<EOF>file").map(|marker| marker.name), Some("EOF".into()));
-        assert_eq!(Marker::parse("<<EO\"F\"").map(|marker| (marker.name, marker.expand)), Some(("EOF".into(), false)));
+        assert_eq!(HeredocMarker::parse("<<EOF>file").map(|marker| marker.name), Some("EOF".into()));
+        assert_eq!(
+            HeredocMarker::parse("<<EO\"F\"").map(|marker| (marker.name, marker.expand)),
+            Some(("EOF".into(), false))
+        );
         for other in ["<<", "<<<word", "x<<EOF", "\"<<EOF\"", "<<'EOF", "99999999999<<E", "<<\"\""] {
-            assert_eq!(Marker::parse(other), None, "{other}");
+            assert_eq!(HeredocMarker::parse(other), None, "{other}");
         }
     }
 
     #[test]
-    fn near_words_are_found() {
-        assert_eq!(near("FORM", ["FROM", "RUN"]), Some("FROM".into()));
-        assert_eq!(near("xyzzy", ["FROM", "RUN"]), None);
+    fn closest_known_word_is_suggested() {
+        assert_eq!(closest_match("FORM", ["FROM", "RUN"]), Some("FROM".into()));
+        assert_eq!(closest_match("xyzzy", ["FROM", "RUN"]), None);
     }
 }

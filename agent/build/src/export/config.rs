@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, HashMap};
 use hoist_oci::{History, ImageConfig};
 use hoist_toolbox::json;
 
-use super::{Export, cache};
-use crate::solve::{Solve, Tree};
-use crate::{BuildError, LayerDigest, Worker, portable};
+use super::{BuildExporter, cache};
+use crate::solve::{GraphSolver, LayeredTree};
+use crate::{BuildBackend, BuildError, LayerDigest, portable};
 
-impl<W: Worker> Export<'_, W> {
+impl<W: BuildBackend> BuildExporter<'_, W> {
     /// Returns the configuration blob. It contains no times except those of its steps, so that a build from cached
     /// results creates the same image as before.
     pub(super) fn config(
         &self,
-        solve: &Solve<W>,
-        tree: &Tree,
+        solve: &GraphSolver<W>,
+        tree: &LayeredTree,
         layers: &[(String, LayerDigest)],
     ) -> Result<Vec<u8>, BuildError> {
         let target = &solve.graph.target;
@@ -26,33 +26,33 @@ impl<W: Worker> Export<'_, W> {
         config.config.labels.extend(solve.request.labels.clone());
         let links: HashMap<&str, _> = tree.links().map(|link| (link.key.as_str(), link)).collect();
         let asked = solve.keys_of_nodes();
-        let mut created = solve.request.source_date_epoch.and_then(moment).or_else(|| config.created.clone());
+        let mut created = solve.request.source_date_epoch.and_then(format_rfc3339).or_else(|| config.created.clone());
         for (line, node) in &target.history {
             let link = node.and_then(|node| asked.get(&node)).and_then(|key| links.get(key.as_str()));
             if let Some(link) = link {
-                created = moment(link.created_at);
+                created = format_rfc3339(link.created_at);
             }
             let empty_layer = link.is_none_or(|link| link.own.is_none());
             config.history.push(History { created: created.clone(), empty_layer, ..line.clone() });
         }
         config.created = created;
         let known: BTreeMap<&str, ()> =
-            ["id", "parent", "container", "container_config", "docker_version", portable::INLINE]
+            ["id", "parent", "container", "container_config", "docker_version", portable::INLINE_CACHE_FIELD]
                 .map(|key| (key, ()))
                 .into();
         // Properties of the base image's own build do not apply to this image.
         config.extra.retain(|key, _| !known.contains_key(key.as_str()));
-        let unwritten = |error| BuildError::Engine(format!("the image's configuration cannot be written: {error}"));
+        let unwritten = |error| BuildError::Engine(format!("cannot serialize the image configuration: {error}"));
         if self.inline {
             let cache = cache::inline(solve, tree, below)?;
-            config.extra.insert(portable::INLINE.into(), json::to_value(&cache).map_err(unwritten)?);
+            config.extra.insert(portable::INLINE_CACHE_FIELD.into(), json::to_value(&cache).map_err(unwritten)?);
         }
         serde_json::to_vec(&config).map_err(unwritten)
     }
 }
 
 /// Formats a time as RFC 3339.
-fn moment(seconds: i64) -> Option<String> {
+fn format_rfc3339(seconds: i64) -> Option<String> {
     let system = hoist_proto::clock::Timestamp::from_second(seconds).ok()?;
     Some(system.to_string())
 }

@@ -9,40 +9,40 @@ use std::sync::Arc;
 use futures_util::future::{join_all, try_join_all};
 use hoist_oci::Platform;
 
-use crate::portable::{Target, Targets};
-use crate::solve::{Solve, Tree, blocking};
-use crate::tree::{Destination, Root, Selection, copy, subtree};
+use crate::portable::{CacheExportTarget, CacheExportTargets};
+use crate::solve::{GraphSolver, LayeredTree, blocking};
+use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, copy, subtree};
 use crate::{
-    BuildError, BuildEvent, BuildResult, Events, ImageOutput, IndexedImage, LayerDigest, LayerForm, NewImage, NewIndex,
-    Output, Push, StepId, StepInfo, Worker, attest,
+    BuildBackend, BuildError, BuildEvent, BuildEventSender, BuildOutput, BuildResult, ImageOutput, IndexedImage,
+    LayerCompressionOptions, LayerDigest, NewImage, NewIndex, PushMode, StepId, StepInfo, attest,
 };
 
 /// The build for one platform.
-pub(crate) struct Part<W: Worker> {
+pub(crate) struct PlatformBuild<W: BuildBackend> {
     pub platform: Platform,
-    pub solve: Arc<Solve<W>>,
+    pub solve: Arc<GraphSolver<W>>,
 }
 
 /// Builds the targets and exports them.
-pub(crate) async fn run<W: Worker>(
-    parts: &[Part<W>],
-    (targets, begun): (&Targets, i64),
+pub(crate) async fn run<W: BuildBackend>(
+    parts: &[PlatformBuild<W>],
+    (targets, begun): (&CacheExportTargets, i64),
     next: &(dyn Fn() -> StepId + Sync),
 ) -> Result<BuildResult, BuildError> {
     let Some(first) = parts.first().map(|part| Arc::clone(&part.solve)) else { return Ok(BuildResult::default()) };
     let built = trees(parts).await?;
     let outputs = match first.request.outputs.as_slice() {
-        [] => vec![Output::Image(ImageOutput::default())],
+        [] => vec![BuildOutput::Image(ImageOutput::default())],
         outputs => outputs.to_vec(),
     };
     let name = match outputs.as_slice() {
-        [Output::Image(_)] => "exporting to image",
-        [Output::Cache] => "exporting nothing",
-        [Output::Local(_) | Output::Tar(_)] => "exporting files",
+        [BuildOutput::Image(_)] => "exporting to image",
+        [BuildOutput::Cache] => "exporting nothing",
+        [BuildOutput::Local(_) | BuildOutput::Tar(_)] => "exporting files",
         _ => "exporting",
     };
     let platforms = parts.iter().map(|part| part.platform.clone()).collect();
-    let export = Export { first: &first, built, platforms, inline: targets.inline, begun, step: next() };
+    let export = BuildExporter { first: &first, built, platforms, inline: targets.inline, begun, step: next() };
     let result = export.step(name, export.step, export.all(&outputs)).await?;
     for target in &targets.others {
         export.cache(target, next()).await?;
@@ -51,7 +51,9 @@ pub(crate) async fn run<W: Worker>(
 }
 
 /// Builds all trees concurrently. If several fail, returns the first error that is not a cancellation.
-async fn trees<W: Worker>(parts: &[Part<W>]) -> Result<Vec<(Arc<Solve<W>>, Arc<Tree>)>, BuildError> {
+async fn trees<W: BuildBackend>(
+    parts: &[PlatformBuild<W>],
+) -> Result<Vec<(Arc<GraphSolver<W>>, Arc<LayeredTree>)>, BuildError> {
     let making = parts.iter().map(|part| async {
         let tree = match part.solve.graph.target.tree {
             Some(id) => part.solve.finish(id).await?,
@@ -71,10 +73,10 @@ async fn trees<W: Worker>(parts: &[Part<W>]) -> Result<Vec<(Arc<Solve<W>>, Arc<T
     failure.map_or(Ok(built), Err)
 }
 
-struct Export<'a, W: Worker> {
+struct BuildExporter<'a, W: BuildBackend> {
     /// Used for everything that is the same for all platforms.
-    first: &'a Arc<Solve<W>>,
-    built: Vec<(Arc<Solve<W>>, Arc<Tree>)>,
+    first: &'a Arc<GraphSolver<W>>,
+    built: Vec<(Arc<GraphSolver<W>>, Arc<LayeredTree>)>,
     platforms: Vec<Platform>,
     /// Whether the images contain their own cache.
     inline: bool,
@@ -83,8 +85,8 @@ struct Export<'a, W: Worker> {
     step: StepId,
 }
 
-impl<W: Worker> Export<'_, W> {
-    fn events(&self) -> &Events {
+impl<W: BuildBackend> BuildExporter<'_, W> {
+    fn events(&self) -> &BuildEventSender {
         &self.first.events
     }
 
@@ -117,9 +119,9 @@ impl<W: Worker> Export<'_, W> {
     }
 
     /// Writes a cache to its target.
-    async fn cache(&self, target: &Target, step: StepId) -> Result<(), BuildError> {
+    async fn cache(&self, target: &CacheExportTarget, step: StepId) -> Result<(), BuildError> {
         let name = format!("exporting cache to {}", target.name);
-        self.first.request.logins.forget();
+        self.first.request.logins.clear_cache();
         let work = cache::write(&self.built, target, step);
         match self.step(&name, step, work).await {
             Err(BuildError::Canceled) => Err(BuildError::Canceled),
@@ -135,13 +137,13 @@ impl<W: Worker> Export<'_, W> {
         }
     }
 
-    async fn all(&self, outputs: &[Output]) -> Result<BuildResult, BuildError> {
+    async fn all(&self, outputs: &[BuildOutput]) -> Result<BuildResult, BuildError> {
         let mut result = BuildResult::default();
         let mut named: Vec<String> = Vec::new();
         for output in outputs {
             match output {
-                Output::Cache => {}
-                Output::Image(how) => {
+                BuildOutput::Cache => {}
+                BuildOutput::Image(how) => {
                     let names = self.names(how);
                     if how.push.is_some() && names.is_empty() {
                         return Err(BuildError::Request("a push needs a name: build with -t".into()));
@@ -165,39 +167,40 @@ impl<W: Worker> Export<'_, W> {
                         put("image.name", named.join(","));
                     }
                 }
-                Output::Docker(path, how) | Output::Oci(path, how) => {
-                    let how = ImageOutput { oci: matches!(output, Output::Oci(..)), ..how.clone() };
+                BuildOutput::Docker(path, how) | BuildOutput::Oci(path, how) => {
+                    let how = ImageOutput { oci: matches!(output, BuildOutput::Oci(..)), ..how.clone() };
                     let (image, manifest) = self.save(&how, path).await?;
                     result.metadata.insert("containerimage.config.digest".into(), image.into());
                     result.metadata.insert("containerimage.digest".into(), manifest.into());
                 }
-                Output::Local(path) => self.local(path).await?,
-                Output::Tar(path) => self.tar(path).await?,
+                BuildOutput::Local(path) => self.local(path).await?,
+                BuildOutput::Tar(path) => self.tar(path).await?,
             }
         }
         Ok(result)
     }
 
     /// Returns a platform's subdirectory in an output; empty if the output has only one platform.
-    fn place(&self, number: usize) -> String {
+    fn platform_subdir(&self, number: usize) -> String {
         if self.built.len() == 1 { String::new() } else { self.platforms[number].to_string().replace('/', "_") }
     }
 
     async fn local(&self, path: &Path) -> Result<(), BuildError> {
         for (number, (solve, tree)) in self.built.iter().enumerate() {
-            let (from, path): (Root, PathBuf) = (root(solve, tree).await?, path.join(self.place(number)));
+            let (from, path): (ConfinedRoot, PathBuf) =
+                (root(solve, tree).await?, path.join(self.platform_subdir(number)));
             let cancel = solve.cancel.clone();
             blocking(move || {
                 fs_err::create_dir_all(&path).map_err(|error| BuildError::io("create", &path, error))?;
-                let to = Root::at(&path).map_err(|error| BuildError::io("open", &path, error))?;
+                let to = ConfinedRoot::at(&path).map_err(|error| BuildError::io("open", &path, error))?;
                 let items = subtree(&from, Path::new(""), None)?;
-                let selection = Selection { items, sources: 1, ..Selection::default() };
-                let destination = Destination {
+                let selection = FileSelection { items, sources: 1, ..FileSelection::default() };
+                let destination = CopyDestination {
                     path: PathBuf::from("/"),
                     directory: true,
                     whole: true,
                     xattrs: true,
-                    ..Destination::default()
+                    ..CopyDestination::default()
                 };
                 copy(&from, &selection, &to, &destination, &|| cancel.is_cancelled())
             })
@@ -217,7 +220,7 @@ impl<W: Worker> Export<'_, W> {
             .tempdir_in(tmp)
             .map_err(|error| BuildError::io("create a directory in", tmp, error))?;
         self.local(all.path()).await?;
-        let whole = Root::at(all.path()).map_err(|error| BuildError::io("open", all.path(), error))?;
+        let whole = ConfinedRoot::at(all.path()).map_err(|error| BuildError::io("open", all.path(), error))?;
         worker.archive(whole.into_fd(), path.to_owned()).await
     }
 
@@ -227,13 +230,13 @@ impl<W: Worker> Export<'_, W> {
         tags.iter().chain(how.names.iter().filter(|name| !tags.contains(name))).cloned().collect()
     }
 
-    async fn push(&self, name: &str, how: (LayerForm, Push)) -> Result<String, BuildError> {
+    async fn push(&self, name: &str, how: (LayerCompressionOptions, PushMode)) -> Result<String, BuildError> {
         let (events, step) = (self.events().clone(), self.step);
         let report = Arc::new(move |part: String, current, total| {
             let _ = events.send(BuildEvent::Progress { step, part, current, total });
         });
         let logins = &self.first.request.logins;
-        logins.forget();
+        logins.clear_cache();
         self.first.shared.worker.push(name.to_owned(), logins.clone(), how, report).await
     }
 
@@ -242,7 +245,7 @@ impl<W: Worker> Export<'_, W> {
         let worker = &self.first.shared.worker;
         let mut images = self.images(how).await?;
         match images.as_mut_slice() {
-            [] => Err(BuildError::Engine("there is nothing to make an image of".into())),
+            [] => Err(BuildError::Engine("no build result to export as an image".into())),
             [one] if !self.needs_index(std::slice::from_ref(one), how)? => {
                 one.image.names = names;
                 worker.store(one.image.clone()).await
@@ -254,7 +257,7 @@ impl<W: Worker> Export<'_, W> {
     /// Returns whether the images need an index: if there are several, if one has attestations, or if the build
     /// requests it.
     fn needs_index(&self, images: &[IndexedImage], how: &ImageOutput) -> Result<bool, BuildError> {
-        let asked = self.first.request.switch("BUILDKIT_MULTI_PLATFORM")?;
+        let asked = self.first.request.bool_setting("BUILDKIT_MULTI_PLATFORM")?;
         let needed = asked || images.len() > 1 || images.iter().any(|image| !image.attestations.is_empty());
         let annotated = !how.index_annotations.is_empty() || !self.first.request.index_annotations.is_empty();
         if annotated && !needed {
@@ -273,7 +276,7 @@ impl<W: Worker> Export<'_, W> {
         NewIndex { images, names, oci: how.oci, layers: how.layers, annotations }
     }
 
-    /// Writes an archive of the image or of the index; returns the same as [`Export::image`].
+    /// Writes an archive of the image or of the index; returns the same as [`BuildExporter::image`].
     async fn save(&self, how: &ImageOutput, path: &Path) -> Result<(String, String), BuildError> {
         let worker = &self.first.shared.worker;
         let (mut images, names) = (self.images(how).await?, self.names(how));
@@ -281,7 +284,7 @@ impl<W: Worker> Export<'_, W> {
             return worker.save_index(self.index(images, names, how), path.to_owned()).await;
         }
         let Some(IndexedImage { image, .. }) = images.pop() else {
-            return Err(BuildError::Engine("there is nothing to make an image of".into()));
+            return Err(BuildError::Engine("no build result to export as an image".into()));
         };
         let (image, manifest) = worker.store(image).await?;
         let saved = worker.save(image.clone(), names, (how.oci, how.layers), path.to_owned()).await;
@@ -313,15 +316,15 @@ impl<W: Worker> Export<'_, W> {
 }
 
 /// Mounts a finished tree for reading.
-async fn root<W: Worker>(solve: &Solve<W>, tree: &Tree) -> Result<Root, BuildError> {
+async fn root<W: BuildBackend>(solve: &GraphSolver<W>, tree: &LayeredTree) -> Result<ConfinedRoot, BuildError> {
     let dirs = solve.dirs(tree);
     if dirs.is_empty() {
         return Err(BuildError::Request("the target has no files at all".into()));
     }
-    Ok(Root::new(solve.shared.worker.mount(dirs, None).await?))
+    Ok(ConfinedRoot::new(solve.shared.worker.mount(dirs, None).await?))
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Returns the digests and sizes of a layer's archive, which are computed only once per layer.
     pub(crate) async fn describe(self: &Arc<Self>, layer: String) -> Result<LayerDigest, BuildError> {
         if let Some(known) = self.shared.cache.layer(&layer)? {

@@ -20,7 +20,7 @@ pub struct GitSource {
 }
 
 /// The schemes that only repositories use.
-const SCHEMES: [&str; 3] = ["git://", "ssh://", "git@"];
+const GIT_ONLY_SCHEMES: [&str; 3] = ["git://", "ssh://", "git@"];
 
 impl GitSource {
     /// Parses an address: `git@…`, `git://…`, `ssh://…` or `http(s)://…/….git`, each optionally with a query
@@ -32,7 +32,7 @@ impl GitSource {
         let (address, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (url, query) = address.split_once('?').unwrap_or((address, ""));
         let web = url.starts_with("http://") || url.starts_with("https://");
-        let git = SCHEMES.iter().any(|scheme| url.starts_with(scheme))
+        let git = GIT_ONLY_SCHEMES.iter().any(|scheme| url.starts_with(scheme))
             || (web && url.trim_end_matches('/').ends_with(".git"));
         if !git {
             return Ok(None);
@@ -44,17 +44,17 @@ impl GitSource {
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             source
-                .say(key, &plain(value))
+                .apply_query_key(key, &percent_decode(value))
                 .map_err(|why| BuildError::Request(format!("{url}: {why} in the query of its address")))?;
         }
         Ok(Some(source))
     }
 
     /// Applies one key of the query.
-    fn say(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn apply_query_key(&mut self, key: &str, value: &str) -> Result<(), String> {
         let flag = || match value {
             "" => Ok(Some(true)),
-            _ => match hoist_toolbox::truth(value) {
+            _ => match hoist_toolbox::parse_bool(value) {
                 None => Err(format!("found {key}={value}, expected true or false")),
                 known => Ok(known),
             },
@@ -86,7 +86,7 @@ impl GitSource {
             }
             other => {
                 let known = ["ref", "tag", "branch", "subdir", "checksum", "commit", "keep-git-dir", "submodules"];
-                let near = crate::dockerfile::near(other, known).map(|near| format!("; did you mean {near}?"));
+                let near = crate::dockerfile::closest_match(other, known).map(|near| format!("; did you mean {near}?"));
                 return Err(format!("found {other:?}, expected {}{}", known.join(", "), near.unwrap_or_default()));
             }
         };
@@ -107,7 +107,7 @@ impl GitSource {
 }
 
 /// Decodes a value of the query: `%2F` and similar codes, and `+` for a space.
-fn plain(text: &str) -> String {
+fn percent_decode(text: &str) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.as_bytes();
     while let Some((first, more)) = rest.split_first() {
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repositories_are_told_from_files() {
+    fn repository_urls_are_distinguished_from_file_urls() {
         let parts = |text| GitSource::parse(text).unwrap().map(|git| (git.url, git.reference, git.directory));
         let whole = |url: &str, reference: Option<&str>, directory: Option<&str>| {
             Some((url.to_owned(), reference.map(str::to_owned), directory.map(str::to_owned)))
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_say_what_fragments_do_and_more() {
+    fn url_query_options_are_parsed_and_validated() {
         let read = |query: &str| GitSource::parse(&format!("https://x/y.git{query}"));
         let source = read("?branch=a%2Fb&subdir=docs&commit=AB12&keep-git-dir&submodules=false").unwrap().unwrap();
         let wanted = GitSource {

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use tokio::process::Command;
 
 use super::GitSource;
-use crate::{BuildError, Secret};
+use crate::{BuildError, BuildSecret};
 
 /// Credentials for fetching.
 #[derive(Debug, Clone, Default)]
@@ -18,14 +18,14 @@ pub struct GitAccess {
     /// The socket of an SSH agent on this machine.
     pub agent: Option<PathBuf>,
     /// A token for repositories over HTTP (the secret `GIT_AUTH_TOKEN`).
-    pub token: Option<Secret>,
+    pub token: Option<BuildSecret>,
     /// A complete `Authorization` header (the secret `GIT_AUTH_HEADER`).
-    pub header: Option<Secret>,
+    pub header: Option<BuildSecret>,
 }
 
 /// The result of a checkout.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Checkout {
+pub struct GitCheckout {
     /// The requested directory, absolute and without symbolic links.
     pub root: PathBuf,
     /// The time of the commit, in seconds since 1970.
@@ -34,7 +34,7 @@ pub struct Checkout {
 
 impl GitSource {
     /// Returns the reference to request from the server.
-    fn wanted(&self) -> &str {
+    fn requested_ref(&self) -> &str {
         let commit = self.checksum.as_deref().filter(|commit| is_commit(commit));
         self.reference.as_deref().or(commit).unwrap_or("HEAD")
     }
@@ -58,7 +58,7 @@ impl GitSource {
     }
 
     async fn meaning(&self, access: &GitAccess) -> Result<String, BuildError> {
-        let wanted = self.wanted();
+        let wanted = self.requested_ref();
         if is_commit(wanted) {
             return Ok(wanted.to_ascii_lowercase());
         }
@@ -83,7 +83,7 @@ impl GitSource {
             };
             let there: Vec<String> =
                 lines().filter_map(|(_, name)| short(name)).filter(|n| !n.ends_with("^{}")).collect();
-            let hint = match crate::dockerfile::near(wanted, there.iter().map(String::as_str)) {
+            let hint = match crate::dockerfile::closest_match(wanted, there.iter().map(String::as_str)) {
                 Some(near) => format!("; did you mean {near}?"),
                 None if wanted.len() >= 4 && wanted.bytes().all(|b| b.is_ascii_hexdigit()) => {
                     "; a commit must be written with all its 40 digits".to_owned()
@@ -106,13 +106,13 @@ impl GitSource {
         into: &Path,
         keep_git_dir: bool,
         access: &GitAccess,
-    ) -> Result<Checkout, BuildError> {
+    ) -> Result<GitCheckout, BuildError> {
         self.check()?;
         let git = |args: Vec<String>| async move { self.git(access, Some(into), args).await };
         let words = |args: &[&str]| args.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         git(words(&["init", "--quiet", "."])).await?;
         git(words(&["remote", "add", "origin", "--", &self.url])).await?;
-        let wanted = self.wanted();
+        let wanted = self.requested_ref();
         let shallow = git(words(&["fetch", "--quiet", "--depth", "1", "--no-tags", "origin", "--", wanted])).await;
         let here = git(words(&["cat-file", "-e", &format!("{commit}^{{commit}}")])).await.is_ok();
         if !here {
@@ -139,17 +139,17 @@ impl GitSource {
                 .map_err(|error| BuildError::io("remove", into.join(".git"), error))?;
         }
         let whole = fs_err::canonicalize(into).map_err(|error| BuildError::io("open", into, error))?;
-        let Some(directory) = &self.directory else { return Ok(Checkout { root: whole, committed_at }) };
+        let Some(directory) = &self.directory else { return Ok(GitCheckout { root: whole, committed_at }) };
         let root = fs_err::canonicalize(whole.join(directory.trim_start_matches('/')))
             .ok()
             .filter(|root| root.starts_with(&whole) && root.is_dir())
             .ok_or_else(|| BuildError::NotFound(format!("{} has no directory {directory:?} at {commit}", self.url)))?;
-        Ok(Checkout { root, committed_at })
+        Ok(GitCheckout { root, committed_at })
     }
 
     /// Checks that no part of the address could be taken for a flag.
     fn check(&self) -> Result<(), BuildError> {
-        let wrong = [self.url.as_str(), self.wanted()].into_iter().find(|text| text.starts_with('-'));
+        let wrong = [self.url.as_str(), self.requested_ref()].into_iter().find(|text| text.starts_with('-'));
         match wrong {
             Some(text) => {
                 Err(BuildError::Request(format!("{text:?} is not a valid address or reference of a git repository")))
@@ -209,7 +209,7 @@ impl GitSource {
 impl GitAccess {
     fn authorization(&self) -> Result<Option<String>, BuildError> {
         use base64::Engine as _;
-        let text = |secret: &Secret, name: &str| {
+        let text = |secret: &BuildSecret, name: &str| {
             let text = String::from_utf8(secret.0.clone()).ok().map(|text| text.trim().to_owned());
             text.filter(|text| !text.contains(char::is_control))
                 .ok_or_else(|| BuildError::Request(format!("the secret {name} is not one line of text")))
@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_no_flags() {
+    fn references_that_look_like_flags_are_rejected() {
         let source = GitSource::parse("git://x/y#--upload-pack=x").unwrap().unwrap();
         assert!(source.check().is_err());
         assert!(is_commit(&"a".repeat(40)) && !is_commit("abc") && !is_commit(&"g".repeat(40)));

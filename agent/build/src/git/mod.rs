@@ -4,4 +4,4 @@ mod address;
 mod fetch;
 
 pub use address::GitSource;
-pub use fetch::{Checkout, GitAccess};
+pub use fetch::{GitAccess, GitCheckout};

@@ -4,43 +4,44 @@ use std::sync::Arc;
 
 use hoist_oci::{ImageConfig, Platform};
 
-use super::lower::Lower;
-use super::stage::{Lowering, SHELL, config_dir, join};
-use super::{Mount, MountKind, Op, Origin, Run};
-use crate::dockerfile::{self, ENTRY, Instruction, Script, SecurityMode, Word};
+use super::lower::GraphLowerer;
+use super::stage::{DEFAULT_SHELL, StageLowering, config_dir, join};
+use super::{FileOrigin, MountKind, RunOp, StepMount, StepOp};
+use crate::dockerfile::{self, Instruction, RunScript, SecurityMode, SpannedWord, VARIABLE_OVERHEAD_BYTES};
 use crate::{BuildError, Entitlement, NetworkChoice};
 
-/// Returns the platform of an image if it is for other machines than this one.
+/// Returns the platform of an image if it differs from this machine's.
 fn foreign(config: &ImageConfig) -> Option<String> {
     let (own, host) = (config.platform(), Platform::host());
     let is_foreign = !own.architecture.is_empty() && (&own.os, &own.architecture) != (&host.os, &host.architecture);
     is_foreign.then(|| own.to_string())
 }
 
-impl Lowering {
+impl StageLowering {
     pub(super) async fn run(
         &mut self,
-        lower: &mut Lower<'_>,
+        lower: &mut GraphLowerer<'_>,
         instruction: &Instruction,
-        run: &dockerfile::Run,
+        run: &dockerfile::RunInstruction,
     ) -> Result<(), BuildError> {
         let config = &self.stage.config.config;
         let shell: Vec<String> =
-            if config.shell.is_empty() { SHELL.map(str::to_owned).to_vec() } else { config.shell.clone() };
+            if config.shell.is_empty() { DEFAULT_SHELL.map(str::to_owned).to_vec() } else { config.shell.clone() };
         let mut script = None;
         let args = match run.script() {
-            Script::Shell(text) => shell.into_iter().chain([text]).collect(),
-            Script::Exec(words) => words,
-            Script::File { name, content } => {
+            RunScript::Shell(text) => shell.into_iter().chain([text]).collect(),
+            RunScript::Exec(words) => words,
+            RunScript::File { name, content } => {
                 let path = format!("/dev/pipes/{}", name.replace('/', "_"));
                 script = Some((path.clone(), content));
                 vec![path]
             }
         };
-        let env = self.scope.seen();
-        // Only this function and the scope have a new environment; an unchanged one belongs to earlier commands, too.
+        let env = self.scope.run_env();
+        // A new environment is referenced only by this function and the scope; an unchanged one is shared with earlier
+        // commands.
         if Arc::strong_count(&env) == 2 {
-            lower.copied(instruction, env.iter().map(|entry| entry.len() + ENTRY).sum())?;
+            lower.copied(instruction, env.iter().map(|entry| entry.len() + VARIABLE_OVERHEAD_BYTES).sum())?;
         }
         let declared: Vec<String> = self.scope.args().map(|(name, value)| format!("{name}={value}")).collect();
         let has = |env: &[String], name: &str| {
@@ -60,9 +61,10 @@ impl Lowering {
                     && lower.request.network != NetworkChoice::Host
                     && !lower.request.entitlements.contains(&Entitlement::NetworkHost)
                 {
-                    return Err(
-                        lower.wrong(instruction, "network.host is not allowed: build with --allow network.host")
-                    );
+                    return Err(lower.instruction_error(
+                        instruction,
+                        "network.host is not allowed: build with --allow network.host",
+                    ));
                 }
                 if choice == NetworkChoice::Default { lower.request.network.clone() } else { choice }
             }
@@ -70,7 +72,7 @@ impl Lowering {
         };
         if insecure && !lower.request.entitlements.contains(&Entitlement::SecurityInsecure) {
             let why = "security.insecure is not allowed: build with --allow security.insecure";
-            return Err(lower.wrong(instruction, why));
+            return Err(lower.instruction_error(instruction, why));
         }
         let devices = self.devices(lower, instruction, run).await?;
         let mut mounts = Vec::new();
@@ -86,7 +88,7 @@ impl Lowering {
         } else {
             format!("RUN |{} {} {shown}", declared.len(), declared.join(" "))
         };
-        let step = Run {
+        let step = RunOp {
             args,
             env,
             hidden_env,
@@ -99,8 +101,8 @@ impl Lowering {
             devices,
             foreign: foreign(&self.stage.config),
         };
-        lower.spend(instruction, said.len())?;
-        let node = self.push(lower, instruction, instruction.source.clone(), Op::Run(Box::new(step)));
+        lower.account_expanded_bytes(instruction, said.len())?;
+        let node = self.push(lower, instruction, instruction.source.clone(), StepOp::Run(Box::new(step)));
         self.history(said, Some(node));
         Ok(())
     }
@@ -108,9 +110,9 @@ impl Lowering {
     /// Returns the requested devices of a command that exist on this machine.
     async fn devices(
         &self,
-        lower: &mut Lower<'_>,
+        lower: &mut GraphLowerer<'_>,
         instruction: &Instruction,
-        run: &dockerfile::Run,
+        run: &dockerfile::RunInstruction,
     ) -> Result<Vec<String>, BuildError> {
         let mut all: Vec<String> = Vec::new();
         for device in &run.devices {
@@ -118,13 +120,13 @@ impl Lowering {
             let found = match lower.bases.devices(pattern.clone()).await {
                 Ok(found) => found,
                 Err(BuildError::NotFound(why)) if device.required => {
-                    return Err(lower.wrong(instruction, format!("--device={pattern}: {why}")));
+                    return Err(lower.instruction_error(instruction, format!("--device={pattern}: {why}")));
                 }
                 Err(BuildError::NotFound(why)) => {
                     lower.warnings.push((format!("--device={pattern}: {why}"), instruction.span));
                     continue;
                 }
-                Err(other) => return Err(lower.wrong(instruction, other.message())),
+                Err(other) => return Err(lower.instruction_error(instruction, other.message())),
             };
             let permits = |name: &String| {
                 let said = |permitted: &Option<String>| match permitted {
@@ -139,7 +141,7 @@ impl Lowering {
             };
             if !found.allowed && !found.names.iter().all(permits) {
                 let why = format!("the device {pattern} is not allowed: build with --allow device={pattern}");
-                return Err(lower.wrong(instruction, why));
+                return Err(lower.instruction_error(instruction, why));
             }
             for name in found.names {
                 if !all.contains(&name) {
@@ -152,22 +154,23 @@ impl Lowering {
 
     async fn mount(
         &mut self,
-        lower: &mut Lower<'_>,
+        lower: &mut GraphLowerer<'_>,
         instruction: &Instruction,
-        mount: &dockerfile::Mount,
-    ) -> Result<Option<Mount>, BuildError> {
+        mount: &dockerfile::MountFlag,
+    ) -> Result<Option<StepMount>, BuildError> {
         let cwd = config_dir(&self.stage);
         let target = mount.target.as_ref().map(|word| self.expand(lower, instruction, word)).transpose()?;
         let target = target.map(|target| join(&cwd, &target));
-        let text = |word: &Option<Word>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
-        let wrong = |why: String| lower.wrong(instruction, why);
-        let number = |word: &Option<Word>, default: u32| -> Result<u32, BuildError> {
+        let text =
+            |word: &Option<SpannedWord>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
+        let wrong = |why: String| lower.instruction_error(instruction, why);
+        let number = |word: &Option<SpannedWord>, default: u32| -> Result<u32, BuildError> {
             match text(word)? {
-                Some(text) => text.parse().map_err(|_| wrong(format!("{text:?} is not a number of a user or group"))),
+                Some(text) => text.parse().map_err(|_| wrong(format!("{text:?} is not a numeric user or group ID"))),
                 None => Ok(default),
             }
         };
-        let octal = |word: &Option<Word>, default: u32| -> Result<u32, BuildError> {
+        let octal = |word: &Option<SpannedWord>, default: u32| -> Result<u32, BuildError> {
             match text(word)? {
                 Some(text) => u32::from_str_radix(&text, 8)
                     .ok()
@@ -182,9 +185,9 @@ impl Lowering {
                 let (target, source) = (target.ok_or_else(needs)?, text(source)?.unwrap_or_default());
                 let from = match from {
                     Some(word) => self.origin(lower, instruction, word).await?,
-                    None => Origin::Context(None),
+                    None => FileOrigin::Context(None),
                 };
-                Mount { target, kind: MountKind::Bind { from, source, writable: *writable } }
+                StepMount { target, kind: MountKind::Bind { from, source, writable: *writable } }
             }
             dockerfile::MountKind::Cache { id, from, source, sharing, read_only, mode, uid, gid } => {
                 let target = target.ok_or_else(needs)?;
@@ -200,7 +203,7 @@ impl Lowering {
                 };
                 let kind =
                     MountKind::Cache { id, from, source, sharing: *sharing, read_only: *read_only, mode, uid, gid };
-                Mount { target, kind }
+                StepMount { target, kind }
             }
             dockerfile::MountKind::Tmpfs { size } => {
                 let size = text(size)?
@@ -209,7 +212,7 @@ impl Lowering {
                             .map_err(|_| wrong(format!("size={text}: not a valid size")))
                     })
                     .transpose()?;
-                Mount { target: target.ok_or_else(needs)?, kind: MountKind::Tmpfs { size } }
+                StepMount { target: target.ok_or_else(needs)?, kind: MountKind::Tmpfs { size } }
             }
             dockerfile::MountKind::Secret { id, env, required, mode, uid, gid } => {
                 let (id, env) = (text(id)?, text(env)?);
@@ -226,7 +229,7 @@ impl Lowering {
                 let file = target.is_some() || env.is_none();
                 let target = target.unwrap_or_else(|| format!("/run/secrets/{id}"));
                 let (mode, uid, gid) = (octal(mode, 0o400)?, number(uid, 0)?, number(gid, 0)?);
-                Mount { target, kind: MountKind::Secret { id, file, env, mode, uid, gid } }
+                StepMount { target, kind: MountKind::Secret { id, file, env, mode, uid, gid } }
             }
             dockerfile::MountKind::Ssh { id, required, mode, uid, gid } => {
                 let id = text(id)?.unwrap_or_else(|| "default".into());
@@ -240,7 +243,7 @@ impl Lowering {
                 let number = self.agents;
                 self.agents += 1;
                 let target = target.unwrap_or_else(|| format!("/run/buildkit/ssh_agent.{number}"));
-                Mount { target, kind: MountKind::Ssh { id, mode, uid, gid } }
+                StepMount { target, kind: MountKind::Ssh { id, mode, uid, gid } }
             }
         }))
     }

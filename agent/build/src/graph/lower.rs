@@ -1,4 +1,4 @@
-//! Converts stages to steps: the target and the stages that it needs, each after those that it needs itself.
+//! Converts stages to steps: the target and the stages that it depends on, in dependency order.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,31 +7,31 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hoist_oci::{ImageConfig, Platform};
 
-use super::stage::{Lowering, scratch};
-use super::{Graph, Node, NodeId, Op, Origin, Stage};
-use crate::dockerfile::{self, Dockerfile, GlobalScope, Kind, Plan, Span};
+use super::stage::{StageLowering, scratch};
+use super::{BuildGraph, FileOrigin, FinishedStage, NodeId, StepNode, StepOp};
+use crate::dockerfile::{self, Dockerfile, GlobalScope, InstructionKind, Span, StagePlan};
 use crate::{BaseImage, BuildError, BuildRequest, NamedContext, NamedDevices};
 
 /// The source of everything that is not in the Dockerfile or its contexts: base images, each requested once, and
 /// devices.
-pub(crate) trait Bases: Send + Sync {
+pub(crate) trait BaseImageProvider: Send + Sync {
     fn image(&self, reference: String, platform: Option<String>) -> BoxFuture<'_, Result<BaseImage, BuildError>>;
 
     fn devices(&self, pattern: String) -> BoxFuture<'_, Result<NamedDevices, BuildError>>;
 }
 
 /// The inputs of the conversion, and the graph that it builds.
-pub(crate) struct Lower<'a> {
+pub(crate) struct GraphLowerer<'a> {
     pub file: &'a Dockerfile,
-    pub plan: &'a Plan,
+    pub plan: &'a StagePlan,
     pub global: &'a GlobalScope,
     pub request: &'a BuildRequest,
-    pub bases: &'a dyn Bases,
+    pub bases: &'a dyn BaseImageProvider,
     pub platform: &'a Platform,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<StepNode>,
     pub warnings: Vec<(String, Span)>,
     /// The stages that are complete.
-    pub(super) done: BTreeMap<usize, Done>,
+    pub(super) done: BTreeMap<usize, LoweredStage>,
     /// For each stage, how many of the remaining ones are based on it.
     begins: Vec<usize>,
     /// Stages that wait for one that a trigger of their base image names.
@@ -44,19 +44,19 @@ pub(crate) struct Lower<'a> {
 }
 
 /// A complete stage.
-pub(super) struct Done {
+pub(super) struct LoweredStage {
     pub tree: Option<NodeId>,
     /// The whole state of the stage, kept as long as another one may be based on it.
-    whole: Option<Lowering>,
+    whole: Option<StageLowering>,
 }
 
 /// How many stages may wait for each other because triggers of their base images name them.
-const DEEPEST: usize = 50;
+const MAX_TRIGGER_DEPTH: usize = 50;
 
 /// The maximum size in bytes of all expanded words of a file together.
-const EXPANDED_MAX: usize = 64 << 20;
+const MAX_TOTAL_EXPANDED_BYTES: usize = 64 << 20;
 /// The maximum size in bytes of the environments of all commands and of all stages that others are based on together.
-const COPIED_MAX: usize = 256 << 20;
+const MAX_TOTAL_COPIED_BYTES: usize = 256 << 20;
 
 /// Creates the graph of a target. Runs nothing, but requests the base images, whose configuration affects the
 /// instructions.
@@ -66,13 +66,13 @@ const COPIED_MAX: usize = 256 << 20;
 /// allowed or not supported.
 pub(crate) async fn lower(
     file: &Dockerfile,
-    plan: &Plan,
+    plan: &StagePlan,
     global: &GlobalScope,
     request: &BuildRequest,
-    bases: &dyn Bases,
+    bases: &dyn BaseImageProvider,
     (platform, several): (&Platform, bool),
-) -> Result<Graph, BuildError> {
-    let mut lower = Lower {
+) -> Result<BuildGraph, BuildError> {
+    let mut lower = GraphLowerer {
         file,
         plan,
         global,
@@ -89,22 +89,22 @@ pub(crate) async fn lower(
         images: HashMap::new(),
     };
     for stage in &plan.stages {
-        if let dockerfile::Origin::Stage(base) = stage.base {
+        if let dockerfile::StageOrigin::Stage(base) = stage.base {
             lower.begins[base] += 1;
         }
     }
     lower.stage(plan.target, &file.instructions[plan.stages[plan.target].from]).await?;
-    let target: Stage = match lower.done.remove(&plan.target).and_then(|done| done.whole) {
+    let target: FinishedStage = match lower.done.remove(&plan.target).and_then(|done| done.whole) {
         Some(lowering) => lowering.stage,
         None => return Err(BuildError::Request("the Dockerfile has no stage to build".into())),
     };
-    let mut graph = Graph { nodes: lower.nodes, target, warnings: lower.warnings };
+    let mut graph = BuildGraph { nodes: lower.nodes, target, warnings: lower.warnings };
     number(&mut graph.nodes, several.then_some(platform));
     Ok(graph)
 }
 
 /// Numbers the steps in their names, by stage, and adds the platform if the build has several.
-fn number(nodes: &mut [Node], platform: Option<&Platform>) {
+fn number(nodes: &mut [StepNode], platform: Option<&Platform>) {
     let mut counts: HashMap<String, usize> = HashMap::new();
     for node in nodes.iter() {
         *counts.entry(node.stage.clone()).or_default() += 1;
@@ -121,9 +121,13 @@ fn number(nodes: &mut [Node], platform: Option<&Platform>) {
     }
 }
 
-impl Lower<'_> {
+impl GraphLowerer<'_> {
     /// Creates the error for an instruction, with its position.
-    pub(super) fn wrong(&self, instruction: &dockerfile::Instruction, message: impl Into<String>) -> BuildError {
+    pub(super) fn instruction_error(
+        &self,
+        instruction: &dockerfile::Instruction,
+        message: impl Into<String>,
+    ) -> BuildError {
         BuildError::Step {
             file: self.file.name.clone(),
             line: instruction.span.start.line,
@@ -138,23 +142,28 @@ impl Lower<'_> {
     }
 
     /// Refuses a file whose expanded words become too long.
-    pub(super) fn spend(&self, instruction: &dockerfile::Instruction, bytes: usize) -> Result<(), BuildError> {
-        if self.expanded.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) <= EXPANDED_MAX {
+    pub(super) fn account_expanded_bytes(
+        &self,
+        instruction: &dockerfile::Instruction,
+        bytes: usize,
+    ) -> Result<(), BuildError> {
+        if self.expanded.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes) <= MAX_TOTAL_EXPANDED_BYTES {
             return Ok(());
         }
-        let most = EXPANDED_MAX >> 20;
-        Err(self.wrong(instruction, format!("the words of the file expand to more than {most} MiB together")))
+        let most = MAX_TOTAL_EXPANDED_BYTES >> 20;
+        Err(self
+            .instruction_error(instruction, format!("the words of the file expand to more than {most} MiB together")))
     }
 
-    /// Refuses a file whose commands and stages have too many variables of their own.
+    /// Counts copied variables, and rejects the file once those of its commands and stages exceed the size limit.
     pub(super) fn copied(&mut self, instruction: &dockerfile::Instruction, bytes: usize) -> Result<(), BuildError> {
         self.copied = self.copied.saturating_add(bytes);
-        if self.copied <= COPIED_MAX {
+        if self.copied <= MAX_TOTAL_COPIED_BYTES {
             return Ok(());
         }
-        let most = COPIED_MAX >> 20;
+        let most = MAX_TOTAL_COPIED_BYTES >> 20;
         let why = format!("the variables of all commands and stages take more than {most} MiB together");
-        Err(self.wrong(instruction, why))
+        Err(self.instruction_error(instruction, why))
     }
 
     /// Creates a stage's steps, after those of the stages that it needs. `user` is the instruction that needs the
@@ -175,18 +184,18 @@ impl Lower<'_> {
                 if self.open.contains(&index) {
                     let names: Vec<String> =
                         self.open.iter().chain([&index]).map(|stage| self.plan.label(*stage)).collect();
-                    return Err(self.wrong(user, format!("found a cycle of stages: {}", names.join(" → "))));
+                    return Err(self.instruction_error(user, format!("found a cycle of stages: {}", names.join(" → "))));
                 }
-                if self.open.len() == DEEPEST {
-                    let why = format!("triggers of base images lead through more than {DEEPEST} stages");
-                    return Err(self.wrong(user, why));
+                if self.open.len() == MAX_TRIGGER_DEPTH {
+                    let why = format!("triggers of base images lead through more than {MAX_TRIGGER_DEPTH} stages");
+                    return Err(self.instruction_error(user, why));
                 }
                 self.open.push(index);
                 let made = self.steps(index).await?;
                 self.open.pop();
                 let tree = made.stage.tree;
                 let wanted = self.begins[index] > 0 || index == self.plan.target;
-                self.done.insert(index, Done { tree, whole: wanted.then_some(made) });
+                self.done.insert(index, LoweredStage { tree, whole: wanted.then_some(made) });
             }
             Ok(())
         }
@@ -194,47 +203,47 @@ impl Lower<'_> {
     }
 
     /// Returns a stage for another one that is based on it; the last of these gets the original instead of a copy.
-    fn base(&mut self, base: usize, from: &dockerfile::Instruction) -> Result<Lowering, BuildError> {
+    fn base(&mut self, base: usize, from: &dockerfile::Instruction) -> Result<StageLowering, BuildError> {
         self.begins[base] = self.begins[base].saturating_sub(1);
         let last = self.begins[base] == 0 && base != self.plan.target;
         let whole = self.done.get_mut(&base).and_then(|done| if last { done.whole.take() } else { None });
         if let Some(whole) = whole {
             return Ok(whole);
         }
-        let size = self.done.get(&base).and_then(|done| done.whole.as_ref()).map(Lowering::size);
+        let size = self.done.get(&base).and_then(|done| done.whole.as_ref()).map(StageLowering::size);
         self.copied(from, size.unwrap_or_default())?;
         let copy = self.done.get(&base).and_then(|done| done.whole.clone());
-        copy.ok_or_else(|| self.wrong(from, "its base stage was not planned"))
+        copy.ok_or_else(|| self.instruction_error(from, "its base stage was not planned"))
     }
 
-    async fn steps(&mut self, index: usize) -> Result<Lowering, BuildError> {
+    async fn steps(&mut self, index: usize) -> Result<StageLowering, BuildError> {
         let stage = &self.plan.stages[index];
         let label = self.plan.label(index);
         let from = &self.file.instructions[stage.from];
         let mut lowering = match &stage.base {
-            dockerfile::Origin::Stage(base) => {
+            dockerfile::StageOrigin::Stage(base) => {
                 let base = self.base(*base, from)?;
-                Lowering::over(base, index, label)
+                StageLowering::from_base_stage(base, index, label)
             }
-            dockerfile::Origin::Scratch => {
+            dockerfile::StageOrigin::Scratch => {
                 let own = stage.platform.as_deref().and_then(|text| text.parse().ok());
                 let config = scratch(own.as_ref().unwrap_or(self.platform));
-                Lowering::new(Stage { tree: None, config, history: Vec::new() }, index, label)
+                StageLowering::new(FinishedStage { tree: None, config, history: Vec::new() }, index, label)
             }
             origin => {
                 let platform = stage.platform.clone();
                 match self.origin(origin, platform, &label, from).await? {
-                    Origin::Tree(node) => {
+                    FileOrigin::Tree(node) => {
                         let config = match node.map(|node| &self.nodes[node].op) {
-                            Some(Op::Image(image)) => ImageConfig::clone(&image.config),
+                            Some(StepOp::Image(image)) => ImageConfig::clone(&image.config),
                             _ => scratch(self.platform),
                         };
-                        Lowering::new(Stage { tree: node, config, history: Vec::new() }, index, label)
+                        StageLowering::new(FinishedStage { tree: node, config, history: Vec::new() }, index, label)
                     }
-                    context @ Origin::Context(_) => {
+                    context @ FileOrigin::Context(_) => {
                         let config = scratch(self.platform);
-                        let stage = Stage { tree: None, config, history: Vec::new() };
-                        let mut lowering = Lowering::new(stage, index, label);
+                        let stage = FinishedStage { tree: None, config, history: Vec::new() };
+                        let mut lowering = StageLowering::new(stage, index, label);
                         lowering.copy_all(self, from, context);
                         lowering
                     }
@@ -252,44 +261,44 @@ impl Lower<'_> {
     /// Returns the source of an instruction's files: a step's tree, or a context.
     pub(super) async fn origin(
         &mut self,
-        origin: &dockerfile::Origin,
+        origin: &dockerfile::StageOrigin,
         platform: Option<String>,
         label: &str,
         instruction: &dockerfile::Instruction,
-    ) -> Result<Origin, BuildError> {
+    ) -> Result<FileOrigin, BuildError> {
         let (reference, written) = match origin {
-            dockerfile::Origin::Scratch => return Ok(Origin::Tree(None)),
-            dockerfile::Origin::Stage(_) => {
-                return Err(self.wrong(instruction, "a stage is looked up where it is used"));
+            dockerfile::StageOrigin::Scratch => return Ok(FileOrigin::Tree(None)),
+            dockerfile::StageOrigin::Stage(_) => {
+                return Err(self.instruction_error(instruction, "a stage is looked up where it is used"));
             }
-            dockerfile::Origin::Context(name) => match named(self.request, name) {
-                Some((key, NamedContext::Directory(_))) => return Ok(Origin::Context(Some(key.clone()))),
+            dockerfile::StageOrigin::Context(name) => match named(self.request, name) {
+                Some((key, NamedContext::Directory(_))) => return Ok(FileOrigin::Context(Some(key.clone()))),
                 Some((_, NamedContext::Image(reference))) => (reference.clone(), false),
-                None => return Err(self.wrong(instruction, format!("there is no context {name:?}"))),
+                None => return Err(self.instruction_error(instruction, format!("there is no context {name:?}"))),
             },
-            dockerfile::Origin::Image { reference } => (reference.clone(), true),
+            dockerfile::StageOrigin::Image { reference } => (reference.clone(), true),
         };
         let platform = platform.or_else(|| (*self.platform != Platform::host()).then(|| self.platform.to_string()));
         let wanted = (reference.clone(), platform.clone());
         if let Some(node) = self.images.get(&wanted) {
-            return Ok(Origin::Tree(Some(*node)));
+            return Ok(FileOrigin::Tree(Some(*node)));
         }
         let image = self.bases.image(reference.clone(), platform).await.map_err(|error| {
-            let near = written.then(|| self.plan.near(&reference)).flatten();
+            let near = written.then(|| self.plan.suggest_stage(&reference)).flatten();
             let hint = near.map(|name| format!("; did you mean the stage {name:?}?")).unwrap_or_default();
-            self.wrong(instruction, format!("{}{hint}", error.message()))
+            self.instruction_error(instruction, format!("{}{hint}", error.message()))
         })?;
-        self.nodes.push(Node {
+        self.nodes.push(StepNode {
             name: format!("FROM {}", image.name),
             stage: label.to_owned(),
             span: instruction.span,
             instruction: instruction.source.clone(),
             parent: None,
-            op: Op::Image(image),
+            op: StepOp::Image(image),
             fresh: false,
         });
         self.images.insert(wanted, self.nodes.len() - 1);
-        Ok(Origin::Tree(Some(self.nodes.len() - 1)))
+        Ok(FileOrigin::Tree(Some(self.nodes.len() - 1)))
     }
 }
 
@@ -303,12 +312,12 @@ fn named<'r>(request: &'r BuildRequest, name: &str) -> Option<(&'r String, &'r N
 }
 
 /// Returns the references of all images that a plan needs, as far as they are known before the first request.
-pub(crate) fn references(file: &Dockerfile, plan: &Plan, request: &BuildRequest) -> Vec<(String, Option<String>)> {
+pub(crate) fn references(file: &Dockerfile, plan: &StagePlan, request: &BuildRequest) -> Vec<(String, Option<String>)> {
     let mut found = Vec::new();
-    let mut add = |origin: &dockerfile::Origin, platform: Option<String>| {
+    let mut add = |origin: &dockerfile::StageOrigin, platform: Option<String>| {
         let reference = match origin {
-            dockerfile::Origin::Image { reference, .. } => reference.clone(),
-            dockerfile::Origin::Context(name) => match named(request, name) {
+            dockerfile::StageOrigin::Image { reference, .. } => reference.clone(),
+            dockerfile::StageOrigin::Context(name) => match named(request, name) {
                 Some((_, NamedContext::Image(reference))) => reference.clone(),
                 _ => return,
             },
@@ -323,7 +332,7 @@ pub(crate) fn references(file: &Dockerfile, plan: &Plan, request: &BuildRequest)
         let stage = &plan.stages[*index];
         add(&stage.base, stage.platform.clone());
         for instruction in &file.instructions[stage.body.clone()] {
-            if let Kind::Copy(_) | Kind::Run(_) = instruction.kind {
+            if let InstructionKind::Copy(_) | InstructionKind::Run(_) = instruction.kind {
                 for (origin, _) in plan.origins(instruction, *index).unwrap_or_default() {
                     add(&origin, None);
                 }

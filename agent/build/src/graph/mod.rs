@@ -11,26 +11,26 @@ use std::sync::Arc;
 use hoist_oci::{History, ImageConfig};
 use serde::Serialize;
 
-use crate::dockerfile::{Sharing, Span};
+use crate::dockerfile::{CacheSharing, Span};
 use crate::{BaseImage, NetworkChoice};
 
-pub(crate) use lower::{Bases, lower, references};
+pub(crate) use lower::{BaseImageProvider, lower, references};
 
 /// A step's number in its graph.
 pub(crate) type NodeId = usize;
 
-/// The steps of a build, each after those that it needs, and their result.
-pub(crate) struct Graph {
-    pub nodes: Vec<Node>,
+/// The steps of a build in dependency order, and their result.
+pub(crate) struct BuildGraph {
+    pub nodes: Vec<StepNode>,
     /// The target stage.
-    pub target: Stage,
+    pub target: FinishedStage,
     /// Warnings for the user.
     pub warnings: Vec<(String, Span)>,
 }
 
 /// A complete stage: a file tree, and the configuration to run it with.
 #[derive(Clone)]
-pub(crate) struct Stage {
+pub(crate) struct FinishedStage {
     /// `None` means the empty tree.
     pub tree: Option<NodeId>,
     pub config: ImageConfig,
@@ -39,7 +39,7 @@ pub(crate) struct Stage {
 }
 
 /// A step.
-pub(crate) struct Node {
+pub(crate) struct StepNode {
     /// `[build 2/5] RUN make`
     pub name: String,
     pub stage: String,
@@ -48,24 +48,24 @@ pub(crate) struct Node {
     pub instruction: String,
     /// The tree that it changes; `None` means the empty one.
     pub parent: Option<NodeId>,
-    pub op: Op,
+    pub op: StepOp,
     /// Whether the cache must not be used for its result.
     pub fresh: bool,
 }
 
 /// The operation of a step.
-pub(crate) enum Op {
+pub(crate) enum StepOp {
     /// Uses an image's tree.
     Image(BaseImage),
-    Run(Box<Run>),
-    Copy(Box<Copy>),
+    Run(Box<RunOp>),
+    Copy(Box<CopyOp>),
     /// Creates a directory if it does not exist.
-    Workdir(Workdir),
+    Workdir(WorkdirOp),
 }
 
 /// A working directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Workdir {
+pub(crate) struct WorkdirOp {
     /// An absolute path.
     pub path: String,
     /// The owner of the directory and of its missing parents; `user[:group]`, empty for root.
@@ -74,7 +74,7 @@ pub(crate) struct Workdir {
 
 /// The source of files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) enum Origin {
+pub(crate) enum FileOrigin {
     /// The tree of a step; `None` means the empty one.
     Tree(Option<NodeId>),
     /// A context; the main one has no name.
@@ -83,14 +83,14 @@ pub(crate) enum Origin {
 
 /// A command to run.
 #[derive(Debug, Clone)]
-pub(crate) struct Run {
+pub(crate) struct RunOp {
     pub args: Vec<String>,
     pub env: Arc<Vec<String>>,
     /// Variables that the command sees, but that are not part of the cache key.
     pub hidden_env: Vec<String>,
     pub cwd: String,
     pub user: String,
-    pub mounts: Vec<Mount>,
+    pub mounts: Vec<StepMount>,
     pub network: NetworkChoice,
     pub insecure: bool,
     /// A separate script file: its name and content.
@@ -102,7 +102,7 @@ pub(crate) struct Run {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Mount {
+pub(crate) struct StepMount {
     pub target: String,
     pub kind: MountKind,
 }
@@ -110,15 +110,15 @@ pub(crate) struct Mount {
 #[derive(Debug, Clone)]
 pub(crate) enum MountKind {
     Bind {
-        from: Origin,
+        from: FileOrigin,
         source: String,
         writable: bool,
     },
     Cache {
         id: String,
-        from: Option<Origin>,
+        from: Option<FileOrigin>,
         source: String,
-        sharing: Sharing,
+        sharing: CacheSharing,
         read_only: bool,
         mode: u32,
         uid: u32,
@@ -146,12 +146,12 @@ pub(crate) enum MountKind {
 
 /// Files to copy.
 #[derive(Debug, Clone)]
-pub(crate) struct Copy {
-    pub from: Origin,
+pub(crate) struct CopyOp {
+    pub from: FileOrigin,
     /// Paths and patterns in `from`.
     pub sources: Vec<String>,
-    pub inline: Vec<Inline>,
-    pub remote: Vec<Remote>,
+    pub inline: Vec<InlineFile>,
+    pub remote: Vec<RemoteSource>,
     /// An absolute path.
     pub destination: String,
     /// Whether it was written with a trailing slash, or there are several sources.
@@ -167,14 +167,14 @@ pub(crate) struct Copy {
 
 /// A file from a heredoc.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Inline {
+pub(crate) struct InlineFile {
     pub name: String,
     pub content: String,
 }
 
 /// A source from the network.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteSource {
     pub url: String,
     pub git: bool,
     pub checksum: Option<String>,
@@ -182,22 +182,22 @@ pub(crate) struct Remote {
     pub unpack: bool,
 }
 
-impl Node {
+impl StepNode {
     /// Returns the steps whose trees it needs.
     pub(crate) fn inputs(&self) -> Vec<NodeId> {
-        let tree = |origin: &Origin| match origin {
-            Origin::Tree(node) => *node,
-            Origin::Context(_) => None,
+        let tree = |origin: &FileOrigin| match origin {
+            FileOrigin::Tree(node) => *node,
+            FileOrigin::Context(_) => None,
         };
         let mut inputs: Vec<NodeId> = self.parent.into_iter().collect();
         match &self.op {
-            Op::Copy(copy) => inputs.extend(tree(&copy.from)),
-            Op::Run(run) => inputs.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {
+            StepOp::Copy(copy) => inputs.extend(tree(&copy.from)),
+            StepOp::Run(run) => inputs.extend(run.mounts.iter().filter_map(|mount| match &mount.kind {
                 MountKind::Bind { from, .. } => tree(from),
                 MountKind::Cache { from, .. } => from.as_ref().and_then(tree),
                 _ => None,
             })),
-            Op::Image(_) | Op::Workdir(_) => {}
+            StepOp::Image(_) | StepOp::Workdir(_) => {}
         }
         inputs.dedup();
         inputs

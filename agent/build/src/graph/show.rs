@@ -2,16 +2,16 @@
 
 use std::fmt;
 
-use super::{Graph, MountKind, Node, Op, Origin};
+use super::{BuildGraph, FileOrigin, MountKind, StepNode, StepOp};
 
-impl fmt::Display for Graph {
+impl fmt::Display for BuildGraph {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (id, node) in self.nodes.iter().enumerate() {
             write!(f, "{id}")?;
             if let Some(parent) = node.parent {
                 write!(f, " on {parent}")?;
             }
-            writeln!(f, ": {}", Step(node))?;
+            writeln!(f, ": {}", StepDisplay(node))?;
         }
         match self.target.tree {
             Some(tree) => writeln!(f, "result: {tree}"),
@@ -20,20 +20,20 @@ impl fmt::Display for Graph {
     }
 }
 
-struct Step<'a>(&'a Node);
+struct StepDisplay<'a>(&'a StepNode);
 
-impl fmt::Display for Step<'_> {
+impl fmt::Display for StepDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let origin = |origin: &Origin| match origin {
-            Origin::Tree(Some(node)) => format!("step {node}"),
-            Origin::Tree(None) => "nothing".to_owned(),
-            Origin::Context(None) => "the context".to_owned(),
-            Origin::Context(Some(name)) => format!("context {name}"),
+        let origin = |origin: &FileOrigin| match origin {
+            FileOrigin::Tree(Some(node)) => format!("step {node}"),
+            FileOrigin::Tree(None) => "nothing".to_owned(),
+            FileOrigin::Context(None) => "the context".to_owned(),
+            FileOrigin::Context(Some(name)) => format!("context {name}"),
         };
         match &self.0.op {
-            Op::Image(image) => write!(f, "image {}", image.name),
-            Op::Workdir(dir) => write!(f, "directory {}", dir.path),
-            Op::Run(run) => {
+            StepOp::Image(image) => write!(f, "image {}", image.name),
+            StepOp::Workdir(dir) => write!(f, "directory {}", dir.path),
+            StepOp::Run(run) => {
                 write!(f, "run {:?} in {}", run.args, run.cwd)?;
                 for mount in &run.mounts {
                     match &mount.kind {
@@ -47,7 +47,7 @@ impl fmt::Display for Step<'_> {
                 }
                 Ok(())
             }
-            Op::Copy(copy) => {
+            StepOp::Copy(copy) => {
                 let inline = copy.inline.iter().map(|inline| format!("<<{}", inline.name));
                 let remote = copy.remote.iter().map(|remote| remote.url.clone());
                 let all: Vec<String> = copy.sources.iter().cloned().chain(inline).chain(remote).collect();

@@ -5,28 +5,29 @@ use std::time::Duration;
 use hoist_oci::{ContainerConfig, History, ImageConfig, Platform};
 use hoist_proto::spec::Healthcheck;
 
-use super::lower::Lower;
-use super::{Copy, Inline, Node, NodeId, Op, Origin, Remote, Stage, Workdir};
+use super::lower::GraphLowerer;
+use super::{CopyOp, FileOrigin, FinishedStage, InlineFile, NodeId, RemoteSource, StepNode, StepOp, WorkdirOp};
 use crate::dockerfile::{
-    self, Command, Instruction, Kind, Lexer, StageScope, Transfer, Word, expand_pairs, parse_trigger,
+    self, CommandForm, CopyArguments, Instruction, InstructionKind, Lexer, SpannedWord, StageScope, expand_pairs,
+    parse_trigger,
 };
 use crate::{BuildError, GitSource};
 
 /// The state of a stage while it is processed. Its variables are in `scope`, and are added to its configuration at the
 /// end.
 #[derive(Clone)]
-pub(super) struct Lowering {
-    pub stage: Stage,
+pub(super) struct StageLowering {
+    pub stage: FinishedStage,
     pub(super) scope: StageScope,
     index: usize,
     pub(super) label: String,
     /// Whether `CMD` was set in this stage and not by its base.
     command_is_own: bool,
-    /// The number of agents that were mounted.
+    /// The number of SSH agents that were mounted.
     pub(super) agents: usize,
 }
 
-pub(super) const SHELL: [&str; 2] = ["/bin/sh", "-c"];
+pub(super) const DEFAULT_SHELL: [&str; 2] = ["/bin/sh", "-c"];
 /// The PATH of a stage on `scratch`, and of images that do not set one.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -45,8 +46,8 @@ pub(super) fn scratch(platform: &Platform) -> ImageConfig {
     }
 }
 
-impl Lowering {
-    pub(super) fn new(mut stage: Stage, index: usize, label: String) -> Self {
+impl StageLowering {
+    pub(super) fn new(mut stage: FinishedStage, index: usize, label: String) -> Self {
         let config = &mut stage.config;
         if config.os != "windows" && !config.config.env.iter().any(|entry| entry.starts_with("PATH=")) {
             config.config.env.push(format!("PATH={DEFAULT_PATH}"));
@@ -56,7 +57,7 @@ impl Lowering {
     }
 
     /// Starts a stage that is based on another one.
-    pub(super) fn over(base: Self, index: usize, label: String) -> Self {
+    pub(super) fn from_base_stage(base: Self, index: usize, label: String) -> Self {
         // Arguments are inherited, just like variables.
         Self { index, label, command_is_own: false, agents: 0, ..base }
     }
@@ -68,7 +69,11 @@ impl Lowering {
     }
 
     /// Runs the base image's `ONBUILD` instructions, which come first.
-    pub(super) async fn triggers(&mut self, lower: &mut Lower<'_>, from: &Instruction) -> Result<(), BuildError> {
+    pub(super) async fn triggers(
+        &mut self,
+        lower: &mut GraphLowerer<'_>,
+        from: &Instruction,
+    ) -> Result<(), BuildError> {
         for (at, trigger) in std::mem::take(&mut self.stage.config.config.on_build).iter().enumerate() {
             let name = format!("{}:{} (ONBUILD trigger {} of its base)", lower.file.name, from.span.start.line, at + 1);
             let mut instruction = parse_trigger(&name, trigger)?;
@@ -82,15 +87,15 @@ impl Lowering {
 
     pub(super) async fn instruction(
         &mut self,
-        lower: &mut Lower<'_>,
+        lower: &mut GraphLowerer<'_>,
         instruction: &Instruction,
     ) -> Result<(), BuildError> {
         let lexer = lower.global.lexer();
         let config = &mut self.stage.config.config;
         let mut said = instruction.source.clone();
         match &instruction.kind {
-            Kind::From(_) => return Ok(()),
-            Kind::Arg(args) => {
+            InstructionKind::From(_) => return Ok(()),
+            InstructionKind::Arg(args) => {
                 let mut words = Vec::new();
                 for arg in args {
                     self.scope.declare(arg, lower.global).map_err(|error| lower.in_file(error))?;
@@ -101,35 +106,35 @@ impl Lowering {
                 }
                 said = format!("ARG {}", words.join(" "));
             }
-            Kind::Env(pairs) => {
+            InstructionKind::Env(pairs) => {
                 let set = self.scope.set_env(pairs, lower.global).map_err(|error| lower.in_file(error))?;
                 let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 said = format!("ENV {}", words.join(" "));
             }
-            Kind::Label(pairs) => {
+            InstructionKind::Label(pairs) => {
                 let set = expand_pairs(pairs, lexer, &|name| self.scope.lookup(name));
                 let set = set.map_err(|error| lower.in_file(error))?;
                 let words: Vec<String> = set.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 config.labels.extend(set);
                 said = format!("LABEL {}", words.join(" "));
             }
-            Kind::Run(run) => return self.run(lower, instruction, run).await,
-            Kind::Copy(copy) => {
+            InstructionKind::Run(run) => return self.run(lower, instruction, run).await,
+            InstructionKind::Copy(copy) => {
                 let from = match &copy.from {
                     Some(word) => self.origin(lower, instruction, word).await?,
-                    None => Origin::Context(None),
+                    None => FileOrigin::Context(None),
                 };
                 let mut step = self.transfer(lower, instruction, &copy.transfer, from, false)?;
                 step.parents = copy.parents.on;
                 step.directory |= step.parents;
                 return self.copy(lower, instruction, step);
             }
-            Kind::Add(add) => {
-                let mut step = self.transfer(lower, instruction, &add.transfer, Origin::Context(None), true)?;
+            InstructionKind::Add(add) => {
+                let mut step = self.transfer(lower, instruction, &add.transfer, FileOrigin::Context(None), true)?;
                 step.unpack = add.unpack.is_none_or(|flag| flag.on);
                 let checksum = add.checksum.as_ref().map(|word| self.expand(lower, instruction, word)).transpose()?;
                 if checksum.is_some() && (step.remote.len() != 1 || !step.sources.is_empty()) {
-                    return Err(lower.wrong(instruction, "--checksum is for one remote source"));
+                    return Err(lower.instruction_error(instruction, "--checksum is for one remote source"));
                 }
                 for remote in &mut step.remote {
                     remote.checksum.clone_from(&checksum);
@@ -138,12 +143,12 @@ impl Lowering {
                 }
                 return self.copy(lower, instruction, step);
             }
-            Kind::Cmd(command) => {
+            InstructionKind::Cmd(command) => {
                 config.cmd = Some(full(command, &config.shell));
                 self.command_is_own = true;
                 said = format!("CMD {}", as_json(config.cmd.as_deref().unwrap_or_default()));
             }
-            Kind::Entrypoint(command) => {
+            InstructionKind::Entrypoint(command) => {
                 config.entrypoint = Some(full(command, &config.shell));
                 // The base's command was meant for another entrypoint.
                 if !self.command_is_own {
@@ -151,16 +156,16 @@ impl Lowering {
                 }
                 said = format!("ENTRYPOINT {}", as_json(config.entrypoint.as_deref().unwrap_or_default()));
             }
-            Kind::Shell(words) => config.shell = words.iter().map(|word| word.text.clone()).collect(),
-            Kind::Healthcheck(check) => config.healthcheck = Some(healthcheck(check)),
-            Kind::Expose(words) => {
+            InstructionKind::Shell(words) => config.shell = words.iter().map(|word| word.text.clone()).collect(),
+            InstructionKind::Healthcheck(check) => config.healthcheck = Some(healthcheck(check)),
+            InstructionKind::Expose(words) => {
                 for word in words {
                     let ports = lexer
                         .expand_fields(&word.text, &|name| self.scope.lookup(name))
-                        .map_err(|error| lower.wrong(instruction, error.to_string()))?;
+                        .map_err(|error| lower.instruction_error(instruction, error.to_string()))?;
                     for port in ports {
                         let ports = expose(&port).ok_or_else(|| {
-                            lower.wrong(
+                            lower.instruction_error(
                                 instruction,
                                 format!("{port:?} is not a port: expected 80, 80/udp or 8000-8010/tcp"),
                             )
@@ -168,46 +173,46 @@ impl Lowering {
                         config.exposed_ports.extend(ports);
                     }
                 }
-                // Docker's programs write sets in this order, so that equal images have equal digests.
+                // Docker serializes sets in this order, so that equal images have equal digests.
                 config.exposed_ports.sort();
                 config.exposed_ports.dedup();
             }
-            Kind::Volume(words) => {
+            InstructionKind::Volume(words) => {
                 for word in words {
                     let path = self.expand(lower, instruction, word)?;
                     if path.is_empty() {
-                        return Err(lower.wrong(instruction, "the path of a volume is empty"));
+                        return Err(lower.instruction_error(instruction, "the path of a volume is empty"));
                     }
                     self.stage.config.config.volumes.push(path);
                 }
                 self.stage.config.config.volumes.sort();
                 self.stage.config.config.volumes.dedup();
             }
-            Kind::User(word) => self.stage.config.config.user = self.expand(lower, instruction, word)?,
-            Kind::Workdir(word) => {
+            InstructionKind::User(word) => self.stage.config.config.user = self.expand(lower, instruction, word)?,
+            InstructionKind::Workdir(word) => {
                 let path = self.expand(lower, instruction, word)?;
                 let path = join(&config_dir(&self.stage), &path);
                 self.stage.config.config.working_dir.clone_from(&path);
                 let node = if path == "/" {
                     None
                 } else {
-                    let dir = Workdir { path: path.clone(), user: self.stage.config.config.user.clone() };
-                    Some(self.push(lower, instruction, format!("WORKDIR {path}"), Op::Workdir(dir)))
+                    let dir = WorkdirOp { path: path.clone(), user: self.stage.config.config.user.clone() };
+                    Some(self.push(lower, instruction, format!("WORKDIR {path}"), StepOp::Workdir(dir)))
                 };
                 self.history(format!("WORKDIR {path}"), node);
                 return Ok(());
             }
-            Kind::Stopsignal(word) => {
+            InstructionKind::Stopsignal(word) => {
                 let signal = self.expand(lower, instruction, word)?;
                 if signal.is_empty() || !signal.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-')) {
-                    return Err(lower.wrong(instruction, format!("{signal:?} is not a signal")));
+                    return Err(lower.instruction_error(instruction, format!("{signal:?} is not a signal")));
                 }
                 self.stage.config.config.stop_signal = Some(signal);
             }
-            Kind::Maintainer(word) => self.stage.config.author = word.text.clone(),
-            Kind::Onbuild(trigger) => config.on_build.push(trigger.source.clone()),
+            InstructionKind::Maintainer(word) => self.stage.config.author = word.text.clone(),
+            InstructionKind::Onbuild(trigger) => config.on_build.push(trigger.source.clone()),
         }
-        lower.spend(instruction, said.len())?;
+        lower.account_expanded_bytes(instruction, said.len())?;
         self.history(said, None);
         Ok(())
     }
@@ -218,10 +223,16 @@ impl Lowering {
     }
 
     /// Adds a step to the stage.
-    pub(super) fn push(&mut self, lower: &mut Lower<'_>, instruction: &Instruction, name: String, op: Op) -> NodeId {
+    pub(super) fn push(
+        &mut self,
+        lower: &mut GraphLowerer<'_>,
+        instruction: &Instruction,
+        name: String,
+        op: StepOp,
+    ) -> NodeId {
         let filter = &lower.request.no_cache_filter;
         let fresh = lower.request.no_cache || filter.contains(&self.label) || filter.contains(&self.index.to_string());
-        lower.nodes.push(Node {
+        lower.nodes.push(StepNode {
             name,
             stage: self.label.clone(),
             span: instruction.span,
@@ -237,36 +248,36 @@ impl Lowering {
 
     pub(super) fn expand(
         &self,
-        lower: &Lower<'_>,
+        lower: &GraphLowerer<'_>,
         instruction: &Instruction,
-        word: &Word,
+        word: &SpannedWord,
     ) -> Result<String, BuildError> {
         let text = word.expand(lower.global.lexer(), &|name| self.scope.lookup(name));
         let text = text.map_err(|error| lower.in_file(error))?;
-        lower.spend(instruction, text.len())?;
+        lower.account_expanded_bytes(instruction, text.len())?;
         Ok(text)
     }
 
     pub(super) async fn origin(
         &self,
-        lower: &mut Lower<'_>,
+        lower: &mut GraphLowerer<'_>,
         instruction: &Instruction,
-        word: &Word,
-    ) -> Result<Origin, BuildError> {
+        word: &SpannedWord,
+    ) -> Result<FileOrigin, BuildError> {
         let origin = lower.plan.origin(word, self.index).map_err(|error| lower.in_file(error))?;
         match origin {
-            dockerfile::Origin::Stage(stage) => {
+            dockerfile::StageOrigin::Stage(stage) => {
                 // Only a trigger of the base image can name a stage that was not known to be needed.
                 lower.stage(stage, instruction).await?;
-                Ok(Origin::Tree(lower.done.get(&stage).and_then(|done| done.tree)))
+                Ok(FileOrigin::Tree(lower.done.get(&stage).and_then(|done| done.tree)))
             }
             other => lower.origin(&other, None, &self.label, instruction).await,
         }
     }
 
     /// Copies all files of the context that a stage is based on.
-    pub(super) fn copy_all(&mut self, lower: &mut Lower<'_>, from: &Instruction, origin: Origin) {
-        let copy = Copy {
+    pub(super) fn copy_all(&mut self, lower: &mut GraphLowerer<'_>, from: &Instruction, origin: FileOrigin) {
+        let copy = CopyOp {
             from: origin,
             sources: vec![".".into()],
             inline: Vec::new(),
@@ -280,38 +291,44 @@ impl Lowering {
             link: false,
             unpack: false,
         };
-        let node = self.push(lower, from, from.source.clone(), Op::Copy(Box::new(copy)));
+        let node = self.push(lower, from, from.source.clone(), StepOp::Copy(Box::new(copy)));
         self.history(from.source.clone(), Some(node));
     }
 
     fn transfer(
         &self,
-        lower: &Lower<'_>,
+        lower: &GraphLowerer<'_>,
         instruction: &Instruction,
-        transfer: &Transfer,
-        from: Origin,
+        transfer: &CopyArguments,
+        from: FileOrigin,
         add: bool,
-    ) -> Result<Copy, BuildError> {
+    ) -> Result<CopyOp, BuildError> {
         let (mut sources, mut inline, mut remote) = (Vec::new(), Vec::new(), Vec::new());
         for source in &transfer.sources {
             match source {
-                dockerfile::Source::Heredoc(heredoc) => {
+                dockerfile::CopySource::Heredoc(heredoc) => {
                     let content = if heredoc.expand {
                         Lexer::heredoc()
                             .expand(&heredoc.content, &|name| self.scope.lookup(name))
-                            .map_err(|error| lower.wrong(instruction, error.to_string()))?
+                            .map_err(|error| lower.instruction_error(instruction, error.to_string()))?
                     } else {
                         heredoc.content.clone()
                     };
-                    lower.spend(instruction, content.len())?;
-                    inline.push(Inline { name: heredoc.name.clone(), content });
+                    lower.account_expanded_bytes(instruction, content.len())?;
+                    inline.push(InlineFile { name: heredoc.name.clone(), content });
                 }
-                dockerfile::Source::Path(word) => {
+                dockerfile::CopySource::Path(word) => {
                     let path = self.expand(lower, instruction, word)?;
-                    let wrong = |error: BuildError| lower.wrong(instruction, error.message());
+                    let wrong = |error: BuildError| lower.instruction_error(instruction, error.message());
                     let git = add && GitSource::parse(&path).map_err(wrong)?.is_some();
                     if git || (add && (path.starts_with("http://") || path.starts_with("https://"))) {
-                        remote.push(Remote { url: path, git, checksum: None, keep_git_dir: false, unpack: false });
+                        remote.push(RemoteSource {
+                            url: path,
+                            git,
+                            checksum: None,
+                            keep_git_dir: false,
+                            unpack: false,
+                        });
                     } else {
                         sources.push(path);
                     }
@@ -322,23 +339,25 @@ impl Lowering {
         let several = sources.len() + inline.len() + remote.len() > 1;
         let directory = written.ends_with('/') || written == "." || written.ends_with("/.") || written.is_empty();
         if several && !directory {
-            return Err(lower.wrong(
+            return Err(lower.instruction_error(
                 instruction,
                 format!("several sources need a directory as their destination: write {written:?} with a / at its end"),
             ));
         }
-        let expand = |word: &Option<Word>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
+        let expand =
+            |word: &Option<SpannedWord>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
         let exclude =
             transfer.exclude.iter().map(|word| self.expand(lower, instruction, word)).collect::<Result<_, _>>()?;
         let chmod = expand(&transfer.chmod)?;
         if let Some(text) = &chmod
             && crate::tree::ModeChange::parse(text).is_none()
         {
-            return Err(
-                lower.wrong(instruction, format!("--chmod={text}: expected octal digits or such as u=rwX,go=rX"))
-            );
+            return Err(lower.instruction_error(
+                instruction,
+                format!("--chmod={text}: expected octal digits or a symbolic mode such as u=rwX,go=rX"),
+            ));
         }
-        Ok(Copy {
+        Ok(CopyOp {
             from,
             sources,
             inline,
@@ -354,17 +373,22 @@ impl Lowering {
         })
     }
 
-    fn copy(&mut self, lower: &mut Lower<'_>, instruction: &Instruction, copy: Copy) -> Result<(), BuildError> {
-        if lower.request.context.is_none() && copy.from == Origin::Context(None) && !copy.sources.is_empty() {
-            return Err(lower.wrong(instruction, "this build has no context to copy from"));
+    fn copy(
+        &mut self,
+        lower: &mut GraphLowerer<'_>,
+        instruction: &Instruction,
+        copy: CopyOp,
+    ) -> Result<(), BuildError> {
+        if lower.request.context.is_none() && copy.from == FileOrigin::Context(None) && !copy.sources.is_empty() {
+            return Err(lower.instruction_error(instruction, "this build has no context to copy from"));
         }
-        let node = self.push(lower, instruction, instruction.source.clone(), Op::Copy(Box::new(copy)));
+        let node = self.push(lower, instruction, instruction.source.clone(), StepOp::Copy(Box::new(copy)));
         self.history(instruction.source.clone(), Some(node));
         Ok(())
     }
 }
 
-pub(super) fn config_dir(stage: &Stage) -> String {
+pub(super) fn config_dir(stage: &FinishedStage) -> String {
     let dir = &stage.config.config.working_dir;
     if dir.is_empty() { "/".into() } else { dir.clone() }
 }
@@ -384,13 +408,13 @@ pub(super) fn join(base: &str, path: &str) -> String {
 }
 
 /// Returns the exec form unchanged, and the shell form preceded by the shell.
-fn full(command: &Command, shell: &[String]) -> Vec<String> {
+fn full(command: &CommandForm, shell: &[String]) -> Vec<String> {
     match command {
-        Command::Exec(words) => words.iter().map(|word| word.text.clone()).collect(),
-        Command::Shell(text) if shell.is_empty() => {
-            SHELL.iter().map(|w| (*w).to_owned()).chain([text.text.clone()]).collect()
+        CommandForm::Exec(words) => words.iter().map(|word| word.text.clone()).collect(),
+        CommandForm::Shell(text) if shell.is_empty() => {
+            DEFAULT_SHELL.iter().map(|w| (*w).to_owned()).chain([text.text.clone()]).collect()
         }
-        Command::Shell(text) => shell.iter().cloned().chain([text.text.clone()]).collect(),
+        CommandForm::Shell(text) => shell.iter().cloned().chain([text.text.clone()]).collect(),
     }
 }
 
@@ -410,10 +434,10 @@ fn healthcheck(check: &dockerfile::Healthcheck) -> Healthcheck {
             retries,
         } => {
             let test = match command {
-                Command::Exec(words) => {
+                CommandForm::Exec(words) => {
                     std::iter::once("CMD".to_owned()).chain(words.iter().map(|word| word.text.clone())).collect()
                 }
-                Command::Shell(text) => vec!["CMD-SHELL".into(), text.text.clone()],
+                CommandForm::Shell(text) => vec!["CMD-SHELL".into(), text.text.clone()],
             };
             let time = |nanos: u64| (nanos > 0).then(|| Duration::from_nanos(nanos));
             Healthcheck {

@@ -9,34 +9,34 @@ use serde::{Deserialize, Serialize};
 use crate::{CacheDocument, LayerBlob};
 
 /// The media type of the document, which is the configuration blob of a cache's manifest.
-pub(crate) const MEDIA_TYPE: &str = "application/vnd.buildkit.cacheconfig.v0";
+pub(crate) const CACHE_CONFIG_MEDIA_TYPE: &str = "application/vnd.buildkit.cacheconfig.v0";
 /// The field of an image's configuration that holds an inline cache.
-pub(crate) const INLINE: &str = "hoist.cache.v1";
-/// The version of [`Steps`].
-const VERSION: u32 = 1;
+pub(crate) const INLINE_CACHE_FIELD: &str = "hoist.cache.v1";
+/// The version of [`ExportedSteps`].
+const CACHE_FORMAT_VERSION: u32 = 1;
 
 /// An exported cache.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Document {
-    pub layers: Vec<Layer>,
+pub(crate) struct CacheConfigDocument {
+    pub layers: Vec<CacheConfigLayer>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub hoist: Option<Steps>,
+    pub hoist: Option<ExportedSteps>,
 }
 
 /// A layer; the order is the same as in the manifest.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Layer {
+pub(crate) struct CacheConfigLayer {
     pub blob: String,
     /// The index of the layer below, or -1 if there is none.
     pub parent: i64,
-    pub annotations: LayerNotes,
+    pub annotations: CacheLayerAnnotations,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct LayerNotes {
+pub(crate) struct CacheLayerAnnotations {
     pub media_type: String,
     #[serde(rename = "diffID")]
     pub diff_id: String,
@@ -46,9 +46,9 @@ pub(crate) struct LayerNotes {
 /// Steps by key.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Steps {
+pub(crate) struct ExportedSteps {
     pub version: u32,
-    pub steps: BTreeMap<String, Step>,
+    pub steps: BTreeMap<String, ExportedStep>,
     /// Maps definition keys to content keys.
     pub aliases: BTreeMap<String, String>,
 }
@@ -56,7 +56,7 @@ pub(crate) struct Steps {
 /// A step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Step {
+pub(crate) struct ExportedStep {
     /// The key of the step that it is based on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub below: Option<String>,
@@ -73,9 +73,9 @@ pub(crate) struct Step {
     pub took: u64,
 }
 
-impl Steps {
+impl ExportedSteps {
     pub(crate) fn new() -> Self {
-        Self { version: VERSION, ..Self::default() }
+        Self { version: CACHE_FORMAT_VERSION, ..Self::default() }
     }
 
     /// Returns the keys from the first step on an image to `key`; `None` if one is missing or they form a cycle.
@@ -96,8 +96,8 @@ impl Steps {
 }
 
 /// The contents of a cache: steps, and the layers that they name, each with the digest of its uncompressed archive.
-pub(crate) struct Read {
-    pub steps: Steps,
+pub(crate) struct ParsedCache {
+    pub steps: ExportedSteps,
     pub layers: Vec<(LayerBlob, String)>,
 }
 
@@ -105,11 +105,11 @@ pub(crate) struct Read {
 ///
 /// # Errors
 /// If it contains no usable cache, with the reason as text.
-pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
-    let wrong = |error: serde_json::Error| format!("its configuration is not what a cache has: {error}");
-    if found.kind == MEDIA_TYPE {
-        let document: Document = json::from_slice(&found.config).map_err(wrong)?;
-        let steps = document.hoist.ok_or("another builder wrote it, whose keys mean nothing here")?;
+pub(crate) fn read(found: CacheDocument) -> Result<ParsedCache, String> {
+    let wrong = |error: serde_json::Error| format!("its configuration is not a valid cache config: {error}");
+    if found.kind == CACHE_CONFIG_MEDIA_TYPE {
+        let document: CacheConfigDocument = json::from_slice(&found.config).map_err(wrong)?;
+        let steps = document.hoist.ok_or("it was written by another builder, whose cache keys are incompatible")?;
         if document.layers.len() != found.layers.len() {
             return Err("its configuration and its manifest have different numbers of layers".into());
         }
@@ -118,9 +118,9 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     }
     #[derive(Default, Deserialize)]
     #[serde(default)]
-    struct Image {
+    struct InlineCacheImageConfig {
         #[serde(rename = "hoist.cache.v1")]
-        cache: Option<Steps>,
+        cache: Option<ExportedSteps>,
         rootfs: RootFs,
     }
     #[derive(Default, Deserialize)]
@@ -128,7 +128,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     struct RootFs {
         diff_ids: Vec<String>,
     }
-    let image: Image = json::from_slice(&found.config).map_err(wrong)?;
+    let image: InlineCacheImageConfig = json::from_slice(&found.config).map_err(wrong)?;
     let steps = image.cache.ok_or("it is an image without an inline cache (--cache-to type=inline puts one in)")?;
     if image.rootfs.diff_ids.len() != found.layers.len() {
         return Err("its configuration and its manifest have different numbers of layers".into());
@@ -136,15 +136,18 @@ pub(crate) fn read(found: CacheDocument) -> Result<Read, String> {
     checked(steps, found.layers.into_iter().zip(image.rootfs.diff_ids).collect())
 }
 
-fn checked(steps: Steps, layers: Vec<(LayerBlob, String)>) -> Result<Read, String> {
-    if steps.version != VERSION {
-        return Err(format!("it has the format version {}, this builder knows {VERSION}", steps.version));
+fn checked(steps: ExportedSteps, layers: Vec<(LayerBlob, String)>) -> Result<ParsedCache, String> {
+    if steps.version != CACHE_FORMAT_VERSION {
+        return Err(format!(
+            "it has format version {}, but this builder supports {CACHE_FORMAT_VERSION}",
+            steps.version
+        ));
     }
-    let inside = |step: &Step| step.layer.is_none_or(|layer| layer < layers.len());
+    let inside = |step: &ExportedStep| step.layer.is_none_or(|layer| layer < layers.len());
     if !steps.steps.values().all(inside) {
-        return Err("a step of it names a layer that it has not".into());
+        return Err("one of its steps refers to a missing layer".into());
     }
-    Ok(Read { steps, layers })
+    Ok(ParsedCache { steps, layers })
 }
 
 #[cfg(test)]
@@ -157,25 +160,28 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_cache_of_ours_says_why() {
+    fn unusable_cache_is_rejected_with_a_reason() {
         let own =
             r#"{"layers":[{"blob":"b","annotations":{"diffID":"d"}}],"hoist":{"version":1,"steps":{"k":{"layer":0}}}}"#;
-        assert_eq!(read(document(MEDIA_TYPE, own, 1)).map(|read| read.layers[0].1.clone()), Ok("d".to_owned()));
+        assert_eq!(
+            read(document(CACHE_CONFIG_MEDIA_TYPE, own, 1)).map(|read| read.layers[0].1.clone()),
+            Ok("d".to_owned())
+        );
         let why = |kind: &str, config: &str, layers| read(document(kind, config, layers)).err().unwrap();
-        assert!(why(MEDIA_TYPE, own, 2).contains("different numbers"));
-        assert!(why(MEDIA_TYPE, &own.replace("\"layer\":0", "\"layer\":7"), 1).contains("has not"));
-        assert!(why(MEDIA_TYPE, &own.replace("version\":1", "version\":9"), 1).contains("version 9"));
-        assert!(why(MEDIA_TYPE, r#"{"records":[]}"#, 0).contains("another builder"));
+        assert!(why(CACHE_CONFIG_MEDIA_TYPE, own, 2).contains("different numbers"));
+        assert!(why(CACHE_CONFIG_MEDIA_TYPE, &own.replace("\"layer\":0", "\"layer\":7"), 1).contains("missing layer"));
+        assert!(why(CACHE_CONFIG_MEDIA_TYPE, &own.replace("version\":1", "version\":9"), 1).contains("version 9"));
+        assert!(why(CACHE_CONFIG_MEDIA_TYPE, r#"{"records":[]}"#, 0).contains("another builder"));
         assert!(why("image", r#"{"rootfs":{"diff_ids":[]}}"#, 0).contains("without an inline cache"));
-        assert!(why("image", "nonsense", 0).contains("is not what a cache has"));
+        assert!(why("image", "nonsense", 0).contains("is not a valid cache config"));
     }
 
     #[test]
-    fn chains_end_also_when_they_are_circles() {
-        let mut steps = Steps::new();
+    fn chain_lookup_terminates_on_cycles_and_missing_steps() {
+        let mut steps = ExportedSteps::new();
         for (key, below) in [("a", None), ("b", Some("a")), ("x", Some("y")), ("y", Some("x")), ("z", Some("gone"))] {
             let below = below.map(str::to_owned);
-            steps.steps.insert(key.into(), Step { below, ..Step::default() });
+            steps.steps.insert(key.into(), ExportedStep { below, ..ExportedStep::default() });
         }
         assert_eq!(steps.chain("b"), Some(vec!["a".into(), "b".into()]));
         assert_eq!((steps.chain("x"), steps.chain("z"), steps.chain("none")), (None, None, None));

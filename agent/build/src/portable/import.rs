@@ -3,24 +3,24 @@
 use futures_util::future::join_all;
 use hoist_oci::Platform;
 
-use super::document::{self, Read, Steps};
-use crate::{BuildEvent, CachePlace, Events, LayerBlob, StepId, StepInfo, Worker};
+use super::document::{self, ExportedSteps, ParsedCache};
+use crate::{BuildBackend, BuildEvent, BuildEventSender, ExternalCache, LayerBlob, StepId, StepInfo};
 
 /// The external caches of one build.
 #[derive(Default)]
-pub(crate) struct Imports {
-    found: Vec<(CachePlace, Read)>,
+pub(crate) struct ImportedCaches {
+    found: Vec<(ExternalCache, ParsedCache)>,
     /// Held while a tree is fetched: trees share layers, so only one is fetched at a time.
     pub fetching: tokio::sync::Mutex<()>,
 }
 
-impl Imports {
+impl ImportedCaches {
     /// Reads the caches' documents. If one cannot be read, the build warns and continues without it.
-    pub(crate) async fn read<W: Worker>(
+    pub(crate) async fn read<W: BuildBackend>(
         worker: &W,
-        sources: Vec<(String, CachePlace)>,
+        sources: Vec<(String, ExternalCache)>,
         platform: &Platform,
-        events: &Events,
+        events: &BuildEventSender,
         next: &(dyn Fn() -> StepId + Sync),
     ) -> Self {
         let reading = sources.into_iter().map(|(name, place)| {
@@ -56,7 +56,7 @@ impl Imports {
     }
 
     /// Returns a cache that contains a step and all those below it.
-    pub(crate) fn of(&self, key: &str) -> Option<(&CachePlace, &Read, Vec<String>)> {
+    pub(crate) fn find_step(&self, key: &str) -> Option<(&ExternalCache, &ParsedCache, Vec<String>)> {
         self.found.iter().find_map(|(place, read)| Some((place, read, read.steps.chain(key)?)))
     }
 
@@ -66,9 +66,9 @@ impl Imports {
 
     /// Returns the steps of the cache at a place, if that was read as well. When the cache is written there again,
     /// their layers need not be uploaded.
-    pub(crate) fn at(&self, place: &CachePlace) -> Option<(&Steps, &[(LayerBlob, String)])> {
-        let same = |other: &CachePlace| match (other, place) {
-            (CachePlace::Registry { reference: one, .. }, CachePlace::Registry { reference: other, .. }) => {
+    pub(crate) fn steps_at_location(&self, place: &ExternalCache) -> Option<(&ExportedSteps, &[(LayerBlob, String)])> {
+        let same = |other: &ExternalCache| match (other, place) {
+            (ExternalCache::Registry { reference: one, .. }, ExternalCache::Registry { reference: other, .. }) => {
                 one == other
             }
             _ => false,

@@ -8,6 +8,9 @@ mod document;
 mod import;
 mod place;
 
-pub(crate) use document::{Document, INLINE, Layer, LayerNotes, MEDIA_TYPE, Step, Steps};
-pub(crate) use import::Imports;
-pub(crate) use place::{Target, Targets, sources, targets};
+pub(crate) use document::{
+    CACHE_CONFIG_MEDIA_TYPE, CacheConfigDocument, CacheConfigLayer, CacheLayerAnnotations, ExportedStep, ExportedSteps,
+    INLINE_CACHE_FIELD,
+};
+pub(crate) use import::ImportedCaches;
+pub(crate) use place::{CacheExportTarget, CacheExportTargets, sources, targets};

@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use crate::{BuildError, BuildRequest, CacheLocation, CachePlace, Compression};
+use crate::{BuildError, BuildRequest, CacheLocation, Compression, ExternalCache};
 
 /// A cache to be written.
 #[derive(Debug, Clone)]
-pub(crate) struct Target {
+pub(crate) struct CacheExportTarget {
     /// The name for progress messages, as the user wrote it.
     pub name: String,
-    pub place: CachePlace,
+    pub place: ExternalCache,
     /// Whether the steps of all stages are included, not only those of the result.
     pub all: bool,
     pub compression: Compression,
@@ -23,22 +23,22 @@ pub(crate) struct Target {
 
 /// All caches to be written.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Targets {
+pub(crate) struct CacheExportTargets {
     /// Whether a cache is written into the image itself.
     pub inline: bool,
-    pub others: Vec<Target>,
+    pub others: Vec<CacheExportTarget>,
 }
 
 /// Kinds that BuildKit supports and that need an external service.
-const FOREIGN: [&str; 3] = ["gha", "s3", "azblob"];
+const UNSUPPORTED_CACHE_TYPES: [&str; 3] = ["gha", "s3", "azblob"];
 
-struct Options<'l> {
+struct CacheOptionParser<'l> {
     flag: &'static str,
     kind: &'l str,
     left: BTreeMap<&'l str, &'l str>,
 }
 
-impl<'l> Options<'l> {
+impl<'l> CacheOptionParser<'l> {
     fn new(flag: &'static str, location: &'l CacheLocation) -> Self {
         let left =
             location.options.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect::<BTreeMap<_, _>>();
@@ -57,9 +57,8 @@ impl<'l> Options<'l> {
     fn flag(&mut self, key: &str, default: bool) -> Result<bool, BuildError> {
         match self.left.remove(key) {
             None => Ok(default),
-            Some(value) => {
-                hoist_toolbox::truth(value).ok_or_else(|| self.wrong(format!("{key} is true or false, not {value:?}")))
-            }
+            Some(value) => hoist_toolbox::parse_bool(value)
+                .ok_or_else(|| self.wrong(format!("{key} is true or false, not {value:?}"))),
         }
     }
 
@@ -88,7 +87,11 @@ impl<'l> Options<'l> {
     }
 
     fn unknown(&self, known: &str) -> BuildError {
-        let why = if FOREIGN.contains(&self.kind) { "is a service that is not supported" } else { "is unknown" };
+        let why = if UNSUPPORTED_CACHE_TYPES.contains(&self.kind) {
+            "is a service that is not supported"
+        } else {
+            "is unknown"
+        };
         self.wrong(format!("this kind of cache {why}; there are {known}"))
     }
 }
@@ -97,19 +100,19 @@ impl<'l> Options<'l> {
 ///
 /// # Errors
 /// Invalid or unsupported options; the message names them.
-pub(crate) fn sources(request: &BuildRequest) -> Result<Vec<(String, CachePlace)>, BuildError> {
+pub(crate) fn sources(request: &BuildRequest) -> Result<Vec<(String, ExternalCache)>, BuildError> {
     let mut found = Vec::new();
     for location in &request.cache_from {
-        let mut options = Options::new("--cache-from", location);
+        let mut options = CacheOptionParser::new("--cache-from", location);
         found.push(match location.kind.as_str() {
             "registry" => {
                 let reference = options.needs("ref")?.to_owned();
-                (reference.clone(), CachePlace::Registry { reference, logins: request.logins.clone() })
+                (reference.clone(), ExternalCache::Registry { reference, logins: request.logins.clone() })
             }
             "local" => {
                 let name = options.left.remove("name");
                 let path = options.needs("src")?;
-                (name.unwrap_or(path).to_owned(), CachePlace::Directory(PathBuf::from(path)))
+                (name.unwrap_or(path).to_owned(), ExternalCache::Directory(PathBuf::from(path)))
             }
             "inline" => return Err(options.wrong("an inline cache is read from its image: type=registry,ref=IMAGE")),
             _ => return Err(options.unknown("registry and local")),
@@ -123,10 +126,11 @@ pub(crate) fn sources(request: &BuildRequest) -> Result<Vec<(String, CachePlace)
 ///
 /// # Errors
 /// Invalid or unsupported options; the message names them.
-pub(crate) fn targets(request: &BuildRequest) -> Result<Targets, BuildError> {
-    let mut targets = Targets { inline: request.switch("BUILDKIT_INLINE_CACHE")?, ..Targets::default() };
+pub(crate) fn targets(request: &BuildRequest) -> Result<CacheExportTargets, BuildError> {
+    let mut targets =
+        CacheExportTargets { inline: request.bool_setting("BUILDKIT_INLINE_CACHE")?, ..CacheExportTargets::default() };
     for location in &request.cache_to {
-        let mut options = Options::new("--cache-to", location);
+        let mut options = CacheOptionParser::new("--cache-to", location);
         let all = match options.left.remove("mode") {
             None | Some("min") => false,
             Some("max") => true,
@@ -143,12 +147,12 @@ pub(crate) fn targets(request: &BuildRequest) -> Result<Targets, BuildError> {
             }
             "registry" => {
                 let reference = options.needs("ref")?.to_owned();
-                (reference.clone(), CachePlace::Registry { reference, logins: request.logins.clone() })
+                (reference.clone(), ExternalCache::Registry { reference, logins: request.logins.clone() })
             }
             "local" => {
                 let name = options.left.remove("name");
                 let path = options.needs("dest")?;
-                (name.unwrap_or(path).to_owned(), CachePlace::Directory(PathBuf::from(path)))
+                (name.unwrap_or(path).to_owned(), ExternalCache::Directory(PathBuf::from(path)))
             }
             _ => return Err(options.unknown("registry, local and inline")),
         };
@@ -172,7 +176,7 @@ pub(crate) fn targets(request: &BuildRequest) -> Result<Targets, BuildError> {
             }
         }
         options.end()?;
-        targets.others.push(Target { name, place, all, compression, level, force, optional });
+        targets.others.push(CacheExportTarget { name, place, all, compression, level, force, optional });
     }
     Ok(targets)
 }
@@ -188,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_supported_is_named() {
+    fn error_names_the_unsupported_cache_option() {
         let to = |text: &str| {
             let request = BuildRequest { cache_to: vec![location(text)], ..BuildRequest::default() };
             targets(&request).map_err(|error| error.to_string())

@@ -9,34 +9,38 @@ use hoist_toolbox::hex;
 use rustix::fs::FileType;
 use sha2::{Digest, Sha256};
 
-use super::downloads::Download;
-use super::repositories::Repository;
-use super::{Solve, Tree, blocking};
+use super::downloads::DownloadedFile;
+use super::repositories::ResolvedRepository;
+use super::{GraphSolver, LayeredTree, blocking};
 use crate::dockerfile::IgnoreFile;
-use crate::graph::{Copy, NodeId, Origin, Workdir};
+use crate::graph::{CopyOp, FileOrigin, NodeId, WorkdirOp};
 use crate::tree::{
-    Destination, ModeChange, NoDigests, Root, Selection, Wish, cleaned, copy, digest, find_owner, make_dirs, select,
-    share, subtree, write_inline,
+    ConfinedRoot, CopyDestination, FileSelection, ModeChange, NoDigests, SelectOptions, cleaned, copy, digest,
+    find_owner, make_dirs, select, share, subtree, write_inline,
 };
-use crate::{BuildError, Draft, GitSource, Worker};
+use crate::{BuildBackend, BuildError, DraftLayer, GitSource};
 
 /// The files that a `COPY` copies.
-pub(super) struct Chosen {
+pub(super) struct SelectedFiles {
     /// One selection for each source, because some may be archives and others not.
-    pub selections: Vec<Arc<Selection>>,
+    pub selections: Vec<Arc<FileSelection>>,
     /// The digest of all names and contents.
     pub digest: String,
-    pub downloads: Vec<Download>,
-    pub repositories: Vec<Repository>,
+    pub downloads: Vec<DownloadedFile>,
+    pub repositories: Vec<ResolvedRepository>,
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Returns what a step copies; determined only once.
-    pub(super) async fn chosen(self: &Arc<Self>, id: NodeId, copy: &Copy) -> Result<Arc<Chosen>, BuildError> {
+    pub(super) async fn selected_files(
+        self: &Arc<Self>,
+        id: NodeId,
+        copy: &CopyOp,
+    ) -> Result<Arc<SelectedFiles>, BuildError> {
         self.selected[id].get_or_try_init(|| self.choose(id, copy)).await.cloned()
     }
 
-    async fn choose(self: &Arc<Self>, id: NodeId, copy: &Copy) -> Result<Arc<Chosen>, BuildError> {
+    async fn choose(self: &Arc<Self>, id: NodeId, copy: &CopyOp) -> Result<Arc<SelectedFiles>, BuildError> {
         let mut downloads = Vec::new();
         let mut repositories = Vec::new();
         for remote in &copy.remote {
@@ -68,7 +72,7 @@ impl<W: Worker> Solve<W> {
                 let mut selections = Vec::new();
                 let mut hasher = Sha256::new();
                 for source in &sources {
-                    let wish = Wish {
+                    let wish = SelectOptions {
                         sources: std::slice::from_ref(source),
                         parents,
                         ignore: ignore.as_ref(),
@@ -88,28 +92,32 @@ impl<W: Worker> Solve<W> {
             .await?
         };
         hasher.update(content.as_bytes());
-        Ok(Arc::new(Chosen { selections, digest: hex(&hasher.finalize()), downloads, repositories }))
+        Ok(Arc::new(SelectedFiles { selections, digest: hex(&hasher.finalize()), downloads, repositories }))
     }
 
     /// Opens the source of files; returns whether it is a context.
-    pub(super) async fn open(self: &Arc<Self>, from: &Origin) -> Result<(Root, Option<IgnoreFile>, bool), BuildError> {
+    pub(super) async fn open(
+        self: &Arc<Self>,
+        from: &FileOrigin,
+    ) -> Result<(ConfinedRoot, Option<IgnoreFile>, bool), BuildError> {
         match from {
-            Origin::Context(name) => {
+            FileOrigin::Context(name) => {
                 let source = self.contexts.get(name.as_deref())?;
                 Ok((source.open()?, source.ignore.clone(), true))
             }
-            Origin::Tree(None) => Err(BuildError::NotFound("scratch has no files to copy".into())),
-            Origin::Tree(Some(id)) => {
+            FileOrigin::Tree(None) => Err(BuildError::NotFound("scratch has no files to copy".into())),
+            FileOrigin::Tree(Some(id)) => {
                 let tree = self.trees[*id].get();
-                let tree =
-                    tree.ok_or_else(|| BuildError::Engine("files were asked for before they were made".into()))?;
-                Ok((Root::new(self.mount(tree).await?), None, false))
+                let tree = tree.ok_or_else(|| {
+                    BuildError::Engine("the files of a stage were requested before it was built".into())
+                })?;
+                Ok((ConfinedRoot::new(self.mount(tree).await?), None, false))
             }
         }
     }
 
     /// Mounts a tree for reading.
-    async fn mount(&self, tree: &Tree) -> Result<OwnedFd, BuildError> {
+    async fn mount(&self, tree: &LayeredTree) -> Result<OwnedFd, BuildError> {
         let dirs = self.dirs(tree);
         if dirs.is_empty() {
             return Err(BuildError::NotFound("the stage has no files at all".into()));
@@ -139,12 +147,12 @@ impl<W: Worker> Solve<W> {
     pub(super) async fn copy(
         self: &Arc<Self>,
         id: NodeId,
-        step: &Copy,
-        parent: &Tree,
+        step: &CopyOp,
+        parent: &LayeredTree,
     ) -> Result<Option<W::Draft>, BuildError> {
-        let chosen = self.chosen(id, step).await?;
+        let chosen = self.selected_files(id, step).await?;
         let below = self.dirs(parent);
-        let context = matches!(step.from, Origin::Context(_));
+        let context = matches!(step.from, FileOrigin::Context(_));
         let owner = match &step.chown {
             Some(text) => Some(self.owner(&format!("--chown={text}"), text, &below).await?),
             None if context => Some((0, 0)),
@@ -152,10 +160,13 @@ impl<W: Worker> Solve<W> {
         };
         let draft = self.shared.worker.draft(&below).await?;
         // A linked layer is independent of the layers below, except for the parents of its destination.
-        let (lower, looks) =
-            if step.link { (Vec::new(), self.looks(below, &step.destination).await?) } else { (below, HashMap::new()) };
-        let tree = Arc::new(Root::new(self.shared.worker.mount(lower, Some(&draft)).await?));
-        let to = Destination {
+        let (lower, looks) = if step.link {
+            (Vec::new(), self.parent_dir_attributes(below, &step.destination).await?)
+        } else {
+            (below, HashMap::new())
+        };
+        let tree = Arc::new(ConfinedRoot::new(self.shared.worker.mount(lower, Some(&draft)).await?));
+        let to = CopyDestination {
             path: PathBuf::from(&step.destination),
             directory: step.directory,
             owner,
@@ -163,15 +174,15 @@ impl<W: Worker> Solve<W> {
             below: looks,
             xattrs: !context,
             latest: self.request.source_date_epoch,
-            ..Destination::default()
+            ..CopyDestination::default()
         };
         let mut left = Vec::new();
         if !step.sources.is_empty() {
             let (from, _, _) = self.open(&step.from).await?;
             let from = Arc::new(from);
             let lasting = match &step.from {
-                Origin::Context(name) => self.contexts.get(name.as_deref())?.lasting,
-                Origin::Tree(_) => false,
+                FileOrigin::Context(name) => self.contexts.get(name.as_deref())?.lasting,
+                FileOrigin::Tree(_) => false,
             };
             for selection in &chosen.selections {
                 let found = selection.sources;
@@ -188,11 +199,12 @@ impl<W: Worker> Solve<W> {
                 };
                 // Another source may overwrite the same files.
                 let share = lasting && chosen.selections.len() == 1 && parts.len() == 1;
-                let to = Destination { directory: to.directory || found > 1, share, ..to.clone() };
+                let to = CopyDestination { directory: to.directory || found > 1, share, ..to.clone() };
                 for part in parts {
                     // A pattern without matches does not create the directory either.
                     if part.items.is_empty()
-                        || (step.unpack && self.unpacked(&from, &part, &tree, (&to, step.chown.is_some())).await?)
+                        || (step.unpack
+                            && self.unpack_if_archive(&from, &part, &tree, (&to, step.chown.is_some())).await?)
                     {
                         continue;
                     }
@@ -212,7 +224,7 @@ impl<W: Worker> Solve<W> {
             self.add_repository(repository, &step.exclude, &tree, &to).await?;
         }
         for download in &chosen.downloads {
-            self.place(download, &tree, (&to, step.chown.is_some())).await?;
+            self.add_download(download, &tree, (&to, step.chown.is_some())).await?;
         }
         drop(tree);
         if !left.is_empty() {
@@ -223,7 +235,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns the owner and mode of each parent directory of a destination, as they are in the layers below.
-    pub(super) async fn looks(
+    pub(super) async fn parent_dir_attributes(
         &self,
         below: Vec<PathBuf>,
         place: &str,
@@ -231,7 +243,7 @@ impl<W: Worker> Solve<W> {
         if below.is_empty() {
             return Ok(HashMap::new());
         }
-        let root = Root::new(self.shared.worker.mount(below, None).await?);
+        let root = ConfinedRoot::new(self.shared.worker.mount(below, None).await?);
         let mut looks = HashMap::new();
         let mut at = PathBuf::new();
         for part in &cleaned(Path::new(place)) {
@@ -257,18 +269,18 @@ impl<W: Worker> Solve<W> {
         if dirs.is_empty() {
             return Err(BuildError::NotFound(format!("{asked}: there is no /etc/passwd yet; use numbers")));
         }
-        let root = Root::new(self.shared.worker.mount(dirs.to_vec(), None).await?);
+        let root = ConfinedRoot::new(self.shared.worker.mount(dirs.to_vec(), None).await?);
         let (asked, text) = (asked.to_owned(), text.to_owned());
         blocking(move || find_owner(&root, &asked, &text)).await
     }
 
     /// Unpacks a source if it is an archive; otherwise returns false.
-    async fn unpacked(
+    async fn unpack_if_archive(
         &self,
-        from: &Root,
-        selection: &Selection,
-        tree: &Root,
-        to: (&Destination, bool),
+        from: &ConfinedRoot,
+        selection: &FileSelection,
+        tree: &ConfinedRoot,
+        to: (&CopyDestination, bool),
     ) -> Result<bool, BuildError> {
         let [item] = selection.items.as_slice() else { return Ok(false) };
         if !selection.single_file {
@@ -288,8 +300,8 @@ impl<W: Worker> Solve<W> {
     pub(super) async fn unpack(
         &self,
         file: std::fs::File,
-        tree: &Root,
-        (to, chown): (&Destination, bool),
+        tree: &ConfinedRoot,
+        (to, chown): (&CopyDestination, bool),
     ) -> Result<(), BuildError> {
         make_dirs(tree, &to.path, to.owner.unwrap_or((0, 0)))?;
         let base = tree.resolve(&to.path).map_err(|error| BuildError::io("open", &to.path, error))?;
@@ -297,10 +309,10 @@ impl<W: Worker> Solve<W> {
         self.shared.worker.unpack(fd, cleaned(&base), file, to.owner.filter(|_| chown)).await
     }
 
-    pub(super) async fn workdir(&self, dir: &Workdir, parent: &Tree) -> Result<Option<W::Draft>, BuildError> {
+    pub(super) async fn workdir(&self, dir: &WorkdirOp, parent: &LayeredTree) -> Result<Option<W::Draft>, BuildError> {
         let lower = self.dirs(parent);
         if !lower.is_empty() {
-            let root = Root::new(self.shared.worker.mount(lower.clone(), None).await?);
+            let root = ConfinedRoot::new(self.shared.worker.mount(lower.clone(), None).await?);
             if root.is_dir(Path::new(&dir.path)) {
                 return Ok(None);
             }
@@ -314,7 +326,7 @@ impl<W: Worker> Solve<W> {
             },
         };
         let draft = self.shared.worker.draft(&lower).await?;
-        let root = Root::new(self.shared.worker.mount(lower, Some(&draft)).await?);
+        let root = ConfinedRoot::new(self.shared.worker.mount(lower, Some(&draft)).await?);
         let path = PathBuf::from(&dir.path);
         blocking(move || make_dirs(&root, &path, owner)).await?;
         Ok(Some(draft))

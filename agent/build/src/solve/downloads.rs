@@ -7,13 +7,13 @@ use std::sync::Arc;
 use hoist_toolbox::hex;
 use sha2::{Digest, Sha256};
 
-use super::{Solve, blocking};
-use crate::graph::{NodeId, Remote};
-use crate::tree::{Destination, Root, write_file};
-use crate::{BuildError, BuildEvent, BuildRequest, Secret, Worker};
+use super::{GraphSolver, blocking};
+use crate::graph::{NodeId, RemoteSource};
+use crate::tree::{ConfinedRoot, CopyDestination, write_file};
+use crate::{BuildBackend, BuildError, BuildEvent, BuildRequest, BuildSecret};
 
 /// A downloaded file.
-pub(super) struct Download {
+pub(super) struct DownloadedFile {
     pub url: String,
     pub name: String,
     /// Removed at the end of the build.
@@ -41,7 +41,7 @@ fn checksum_fits(block: &[u8]) -> bool {
 
 /// Returns the credentials for a server from secrets with the same names as in BuildKit: a complete header or a token,
 /// for the host with or without its port.
-fn authorization(request: &BuildRequest, url: &str) -> Option<Secret> {
+fn authorization(request: &BuildRequest, url: &str) -> Option<BuildSecret> {
     let authority = url.split_once("://").map_or(url, |(_, rest)| rest).split(['/', '?', '#']).next()?;
     let authority = authority.rsplit('@').next()?;
     let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
@@ -51,12 +51,16 @@ fn authorization(request: &BuildRequest, url: &str) -> Option<Secret> {
     };
     find("HEADER").cloned().or_else(|| {
         let token = find("TOKEN")?;
-        Some(Secret([b"Bearer ", token.0.trim_ascii()].concat()))
+        Some(BuildSecret([b"Bearer ", token.0.trim_ascii()].concat()))
     })
 }
 
-impl<W: Worker> Solve<W> {
-    pub(super) async fn download(self: &Arc<Self>, id: NodeId, remote: &Remote) -> Result<Download, BuildError> {
+impl<W: BuildBackend> GraphSolver<W> {
+    pub(super) async fn download(
+        self: &Arc<Self>,
+        id: NodeId,
+        remote: &RemoteSource,
+    ) -> Result<DownloadedFile, BuildError> {
         let expected = match &remote.checksum {
             None => None,
             Some(text) => Some(
@@ -70,7 +74,7 @@ impl<W: Worker> Solve<W> {
         };
         let name = remote.url.split(['?', '#']).next().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
         if name.is_empty() || remote.url.splitn(4, '/').count() < 4 {
-            return Err(BuildError::Request(format!("{} does not say what the file is called", remote.url)));
+            return Err(BuildError::Request(format!("cannot determine a file name from {}", remote.url)));
         }
         let dir = &self.shared.scratch;
         let file = tempfile::Builder::new()
@@ -108,7 +112,14 @@ impl<W: Worker> Solve<W> {
                 "{url} has the digest sha256:{digest}, --checksum says sha256:{expected}"
             )));
         }
-        Ok(Download { url: remote.url.clone(), name: name.to_owned(), file, digest, modified, unpack: remote.unpack })
+        Ok(DownloadedFile {
+            url: remote.url.clone(),
+            name: name.to_owned(),
+            file,
+            digest,
+            modified,
+            unpack: remote.unpack,
+        })
     }
 
     /// Returns whether a file is a tar archive, compressed or not, and the file itself. Only the contents count, never
@@ -119,11 +130,11 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Adds a download to a tree.
-    pub(super) async fn place(
+    pub(super) async fn add_download(
         &self,
-        download: &Download,
-        tree: &Arc<Root>,
-        (to, chown): (&Destination, bool),
+        download: &DownloadedFile,
+        tree: &Arc<ConfinedRoot>,
+        (to, chown): (&CopyDestination, bool),
     ) -> Result<(), BuildError> {
         let file =
             std::fs::File::open(&download.file).map_err(|error| BuildError::io("open", &download.file, error))?;

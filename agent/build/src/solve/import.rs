@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
-use super::{Solve, Tree, blocking};
-use crate::cache::{Link, Record, now};
+use super::{GraphSolver, LayeredTree, blocking};
+use crate::cache::{StepRecord, TreeLink, now};
 use crate::graph::NodeId;
-use crate::portable::Step;
-use crate::{BuildError, BuildEvent, CachePlace, Draft, LayerBlob, Worker};
+use crate::portable::ExportedStep;
+use crate::{BuildBackend, BuildError, BuildEvent, DraftLayer, ExternalCache, LayerBlob};
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Returns the tree of a key from an external cache. Missing layers are fetched and added to the local cache.
-    pub(crate) async fn import(self: &Arc<Self>, id: NodeId, key: &str) -> Result<Option<Arc<Link>>, BuildError> {
+    pub(crate) async fn import(self: &Arc<Self>, id: NodeId, key: &str) -> Result<Option<Arc<TreeLink>>, BuildError> {
         let imports = Arc::clone(&self.imports);
         let _one_at_a_time = imports.fetching.lock().await;
-        let Some((place, read, keys)) = imports.of(key) else { return Ok(None) };
+        let Some((place, read, keys)) = imports.find_step(key) else { return Ok(None) };
         // Find the longest part that is already in the local cache; another tree may have added it.
-        let mut top: Option<Arc<Link>> = None;
+        let mut top: Option<Arc<TreeLink>> = None;
         let mut rest = keys.as_slice();
         for at in (0..keys.len()).rev() {
             if let Some((_, tree)) = self.shared.cache.find(&keys[at], &self.lease)? {
@@ -25,7 +25,7 @@ impl<W: Worker> Solve<W> {
                 break;
             }
         }
-        let below = self.dirs(&Tree { base: self.base(id), top: top.clone() });
+        let below = self.dirs(&LayeredTree { base: self.base(id), top: top.clone() });
         let fetch = rest.iter().map(|key| {
             let step = &read.steps.steps[key];
             let below = below.clone();
@@ -61,7 +61,7 @@ impl<W: Worker> Solve<W> {
     async fn fetch_layer(
         self: &Arc<Self>,
         id: NodeId,
-        place: &CachePlace,
+        place: &ExternalCache,
         (blob, diff_id): &(LayerBlob, String),
         below: Vec<std::path::PathBuf>,
     ) -> Result<W::Draft, BuildError> {
@@ -73,8 +73,8 @@ impl<W: Worker> Solve<W> {
     }
 }
 
-fn record(step: &Step, own: Option<String>, parent: Option<String>) -> Record {
-    Record {
+fn record(step: &ExportedStep, own: Option<String>, parent: Option<String>) -> StepRecord {
+    StepRecord {
         own,
         parents: parent.into_iter().collect(),
         kind: if step.kind.is_empty() { "regular".into() } else { step.kind.clone() },
@@ -84,6 +84,6 @@ fn record(step: &Step, own: Option<String>, parent: Option<String>) -> Record {
         last_used_at: now(),
         uses: 0,
         took: step.took,
-        ..Record::default()
+        ..StepRecord::default()
     }
 }

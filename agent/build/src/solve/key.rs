@@ -6,13 +6,13 @@ use hoist_toolbox::hex;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::Solve;
-use crate::graph::{Copy, MountKind, NodeId, Op, Origin, Run};
-use crate::{BuildError, Worker};
+use super::GraphSolver;
+use crate::graph::{CopyOp, FileOrigin, MountKind, NodeId, RunOp, StepOp};
+use crate::{BuildBackend, BuildError};
 
 /// Must change if steps with the same description are run differently.
-const VERSION: u32 = 1;
-/// The same for `COPY` and `ADD` only.
+const CACHE_KEY_VERSION: u32 = 1;
+/// The cache key version for `COPY` and `ADD` only; must change if they are run differently.
 const COPY_VERSION: u32 = 2;
 
 pub(super) fn digest(value: &Value) -> String {
@@ -20,7 +20,7 @@ pub(super) fn digest(value: &Value) -> String {
 }
 
 /// Describes a `COPY`, independently of the layers below.
-pub(super) fn copied(copy: &Copy, latest: Option<i64>) -> Value {
+pub(super) fn copied(copy: &CopyOp, latest: Option<i64>) -> Value {
     json!({
         "copy": copy.destination, "directory": copy.directory, "chown": copy.chown, "chmod": copy.chmod,
         "parents": copy.parents, "link": copy.link, "unpack": copy.unpack, "inline": copy.inline,
@@ -28,7 +28,7 @@ pub(super) fn copied(copy: &Copy, latest: Option<i64>) -> Value {
     })
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Returns a step's key, which is determined only once. Returns `None` while a step that it needs has none yet.
     /// Without `make`, also returns `None` if the key depends on another step's files.
     pub(super) async fn key(self: &Arc<Self>, id: NodeId, make: bool) -> Result<Option<String>, BuildError> {
@@ -47,7 +47,7 @@ impl<W: Worker> Solve<W> {
     fn tree_key(&self, tree: Option<NodeId>) -> Option<String> {
         let Some(id) = tree else { return Some(String::new()) };
         match &self.node(id).op {
-            Op::Image(image) => Some(digest(&json!({ "image": image.diff_ids }))),
+            StepOp::Image(image) => Some(digest(&json!({ "image": image.diff_ids }))),
             _ => self.keys[id].get().cloned(),
         }
     }
@@ -56,30 +56,31 @@ impl<W: Worker> Solve<W> {
         let node = self.node(id);
         let Some(parent) = self.tree_key(node.parent) else { return Ok(None) };
         match &node.op {
-            Op::Image(_) => Ok(self.tree_key(Some(id))),
-            Op::Workdir(dir) => {
+            StepOp::Image(_) => Ok(self.tree_key(Some(id))),
+            StepOp::Workdir(dir) => {
                 let latest = self.request.source_date_epoch;
-                let mut what = json!({ "workdir": dir.path, "on": parent, "latest": latest, "version": VERSION });
+                let mut what =
+                    json!({ "workdir": dir.path, "on": parent, "latest": latest, "version": CACHE_KEY_VERSION });
                 if !dir.user.is_empty() {
                     what["user"] = json!(dir.user);
                 }
                 Ok(Some(digest(&what)))
             }
-            Op::Run(run) => self.run_key(id, run, parent).await,
-            Op::Copy(copy) => self.copy_key(id, copy, parent, make).await,
+            StepOp::Run(run) => self.run_key(id, run, parent).await,
+            StepOp::Copy(copy) => self.copy_key(id, copy, parent, make).await,
         }
     }
 
-    async fn run_key(self: &Arc<Self>, id: NodeId, run: &Run, parent: String) -> Result<Option<String>, BuildError> {
+    async fn run_key(self: &Arc<Self>, id: NodeId, run: &RunOp, parent: String) -> Result<Option<String>, BuildError> {
         let mut mounts = Vec::new();
         for mount in &run.mounts {
             let target = &mount.target;
             mounts.push(match &mount.kind {
-                MountKind::Bind { from: Origin::Tree(tree), source, writable } => {
+                MountKind::Bind { from: FileOrigin::Tree(tree), source, writable } => {
                     let Some(from) = self.tree_key(*tree) else { return Ok(None) };
                     json!(["bind", target, from, source, writable])
                 }
-                MountKind::Bind { from: Origin::Context(name), source, writable } => {
+                MountKind::Bind { from: FileOrigin::Context(name), source, writable } => {
                     let content = self.context_digest(name.clone(), source.clone()).await;
                     let content = content.map_err(|error| self.at(id, error))?;
                     json!(["bind", target, content, writable])
@@ -100,7 +101,7 @@ impl<W: Worker> Solve<W> {
             "run": run.args, "on": parent, "env": run.env, "cwd": run.cwd, "user": run.user, "mounts": mounts,
             "network": format!("{:?}", run.network), "insecure": run.insecure, "script": run.script,
             "hosts": request.extra_hosts, "shm": request.shm_size, "limits": limits,
-            "latest": request.source_date_epoch, "version": VERSION,
+            "latest": request.source_date_epoch, "version": CACHE_KEY_VERSION,
         });
         if let Some(hostname) = request.setting("BUILDKIT_SANDBOX_HOSTNAME") {
             what["hostname"] = json!(hostname);
@@ -115,7 +116,7 @@ impl<W: Worker> Solve<W> {
     fn alias(&self, definition: &str) -> Result<Option<String>, BuildError> {
         let key = self.shared.cache.alias(definition)?.or_else(|| self.imports.alias(definition));
         if let Some(key) = &key {
-            self.met(definition, key);
+            self.record_alias(definition, key);
         }
         Ok(key)
     }
@@ -123,14 +124,14 @@ impl<W: Worker> Solve<W> {
     async fn copy_key(
         self: &Arc<Self>,
         id: NodeId,
-        copy: &Copy,
+        copy: &CopyOp,
         parent: String,
         make: bool,
     ) -> Result<Option<String>, BuildError> {
         let mut what = copied(copy, self.request.source_date_epoch);
         what["on"] = json!(parent);
         let definition = match &copy.from {
-            Origin::Tree(tree) => {
+            FileOrigin::Tree(tree) => {
                 let Some(from) = self.tree_key(*tree) else { return Ok(None) };
                 let definition = digest(&json!([what, from, copy.sources, copy.exclude, copy.remote]));
                 let again = tree.is_some_and(|tree| self.fresh[tree]);
@@ -142,12 +143,12 @@ impl<W: Worker> Solve<W> {
                 }
                 Some(definition)
             }
-            Origin::Context(_) => None,
+            FileOrigin::Context(_) => None,
         };
-        let chosen = self.chosen(id, copy).await.map_err(|error| self.fail(id, error))?;
+        let chosen = self.selected_files(id, copy).await.map_err(|error| self.fail(id, error))?;
         let key = digest(&json!([what, chosen.digest]));
         if let Some(definition) = definition {
-            self.met(&definition, &key);
+            self.record_alias(&definition, &key);
             self.shared.cache.put_alias(&definition, &key);
         }
         Ok(Some(key))

@@ -1,4 +1,4 @@
-//! Executes a graph: uses the results that are known and produces the others, as many at once as the limit allows.
+//! Executes a graph: reuses cached results and runs the other steps, as many at once as the limit allows.
 //!
 //! The first thing determined for a step is its key: what it does and what it reads, but never when. The key of a
 //! `COPY` from a stage depends on the copied content. The cache also stores this key under the instruction's definition
@@ -27,33 +27,33 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cache::{Lease, Link, Record, now};
-use crate::graph::{Graph, Node, NodeId, Op};
-use crate::portable::Imports;
-use crate::{BaseImage, BuildError, BuildEvent, BuildRequest, Draft, Events, StepId, Worker};
+use crate::cache::{LayerLease, StepRecord, TreeLink, now};
+use crate::graph::{BuildGraph, NodeId, StepNode, StepOp};
+use crate::portable::ImportedCaches;
+use crate::{BaseImage, BuildBackend, BuildError, BuildEvent, BuildEventSender, BuildRequest, DraftLayer, StepId};
 
-use context::Contexts;
+use context::BuildContexts;
 pub(crate) use mounts::CacheMounts;
-pub(crate) use shared::Shared;
+pub(crate) use shared::SharedBuilderState;
 
 /// Builds that start within this time of each other count as started together.
-const MOMENT: Duration = Duration::from_secs(1);
+const CONCURRENT_START_WINDOW: Duration = Duration::from_secs(1);
 
 /// Maximum number of layers in a tree. A kernel can mount 500 together, and commands need some for their mounts.
-const LAYERS_MAX: usize = 400;
+const MAX_TREE_LAYERS: usize = 400;
 
 /// A file tree: layers on top of an image's.
 #[derive(Clone, Default)]
-pub(crate) struct Tree {
+pub(crate) struct LayeredTree {
     pub base: Option<BaseImage>,
     /// The last step's part, if there are any steps.
-    pub top: Option<Arc<Link>>,
+    pub top: Option<Arc<TreeLink>>,
 }
 
-impl Tree {
+impl LayeredTree {
     /// Returns the parts of its steps, the last one first.
-    pub(crate) fn links(&self) -> impl Iterator<Item = &Link> {
-        self.top.iter().flat_map(|top| top.down())
+    pub(crate) fn links(&self) -> impl Iterator<Item = &TreeLink> {
+        self.top.iter().flat_map(|top| top.iter_from_top())
     }
 
     /// Returns the names of its own layers, oldest first.
@@ -65,41 +65,41 @@ impl Tree {
 }
 
 /// A running build for one platform.
-pub(crate) struct Solve<W: Worker> {
-    pub shared: Arc<Shared<W>>,
-    pub graph: Graph,
+pub(crate) struct GraphSolver<W: BuildBackend> {
+    pub shared: Arc<SharedBuilderState<W>>,
+    pub graph: BuildGraph,
     pub request: Arc<BuildRequest>,
-    pub imports: Arc<Imports>,
+    pub imports: Arc<ImportedCaches>,
     pub file: String,
-    pub events: Events,
+    pub events: BuildEventSender,
     pub cancel: CancellationToken,
-    pub lease: Lease,
+    pub lease: LayerLease,
     /// The event number of the first node.
     pub first: u32,
     /// When this build began.
     since: Instant,
-    contexts: Contexts,
-    /// For each node, whether it must run even if its result is known, because that was requested or because it builds
+    contexts: BuildContexts,
+    /// For each node, whether it must run even if its result is cached, because that was requested or because it builds
     /// on such a node.
     fresh: Vec<bool>,
     keys: Vec<OnceCell<String>>,
     /// Set once all keys that can be known in advance have been determined.
     keyed: OnceCell<()>,
-    trees: Vec<OnceCell<Arc<Tree>>>,
-    selected: Vec<OnceCell<Arc<copy::Chosen>>>,
-    /// The keys by content, indexed by the keys by definition, as far as this build has needed them.
+    trees: Vec<OnceCell<Arc<LayeredTree>>>,
+    selected: Vec<OnceCell<Arc<copy::SelectedFiles>>>,
+    /// Maps definition keys to content keys, as far as this build has needed them.
     aliases: Mutex<BTreeMap<String, String>>,
     told: Mutex<HashMap<NodeId, ()>>,
     failure: Mutex<Option<BuildError>>,
     pub tasks: TaskTracker,
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     pub(crate) fn new(
-        shared: Arc<Shared<W>>,
-        graph: Graph,
-        (request, imports): (Arc<BuildRequest>, Arc<Imports>),
-        events: Events,
+        shared: Arc<SharedBuilderState<W>>,
+        graph: BuildGraph,
+        (request, imports): (Arc<BuildRequest>, Arc<ImportedCaches>),
+        events: BuildEventSender,
         cancel: CancellationToken,
         (first, since): (u32, Instant),
     ) -> Result<Self, BuildError> {
@@ -109,16 +109,16 @@ impl<W: Worker> Solve<W> {
         for node in &graph.nodes {
             let above = |id: &NodeId| fresh[*id];
             fresh.push(match &node.op {
-                Op::Image(_) => false,
+                StepOp::Image(_) => false,
                 // The copied content is part of its key, so only the parent matters.
-                Op::Copy(_) => node.fresh || node.parent.iter().any(above),
+                StepOp::Copy(_) => node.fresh || node.parent.iter().any(above),
                 _ => node.fresh || node.inputs().iter().any(above),
             });
         }
         Ok(Self {
             fresh,
             lease: shared.cache.lease(),
-            contexts: Contexts::new(&request)?,
+            contexts: BuildContexts::new(&request)?,
             file: request.dockerfile_name.clone(),
             keys: std::iter::repeat_with(OnceCell::new).take(count).collect(),
             keyed: OnceCell::new(),
@@ -149,7 +149,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Builds a tree. A failure cancels all other steps; returns once they have ended.
-    pub(crate) async fn finish(self: &Arc<Self>, id: NodeId) -> Result<Arc<Tree>, BuildError> {
+    pub(crate) async fn finish(self: &Arc<Self>, id: NodeId) -> Result<Arc<LayeredTree>, BuildError> {
         let canceled = self.cancel.clone();
         let result = tokio::select! {
             result = self.tree(id) => result,
@@ -172,10 +172,10 @@ impl<W: Worker> Solve<W> {
         self: &Arc<Self>,
         id: NodeId,
         key: String,
-        inputs: HashMap<NodeId, Arc<Tree>>,
-    ) -> Result<Arc<Tree>, BuildError> {
+        inputs: HashMap<NodeId, Arc<LayeredTree>>,
+    ) -> Result<Arc<LayeredTree>, BuildError> {
         let fresh = self.fresh[id];
-        let mine = self.shared.turn(&key);
+        let mine = self.shared.step_lock(&key);
         let (_only_here, waited) = match mine.try_lock() {
             Ok(turn) => (turn, false),
             Err(_) => tokio::select! {
@@ -184,9 +184,10 @@ impl<W: Worker> Solve<W> {
             },
         };
         // If a build that started at the same time has just run this step again, its result is recent enough.
-        let since = if waited { self.since.checked_sub(MOMENT).unwrap_or(self.since) } else { self.since };
+        let since =
+            if waited { self.since.checked_sub(CONCURRENT_START_WINDOW).unwrap_or(self.since) } else { self.since };
         if (!fresh || self.shared.reruns.succeeded_since(&key, since))
-            && let Some(tree) = self.known(id, &key).await?
+            && let Some(tree) = self.cached_tree(id, &key).await?
         {
             return Ok(Arc::new(tree));
         }
@@ -242,7 +243,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns the cached tree for a key, from this machine's cache or an imported one.
-    async fn known(self: &Arc<Self>, id: NodeId, key: &str) -> Result<Option<Tree>, BuildError> {
+    async fn cached_tree(self: &Arc<Self>, id: NodeId, key: &str) -> Result<Option<LayeredTree>, BuildError> {
         let top = match self.shared.cache.find(key, &self.lease)? {
             Some((_, top)) => top,
             None if self.imports.has(key) => match self.import(id, key).await {
@@ -258,23 +259,23 @@ impl<W: Worker> Solve<W> {
             },
             None => return Ok(None),
         };
-        self.tell_cached(id);
-        Ok(Some(Tree { base: self.base(id), top: Some(top) }))
+        self.report_cached(id);
+        Ok(Some(LayeredTree { base: self.base(id), top: Some(top) }))
     }
 
-    /// Records which key by content a key by definition led to.
-    fn met(&self, definition: &str, key: &str) {
+    /// Records the content key that a definition key resolved to.
+    fn record_alias(&self, definition: &str, key: &str) {
         let mut aliases = self.aliases.lock().unwrap_or_else(PoisonError::into_inner);
         aliases.insert(definition.to_owned(), key.to_owned());
     }
 
-    /// Returns the keys by content, indexed by the keys by definition.
+    /// Returns the map from definition keys to content keys.
     pub(crate) fn aliases(&self) -> BTreeMap<String, String> {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Reports a step and everything that it was made from as cached.
-    fn tell_cached(&self, id: NodeId) {
+    fn report_cached(&self, id: NodeId) {
         let mut todo = vec![id];
         while let Some(id) = todo.pop() {
             let new = self.told.lock().unwrap_or_else(PoisonError::into_inner).insert(id, ()).is_none();
@@ -290,7 +291,7 @@ impl<W: Worker> Solve<W> {
         let mut at = Some(id);
         while let Some(id) = at {
             let node = &self.graph.nodes[id];
-            if let Op::Image(image) = &node.op {
+            if let StepOp::Image(image) = &node.op {
                 return Some(image.clone());
             }
             at = node.parent;
@@ -299,7 +300,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns the directories of a tree, top first.
-    pub(crate) fn dirs(&self, tree: &Tree) -> Vec<PathBuf> {
+    pub(crate) fn dirs(&self, tree: &LayeredTree) -> Vec<PathBuf> {
         let own = tree.layers();
         let own = own.iter().rev().map(|layer| self.shared.worker.layer_path(layer));
         own.chain(tree.base.iter().flat_map(|base| base.dirs.iter().cloned())).collect()
@@ -310,10 +311,10 @@ impl<W: Worker> Solve<W> {
         self: Arc<Self>,
         id: NodeId,
         key: String,
-        inputs: HashMap<NodeId, Arc<Tree>>,
-    ) -> Result<Tree, BuildError> {
+        inputs: HashMap<NodeId, Arc<LayeredTree>>,
+    ) -> Result<LayeredTree, BuildError> {
         let node = &self.graph.nodes[id];
-        let parent = self.joined(self.below(id, &inputs)).await?;
+        let parent = self.merge_layers_if_needed(self.below(id, &inputs)).await?;
         // Lock the cache mounts before waiting for permission to run. Otherwise steps with permission could wait for
         // mounts that are locked by steps without it, and none could continue.
         let mounts = self.lock_mounts(node).await?;
@@ -325,10 +326,10 @@ impl<W: Worker> Solve<W> {
         self.tell(BuildEvent::Started { step: self.step(id) });
         let begun = Instant::now();
         let draft = match &node.op {
-            Op::Image(_) => None,
-            Op::Run(run) => self.run(id, run, &parent, &inputs, mounts).await?,
-            Op::Copy(copy) => self.copy(id, copy, &parent).await?,
-            Op::Workdir(dir) => self.workdir(dir, &parent).await?,
+            StepOp::Image(_) => None,
+            StepOp::Run(run) => self.run(id, run, &parent, &inputs, mounts).await?,
+            StepOp::Copy(copy) => self.copy(id, copy, &parent).await?,
+            StepOp::Workdir(dir) => self.workdir(dir, &parent).await?,
         };
         let (own, size) = match draft {
             Some(draft) => self.keep(draft).await?,
@@ -340,10 +341,10 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Merges a tree's own layers into one before there are more than the kernel can mount together.
-    async fn joined(&self, tree: Arc<Tree>) -> Result<Arc<Tree>, BuildError> {
+    async fn merge_layers_if_needed(&self, tree: Arc<LayeredTree>) -> Result<Arc<LayeredTree>, BuildError> {
         let own = tree.layers();
         let below = tree.base.as_ref().map_or(0, |base| base.dirs.len());
-        let Some(last) = tree.top.as_ref().filter(|_| own.len() > 1 && own.len() + below >= LAYERS_MAX) else {
+        let Some(last) = tree.top.as_ref().filter(|_| own.len() > 1 && own.len() + below >= MAX_TREE_LAYERS) else {
             return Ok(tree);
         };
         let draft = self.shared.worker.join(own).await?;
@@ -352,13 +353,13 @@ impl<W: Worker> Solve<W> {
         self.shared.worker.keep(draft).await?;
         // The merged layer does not show what each step contributed, so only the last step is listed.
         let link = self.shared.cache.link(&last.key, Some(name), last.created_at, None);
-        Ok(Arc::new(Tree { base: tree.base.clone(), top: Some(link) }))
+        Ok(Arc::new(LayeredTree { base: tree.base.clone(), top: Some(link) }))
     }
 
     /// Keeps a layer unless it is empty; returns its name and its size in bytes.
     async fn keep(&self, draft: W::Draft) -> Result<(Option<String>, u64), BuildError> {
         let (path, latest) = (draft.path(), self.request.source_date_epoch);
-        let size = blocking(move || output::settle(&path, latest)).await?;
+        let size = blocking(move || output::finalize_layer(&path, latest)).await?;
         let Some(size) = size else { return Ok((None, 0)) };
         let name = draft.name().to_owned();
         self.lease.add(&name);
@@ -371,14 +372,14 @@ impl<W: Worker> Solve<W> {
         &self,
         id: NodeId,
         key: String,
-        parent: &Tree,
+        parent: &LayeredTree,
         (own, size): (Option<String>, Option<u64>),
         begun: Instant,
-    ) -> Result<Tree, BuildError> {
+    ) -> Result<LayeredTree, BuildError> {
         let node = &self.graph.nodes[id];
         let created_at = self.request.source_date_epoch.unwrap_or_else(now);
         let top = self.shared.cache.link(&key, own.clone(), created_at, parent.top.clone());
-        let record = Record {
+        let record = StepRecord {
             own: own.filter(|_| size.is_some()),
             parents: parent.top.iter().map(|link| link.key.clone()).collect(),
             kind: "regular".into(),
@@ -388,15 +389,15 @@ impl<W: Worker> Solve<W> {
             last_used_at: now(),
             uses: 0,
             took: u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX),
-            ..Record::default()
+            ..StepRecord::default()
         };
         let (shared, tree) = (Arc::clone(&self.shared), Arc::clone(&top));
         blocking(move || shared.cache.put(&key, record, &tree)).await?;
-        Ok(Tree { base: parent.base.clone(), top: Some(top) })
+        Ok(LayeredTree { base: parent.base.clone(), top: Some(top) })
     }
 
     /// Returns the keys of all steps for which one was determined.
-    pub(crate) fn asked(&self) -> Vec<String> {
+    pub(crate) fn computed_keys(&self) -> Vec<String> {
         self.keys.iter().filter_map(|key| key.get().cloned()).collect()
     }
 
@@ -411,12 +412,14 @@ impl<W: Worker> Solve<W> {
         chosen
             .flat_map(|chosen| {
                 let files = chosen.downloads.iter().map(|file| (file.url.clone(), format!("sha256:{}", file.digest)));
-                files.chain(chosen.repositories.iter().map(repositories::Repository::material)).collect::<Vec<_>>()
+                files
+                    .chain(chosen.repositories.iter().map(repositories::ResolvedRepository::material))
+                    .collect::<Vec<_>>()
             })
             .collect()
     }
 
-    fn node(&self, id: NodeId) -> &Node {
+    fn node(&self, id: NodeId) -> &StepNode {
         &self.graph.nodes[id]
     }
 }

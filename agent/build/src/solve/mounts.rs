@@ -9,11 +9,11 @@ use hoist_toolbox::hex;
 use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
-use super::{Solve, blocking};
-use crate::dockerfile::Sharing;
-use crate::graph::{MountKind, Node, NodeId, Op, Origin};
-use crate::tree::{Destination, Root, Selection, cleaned, copy, subtree};
-use crate::{BuildError, Worker};
+use super::{GraphSolver, blocking};
+use crate::dockerfile::CacheSharing;
+use crate::graph::{FileOrigin, MountKind, NodeId, StepNode, StepOp};
+use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, cleaned, copy, subtree};
+use crate::{BuildBackend, BuildError};
 
 /// The cache mounts of one builder, below `<root>/mounts/<id's digest>/<number>`.
 pub(crate) struct CacheMounts {
@@ -22,12 +22,12 @@ pub(crate) struct CacheMounts {
 }
 
 /// A cache mount that a command is using.
-pub(super) struct Locked {
+pub(super) struct LockedCacheMount {
     pub path: PathBuf,
-    _guard: Guard,
+    _guard: CacheMountGuard,
 }
 
-enum Guard {
+enum CacheMountGuard {
     Shared(#[allow(dead_code)] OwnedRwLockReadGuard<()>),
     Own(#[allow(dead_code)] OwnedRwLockWriteGuard<()>),
 }
@@ -46,25 +46,25 @@ impl CacheMounts {
     }
 
     /// Finds a directory for a mount and locks it according to its sharing mode.
-    async fn take(&self, id: &str, sharing: Sharing) -> Locked {
+    async fn take(&self, id: &str, sharing: CacheSharing) -> LockedCacheMount {
         let dir = self.place(id);
         match sharing {
-            Sharing::Shared => {
+            CacheSharing::Shared => {
                 let path = dir.join("0");
-                let guard = Guard::Shared(self.lock(&path).read_owned().await);
-                Locked { path, _guard: guard }
+                let guard = CacheMountGuard::Shared(self.lock(&path).read_owned().await);
+                LockedCacheMount { path, _guard: guard }
             }
-            Sharing::Locked => {
+            CacheSharing::Locked => {
                 let path = dir.join("0");
-                let guard = Guard::Own(self.lock(&path).write_owned().await);
-                Locked { path, _guard: guard }
+                let guard = CacheMountGuard::Own(self.lock(&path).write_owned().await);
+                LockedCacheMount { path, _guard: guard }
             }
-            Sharing::Private => {
+            CacheSharing::Private => {
                 let mut number = 0u64;
                 loop {
                     let path = dir.join(number.to_string());
                     if let Ok(guard) = self.lock(&path).try_write_owned() {
-                        return Locked { path, _guard: Guard::Own(guard) };
+                        return LockedCacheMount { path, _guard: CacheMountGuard::Own(guard) };
                     }
                     number += 1;
                 }
@@ -77,7 +77,7 @@ impl CacheMounts {
         let entries = |dir: &Path| fs_err::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
         let mut found = Vec::new();
         for dir in entries(&self.root).flat_map(|dir| entries(&dir).collect::<Vec<_>>()).filter(|path| path.is_dir()) {
-            let size = super::output::settle(&dir, None).ok().flatten().unwrap_or(0);
+            let size = super::output::finalize_layer(&dir, None).ok().flatten().unwrap_or(0);
             let modified = fs_err::metadata(&dir).ok().and_then(|meta| meta.modified().ok());
             let modified = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
             let name = dir.strip_prefix(&self.root).unwrap_or(&dir).display().to_string().replace('/', "-");
@@ -98,10 +98,10 @@ impl CacheMounts {
     }
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Locks all cache mounts of a command, always in the same order to avoid deadlocks.
-    pub(super) async fn lock_mounts(self: &Arc<Self>, node: &Node) -> Result<Vec<Locked>, BuildError> {
-        let Op::Run(run) = &node.op else { return Ok(Vec::new()) };
+    pub(super) async fn lock_mounts(self: &Arc<Self>, node: &StepNode) -> Result<Vec<LockedCacheMount>, BuildError> {
+        let StepOp::Run(run) = &node.op else { return Ok(Vec::new()) };
         let mut wanted: Vec<(usize, &MountKind)> = run
             .mounts
             .iter()
@@ -113,13 +113,13 @@ impl<W: Worker> Solve<W> {
             MountKind::Cache { id, .. } => id.clone(),
             _ => String::new(),
         });
-        let mut locked: Vec<(usize, Locked)> = Vec::new();
+        let mut locked: Vec<(usize, LockedCacheMount)> = Vec::new();
         for (at, kind) in wanted {
             let MountKind::Cache { id, from, source, sharing, mode, uid, gid, .. } = kind else { continue };
             // A command that mounts a cache at two places must not wait for itself.
             let own =
                 locked.iter().any(|(_, other)| other.path.parent() == Some(self.shared.mounts.place(id).as_path()));
-            let sharing = if own && *sharing == Sharing::Locked { Sharing::Private } else { *sharing };
+            let sharing = if own && *sharing == CacheSharing::Locked { CacheSharing::Private } else { *sharing };
             let taken = tokio::select! {
                 taken = self.shared.mounts.take(id, sharing) => taken,
                 () = self.cancel.cancelled() => return Err(BuildError::Canceled),
@@ -137,7 +137,7 @@ impl<W: Worker> Solve<W> {
     async fn fill(
         self: &Arc<Self>,
         path: &Path,
-        from: Option<&Origin>,
+        from: Option<&FileOrigin>,
         source: &str,
         (mode, uid, gid): (u32, u32, u32),
     ) -> Result<(), BuildError> {
@@ -146,21 +146,21 @@ impl<W: Worker> Solve<W> {
         fs_err::create_dir_all(&parent).map_err(fail)?;
         let new = tempfile::Builder::new().prefix(".new-").tempdir_in(&parent).map_err(fail)?;
         if let Some(from) = from
-            && *from != Origin::Tree(None::<NodeId>)
+            && *from != FileOrigin::Tree(None::<NodeId>)
         {
             let (root, ignore, context) = self.open(from).await?;
             let (place, source, cancel) = (new.path().to_owned(), source.to_owned(), self.cancel.clone());
             blocking(move || {
                 let items = subtree(&root, &cleaned(Path::new(&source)), ignore.as_ref())?;
-                let tree = Root::at(&place).map_err(|error| BuildError::io("open", &place, error))?;
-                let to = Destination {
+                let tree = ConfinedRoot::at(&place).map_err(|error| BuildError::io("open", &place, error))?;
+                let to = CopyDestination {
                     path: PathBuf::from("/"),
                     directory: true,
                     whole: true,
                     xattrs: !context,
-                    ..Destination::default()
+                    ..CopyDestination::default()
                 };
-                let selection = Selection { items, sources: 1, ..Selection::default() };
+                let selection = FileSelection { items, sources: 1, ..FileSelection::default() };
                 copy(&root, &selection, &tree, &to, &|| cancel.is_cancelled())
             })
             .await?;

@@ -8,19 +8,19 @@ use std::{
 };
 
 /// How long results are shared; no build that is still running needs older ones.
-const SHARED_FOR: Duration = Duration::from_secs(3600);
+const RERUN_SHARING_WINDOW: Duration = Duration::from_secs(3600);
 
 /// The last start time of each step by key; only for steps that succeeded.
 #[derive(Debug, Default)]
-pub(super) struct Reruns {
+pub(super) struct NoCacheReruns {
     begun: Mutex<HashMap<String, Instant>>,
 }
 
-impl Reruns {
+impl NoCacheReruns {
     /// Records that a step was run again, and when it was started.
     pub(super) fn record(&self, key: &str, begun: Instant) {
         let mut all = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, at| at.elapsed() < SHARED_FOR);
+        all.retain(|_, at| at.elapsed() < RERUN_SHARING_WINDOW);
         all.insert(key.to_owned(), begun);
     }
 
@@ -35,8 +35,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_began_later_is_new_enough() {
-        let reruns = Reruns::default();
+    fn rerun_is_reused_only_if_it_started_after_the_build() {
+        let reruns = NoCacheReruns::default();
         let build = Instant::now();
         assert!(!reruns.succeeded_since("step", build));
         let begun = build + Duration::from_millis(1);

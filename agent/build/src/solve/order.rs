@@ -8,17 +8,17 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesUnordered};
 
-use super::{Solve, Tree};
-use crate::graph::{NodeId, Op, Origin};
-use crate::{BuildError, Worker};
+use super::{GraphSolver, LayeredTree};
+use crate::graph::{FileOrigin, NodeId, StepOp};
+use crate::{BuildBackend, BuildError};
 
 /// The maximum number of contexts, downloads and repositories that are read concurrently.
-const READERS: usize = 4;
+const MAX_CONCURRENT_SOURCE_READS: usize = 4;
 
 /// A message to the loop.
-enum News {
+enum SolverMessage {
     /// A step's tree was found or created.
-    Tree(NodeId, Arc<Tree>),
+    Tree(NodeId, Arc<LayeredTree>),
     /// No cache contains the step: it must be run.
     Missing(NodeId),
     /// The sources of a step were read in advance.
@@ -27,14 +27,14 @@ enum News {
 
 /// Steps that wait for their inputs.
 #[derive(Default)]
-struct Waiting {
+struct BlockedSteps {
     /// The number of missing inputs of each step.
     lacks: HashMap<NodeId, usize>,
     /// The steps that wait for each tree.
     users: HashMap<NodeId, Vec<NodeId>>,
 }
 
-impl Waiting {
+impl BlockedSteps {
     /// Returns the steps whose inputs are complete now that this tree exists.
     fn arrived(&mut self, id: NodeId) -> Vec<NodeId> {
         let mut ready = self.users.remove(&id).unwrap_or_default();
@@ -47,30 +47,30 @@ impl Waiting {
     }
 }
 
-type Work = FuturesUnordered<BoxFuture<'static, Result<News, BuildError>>>;
+type SolverFutures = FuturesUnordered<BoxFuture<'static, Result<SolverMessage, BuildError>>>;
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Finds or creates a step's tree, after those steps that it needs and no cache contains.
-    pub(super) async fn tree(self: &Arc<Self>, target: NodeId) -> Result<Arc<Tree>, BuildError> {
+    pub(super) async fn tree(self: &Arc<Self>, target: NodeId) -> Result<Arc<LayeredTree>, BuildError> {
         let mut asked = vec![false; self.graph.nodes.len()];
-        let mut waiting = Waiting::default();
-        let mut work = Work::new();
+        let mut waiting = BlockedSteps::default();
+        let mut work = SolverFutures::new();
         asked[target] = true;
-        work.push(Arc::clone(self).look(target).boxed());
+        work.push(Arc::clone(self).look_up_in_caches(target).boxed());
         while let Some(news) = work.next().await {
             match news? {
-                News::Read => {}
-                News::Tree(id, tree) if id == target => {
+                SolverMessage::Read => {}
+                SolverMessage::Tree(id, tree) if id == target => {
                     let _ = self.trees[id].set(Arc::clone(&tree));
                     return Ok(tree);
                 }
-                News::Tree(id, tree) => {
+                SolverMessage::Tree(id, tree) => {
                     let _ = self.trees[id].set(tree);
                     for ready in waiting.arrived(id) {
                         work.push(Arc::clone(self).make(ready).boxed());
                     }
                 }
-                News::Missing(id) => {
+                SolverMessage::Missing(id) => {
                     let mut lacks = 0;
                     for input in self.node(id).inputs() {
                         if self.trees[input].get().is_some() {
@@ -79,7 +79,7 @@ impl<W: Worker> Solve<W> {
                         lacks += 1;
                         waiting.users.entry(input).or_default().push(id);
                         if !std::mem::replace(&mut asked[input], true) {
-                            work.push(Arc::clone(self).look(input).boxed());
+                            work.push(Arc::clone(self).look_up_in_caches(input).boxed());
                         }
                     }
                     waiting.lacks.insert(id, lacks);
@@ -95,20 +95,20 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Looks for a step's tree in the caches.
-    async fn look(self: Arc<Self>, id: NodeId) -> Result<News, BuildError> {
-        if let Op::Image(image) = &self.node(id).op {
-            self.tell_cached(id);
-            return Ok(News::Tree(id, Arc::new(Tree { base: Some(image.clone()), top: None })));
+    async fn look_up_in_caches(self: Arc<Self>, id: NodeId) -> Result<SolverMessage, BuildError> {
+        if let StepOp::Image(image) = &self.node(id).op {
+            self.report_cached(id);
+            return Ok(SolverMessage::Tree(id, Arc::new(LayeredTree { base: Some(image.clone()), top: None })));
         }
         if self.fresh[id] {
-            return Ok(News::Missing(id));
+            return Ok(SolverMessage::Missing(id));
         }
         self.keyed.get_or_try_init(|| self.find_keys()).await?;
         let known = match self.keys[id].get() {
-            Some(key) => self.known(id, key).await?,
+            Some(key) => self.cached_tree(id, key).await?,
             None => None,
         };
-        Ok(known.map_or(News::Missing(id), |tree| News::Tree(id, Arc::new(tree))))
+        Ok(known.map_or(SolverMessage::Missing(id), |tree| SolverMessage::Tree(id, Arc::new(tree))))
     }
 
     /// Determines the keys of all steps that can be known before anything runs. Each step comes after those that it
@@ -122,7 +122,7 @@ impl<W: Worker> Solve<W> {
                 let this = Arc::clone(self);
                 async move { (id, this.read(id).await) }
             })
-            .buffered(READERS);
+            .buffered(MAX_CONCURRENT_SOURCE_READS);
         while let Some((id, read)) = reading.next().await {
             read.map_err(|error| self.fail(id, error))?;
         }
@@ -134,37 +134,37 @@ impl<W: Worker> Solve<W> {
 
     /// Returns whether a step copies files that no other step creates, which can be read at any time.
     fn copies_from_outside(&self, id: NodeId) -> bool {
-        matches!(&self.node(id).op, Op::Copy(copy) if matches!(copy.from, Origin::Context(_)))
+        matches!(&self.node(id).op, StepOp::Copy(copy) if matches!(copy.from, FileOrigin::Context(_)))
     }
 
     async fn read(self: &Arc<Self>, id: NodeId) -> Result<(), BuildError> {
         match &self.node(id).op {
-            Op::Copy(copy) => self.chosen(id, copy).await.map(drop),
+            StepOp::Copy(copy) => self.selected_files(id, copy).await.map(drop),
             _ => Ok(()),
         }
     }
 
-    async fn read_ahead(self: Arc<Self>, id: NodeId) -> Result<News, BuildError> {
+    async fn read_ahead(self: Arc<Self>, id: NodeId) -> Result<SolverMessage, BuildError> {
         self.read(id).await.map_err(|error| self.fail(id, error))?;
-        Ok(News::Read)
+        Ok(SolverMessage::Read)
     }
 
     /// Creates a step's tree; the trees that it needs exist.
-    async fn make(self: Arc<Self>, id: NodeId) -> Result<News, BuildError> {
-        let inputs: HashMap<NodeId, Arc<Tree>> =
+    async fn make(self: Arc<Self>, id: NodeId) -> Result<SolverMessage, BuildError> {
+        let inputs: HashMap<NodeId, Arc<LayeredTree>> =
             self.node(id).inputs().into_iter().filter_map(|id| Some((id, self.trees[id].get().cloned()?))).collect();
         let key = self.key(id, true).await?;
         let key = key.ok_or_else(|| BuildError::Engine("a step has no key".into()))?;
         let layer = self.layer_key(id, &inputs).await.map_err(|error| self.fail(id, error))?;
         if let Some(layer) = layer.as_ref().filter(|_| !self.fresh[id])
-            && let Some(tree) = self.linked_again(id, &key, layer, &inputs).await?
+            && let Some(tree) = self.reuse_linked_layer(id, &key, layer, &inputs).await?
         {
-            return Ok(News::Tree(id, tree));
+            return Ok(SolverMessage::Tree(id, tree));
         }
         let tree = self.make_once(id, key.clone(), inputs).await?;
         if let Some(layer) = layer {
             self.shared.cache.put_alias(&layer, &key);
         }
-        Ok(News::Tree(id, tree))
+        Ok(SolverMessage::Tree(id, tree))
     }
 }

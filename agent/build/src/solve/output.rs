@@ -7,68 +7,72 @@ use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, statat, utimensat};
 
-use crate::tree::{Descent, Root, names};
-use crate::{BuildError, BuildEvent, Events, StepId, Stream};
+use crate::tree::{ConfinedRoot, DirWalker, names};
+use crate::{BuildError, BuildEvent, BuildEventSender, StepId, StepOutputStream};
 
 /// The maximum number of bytes reported of a step's output; nobody could read more.
-const TOLD_MAX: usize = 2 << 20;
+const MAX_REPORTED_OUTPUT_BYTES: usize = 2 << 20;
 /// Longer lines are split.
-const LINE_MAX: usize = 16 << 10;
+const MAX_OUTPUT_LINE_BYTES: usize = 16 << 10;
 /// The number of output lines that an error contains.
-const LAST_LINES: usize = 20;
+const ERROR_TAIL_LINES: usize = 20;
 
 /// The output of a command, split into lines.
-pub(super) struct Lines {
+pub(super) struct OutputLineSplitter {
     step: StepId,
-    events: Events,
-    state: Mutex<State>,
+    events: BuildEventSender,
+    state: Mutex<LineSplitterState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LineSplitterState {
     partial: [Vec<u8>; 2],
     last: VecDeque<String>,
     told: usize,
 }
 
-impl Lines {
-    pub(super) fn new(step: StepId, events: Events) -> Self {
+impl OutputLineSplitter {
+    pub(super) fn new(step: StepId, events: BuildEventSender) -> Self {
         Self { step, events, state: Mutex::default() }
     }
 
-    pub(super) fn write(&self, stream: Stream, bytes: &[u8]) {
+    pub(super) fn write(&self, stream: StepOutputStream, bytes: &[u8]) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let index = usize::from(stream == Stream::Stderr);
+        let index = usize::from(stream == StepOutputStream::Stderr);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             state.partial[index].extend_from_slice(piece);
-            if piece.ends_with(b"\n") || state.partial[index].len() >= LINE_MAX {
+            if piece.ends_with(b"\n") || state.partial[index].len() >= MAX_OUTPUT_LINE_BYTES {
                 self.line(&mut state, stream);
             }
         }
     }
 
-    fn line(&self, state: &mut State, stream: Stream) {
-        let bytes = std::mem::take(&mut state.partial[usize::from(stream == Stream::Stderr)]);
+    fn line(&self, state: &mut LineSplitterState, stream: StepOutputStream) {
+        let bytes = std::mem::take(&mut state.partial[usize::from(stream == StepOutputStream::Stderr)]);
         let text = String::from_utf8_lossy(&bytes);
         let text = text.strip_suffix('\n').unwrap_or(&text);
         let line = text.strip_suffix('\r').unwrap_or(text).to_owned();
-        if state.last.len() == LAST_LINES {
+        if state.last.len() == ERROR_TAIL_LINES {
             state.last.pop_front();
         }
         state.last.push_back(line.clone());
-        if state.told > TOLD_MAX {
+        if state.told > MAX_REPORTED_OUTPUT_BYTES {
             return;
         }
         state.told += line.len() + 1;
-        let line = if state.told > TOLD_MAX { format!("[output is cut after {TOLD_MAX} bytes]") } else { line };
+        let line = if state.told > MAX_REPORTED_OUTPUT_BYTES {
+            format!("[output is cut after {MAX_REPORTED_OUTPUT_BYTES} bytes]")
+        } else {
+            line
+        };
         let _ = self.events.send(BuildEvent::Output { step: self.step, stream, line });
     }
 
     /// Reports unfinished lines; returns the last lines.
     pub(super) fn finish(&self) -> Vec<String> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        for stream in [Stream::Stdout, Stream::Stderr] {
-            if !state.partial[usize::from(stream == Stream::Stderr)].is_empty() {
+        for stream in [StepOutputStream::Stdout, StepOutputStream::Stderr] {
+            if !state.partial[usize::from(stream == StepOutputStream::Stderr)].is_empty() {
                 self.line(&mut state, stream);
             }
         }
@@ -77,9 +81,9 @@ impl Lines {
 }
 
 /// Examines a new layer: returns its size in bytes, or `None` if it is empty. Times after `latest` are set to `latest`.
-pub(super) fn settle(layer: &Path, latest: Option<i64>) -> Result<Option<u64>, BuildError> {
-    let fail = |error: std::io::Error| BuildError::io("look through", layer, error);
-    let root = Root::at(layer).map_err(fail)?;
+pub(super) fn finalize_layer(layer: &Path, latest: Option<i64>) -> Result<Option<u64>, BuildError> {
+    let fail = |error: std::io::Error| BuildError::io("scan", layer, error);
+    let root = ConfinedRoot::at(layer).map_err(fail)?;
     if names(root.fd()).map_err(fail)?.is_empty() {
         return Ok(None);
     }
@@ -103,7 +107,7 @@ fn times(seconds: i64) -> Timestamps {
 fn walk(top: OwnedFd, latest: Option<i64>) -> std::io::Result<u64> {
     let mut total = 0;
     let mut seen = HashSet::new();
-    let mut descent = Descent::new(top, ())?;
+    let mut descent = DirWalker::new(top, ())?;
     loop {
         let Some((dir, (), name)) = descent.next() else {
             if descent.leave()?.is_none() {
@@ -134,12 +138,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_becomes_lines() {
+    fn command_output_is_split_into_lines() {
         let (events, mut heard) = tokio::sync::mpsc::unbounded_channel();
-        let lines = Lines::new(StepId(3), events);
-        lines.write(Stream::Stdout, b"one\ntw");
-        lines.write(Stream::Stderr, b"err\r\n");
-        lines.write(Stream::Stdout, b"o\nrest");
+        let lines = OutputLineSplitter::new(StepId(3), events);
+        lines.write(StepOutputStream::Stdout, b"one\ntw");
+        lines.write(StepOutputStream::Stderr, b"err\r\n");
+        lines.write(StepOutputStream::Stdout, b"o\nrest");
         assert_eq!(lines.finish(), ["one", "err", "two", "rest"]);
         drop(lines);
         let mut told = Vec::new();

@@ -3,20 +3,20 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::{Solve, blocking};
+use super::{GraphSolver, blocking};
 use crate::dockerfile::IgnoreFile;
-use crate::graph::Remote;
-use crate::tree::{Destination, Root, Wish, copy, select};
-use crate::{BuildError, BuildRequest, GitAccess, GitSource, Worker};
+use crate::graph::RemoteSource;
+use crate::tree::{ConfinedRoot, CopyDestination, SelectOptions, copy, select};
+use crate::{BuildBackend, BuildError, BuildRequest, GitAccess, GitSource};
 
 /// A repository at a certain commit. It is fetched only when its files are copied, and not if the result is cached.
-pub(super) struct Repository {
+pub(super) struct ResolvedRepository {
     source: GitSource,
     commit: String,
     keep_git_dir: bool,
 }
 
-impl Repository {
+impl ResolvedRepository {
     /// Returns its address and the commit.
     pub(super) fn material(&self) -> (String, String) {
         (self.source.url.clone(), format!("sha1:{}", self.commit))
@@ -45,9 +45,13 @@ fn access(request: &BuildRequest, source: &GitSource) -> GitAccess {
     }
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     /// Determines the commit that a repository's reference currently points to.
-    pub(super) async fn repository(&self, source: GitSource, remote: &Remote) -> Result<Repository, BuildError> {
+    pub(super) async fn repository(
+        &self,
+        source: GitSource,
+        remote: &RemoteSource,
+    ) -> Result<ResolvedRepository, BuildError> {
         let access = access(&self.request, &source);
         let commit = tokio::select! {
             commit = source.resolve(&access) => commit?,
@@ -67,23 +71,23 @@ impl<W: Worker> Solve<W> {
             }
         }
         let keep_git_dir = source.keep_git_dir.unwrap_or(remote.keep_git_dir);
-        Ok(Repository { source, commit, keep_git_dir })
+        Ok(ResolvedRepository { source, commit, keep_git_dir })
     }
 
     /// Adds a repository's files to a tree. None of them is newer than its commit.
     pub(super) async fn add_repository(
         &self,
-        repository: &Repository,
+        repository: &ResolvedRepository,
         exclude: &[String],
-        tree: &Arc<Root>,
-        to: &Destination,
+        tree: &Arc<ConfinedRoot>,
+        to: &CopyDestination,
     ) -> Result<(), BuildError> {
         let tmp = &self.shared.scratch;
         let dir = tempfile::Builder::new()
             .prefix("git-")
             .tempdir_in(tmp)
             .map_err(|error| BuildError::io("create a directory in", tmp, error))?;
-        let Repository { source, commit, keep_git_dir } = repository;
+        let ResolvedRepository { source, commit, keep_git_dir } = repository;
         let access = access(&self.request, source);
         let checkout = tokio::select! {
             checkout = source.checkout(commit, dir.path(), *keep_git_dir, &access) => checkout?,
@@ -92,13 +96,13 @@ impl<W: Worker> Solve<W> {
         let exclude = IgnoreFile::from_patterns(exclude.iter().map(String::as_str)).map_err(BuildError::Request)?;
         let exclude = Some(exclude).filter(|exclude| !exclude.is_empty());
         let latest = to.latest.map_or(checkout.committed_at, |latest| latest.min(checkout.committed_at));
-        let to = Destination { directory: true, latest: Some(latest), ..to.clone() };
+        let to = CopyDestination { directory: true, latest: Some(latest), ..to.clone() };
         let (tree, cancel, root): (_, _, PathBuf) = (Arc::clone(tree), self.cancel.clone(), checkout.root);
         blocking(move || {
             let _until_copied = dir;
-            let from = Root::at(&root).map_err(|error| BuildError::io("open", &root, error))?;
+            let from = ConfinedRoot::at(&root).map_err(|error| BuildError::io("open", &root, error))?;
             let sources = [".".to_owned()];
-            let wish = Wish { sources: &sources, parents: false, ignore: None, exclude: exclude.as_ref() };
+            let wish = SelectOptions { sources: &sources, parents: false, ignore: None, exclude: exclude.as_ref() };
             copy(&from, &select(&from, &wish)?, &tree, &to, &|| cancel.is_cancelled()).map(drop)
         })
         .await

@@ -5,29 +5,29 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::mounts::Locked;
-use super::output::Lines;
-use super::{Solve, Tree, blocking};
-use crate::graph::{MountKind, NodeId, Origin, Run};
-use crate::tree::{Destination, Root, Selection, cleaned, copy, subtree};
-use crate::{BuildError, Draft, MountSource, RunMount, RunRequest, Worker};
+use super::mounts::LockedCacheMount;
+use super::output::OutputLineSplitter;
+use super::{GraphSolver, LayeredTree, blocking};
+use crate::graph::{FileOrigin, MountKind, NodeId, RunOp};
+use crate::tree::{ConfinedRoot, CopyDestination, FileSelection, cleaned, copy, subtree};
+use crate::{BuildBackend, BuildError, DraftLayer, MountSource, RunMount, RunRequest};
 
 /// The mounts of one command, and everything that must exist while it runs.
-struct Mounted<D> {
+struct PreparedMounts<D> {
     mounts: Vec<RunMount>,
     env: Vec<String>,
     _drafts: Vec<D>,
     _script: Option<tempfile::TempPath>,
 }
 
-impl<W: Worker> Solve<W> {
+impl<W: BuildBackend> GraphSolver<W> {
     pub(super) async fn run(
         self: &Arc<Self>,
         id: NodeId,
-        run: &Run,
-        parent: &Tree,
-        inputs: &HashMap<NodeId, Arc<Tree>>,
-        caches: Vec<Locked>,
+        run: &RunOp,
+        parent: &LayeredTree,
+        inputs: &HashMap<NodeId, Arc<LayeredTree>>,
+        caches: Vec<LockedCacheMount>,
     ) -> Result<Option<W::Draft>, BuildError> {
         if let Some(platform) = &run.foreign
             && let Some(why) = self.shared.worker.cannot_run(platform)
@@ -37,7 +37,7 @@ impl<W: Worker> Solve<W> {
         let mounted = self.mounted(run, inputs, &caches).await?;
         let lower = self.dirs(parent);
         let draft = self.shared.worker.draft(&lower).await?;
-        let lines = Arc::new(Lines::new(self.step(id), self.events.clone()));
+        let lines = Arc::new(OutputLineSplitter::new(self.step(id), self.events.clone()));
         let request = RunRequest {
             args: run.args.clone(),
             env: run.env.iter().chain(&run.hidden_env).chain(&mounted.env).cloned().collect(),
@@ -80,25 +80,26 @@ impl<W: Worker> Solve<W> {
 
     async fn mounted(
         self: &Arc<Self>,
-        run: &Run,
-        inputs: &HashMap<NodeId, Arc<Tree>>,
-        caches: &[Locked],
-    ) -> Result<Mounted<W::Draft>, BuildError> {
-        let mut mounted = Mounted { mounts: Vec::new(), env: Vec::new(), _drafts: Vec::new(), _script: None };
+        run: &RunOp,
+        inputs: &HashMap<NodeId, Arc<LayeredTree>>,
+        caches: &[LockedCacheMount],
+    ) -> Result<PreparedMounts<W::Draft>, BuildError> {
+        let mut mounted = PreparedMounts { mounts: Vec::new(), env: Vec::new(), _drafts: Vec::new(), _script: None };
         let mut caches = caches.iter();
         for mount in &run.mounts {
             let (read_only, source) = match &mount.kind {
-                MountKind::Bind { from: Origin::Tree(tree), source, writable } => {
+                MountKind::Bind { from: FileOrigin::Tree(tree), source, writable } => {
                     let tree = tree.and_then(|tree| inputs.get(&tree));
                     let lower = tree.map(|tree| self.dirs(tree)).unwrap_or_default();
                     (!writable, MountSource::Tree { lower, subpath: source.clone() })
                 }
-                MountKind::Bind { from: Origin::Context(name), source, writable } => {
-                    let (dir, subpath) = self.shown(name.as_deref(), source, &mut mounted._drafts).await?;
+                MountKind::Bind { from: FileOrigin::Context(name), source, writable } => {
+                    let (dir, subpath) =
+                        self.filtered_context_dir(name.as_deref(), source, &mut mounted._drafts).await?;
                     if *writable {
                         (false, MountSource::Tree { lower: vec![dir], subpath })
                     } else {
-                        let root = Root::at(&dir).map_err(|error| BuildError::io("open", &dir, error))?;
+                        let root = ConfinedRoot::at(&dir).map_err(|error| BuildError::io("open", &dir, error))?;
                         let real = root
                             .resolve(Path::new(&subpath))
                             .map_err(|_| BuildError::NotFound(format!("{source:?} was not found in the context")))?;
@@ -151,7 +152,7 @@ impl<W: Worker> Solve<W> {
     }
 
     /// Returns a directory with a context's files as mounts see them, without those that are excluded.
-    async fn shown(
+    async fn filtered_context_dir(
         self: &Arc<Self>,
         name: Option<&str>,
         source: &str,
@@ -167,10 +168,10 @@ impl<W: Worker> Solve<W> {
             let root = context.open()?;
             let items = subtree(&root, &cleaned(Path::new(&source)), context.ignore.as_ref())?;
             let single_file = items.first().is_some_and(|item| !item.target.as_os_str().is_empty());
-            let selection = Selection { items, sources: 1, single_file, ..Selection::default() };
+            let selection = FileSelection { items, sources: 1, single_file, ..FileSelection::default() };
             let place = PathBuf::from("/").join(cleaned(Path::new(&source)));
-            let to = Destination { path: place, whole: true, ..Destination::default() };
-            let tree = Root::at(&path).map_err(|error| BuildError::io("open", &path, error))?;
+            let to = CopyDestination { path: place, whole: true, ..CopyDestination::default() };
+            let tree = ConfinedRoot::at(&path).map_err(|error| BuildError::io("open", &path, error))?;
             copy(&root, &selection, &tree, &to, &|| cancel.is_cancelled()).map(|_| (path.clone(), source.clone()))
         })
         .await

@@ -6,25 +6,25 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::Semaphore;
 
-use super::{CacheMounts, no_cache::Reruns};
-use crate::cache::Cache;
+use super::{CacheMounts, no_cache::NoCacheReruns};
+use crate::cache::BuildCacheStore;
 
 /// The state that all builds share.
-pub(crate) struct Shared<W> {
+pub(crate) struct SharedBuilderState<W> {
     /// The directory for files that exist only during a build.
     pub scratch: PathBuf,
     pub worker: W,
-    pub cache: Cache,
+    pub cache: BuildCacheStore,
     pub mounts: CacheMounts,
     /// Limits how many steps run at once.
     pub(super) places: Semaphore,
     /// The locks of steps that are being run, by key.
     turns: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
-    pub(super) reruns: Reruns,
+    pub(super) reruns: NoCacheReruns,
 }
 
-impl<W> Shared<W> {
-    pub(crate) fn new(worker: W, cache: Cache, scratch: PathBuf, mounts: CacheMounts, places: usize) -> Self {
+impl<W> SharedBuilderState<W> {
+    pub(crate) fn new(worker: W, cache: BuildCacheStore, scratch: PathBuf, mounts: CacheMounts, places: usize) -> Self {
         Self {
             scratch,
             worker,
@@ -32,12 +32,12 @@ impl<W> Shared<W> {
             mounts,
             places: Semaphore::new(places),
             turns: Mutex::default(),
-            reruns: Reruns::default(),
+            reruns: NoCacheReruns::default(),
         }
     }
 
     /// Returns the lock for the step with this key. Its holder runs the step; others wait and then use the result.
-    pub(super) fn turn(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
+    pub(super) fn step_lock(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(turn) = turns.get(key).and_then(Weak::upgrade) {
             return turn;

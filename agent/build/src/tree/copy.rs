@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::{Ids, NotedOwner};
+use hoist_toolbox::ids::{AvailableIds, RecordedOwner};
 use rustix::fs::{
     AtFlags, FileType, Gid, Mode, OFlags, Stat, Timespec, Timestamps, Uid, XattrFlags, mkdirat, openat, statat,
     unlinkat,
@@ -16,17 +16,17 @@ use rustix::io::Errno;
 
 use super::hash::read_link;
 use super::mode::ModeChange;
-use super::root::{Root, cleaned};
-use super::select::{Item, Kind, Selection};
-use super::share::{Left, WORTH_SHARING, data};
+use super::root::{ConfinedRoot, cleaned};
+use super::select::{FileSelection, SelectedFileKind, SelectedItem};
+use super::share::{DeferredFile, MIN_SHARED_FILE_BYTES, copy_file_data};
 use crate::BuildError;
 
 /// The maximum number of open directories in a destination.
-const OPEN: usize = 32;
+const MAX_OPEN_DIRS: usize = 32;
 
 /// The destination of files, and the attributes that they get there.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Destination {
+pub(crate) struct CopyDestination {
     /// The absolute path in the tree.
     pub path: PathBuf,
     /// Whether it was written with a trailing slash, or there are several sources.
@@ -47,9 +47,9 @@ pub(crate) struct Destination {
 }
 
 /// A destination that files are being written to.
-pub(crate) struct Into<'a> {
-    root: &'a Root,
-    to: &'a Destination,
+pub(crate) struct DestinationWriter<'a> {
+    root: &'a ConfinedRoot,
+    to: &'a CopyDestination,
     /// The last component of the destination, after following the links before it.
     name: Option<PathBuf>,
     base: PathBuf,
@@ -59,7 +59,7 @@ pub(crate) struct Into<'a> {
     times: Vec<(PathBuf, Timestamps)>,
     /// The first name of each file that has several.
     links: HashMap<(u64, u64), PathBuf>,
-    left: Vec<Left>,
+    left: Vec<DeferredFile>,
 }
 
 /// Copies a selection.
@@ -67,14 +67,14 @@ pub(crate) struct Into<'a> {
 /// # Errors
 /// If a file cannot be read or written, or an existing one cannot be replaced.
 pub(crate) fn copy(
-    from: &Root,
-    selection: &Selection,
-    root: &Root,
-    to: &Destination,
+    from: &ConfinedRoot,
+    selection: &FileSelection,
+    root: &ConfinedRoot,
+    to: &CopyDestination,
     canceled: &dyn Fn() -> bool,
-) -> Result<Vec<Left>, BuildError> {
+) -> Result<Vec<DeferredFile>, BuildError> {
     let rename = selection.single_file && !to.directory && !root.is_dir(&to.path);
-    let mut into = Into::new(root, to, rename, selection)?;
+    let mut into = DestinationWriter::new(root, to, rename, selection)?;
     for item in &selection.items {
         if canceled() {
             return Err(BuildError::Canceled);
@@ -92,8 +92,8 @@ pub(crate) fn copy(
 /// # Errors
 /// If the file cannot be written, or an existing one cannot be replaced.
 pub(crate) fn write_inline(
-    root: &Root,
-    to: &Destination,
+    root: &ConfinedRoot,
+    to: &CopyDestination,
     name: &str,
     content: &[u8],
     mode: u32,
@@ -117,27 +117,27 @@ pub(crate) fn write_inline(
 /// # Errors
 /// As [`write_inline`].
 pub(crate) fn write_file(
-    root: &Root,
-    to: &Destination,
+    root: &ConfinedRoot,
+    to: &CopyDestination,
     name: &str,
     content: &OwnedFd,
     mode: u32,
     time: i64,
 ) -> Result<(), BuildError> {
-    write_one(root, to, name, mode, time, &|file| data(content, file))
+    write_one(root, to, name, mode, time, &|file| copy_file_data(content, file))
 }
 
 fn write_one(
-    root: &Root,
-    to: &Destination,
+    root: &ConfinedRoot,
+    to: &CopyDestination,
     name: &str,
     mode: u32,
     time: i64,
     fill: &dyn Fn(&OwnedFd) -> io::Result<()>,
 ) -> Result<(), BuildError> {
     let rename = !to.directory && !root.is_dir(&to.path);
-    let empty = Selection { single_file: true, ..Selection::default() };
-    let mut into = Into::new(root, to, rename, &empty)?;
+    let empty = FileSelection { single_file: true, ..FileSelection::default() };
+    let mut into = DestinationWriter::new(root, to, rename, &empty)?;
     let target = if rename { into.new_name()? } else { file_name(Path::new(name))? };
     let parent = into.dir(Path::new(""))?;
     let fail = |error: io::Error| BuildError::io("write", to.path.join(&target), error);
@@ -145,7 +145,7 @@ fn write_one(
     fill(&file).map_err(fail)?;
     let (uid, gid) = to.owner.unwrap_or((0, 0));
     let mode = to.mode.as_ref().map_or(mode, |change| change.apply(mode, false));
-    give(&file, (uid, gid))
+    set_owner(&file, (uid, gid))
         .and_then(|()| rustix::fs::fchmod(&file, Mode::from_raw_mode(mode)))
         .and_then(|()| rustix::fs::futimens(&file, &into.limited(time, 0)))
         .map_err(|error| fail(error.into()))?;
@@ -156,16 +156,17 @@ fn write_one(
 ///
 /// # Errors
 /// If something other than a directory exists on the path.
-pub(crate) fn make_dirs(root: &Root, path: &Path, owner: (u32, u32)) -> Result<(), BuildError> {
-    let to = Destination { path: path.to_owned(), directory: true, owner: Some(owner), ..Destination::default() };
-    Into::new(root, &to, false, &Selection::default())?.finish()
+pub(crate) fn make_dirs(root: &ConfinedRoot, path: &Path, owner: (u32, u32)) -> Result<(), BuildError> {
+    let to =
+        CopyDestination { path: path.to_owned(), directory: true, owner: Some(owner), ..CopyDestination::default() };
+    DestinationWriter::new(root, &to, false, &FileSelection::default())?.finish()
 }
 
-/// Makes a user and a group the owners of a file. Where all files belong to one user, notes them for the image.
-fn give(file: &OwnedFd, (uid, gid): (u32, u32)) -> Result<(), Errno> {
+/// Sets a file's owner and group. Where all files belong to one user, also records the ownership for the image.
+fn set_owner(file: &OwnedFd, (uid, gid): (u32, u32)) -> Result<(), Errno> {
     rustix::fs::fchown(file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
-    if Ids::is_one() {
-        let noted = NotedOwner { uid, gid, mode: None }.note(file);
+    if AvailableIds::is_single_id() {
+        let noted = RecordedOwner { uid, gid, mode: None }.record(file);
         noted.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
     }
     Ok(())
@@ -177,16 +178,17 @@ fn file_name(path: &Path) -> Result<PathBuf, BuildError> {
         .ok_or_else(|| BuildError::Request(format!("{} is a directory, not the name of a file", path.display())))
 }
 
-impl<'a> Into<'a> {
+impl<'a> DestinationWriter<'a> {
     /// Opens the destination, creating it and its missing parents.
     pub(crate) fn new(
-        root: &'a Root,
-        to: &'a Destination,
+        root: &'a ConfinedRoot,
+        to: &'a CopyDestination,
         rename: bool,
-        selection: &Selection,
+        selection: &FileSelection,
     ) -> Result<Self, BuildError> {
         // An existing file is replaced where it really is, and a link to a missing path leads to that path.
-        let wanted = root.place(&to.path).map_err(|error| BuildError::io("open", &to.path, error))?;
+        let wanted =
+            root.resolve_allowing_missing(&to.path).map_err(|error| BuildError::io("open", &to.path, error))?;
         let base = if rename { wanted.parent().unwrap_or(Path::new("")).to_owned() } else { wanted.clone() };
         let mut into = Self {
             root,
@@ -213,7 +215,7 @@ impl<'a> Into<'a> {
 
     /// Opens a directory of the tree, and creates it if it is missing; `contents` is the source directory whose
     /// contents are copied there.
-    fn make(&mut self, path: &Path, contents: Option<&Item>) -> Result<OwnedFd, BuildError> {
+    fn make(&mut self, path: &Path, contents: Option<&SelectedItem>) -> Result<OwnedFd, BuildError> {
         let fail = |error: io::Error| match error.raw_os_error() {
             Some(20) => BuildError::Request(format!("cannot copy to /{}: it is not a directory", path.display())),
             _ => BuildError::io("open the directory", Path::new("/").join(path), error),
@@ -238,14 +240,14 @@ impl<'a> Into<'a> {
                 .map_err(|error| fail(error.into()))?;
             let contents = contents.filter(|_| missing.is_empty());
             if let Some(item) = contents.filter(|_| self.to.whole) {
-                self.look(&dir, item, at.clone())?;
+                self.set_dir_attributes(&dir, item, at.clone())?;
                 continue;
             }
             let (uid, gid) = self.to.owner.unwrap_or((0, 0));
             let chmod = self.to.mode.as_ref().filter(|_| contents.is_some());
             let new = (uid, gid, chmod.map_or(0o755, |change| change.apply(0o755, true)));
             let (uid, gid, mode) = self.to.below.get(&at).copied().unwrap_or(new);
-            give(&dir, (uid, gid))
+            set_owner(&dir, (uid, gid))
                 .and_then(|()| rustix::fs::fchmod(&dir, Mode::from_raw_mode(mode)))
                 .map_err(|error| fail(error.into()))?;
             if let Some(latest) = self.to.latest {
@@ -264,7 +266,7 @@ impl<'a> Into<'a> {
             self.open.pop();
         }
         let Some((open, fd)) = self.open.last() else {
-            return Err(BuildError::Engine("a copy has lost its destination".into()));
+            return Err(BuildError::Engine("the destination directory of a copy is not open".into()));
         };
         let fail = |error: Errno| BuildError::io("open the directory", self.base.join(path), error);
         let mut dir = fd.try_clone().map_err(|error| BuildError::io("open the directory", path, error))?;
@@ -279,13 +281,13 @@ impl<'a> Into<'a> {
         }
         self.open.extend(more);
         // The others are opened again from the base when they are needed.
-        if self.open.len() > OPEN {
-            self.open.drain(1..self.open.len() + 1 - OPEN);
+        if self.open.len() > MAX_OPEN_DIRS {
+            self.open.drain(1..self.open.len() + 1 - MAX_OPEN_DIRS);
         }
         Ok(dir)
     }
 
-    fn item(&mut self, from: &Root, item: &Item, target: &Path) -> Result<(), BuildError> {
+    fn item(&mut self, from: &ConfinedRoot, item: &SelectedItem, target: &Path) -> Result<(), BuildError> {
         let Some(name) = target.file_name() else {
             // The contents of a directory are copied to the base, which exists.
             return Ok(());
@@ -296,7 +298,7 @@ impl<'a> Into<'a> {
         let place = Path::new("/").join(&self.base).join(target);
         let fail = |error: Errno| BuildError::io("write", &place, error);
         match item.kind {
-            Kind::Directory => {
+            SelectedFileKind::Directory => {
                 match mkdirat(&parent, name, Mode::from_raw_mode(0o700)) {
                     Ok(()) => {}
                     Err(Errno::EXIST) => {
@@ -318,10 +320,10 @@ impl<'a> Into<'a> {
                 if self.to.xattrs {
                     self.xattrs(from, item, &dir)?;
                 }
-                self.look(&dir, item, self.base.join(target))
+                self.set_dir_attributes(&dir, item, self.base.join(target))
             }
-            Kind::File => self.file(from, item, &parent, name, target),
-            Kind::Symlink => {
+            SelectedFileKind::File => self.file(from, item, &parent, name, target),
+            SelectedFileKind::Symlink => {
                 let link = read_link(from, item)?;
                 self.clear(&parent, name)?;
                 rustix::fs::symlinkat(OsStr::from_bytes(&link), &parent, name).map_err(fail)?;
@@ -331,7 +333,7 @@ impl<'a> Into<'a> {
                     .and_then(|()| rustix::fs::utimensat(&parent, name, &self.item_times(&item.stat), flags))
                     .map_err(fail)
             }
-            Kind::Node => {
+            SelectedFileKind::Node => {
                 self.clear(&parent, name)?;
                 let kind = FileType::from_raw_mode(item.stat.st_mode);
                 rustix::fs::mknodat(&parent, name, kind, Mode::from_raw_mode(0o600), item.stat.st_rdev)
@@ -350,8 +352,8 @@ impl<'a> Into<'a> {
 
     fn file(
         &mut self,
-        from: &Root,
-        item: &Item,
+        from: &ConfinedRoot,
+        item: &SelectedItem,
         parent: &OwnedFd,
         name: &OsStr,
         target: &Path,
@@ -374,7 +376,7 @@ impl<'a> Into<'a> {
         let file = self.create(parent, name)?;
         let (uid, gid) = self.owner(item);
         let as_it_is = self.to.share
-            && item.stat.st_size >= WORTH_SHARING
+            && item.stat.st_size >= MIN_SHARED_FILE_BYTES
             && (uid, gid, self.mode(item)) == (item.stat.st_uid, item.stat.st_gid, item.stat.st_mode & 0o7777)
             && self.to.latest.is_none_or(|latest| item.stat.st_mtime < latest)
             // A file that is copied twice must not be the same file twice in one layer.
@@ -383,17 +385,17 @@ impl<'a> Into<'a> {
         let as_it_is = if as_it_is { self.root.resolve(&above).ok() } else { None };
         let as_it_is = as_it_is.map(|above| cleaned(&above).join(name));
         if as_it_is.is_none() {
-            data(&source, &file).map_err(|error| BuildError::io("write", &place, error))?;
+            copy_file_data(&source, &file).map_err(|error| BuildError::io("write", &place, error))?;
         }
         if self.to.xattrs {
             self.xattrs(from, item, &file)?;
         }
-        give(&file, (uid, gid)).map_err(fail)?;
+        set_owner(&file, (uid, gid)).map_err(fail)?;
         rustix::fs::fchmod(&file, Mode::from_raw_mode(self.mode(item))).map_err(fail)?;
         let times = self.item_times(&item.stat);
         rustix::fs::futimens(&file, &times).map_err(fail)?;
         if let Some(place) = as_it_is {
-            self.left.push(Left { source, identity, target: target.to_owned(), place, times });
+            self.left.push(DeferredFile { source, identity, target: target.to_owned(), place, times });
         }
         if item.stat.st_nlink > 1 {
             self.links.insert(identity, target.to_owned());
@@ -428,26 +430,26 @@ impl<'a> Into<'a> {
     }
 
     /// Sets the owner and mode of a new directory; its times are set at the end.
-    fn look(&mut self, dir: &OwnedFd, item: &Item, path: PathBuf) -> Result<(), BuildError> {
+    fn set_dir_attributes(&mut self, dir: &OwnedFd, item: &SelectedItem, path: PathBuf) -> Result<(), BuildError> {
         let (uid, gid) = self.owner(item);
-        give(dir, (uid, gid))
+        set_owner(dir, (uid, gid))
             .and_then(|()| rustix::fs::fchmod(dir, Mode::from_raw_mode(self.mode(item))))
             .map_err(|error| BuildError::io("write", &path, error))?;
         self.times.push((path, self.item_times(&item.stat)));
         Ok(())
     }
 
-    fn owner(&self, item: &Item) -> (u32, u32) {
+    fn owner(&self, item: &SelectedItem) -> (u32, u32) {
         self.to.owner.unwrap_or((item.stat.st_uid, item.stat.st_gid))
     }
 
-    fn mode(&self, item: &Item) -> u32 {
+    fn mode(&self, item: &SelectedItem) -> u32 {
         let mode = item.stat.st_mode & 0o7777;
         self.to
             .mode
             .as_ref()
             .filter(|_| !item.above)
-            .map_or(mode, |change| change.apply(mode, item.kind == Kind::Directory))
+            .map_or(mode, |change| change.apply(mode, item.kind == SelectedFileKind::Directory))
     }
 
     fn item_times(&self, stat: &Stat) -> Timestamps {
@@ -462,9 +464,9 @@ impl<'a> Into<'a> {
         Timestamps { last_access: time, last_modification: time }
     }
 
-    fn xattrs(&self, from: &Root, item: &Item, to: &OwnedFd) -> Result<(), BuildError> {
+    fn xattrs(&self, from: &ConfinedRoot, item: &SelectedItem, to: &OwnedFd) -> Result<(), BuildError> {
         let fail = |error: io::Error| BuildError::io("copy the attributes of", &item.source, error);
-        let flags = if item.kind == Kind::Directory { OFlags::DIRECTORY } else { OFlags::NONBLOCK };
+        let flags = if item.kind == SelectedFileKind::Directory { OFlags::DIRECTORY } else { OFlags::NONBLOCK };
         let source = from.open(&item.source, OFlags::RDONLY | OFlags::NOFOLLOW | flags).map_err(fail)?;
         let mut list = vec![0; 4096];
         let length = loop {

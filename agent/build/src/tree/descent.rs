@@ -10,11 +10,11 @@ use rustix::fs::{Mode, OFlags, openat};
 use super::root::names;
 
 /// The maximum number of open directories; those above are opened again from below.
-const OPEN: usize = 32;
+const MAX_OPEN_DIRS: usize = 32;
 
-const FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const OPEN_DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-struct Level<T> {
+struct DirWalkLevel<T> {
     dir: Option<OwnedFd>,
     /// Names that were not visited yet, the next one last.
     left: Vec<OsString>,
@@ -22,11 +22,11 @@ struct Level<T> {
 }
 
 /// The directories from the top of a walk to its current position. `T` is the caller's data for each of them.
-pub(crate) struct Descent<T> {
-    levels: Vec<Level<T>>,
+pub(crate) struct DirWalker<T> {
+    levels: Vec<DirWalkLevel<T>>,
 }
 
-impl<T> Descent<T> {
+impl<T> DirWalker<T> {
     /// Starts at an open directory.
     ///
     /// # Errors
@@ -40,9 +40,9 @@ impl<T> Descent<T> {
     fn push(&mut self, dir: OwnedFd, about: T) -> io::Result<()> {
         let mut left = names(&dir)?;
         left.reverse();
-        self.levels.push(Level { dir: Some(dir), left, about });
+        self.levels.push(DirWalkLevel { dir: Some(dir), left, about });
         // The top stays open, because its parent may be any directory.
-        if let Some(far) = self.levels.len().checked_sub(OPEN).filter(|far| *far > 0) {
+        if let Some(far) = self.levels.len().checked_sub(MAX_OPEN_DIRS).filter(|far| *far > 0) {
             self.levels[far].dir = None;
         }
         Ok(())
@@ -63,7 +63,7 @@ impl<T> Descent<T> {
         let Some(dir) = self.levels.last().and_then(|level| level.dir.as_ref()) else {
             return Err(io::Error::other("the walk has ended"));
         };
-        let next = openat(dir, name, FLAGS, Mode::empty())?;
+        let next = openat(dir, name, OPEN_DIR_FLAGS, Mode::empty())?;
         self.push(next, about)
     }
 
@@ -77,7 +77,7 @@ impl<T> Descent<T> {
         if let (Some(above), Some(dir)) = (self.levels.last_mut(), &done.dir)
             && above.dir.is_none()
         {
-            above.dir = Some(openat(dir, "..", FLAGS, Mode::empty())?);
+            above.dir = Some(openat(dir, "..", OPEN_DIR_FLAGS, Mode::empty())?);
         }
         Ok(Some(done.about))
     }

@@ -9,8 +9,8 @@ use std::sync::{Mutex, PoisonError};
 use rustix::fs::{OFlags, Stat};
 use sha2::{Digest, Sha256};
 
-use super::root::Root;
-use super::select::{Item, Kind};
+use super::root::ConfinedRoot;
+use super::select::{SelectedFileKind, SelectedItem};
 use crate::BuildError;
 
 /// The digests of files that were read before.
@@ -31,9 +31,9 @@ impl FileDigests for NoDigests {
 }
 
 /// Large files are read in pieces of this size, several of them concurrently.
-const PIECE: u64 = 8 << 20;
+const HASH_CHUNK_BYTES: u64 = 8 << 20;
 
-struct Piece {
+struct HashedChunk {
     item: usize,
     offset: u64,
     length: u64,
@@ -44,7 +44,12 @@ struct Piece {
 ///
 /// # Errors
 /// If a file cannot be read.
-pub(crate) fn digest(root: &Root, items: &[Item], owners: bool, known: &dyn FileDigests) -> Result<String, BuildError> {
+pub(crate) fn digest(
+    root: &ConfinedRoot,
+    items: &[SelectedItem],
+    owners: bool,
+    known: &dyn FileDigests,
+) -> Result<String, BuildError> {
     let files = contents(root, items, known)?;
     let mut hasher = Sha256::new();
     for (at, item) in items.iter().enumerate() {
@@ -59,16 +64,16 @@ pub(crate) fn digest(root: &Root, items: &[Item], owners: bool, known: &dyn File
             put(&item.stat.st_gid.to_le_bytes());
         }
         match item.kind {
-            Kind::Directory => put(b"directory"),
-            Kind::File => {
+            SelectedFileKind::Directory => put(b"directory"),
+            SelectedFileKind::File => {
                 put(b"file");
                 put(files.get(&at).map_or(&[][..], |digest| &digest[..]));
             }
-            Kind::Symlink => {
+            SelectedFileKind::Symlink => {
                 put(b"link");
                 put(&read_link(root, item)?);
             }
-            Kind::Node => {
+            SelectedFileKind::Node => {
                 put(b"node");
                 put(&(item.stat.st_mode & !0o7777).to_le_bytes());
                 put(&item.stat.st_rdev.to_le_bytes());
@@ -79,24 +84,28 @@ pub(crate) fn digest(root: &Root, items: &[Item], owners: bool, known: &dyn File
 }
 
 /// Returns the target of a symbolic link.
-pub(super) fn read_link(root: &Root, item: &Item) -> Result<Vec<u8>, BuildError> {
+pub(super) fn read_link(root: &ConfinedRoot, item: &SelectedItem) -> Result<Vec<u8>, BuildError> {
     let fail = |error: io::Error| BuildError::io("read the link", &item.source, error);
     let link = root.open(&item.source, OFlags::PATH | OFlags::NOFOLLOW).map_err(fail)?;
     Ok(rustix::fs::readlinkat(&link, "", Vec::new()).map_err(|error| fail(error.into()))?.into_bytes())
 }
 
-fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<HashMap<usize, [u8; 32]>, BuildError> {
+fn contents(
+    root: &ConfinedRoot,
+    items: &[SelectedItem],
+    known: &dyn FileDigests,
+) -> Result<HashMap<usize, [u8; 32]>, BuildError> {
     let mut digests = HashMap::new();
     let mut pieces = Vec::new();
-    for (at, item) in items.iter().enumerate().filter(|(_, item)| item.kind == Kind::File) {
+    for (at, item) in items.iter().enumerate().filter(|(_, item)| item.kind == SelectedFileKind::File) {
         if let Some(digest) = known.get(&item.stat) {
             digests.insert(at, digest);
             continue;
         }
         let size = u64::try_from(item.stat.st_size).unwrap_or(0);
-        for piece in 0..size.div_ceil(PIECE).max(1) {
-            let offset = piece * PIECE;
-            pieces.push(Piece { item: at, offset, length: PIECE.min(size - offset), digest: [0; 32] });
+        for piece in 0..size.div_ceil(HASH_CHUNK_BYTES).max(1) {
+            let offset = piece * HASH_CHUNK_BYTES;
+            pieces.push(HashedChunk { item: at, offset, length: HASH_CHUNK_BYTES.min(size - offset), digest: [0; 32] });
         }
     }
     if pieces.is_empty() {
@@ -115,7 +124,7 @@ fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<Hash
                         let item = &items[piece.item];
                         let digest = read_piece(root, item, piece, &mut buffer)
                             .map_err(|error| BuildError::io("read", &item.source, error))?;
-                        mine.push(Piece { digest, ..*piece });
+                        mine.push(HashedChunk { digest, ..*piece });
                     }
                     done.lock().unwrap_or_else(PoisonError::into_inner).append(&mut mine);
                     Ok(())
@@ -146,7 +155,12 @@ fn contents(root: &Root, items: &[Item], known: &dyn FileDigests) -> Result<Hash
     Ok(digests)
 }
 
-fn read_piece(root: &Root, item: &Item, piece: &Piece, buffer: &mut [u8]) -> io::Result<[u8; 32]> {
+fn read_piece(
+    root: &ConfinedRoot,
+    item: &SelectedItem,
+    piece: &HashedChunk,
+    buffer: &mut [u8],
+) -> io::Result<[u8; 32]> {
     let file = root.open(&item.source, OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK)?;
     let mut hasher = Sha256::new();
     let (mut at, end) = (piece.offset, piece.offset + piece.length);

@@ -11,11 +11,11 @@ mod select;
 mod share;
 mod users;
 
-pub(crate) use copy::{Destination, copy, make_dirs, write_file, write_inline};
-pub(crate) use descent::Descent;
+pub(crate) use copy::{CopyDestination, copy, make_dirs, write_file, write_inline};
+pub(crate) use descent::DirWalker;
 pub(crate) use hash::{FileDigests, NoDigests, digest};
 pub(crate) use mode::ModeChange;
-pub(crate) use root::{Root, cleaned, names};
-pub(crate) use select::{Selection, Wish, select, subtree};
+pub(crate) use root::{ConfinedRoot, cleaned, names};
+pub(crate) use select::{FileSelection, SelectOptions, select, subtree};
 pub(crate) use share::share;
 pub(crate) use users::find_owner;

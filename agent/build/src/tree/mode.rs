@@ -4,20 +4,20 @@
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ModeChange {
     Exact(u32),
-    Clauses(Vec<Clause>),
+    Clauses(Vec<ChmodClause>),
 }
 
 /// `u+rwX`: whose bits, the operator, and the permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Clause {
+pub(crate) struct ChmodClause {
     who: u32,
     operator: char,
     permissions: Vec<char>,
 }
 
-const USER: u32 = 0o4700;
-const GROUP: u32 = 0o2070;
-const OTHER: u32 = 0o1007;
+const USER_MODE_BITS: u32 = 0o4700;
+const GROUP_MODE_BITS: u32 = 0o2070;
+const OTHER_MODE_BITS: u32 = 0o1007;
 
 impl ModeChange {
     /// Parses a mode such as `0755`, `u=rwX,go=rX`, `+x` or `g=u`.
@@ -32,15 +32,15 @@ impl ModeChange {
             let mut bits = 0;
             for c in who.chars() {
                 bits |= match c {
-                    'u' => USER,
-                    'g' => GROUP,
-                    'o' => OTHER,
-                    'a' => USER | GROUP | OTHER,
+                    'u' => USER_MODE_BITS,
+                    'g' => GROUP_MODE_BITS,
+                    'o' => OTHER_MODE_BITS,
+                    'a' => USER_MODE_BITS | GROUP_MODE_BITS | OTHER_MODE_BITS,
                     _ => return None,
                 };
             }
             if bits == 0 {
-                bits = USER | GROUP | OTHER;
+                bits = USER_MODE_BITS | GROUP_MODE_BITS | OTHER_MODE_BITS;
             }
             // `u+r-w` contains two changes to the same bits.
             while let Some(operator) = rest.chars().next() {
@@ -50,7 +50,7 @@ impl ModeChange {
                 if permissions.iter().any(|c| !"rwxXstugo".contains(*c)) || (copies && permissions.len() > 1) {
                     return None;
                 }
-                clauses.push(Clause { who: bits, operator, permissions });
+                clauses.push(ChmodClause { who: bits, operator, permissions });
                 rest = &rest[end..];
             }
         }
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_chmod_has_it() {
+    fn modes_are_parsed_and_applied_like_chmod() {
         for (text, mode, directory, want) in [
             ("755", 0o600, false, 0o755),
             ("0644", 0o777, true, 0o644),

@@ -1,4 +1,4 @@
-//! An open directory that paths cannot lead out of.
+//! An open directory that paths cannot escape from.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read};
@@ -6,31 +6,31 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
-use hoist_toolbox::ids::{Ids, NotedOwner};
+use hoist_toolbox::ids::{AvailableIds, RecordedOwner};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
 
 /// Files such as `/etc/passwd` are small; a larger one is an attack.
-const FILE_MAX: u64 = 8 << 20;
+const MAX_SMALL_FILE_BYTES: u64 = 8 << 20;
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
-const LINKS_MAX: usize = 40;
+const MAX_SYMLINK_HOPS: usize = 40;
 
 /// A root directory: paths are relative to it, and symbolic links are resolved inside it.
-pub(crate) struct Root {
+pub(crate) struct ConfinedRoot {
     fd: OwnedFd,
 }
 
 /// Returns a file's attributes with the owner that its image gives it, where all files belong to one user. The file is
 /// `name` in the directory `at`, or without a name `at` itself.
 pub(crate) fn as_in_image(at: &OwnedFd, name: Option<&OsStr>, mut stat: Stat) -> Stat {
-    if let Some(noted) = Ids::is_one().then(|| NotedOwner::read_at(at, name)).flatten() {
+    if let Some(noted) = AvailableIds::is_single_id().then(|| RecordedOwner::read_at(at, name)).flatten() {
         (stat.st_uid, stat.st_gid) = (noted.uid, noted.gid);
     }
     stat
 }
 
-impl Root {
+impl ConfinedRoot {
     pub(crate) fn new(fd: OwnedFd) -> Self {
         Self { fd }
     }
@@ -106,7 +106,7 @@ impl Root {
     ///
     /// # Errors
     /// If there are more links than the kernel would follow.
-    pub(crate) fn place(&self, path: &Path) -> io::Result<PathBuf> {
+    pub(crate) fn resolve_allowing_missing(&self, path: &Path) -> io::Result<PathBuf> {
         if let Ok(real) = self.resolve(path) {
             return Ok(cleaned(&real));
         }
@@ -120,7 +120,7 @@ impl Root {
             place.push(&part);
             let Ok(target) = self.read_link(&place) else { continue };
             links += 1;
-            if links > LINKS_MAX {
+            if links > MAX_SYMLINK_HOPS {
                 return Err(Errno::LOOP.into());
             }
             place.pop();
@@ -142,7 +142,7 @@ impl Root {
         match self.open(path, OFlags::RDONLY | OFlags::NONBLOCK) {
             Ok(fd) => {
                 let mut bytes = Vec::new();
-                std::fs::File::from(fd).take(FILE_MAX).read_to_end(&mut bytes)?;
+                std::fs::File::from(fd).take(MAX_SMALL_FILE_BYTES).read_to_end(&mut bytes)?;
                 Ok(Some(bytes))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

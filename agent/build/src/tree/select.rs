@@ -9,19 +9,19 @@ use hoist_toolbox::path_match;
 use rustix::fs::{AtFlags, FileType, OFlags, Stat, statat};
 use rustix::io::Errno;
 
-use super::descent::Descent;
+use super::descent::DirWalker;
 use super::pattern::{has_wildcard, is_pattern};
-use super::root::{Root, as_in_image, cleaned, names};
+use super::root::{ConfinedRoot, as_in_image, cleaned, names};
 use crate::BuildError;
 use crate::dockerfile::IgnoreFile;
 
 /// Maximum depth of nested directories. Only a path with unusually short names can be deeper than this without
 /// exceeding the kernel's maximum length.
-const DEEPEST: usize = 1500;
+const MAX_DIRECTORY_DEPTH: usize = 1500;
 
 /// The decision of a filter about a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum FilterVerdict {
     Keep,
     /// Excluded, but something below it may not be.
     Hidden,
@@ -29,8 +29,8 @@ enum Verdict {
     Gone,
 }
 
-/// The files that are wanted.
-pub(crate) struct Wish<'a> {
+/// The sources and filters of a selection.
+pub(crate) struct SelectOptions<'a> {
     /// Paths and patterns.
     pub sources: &'a [String],
     /// Whether sources keep their path, with the directories above them (`--parents`).
@@ -43,7 +43,7 @@ pub(crate) struct Wish<'a> {
 
 /// The type of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SelectedFileKind {
     File,
     Directory,
     Symlink,
@@ -53,12 +53,12 @@ pub(crate) enum Kind {
 
 /// A file to be copied.
 #[derive(Debug, Clone)]
-pub(crate) struct Item {
+pub(crate) struct SelectedItem {
     /// Relative to the root, without symbolic links.
     pub source: PathBuf,
     /// Relative to the destination; empty for a directory whose contents go there.
     pub target: PathBuf,
-    pub kind: Kind,
+    pub kind: SelectedFileKind,
     pub stat: Stat,
     /// Whether this is a directory above a source, which is created only for `--parents`.
     pub above: bool,
@@ -66,8 +66,8 @@ pub(crate) struct Item {
 
 /// All selected files, in the order in which they must be written.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Selection {
-    pub items: Vec<Item>,
+pub(crate) struct FileSelection {
+    pub items: Vec<SelectedItem>,
     /// The number of sources after patterns were matched: if there are several, the destination must be a directory.
     pub sources: usize,
     /// Where each source begins in `items`.
@@ -76,7 +76,7 @@ pub(crate) struct Selection {
     pub single_file: bool,
 }
 
-impl Selection {
+impl FileSelection {
     /// Splits the selection into its sources, as if each had been requested alone.
     pub(crate) fn split(&self) -> Vec<Self> {
         let ends = self.starts.iter().skip(1).copied().chain([self.items.len()]);
@@ -88,16 +88,16 @@ impl Selection {
     }
 }
 
-fn is_file(items: &[Item]) -> bool {
-    matches!(items, [item] if item.kind != Kind::Directory)
+fn is_file(items: &[SelectedItem]) -> bool {
+    matches!(items, [item] if item.kind != SelectedFileKind::Directory)
 }
 
-fn kind(stat: &Stat) -> Option<Kind> {
+fn kind(stat: &Stat) -> Option<SelectedFileKind> {
     Some(match FileType::from_raw_mode(stat.st_mode) {
-        FileType::RegularFile => Kind::File,
-        FileType::Directory => Kind::Directory,
-        FileType::Symlink => Kind::Symlink,
-        FileType::CharacterDevice | FileType::BlockDevice | FileType::Fifo => Kind::Node,
+        FileType::RegularFile => SelectedFileKind::File,
+        FileType::Directory => SelectedFileKind::Directory,
+        FileType::Symlink => SelectedFileKind::Symlink,
+        FileType::CharacterDevice | FileType::BlockDevice | FileType::Fifo => SelectedFileKind::Node,
         // Sockets are useless without the process that created them.
         _ => return None,
     })
@@ -107,8 +107,8 @@ fn kind(stat: &Stat) -> Option<Kind> {
 ///
 /// # Errors
 /// `NotFound` for a source that does not exist, with similar names. A pattern may match nothing.
-pub(crate) fn select(root: &Root, wish: &Wish<'_>) -> Result<Selection, BuildError> {
-    let mut found = Selection::default();
+pub(crate) fn select(root: &ConfinedRoot, wish: &SelectOptions<'_>) -> Result<FileSelection, BuildError> {
+    let mut found = FileSelection::default();
     for source in wish.sources {
         let before = found.sources;
         let (pivot, pattern) = split_pivot(source, wish.parents);
@@ -137,12 +137,12 @@ pub(crate) fn select(root: &Root, wish: &Wish<'_>) -> Result<Selection, BuildErr
 }
 
 /// Describes the first link in a missing path that leads out of the tree or to a missing file; empty if there is none.
-fn dangling(root: &Root, path: &Path) -> String {
+fn dangling(root: &ConfinedRoot, path: &Path) -> String {
     let path = cleaned(path);
     let mut at = PathBuf::new();
     for part in path.iter() {
         at.push(part);
-        let link = root.lstat(&at).is_ok_and(|stat| kind(&stat) == Some(Kind::Symlink));
+        let link = root.lstat(&at).is_ok_and(|stat| kind(&stat) == Some(SelectedFileKind::Symlink));
         if link
             && root.stat(&at).is_err()
             && let Ok(target) = root.read_link(&at)
@@ -158,9 +158,13 @@ fn dangling(root: &Root, path: &Path) -> String {
 ///
 /// # Errors
 /// A directory that cannot be read.
-pub(crate) fn subtree(root: &Root, path: &Path, ignore: Option<&IgnoreFile>) -> Result<Vec<Item>, BuildError> {
-    let wish = Wish { sources: &[], parents: false, ignore, exclude: None };
-    let mut found = Selection::default();
+pub(crate) fn subtree(
+    root: &ConfinedRoot,
+    path: &Path,
+    ignore: Option<&IgnoreFile>,
+) -> Result<Vec<SelectedItem>, BuildError> {
+    let wish = SelectOptions { sources: &[], parents: false, ignore, exclude: None };
+    let mut found = FileSelection::default();
     pick(root, &cleaned(path), Path::new(""), &wish, &mut found)?;
     Ok(found.items)
 }
@@ -174,7 +178,7 @@ fn split_pivot(source: &str, parents: bool) -> (PathBuf, String) {
 }
 
 /// Returns the paths that a source refers to.
-fn expand(root: &Root, source: &str, wish: &Wish<'_>) -> Result<Vec<PathBuf>, BuildError> {
+fn expand(root: &ConfinedRoot, source: &str, wish: &SelectOptions<'_>) -> Result<Vec<PathBuf>, BuildError> {
     if !is_pattern(source) {
         let path = cleaned(Path::new(source));
         return Ok(if root.stat(&path).is_ok() { vec![path] } else { Vec::new() });
@@ -184,7 +188,7 @@ fn expand(root: &Root, source: &str, wish: &Wish<'_>) -> Result<Vec<PathBuf>, Bu
     matching(root, &parts, wish).map_err(|error| BuildError::io("look for", source, error))
 }
 
-fn matching(root: &Root, parts: &[String], wish: &Wish<'_>) -> io::Result<Vec<PathBuf>> {
+fn matching(root: &ConfinedRoot, parts: &[String], wish: &SelectOptions<'_>) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     // With several `**`, the same path can be reached in several ways.
     let mut seen = HashSet::new();
@@ -192,11 +196,11 @@ fn matching(root: &Root, parts: &[String], wish: &Wish<'_>) -> io::Result<Vec<Pa
     // to check.
     let mut left = vec![(PathBuf::new(), 0)];
     while let Some((at, matched)) = left.pop() {
-        if at.components().count() > DEEPEST || !seen.insert((at.clone(), matched)) {
+        if at.components().count() > MAX_DIRECTORY_DEPTH || !seen.insert((at.clone(), matched)) {
             continue;
         }
         let Some(part) = parts.get(matched) else {
-            if verdict(wish, &at, Path::new(""), root.is_dir(&at)) != Verdict::Gone {
+            if verdict(wish, &at, Path::new(""), root.is_dir(&at)) != FilterVerdict::Gone {
                 found.push(at);
             }
             continue;
@@ -217,7 +221,7 @@ fn matching(root: &Root, parts: &[String], wish: &Wish<'_>) -> io::Result<Vec<Pa
         for name in listed.unwrap_or_else(|_| Ok(Vec::new()))? {
             let next = at.join(&name);
             if deep {
-                if root.lstat(&next).is_ok_and(|stat| kind(&stat) == Some(Kind::Directory)) {
+                if root.lstat(&next).is_ok_and(|stat| kind(&stat) == Some(SelectedFileKind::Directory)) {
                     here.push((next, matched));
                 }
                 continue;
@@ -235,38 +239,48 @@ fn matching(root: &Root, parts: &[String], wish: &Wish<'_>) -> io::Result<Vec<Pa
 }
 
 /// Decides whether to keep a path; `below` is the same path relative to its source.
-fn verdict(wish: &Wish<'_>, path: &Path, below: &Path, directory: bool) -> Verdict {
+fn verdict(wish: &SelectOptions<'_>, path: &Path, below: &Path, directory: bool) -> FilterVerdict {
     let of =
         |rules: Option<&IgnoreFile>, path: &Path| {
             let text = path.to_string_lossy();
             match rules {
                 Some(rules) if !text.is_empty() && rules.is_ignored(&text) => {
-                    if directory && rules.may_keep_below(&text) { Verdict::Hidden } else { Verdict::Gone }
+                    if directory && rules.may_keep_below(&text) { FilterVerdict::Hidden } else { FilterVerdict::Gone }
                 }
-                _ => Verdict::Keep,
+                _ => FilterVerdict::Keep,
             }
         };
     let all = [of(wish.ignore, path), of(wish.exclude, path), of(wish.exclude, below)];
-    if all.contains(&Verdict::Gone) {
-        Verdict::Gone
-    } else if all.contains(&Verdict::Hidden) {
-        Verdict::Hidden
+    if all.contains(&FilterVerdict::Gone) {
+        FilterVerdict::Gone
+    } else if all.contains(&FilterVerdict::Hidden) {
+        FilterVerdict::Hidden
     } else {
-        Verdict::Keep
+        FilterVerdict::Keep
     }
 }
 
 /// Adds one source: a file by its name, or the contents of a directory.
-fn pick(root: &Root, path: &Path, pivot: &Path, wish: &Wish<'_>, found: &mut Selection) -> Result<(), BuildError> {
+fn pick(
+    root: &ConfinedRoot,
+    path: &Path,
+    pivot: &Path,
+    wish: &SelectOptions<'_>,
+    found: &mut FileSelection,
+) -> Result<(), BuildError> {
     let fail = |error: io::Error| BuildError::io("read", path, error);
     // A source that is a link stands for its target.
     let real = root.resolve(path).map(|real| cleaned(&real)).map_err(fail)?;
     let stat = root.lstat(&real).map_err(fail)?;
     let Some(kind) = kind(&stat) else { return Ok(()) };
-    let below = if kind == Kind::Directory { Path::new("") } else { Path::new(path.file_name().unwrap_or_default()) };
-    match verdict(wish, path, below, kind == Kind::Directory) {
-        Verdict::Gone => return Ok(()),
-        Verdict::Hidden if kind != Kind::Directory => return Ok(()),
+    let below = if kind == SelectedFileKind::Directory {
+        Path::new("")
+    } else {
+        Path::new(path.file_name().unwrap_or_default())
+    };
+    match verdict(wish, path, below, kind == SelectedFileKind::Directory) {
+        FilterVerdict::Gone => return Ok(()),
+        FilterVerdict::Hidden if kind != SelectedFileKind::Directory => return Ok(()),
         _ => {}
     }
     let mut target = PathBuf::new();
@@ -276,29 +290,35 @@ fn pick(root: &Root, path: &Path, pivot: &Path, wish: &Wish<'_>, found: &mut Sel
         for part in kept.parent().into_iter().flat_map(Path::iter) {
             at.push(part);
             target.push(part);
-            if found.items.iter().any(|item| item.target == target && item.kind == Kind::Directory) {
+            if found.items.iter().any(|item| item.target == target && item.kind == SelectedFileKind::Directory) {
                 continue;
             }
             let real = root.resolve(&at).map(|real| cleaned(&real)).map_err(fail)?;
             let stat = root.lstat(&real).map_err(fail)?;
-            found.items.push(Item { source: real, target: target.clone(), kind: Kind::Directory, stat, above: true });
+            found.items.push(SelectedItem {
+                source: real,
+                target: target.clone(),
+                kind: SelectedFileKind::Directory,
+                stat,
+                above: true,
+            });
         }
         target.extend(kept.file_name());
-    } else if kind != Kind::Directory {
+    } else if kind != SelectedFileKind::Directory {
         target.extend(path.file_name());
     }
-    found.items.push(Item { source: real.clone(), target: target.clone(), kind, stat, above: false });
-    if kind == Kind::Directory {
+    found.items.push(SelectedItem { source: real.clone(), target: target.clone(), kind, stat, above: false });
+    if kind == SelectedFileKind::Directory {
         let dir = root.open(&real, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW).map_err(fail)?;
         // Filters are applied to the path as requested, not to the resolved one.
-        let top = Place { real, shown: path.to_owned(), below: PathBuf::new(), target, hidden: None };
+        let top = WalkedDirectory { real, shown: path.to_owned(), below: PathBuf::new(), target, hidden: None };
         walk(dir, top, wish, found)?;
     }
     Ok(())
 }
 
 /// A directory that is being walked, with its paths.
-struct Place {
+struct WalkedDirectory {
     /// The path without links.
     real: PathBuf,
     /// The path as requested.
@@ -310,10 +330,15 @@ struct Place {
     hidden: Option<usize>,
 }
 
-fn walk(dir: OwnedFd, top: Place, wish: &Wish<'_>, found: &mut Selection) -> Result<(), BuildError> {
+fn walk(
+    dir: OwnedFd,
+    top: WalkedDirectory,
+    wish: &SelectOptions<'_>,
+    found: &mut FileSelection,
+) -> Result<(), BuildError> {
     let path = top.real.clone();
     let list = |error: io::Error| BuildError::io("list", &path, error);
-    let mut descent = Descent::new(dir, top).map_err(list)?;
+    let mut descent = DirWalker::new(dir, top).map_err(list)?;
     loop {
         let Some((dir, place, name)) = descent.next() else {
             match descent.leave().map_err(list)? {
@@ -332,27 +357,27 @@ fn walk(dir: OwnedFd, top: Place, wish: &Wish<'_>, found: &mut Selection) -> Res
         };
         let Some(kind) = kind(&stat) else { continue };
         let (shown, below) = (place.shown.join(&name), place.below.join(&name));
-        let verdict = verdict(wish, &shown, &below, kind == Kind::Directory);
-        if verdict == Verdict::Gone || (verdict == Verdict::Hidden && kind != Kind::Directory) {
+        let verdict = verdict(wish, &shown, &below, kind == SelectedFileKind::Directory);
+        if verdict == FilterVerdict::Gone || (verdict == FilterVerdict::Hidden && kind != SelectedFileKind::Directory) {
             continue;
         }
         let target = place.target.join(&name);
         let at = found.items.len();
-        found.items.push(Item { source: real.clone(), target: target.clone(), kind, stat, above: false });
-        if kind == Kind::Directory {
-            if descent.depth() == DEEPEST {
-                let message = format!("{} is nested more than {DEEPEST} directories deep", path.display());
+        found.items.push(SelectedItem { source: real.clone(), target: target.clone(), kind, stat, above: false });
+        if kind == SelectedFileKind::Directory {
+            if descent.depth() == MAX_DIRECTORY_DEPTH {
+                let message = format!("{} is nested more than {MAX_DIRECTORY_DEPTH} directories deep", path.display());
                 return Err(BuildError::Request(message));
             }
-            let hidden = (verdict == Verdict::Hidden).then_some(at);
-            let next = Place { real: real.clone(), shown, below, target, hidden };
+            let hidden = (verdict == FilterVerdict::Hidden).then_some(at);
+            let next = WalkedDirectory { real: real.clone(), shown, below, target, hidden };
             descent.enter(&name, next).map_err(fail)?;
         }
     }
 }
 
 /// Returns the name in the same directory that is most similar to a missing one.
-pub(crate) fn near(root: &Root, path: &Path) -> Option<String> {
+pub(crate) fn near(root: &ConfinedRoot, path: &Path) -> Option<String> {
     let path = cleaned(path);
     let (parent, name) = (path.parent()?, path.file_name()?.to_string_lossy().to_lowercase());
     let dir = root.open(parent, OFlags::RDONLY | OFlags::DIRECTORY).ok()?;

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, Mode, OFlags, Timespec, Timestamps, openat};
 use rustix::io::Errno;
 
-use super::root::Root;
+use super::root::ConfinedRoot;
 use crate::BuildError;
 
 /// A file whose contents are not written yet.
-pub(crate) struct Left {
+pub(crate) struct DeferredFile {
     pub source: OwnedFd,
     pub identity: (u64, u64),
     /// Its path in the selection.
@@ -23,16 +23,16 @@ pub(crate) struct Left {
 }
 
 /// The minimum size in bytes; smaller files are copied quickly.
-pub(super) const WORTH_SHARING: i64 = 1 << 20;
+pub(super) const MIN_SHARED_FILE_BYTES: i64 = 1 << 20;
 
 /// Replaces the empty files that were left: by links to their sources, so that nothing is written, or else by copies.
 /// `layer` is the directory that the tree was written to, which is no longer part of a mount.
 ///
 /// # Errors
 /// If a file cannot be written.
-pub(crate) fn share(left: &[Left], layer: &Path) -> Result<(), BuildError> {
-    let root = Root::at(layer).map_err(|error| BuildError::io("open", layer, error))?;
-    for Left { source, place, times, .. } in left {
+pub(crate) fn share(left: &[DeferredFile], layer: &Path) -> Result<(), BuildError> {
+    let root = ConfinedRoot::at(layer).map_err(|error| BuildError::io("open", layer, error))?;
+    for DeferredFile { source, place, times, .. } in left {
         let fail = |error: io::Error| BuildError::io("write", Path::new("/").join(place), error);
         let parent =
             root.open(place.parent().unwrap_or(Path::new("")), OFlags::RDONLY | OFlags::DIRECTORY).map_err(fail)?;
@@ -47,7 +47,7 @@ pub(crate) fn share(left: &[Left], layer: &Path) -> Result<(), BuildError> {
             Err(_) => {
                 let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let file = openat(&parent, name, flags, Mode::empty()).map_err(|error| fail(error.into()))?;
-                data(source, &file).map_err(fail)?;
+                copy_file_data(source, &file).map_err(fail)?;
                 rustix::fs::futimens(&file, times).map_err(|error| fail(error.into()))?;
             }
         }
@@ -62,14 +62,14 @@ pub(crate) fn share(left: &[Left], layer: &Path) -> Result<(), BuildError> {
 
 /// Copies data in the cheapest way that the file systems support: by sharing blocks, inside the kernel, or through a
 /// buffer.
-pub(super) fn data(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
-    const STEP: usize = 64 << 20;
+pub(super) fn copy_file_data(from: &OwnedFd, to: &OwnedFd) -> io::Result<()> {
+    const COPY_CHUNK_BYTES: usize = 64 << 20;
     if rustix::fs::ioctl_ficlone(to.as_fd(), from.as_fd()).is_ok() {
         return Ok(());
     }
     let mut copied = 0u64;
     loop {
-        match rustix::fs::copy_file_range(from, None, to, None, STEP) {
+        match rustix::fs::copy_file_range(from, None, to, None, COPY_CHUNK_BYTES) {
             Ok(0) => break,
             Ok(n) => copied += n as u64,
             Err(Errno::INTR) => {}

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::root::Root;
+use super::root::ConfinedRoot;
 use crate::BuildError;
 
 /// Finds `user[:group]`, each given by name or number. The group defaults to the user's primary one, or to the same
@@ -10,7 +10,7 @@ use crate::BuildError;
 ///
 /// # Errors
 /// If the files do not contain a name.
-pub(crate) fn find_owner(root: &Root, asked: &str, text: &str) -> Result<(u32, u32), BuildError> {
+pub(crate) fn find_owner(root: &ConfinedRoot, asked: &str, text: &str) -> Result<(u32, u32), BuildError> {
     let read = |path: &str| -> Result<String, BuildError> {
         let bytes = root.read(Path::new(path)).map_err(|error| BuildError::io("read", path, error))?;
         Ok(String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned())

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// The key of a device in the ledger: its kind and its name.
-pub type Key = (String, String);
+pub type DeviceKey = (String, String);
 
 /// The part of a device that one holder has.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold {
+pub struct DeviceHold {
     /// A container's id, or a name that another kind of holder chose.
     pub holder: String,
     /// The number of parts; `None` is the whole device, exclusively. With 0, the device is shared with any number of
@@ -20,24 +20,24 @@ pub struct Hold {
 
 /// All current holds.
 #[derive(Debug, Clone, Default)]
-pub struct Ledger {
-    holds: BTreeMap<Key, Vec<Hold>>,
+pub struct DeviceLedger {
+    holds: BTreeMap<DeviceKey, Vec<DeviceHold>>,
 }
 
-impl Ledger {
-    pub fn holds(&self, key: &Key) -> &[Hold] {
+impl DeviceLedger {
+    pub fn holds(&self, key: &DeviceKey) -> &[DeviceHold] {
         self.holds.get(key).map_or(&[], Vec::as_slice)
     }
 
     /// Returns how many parts of a device with `shares` parts are free; for a device that is only given whole, 0 or 1.
-    pub fn free(&self, key: &Key, shares: u32) -> u32 {
+    pub fn free(&self, key: &DeviceKey, shares: u32) -> u32 {
         let taken: u32 = self.holds(key).iter().map(|hold| hold.parts.unwrap_or(shares)).sum();
         shares.saturating_sub(taken)
     }
 
     /// Returns whether a device with `shares` parts has room for another hold. Holds of 0 parts and holds of real parts
     /// cannot be combined on one device.
-    pub fn has_room(&self, key: &Key, shares: u32, parts: Option<u32>) -> bool {
+    pub fn has_room(&self, key: &DeviceKey, shares: u32, parts: Option<u32>) -> bool {
         let beside_others = self.holds(key).iter().filter(|hold| hold.parts == Some(0)).count();
         match parts {
             Some(0) => beside_others == self.holds(key).len(),
@@ -50,7 +50,7 @@ impl Ledger {
         self.holds.keys().map(|(kind, _)| kind.as_str())
     }
 
-    pub fn take(&mut self, key: Key, hold: Hold) {
+    pub fn take(&mut self, key: DeviceKey, hold: DeviceHold) {
         self.holds.entry(key).or_default().push(hold);
     }
 

@@ -15,11 +15,11 @@ mod request;
 mod select;
 
 pub use error::ChoiceError;
-pub use ledger::{Hold, Key, Ledger};
+pub use ledger::{DeviceHold, DeviceKey, DeviceLedger};
 pub use name::{QualifiedName, check_device, check_kind, is_qualified};
-pub use offer::{Alternative, Offer, Part, offer};
-pub use request::{Needs, Request, Share, Which};
-pub use select::{Pool, StandIns, choose_all, nearest_group, stand_ins};
+pub use offer::{DeviceOffer, OfferAlternative, OfferedDevice, offer};
+pub use request::{DeviceRequirements, DeviceSelector, DeviceShare, ParsedDeviceRequest};
+pub use select::{DevicePool, GpuFallbacks, choose_all, gpu_fallbacks, nearest_group};
 
 #[cfg(test)]
 mod tests;

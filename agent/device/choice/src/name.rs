@@ -27,7 +27,7 @@ impl fmt::Display for QualifiedName {
 
 /// Converts a PCI address from the form of NVIDIA's tools to the kernel's: `00000000:1B:00.0` becomes `0000:1b:00.0`.
 /// Any other name is returned unchanged.
-pub(crate) fn plain_address(name: &str) -> Cow<'_, str> {
+pub(crate) fn normalize_pci_address(name: &str) -> Cow<'_, str> {
     let parts: Vec<&str> = name.split([':', '.']).collect();
     let is_hex = |part: &&str| !part.is_empty() && part.chars().all(|c| c.is_ascii_hexdigit());
     match parts[..] {

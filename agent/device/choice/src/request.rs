@@ -9,27 +9,27 @@ use crate::{ChoiceError, Result};
 
 /// A parsed request.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Request {
+pub struct ParsedDeviceRequest {
     /// `nvidia`, `amd`, `intel`, `cdi`, a kind or its vendor; any driver when empty.
     pub driver: String,
-    pub which: Which,
+    pub which: DeviceSelector,
     /// Alternative lists of capabilities. A device needs all capabilities of one list.
     pub capabilities: Vec<Vec<String>>,
-    pub share: Option<Share>,
+    pub share: Option<DeviceShare>,
     /// Whether the devices must be exclusive even where plain requests share them.
     pub exclusive: bool,
-    pub needs: Needs,
+    pub needs: DeviceRequirements,
 }
 
 /// The number of devices, or their names.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Which {
+pub enum DeviceSelector {
     All,
     Count(u32),
     Names(Vec<String>),
 }
 
-impl Default for Which {
+impl Default for DeviceSelector {
     fn default() -> Self {
         Self::Count(1)
     }
@@ -37,7 +37,7 @@ impl Default for Which {
 
 /// A part of a device.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Share {
+pub struct DeviceShare {
     /// Above 0 and below 1.
     pub fraction: f64,
     /// Whether NVIDIA's multi-process service (MPS) keeps the parts apart.
@@ -48,7 +48,7 @@ pub struct Share {
 
 /// The properties that a device must have.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Needs {
+pub struct DeviceRequirements {
     /// Complete words of the model's name, in lower case.
     pub model: Option<String>,
     /// Minimum memory in bytes.
@@ -60,29 +60,30 @@ pub struct Needs {
     pub mig_profile: Option<String>,
 }
 
-const OPTIONS: &str = "share, mps, share-memory, model, memory, compute, driver-version and mig-profile";
+const SUPPORTED_OPTIONS: &str = "share, mps, share-memory, model, memory, compute, driver-version and mig-profile";
 
-impl Request {
+impl ParsedDeviceRequest {
     /// Parses and checks a request.
     ///
     /// # Errors
-    /// [`ChoiceError::Request`] for invalid requests and unknown options.
+    /// [`ChoiceError::ParsedDeviceRequest`] for invalid requests and unknown options.
     pub fn of(given: &DeviceRequest) -> Result<Self> {
         let refuse = |why: String| Err(ChoiceError::Request(why));
         let which = match (given.count.unwrap_or(0), &given.device_ids[..]) {
             (0, []) => return refuse("it must set either Count or DeviceIDs".into()),
-            (0, names) => Which::Names(names.to_vec()),
+            (0, names) => DeviceSelector::Names(names.to_vec()),
             (_, [_, ..]) => return refuse("cannot set both Count and DeviceIDs on device request".into()),
-            (-1, []) => Which::All,
+            (-1, []) => DeviceSelector::All,
             (count, []) => match u32::try_from(count) {
-                Ok(count) => Which::Count(count),
+                Ok(count) => DeviceSelector::Count(count),
                 Err(_) => return refuse(format!("{count} is not a valid number of devices: use -1 for all")),
             },
         };
         let (share, needs) = options(&given.options)?;
         let exclusive = given.options.get("share").is_some_and(|share| share == "exclusive");
         let driver = given.driver.clone().unwrap_or_default();
-        let names_kind = matches!(&which, Which::Names(names) if names.iter().all(|name| crate::is_qualified(name)));
+        let names_kind =
+            matches!(&which, DeviceSelector::Names(names) if names.iter().all(|name| crate::is_qualified(name)));
         if driver == "cdi" && !names_kind {
             return refuse("the driver cdi needs full device names: vendor.com/class=name".into());
         }
@@ -93,9 +94,9 @@ impl Request {
     }
 }
 
-fn options(given: &BTreeMap<String, String>) -> Result<(Option<Share>, Needs)> {
+fn options(given: &BTreeMap<String, String>) -> Result<(Option<DeviceShare>, DeviceRequirements)> {
     let bad = |key: &str, value: &str, why: &str| ChoiceError::Request(format!("option {key}={value}: {why}"));
-    let mut needs = Needs::default();
+    let mut needs = DeviceRequirements::default();
     let (mut fraction, mut mps, mut memory) = (None, false, None);
     for (key, value) in given {
         let bytes = || parse_bytes(value).map_err(|error| bad(key, value, &error.to_string()));
@@ -115,18 +116,18 @@ fn options(given: &BTreeMap<String, String>) -> Result<(Option<Share>, Needs)> {
             "driver-version" => needs.driver_version = Some(version()?),
             "mig-profile" => needs.mig_profile = Some(value.clone()),
             _ => {
-                return Err(ChoiceError::Request(format!("option {key} is not supported: use {OPTIONS}")));
+                return Err(ChoiceError::Request(format!("option {key} is not supported: use {SUPPORTED_OPTIONS}")));
             }
         }
     }
     let share = match fraction {
-        Some(fraction) => Some(Share { fraction, mps, memory }),
+        Some(fraction) => Some(DeviceShare { fraction, mps, memory }),
         None if mps || memory.is_some() => {
             return Err(ChoiceError::Request("mps and share-memory also need the option share".into()));
         }
         None => None,
     };
-    if let Some(Share { mps: false, memory: Some(_), .. }) = share {
+    if let Some(DeviceShare { mps: false, memory: Some(_), .. }) = share {
         return Err(ChoiceError::Request(
             "share-memory also needs mps=true: without it, the limit cannot be enforced".into(),
         ));
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_counted_as_on_the_card() {
+    fn memory_sizes_use_the_vendors_decimal_units() {
         // The card, its memory in MiB as the driver reports it, and the size that users request.
         for (card, mebibytes, asked) in
             [("H100", 81_559_u64, "80g"), ("H200", 143_771, "141GB"), ("L40S", 46_068, "48g"), ("T4", 15_360, "16g")]
@@ -202,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn models_are_whole_words() {
+    fn model_names_match_on_whole_words() {
         let a100 = "NVIDIA A100-SXM4-80GB";
         for asked in ["a100", "A100-SXM4", "nvidia a100", "sxm4", ""] {
             assert!(is_model(a100, asked), "{asked}");

@@ -6,12 +6,12 @@ use hoist_proto::spec::{
     AssignedDevice, DeviceKind as Kind, DeviceRequest, DeviceSource as Source, NodeDevice as Device,
 };
 
-use crate::name::plain_address;
-use crate::request::{Needs, Request, Share, Which, is_model, version};
-use crate::{ChoiceError, Hold, Ledger, QualifiedName, Result};
+use crate::name::normalize_pci_address;
+use crate::request::{DeviceRequirements, DeviceSelector, DeviceShare, ParsedDeviceRequest, is_model, version};
+use crate::{ChoiceError, DeviceHold, DeviceLedger, QualifiedName, Result};
 
-/// A machine's devices, and the circumstances of the choice.
-pub struct Pool<'a> {
+/// A machine's devices, and the context in which they are allocated.
+pub struct DevicePool<'a> {
     pub kinds: &'a [Kind],
     /// Problems with the machine's devices, which are added to errors about missing devices.
     pub warnings: &'a [String],
@@ -19,7 +19,7 @@ pub struct Pool<'a> {
     pub previous: &'a [AssignedDevice],
     /// Returns the name of a holder for an error.
     pub name: &'a dyn Fn(&str) -> String,
-    pub stand_ins: StandIns,
+    pub stand_ins: GpuFallbacks,
     /// Whether the devices are for a job, which only shares devices if it requests that.
     pub exclusive: bool,
 }
@@ -27,10 +27,10 @@ pub struct Pool<'a> {
 /// What can replace a whole GPU in a request that does not ask for it by name. In a cluster, that depends on all machines:
 /// requests wait for better devices if there are any.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct StandIns {
+pub struct GpuFallbacks {
     /// A part of a GPU, on a machine that only has parts.
     pub parts: bool,
-    /// The processor's integrated graphics.
+    /// The CPU's integrated graphics.
     pub graphics: bool,
 }
 
@@ -41,18 +41,18 @@ pub struct StandIns {
 /// `Request` for an invalid request; `NoSuchDevice` and `Impossible` if it could not be met even if all devices were
 /// free; `Held` with the current holders.
 pub fn choose_all(
-    pool: &Pool<'_>,
-    ledger: &mut Ledger,
+    pool: &DevicePool<'_>,
+    ledger: &mut DeviceLedger,
     holder: &str,
     requests: &[DeviceRequest],
-) -> Result<(Vec<AssignedDevice>, Vec<Option<Share>>)> {
+) -> Result<(Vec<AssignedDevice>, Vec<Option<DeviceShare>>)> {
     let (mut all, mut shares) = (Vec::new(), Vec::new());
     for (place, request) in (0_u32..).zip(requests) {
-        let request = Request::of(request)?;
-        for mut assigned in choose(&View { pool, ledger, place }, &request)? {
+        let request = ParsedDeviceRequest::of(request)?;
+        for mut assigned in choose(&AllocationInput { pool, ledger, place }, &request)? {
             let open = pool.kinds.iter().any(|kind| kind.name == assigned.kind && kind.open);
             if !open {
-                let hold = Hold { holder: holder.to_owned(), parts: assigned.parts };
+                let hold = DeviceHold { holder: holder.to_owned(), parts: assigned.parts };
                 ledger.take((assigned.kind.clone(), assigned.name.clone()), hold);
             }
             assigned.request = place;
@@ -64,9 +64,9 @@ pub fn choose_all(
 }
 
 /// The input for one choice.
-struct View<'a> {
-    pool: &'a Pool<'a>,
-    ledger: &'a Ledger,
+struct AllocationInput<'a> {
+    pool: &'a DevicePool<'a>,
+    ledger: &'a DeviceLedger,
     /// The index of the request.
     place: u32,
 }
@@ -76,8 +76,8 @@ struct View<'a> {
 /// # Errors
 /// `NoSuchDevice` and `Impossible` if it could not be met even if all devices were free; `Held` with the current
 /// holders.
-fn choose(view: &View<'_>, request: &Request) -> Result<Vec<AssignedDevice>> {
-    if let Which::Names(names) = &request.which {
+fn choose(view: &AllocationInput<'_>, request: &ParsedDeviceRequest) -> Result<Vec<AssignedDevice>> {
+    if let DeviceSelector::Names(names) = &request.which {
         return named(view, request, names);
     }
     let kinds = candidates(view.pool, request)?;
@@ -85,7 +85,7 @@ fn choose(view: &View<'_>, request: &Request) -> Result<Vec<AssignedDevice>> {
     for kind in kinds {
         match counted(view, kind, request) {
             Ok(chosen) => return Ok(chosen),
-            // An error that will pass is more useful than one about devices that can never meet the request.
+            // A temporary error is more useful than one about devices that can never meet the request.
             Err(error) => match (&shortest, &error) {
                 (None, _) | (Some(ChoiceError::Impossible(_)), ChoiceError::Held(_)) => shortest = Some(error),
                 _ => {}
@@ -97,18 +97,23 @@ fn choose(view: &View<'_>, request: &Request) -> Result<Vec<AssignedDevice>> {
 
 /// Returns whether a request that names no device can get this one. Integrated graphics are for requests that name their
 /// driver, and parts of GPUs for those that name a profile, unless they stand in for whole GPUs.
-pub(crate) fn is_meant(kind: &Kind, device: &Device, request: &Request, stand_ins: StandIns) -> bool {
+pub(crate) fn is_eligible(
+    kind: &Kind,
+    device: &Device,
+    request: &ParsedDeviceRequest,
+    stand_ins: GpuFallbacks,
+) -> bool {
     let whole = device.facts.parent.is_empty() || request.needs.mig_profile.is_some();
     (!device.facts.by_name_only || stand_ins.graphics || !request.driver.is_empty())
-        && (whole || (stand_ins.parts && has_parts_alone(kind)))
+        && (whole || (stand_ins.parts && has_only_partitions(kind)))
 }
 
 /// Returns what can replace whole GPUs in a cluster: integrated graphics only if no machine has anything else, and parts
 /// only if no machine has a whole GPU of a kind that is divided somewhere.
-pub fn stand_ins<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> StandIns {
+pub fn gpu_fallbacks<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> GpuFallbacks {
     let is_gpu = |kind: &&Kind| kind.capabilities.iter().any(|one| one == "gpu");
     let mut gpus = machines.clone().flatten().filter(is_gpu).flat_map(|kind| &kind.devices);
-    StandIns { parts: parts_stand_in(machines), graphics: gpus.all(|device| device.facts.only_graphics) }
+    GpuFallbacks { parts: parts_stand_in(machines), graphics: gpus.all(|device| device.facts.only_graphics) }
 }
 
 fn parts_stand_in<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> bool {
@@ -120,17 +125,19 @@ fn parts_stand_in<'a>(machines: impl Iterator<Item = &'a [Kind]> + Clone) -> boo
 }
 
 /// Returns whether all GPUs of a kind are divided.
-fn has_parts_alone(kind: &Kind) -> bool {
+fn has_only_partitions(kind: &Kind) -> bool {
     !kind.devices.is_empty() && kind.devices.iter().all(|device| !device.facts.parent.is_empty())
 }
 
 /// Returns whether a request is for more parts than a program can use, as CUDA only sees one.
-pub(crate) fn is_too_many_parts(kind: &Kind, request: &Request) -> bool {
-    matches!(request.which, Which::Count(2..)) && request.needs.mig_profile.is_none() && has_parts_alone(kind)
+pub(crate) fn is_too_many_parts(kind: &Kind, request: &ParsedDeviceRequest) -> bool {
+    matches!(request.which, DeviceSelector::Count(2..))
+        && request.needs.mig_profile.is_none()
+        && has_only_partitions(kind)
 }
 
 /// Returns the kinds that a request can refer to, with those from drivers first.
-pub(crate) fn candidates<'a>(pool: &Pool<'a>, request: &Request) -> Result<Vec<&'a Kind>> {
+pub(crate) fn candidates<'a>(pool: &DevicePool<'a>, request: &ParsedDeviceRequest) -> Result<Vec<&'a Kind>> {
     let mut kinds: Vec<&Kind> = pool.kinds.iter().filter(|kind| fits(kind, request)).collect();
     if kinds.is_empty() {
         return Err(no_driver(pool, request));
@@ -151,32 +158,33 @@ pub(crate) fn candidates<'a>(pool: &Pool<'a>, request: &Request) -> Result<Vec<&
     Ok(kinds)
 }
 
-fn fits(kind: &Kind, request: &Request) -> bool {
+fn fits(kind: &Kind, request: &ParsedDeviceRequest) -> bool {
     let driver = request.driver.as_str();
     let vendor = kind.name.split('/').next().unwrap_or_default();
     let by_driver =
         driver.is_empty() || driver == kind.name || driver == vendor || vendor.strip_suffix(".com") == Some(driver);
     // NVIDIA's capabilities select features of its driver. Other kinds with the capability `gpu` count as having all of
     // these, except for `nvidia` itself.
-    const OF_DRIVER: [&str; 8] = ["nvidia", "compute", "compat32", "graphics", "utility", "video", "display", "ngx"];
+    const NVIDIA_CAPABILITIES: [&str; 8] =
+        ["nvidia", "compute", "compat32", "graphics", "utility", "video", "display", "ngx"];
     let has = |wanted: &String| {
         kind.capabilities.contains(wanted)
-            || (kind.capabilities.iter().any(|own| own == "gpu") && OF_DRIVER[1..].contains(&wanted.as_str()))
+            || (kind.capabilities.iter().any(|own| own == "gpu") && NVIDIA_CAPABILITIES[1..].contains(&wanted.as_str()))
     };
     by_driver && (request.capabilities.is_empty() || request.capabilities.iter().any(|all| all.iter().all(has)))
 }
 
-fn only_by_name(pool: &Pool<'_>, kind: &Kind) -> ChoiceError {
+fn only_by_name(pool: &DevicePool<'_>, kind: &Kind) -> ChoiceError {
     let vendor = kind.name.split('.').next().unwrap_or(&kind.name);
     let warnings: String = pool.warnings.iter().map(|warning| format!("; {warning}")).collect();
     ChoiceError::Impossible(format!(
-        "no GPU found: this machine has only the processor's own graphics ({}), which are given to those who name them, \
+        "no GPU found: this machine has only integrated graphics ({}), which must be requested by name, \
          as with --gpus driver={vendor}{warnings}",
         kind.name
     ))
 }
 
-fn no_driver(pool: &Pool<'_>, request: &Request) -> ChoiceError {
+fn no_driver(pool: &DevicePool<'_>, request: &ParsedDeviceRequest) -> ChoiceError {
     let gpu = request.capabilities.iter().flatten().any(|capability| capability == "gpu");
     let there: Vec<&str> = pool.kinds.iter().map(|kind| kind.name.as_str()).collect();
     let mut text =
@@ -185,7 +193,7 @@ fn no_driver(pool: &Pool<'_>, request: &Request) -> ChoiceError {
         text.push_str(&format!(": {}", pool.warnings.join("; ")));
     } else if gpu && there.is_empty() {
         text.push_str(
-            ": this machine has no GPU that a driver, a CDI specification or the daemon's setting devices tells of; \
+            ": this machine has no GPU that a driver, a CDI specification or the daemon's devices setting describes; \
              for NVIDIA install its driver with libnvidia-ml.so.1",
         );
     } else if there.is_empty() {
@@ -196,7 +204,7 @@ fn no_driver(pool: &Pool<'_>, request: &Request) -> ChoiceError {
     ChoiceError::Impossible(text)
 }
 
-fn counted(view: &View<'_>, kind: &Kind, request: &Request) -> Result<Vec<AssignedDevice>> {
+fn counted(view: &AllocationInput<'_>, kind: &Kind, request: &ParsedDeviceRequest) -> Result<Vec<AssignedDevice>> {
     if is_too_many_parts(kind, request) {
         return Err(ChoiceError::Impossible(format!(
             "{} has only parts of GPUs here (MIG), of which a program can use one: ask for 1, or for several by \
@@ -204,12 +212,12 @@ fn counted(view: &View<'_>, kind: &Kind, request: &Request) -> Result<Vec<Assign
             kind.name
         )));
     }
-    let meant = |device: &&Device| is_meant(kind, device, request, view.pool.stand_ins);
+    let meant = |device: &&Device| is_eligible(kind, device, request, view.pool.stand_ins);
     let meant: Vec<&Device> = kind.devices.iter().filter(meant).collect();
     let usable: Vec<&Device> =
         meant.iter().copied().filter(|device| device.set_aside.is_none() && meets(device, &request.needs)).collect();
     let wanted = match request.which {
-        Which::Count(count) => count as usize,
+        DeviceSelector::Count(count) => count as usize,
         _ => usable.len(),
     };
     let many = |count: usize| format!("{count} {} of {}", if count == 1 { "device" } else { "devices" }, kind.name);
@@ -220,10 +228,10 @@ fn counted(view: &View<'_>, kind: &Kind, request: &Request) -> Result<Vec<Assign
             .collect();
         let mut text =
             format!("{} {} asked for, and this machine has {}", many(wanted.max(1)), were(wanted.max(1)), usable.len());
-        if usable.len() < meant.len() && request.needs != Needs::default() {
-            text.push_str(&format!(" that will do, of {}", meant.len()));
+        if usable.len() < meant.len() && request.needs != DeviceRequirements::default() {
+            text.push_str(&format!(" matching, out of {}", meant.len()));
         }
-        if meant.is_empty() && has_parts_alone(kind) {
+        if meant.is_empty() && has_only_partitions(kind) {
             text.push_str("; to use its parts of GPUs (MIG), request them by mig-profile");
         }
         if !aside.is_empty() {
@@ -258,7 +266,7 @@ fn were(count: usize) -> &'static str {
     if count == 1 { "was" } else { "were" }
 }
 
-fn named(view: &View<'_>, request: &Request, names: &[String]) -> Result<Vec<AssignedDevice>> {
+fn named(view: &AllocationInput<'_>, request: &ParsedDeviceRequest, names: &[String]) -> Result<Vec<AssignedDevice>> {
     let mut chosen: Vec<AssignedDevice> = Vec::new();
     for name in names {
         for found in one_name(view, request, name)? {
@@ -270,13 +278,13 @@ fn named(view: &View<'_>, request: &Request, names: &[String]) -> Result<Vec<Ass
     Ok(chosen)
 }
 
-fn one_name(view: &View<'_>, request: &Request, name: &str) -> Result<Vec<AssignedDevice>> {
+fn one_name(view: &AllocationInput<'_>, request: &ParsedDeviceRequest, name: &str) -> Result<Vec<AssignedDevice>> {
     let qualified = QualifiedName::parse(name);
     let kinds: Vec<&Kind> = match &qualified {
         Some(whole) => view.pool.kinds.iter().filter(|kind| kind.name == whole.kind).collect(),
         None => candidates(view.pool, request)?,
     };
-    let short = &*plain_address(qualified.as_ref().map_or(name, |whole| whole.name.as_str()));
+    let short = &*normalize_pci_address(qualified.as_ref().map_or(name, |whole| whole.name.as_str()));
     for kind in &kinds {
         let (devices, group): (Vec<&Device>, Option<&str>) = match kind.devices.iter().find(|device| device.is(short)) {
             Some(device) => (vec![device], None),
@@ -323,16 +331,16 @@ fn assigned(kind: &Kind, device: &Device, parts: Option<u32>, group: Option<&str
     }
 }
 
-impl View<'_> {
+impl AllocationInput<'_> {
     /// Returns how many parts of a device a request gets; `None` is the whole device.
-    fn parts(&self, kind: &Kind, device: &Device, request: &Request) -> Result<Option<u32>> {
+    fn parts(&self, kind: &Kind, device: &Device, request: &ParsedDeviceRequest) -> Result<Option<u32>> {
         let beside_others = kind.common && request.share.is_none() && !request.exclusive && !self.pool.exclusive;
         if beside_others { Ok(Some(0)) } else { parts(kind, device, request.share.as_ref()) }
     }
 }
 
 /// Returns the number of parts that correspond to a share; `None` is the whole device.
-pub(crate) fn parts(kind: &Kind, device: &Device, share: Option<&Share>) -> Result<Option<u32>> {
+pub(crate) fn parts(kind: &Kind, device: &Device, share: Option<&DeviceShare>) -> Result<Option<u32>> {
     let Some(share) = share else { return Ok(None) };
     let exact = share.fraction * f64::from(device.shares);
     let parts = exact.round();
@@ -354,7 +362,7 @@ pub(crate) fn parts(kind: &Kind, device: &Device, share: Option<&Share>) -> Resu
     Ok(Some(parts as u32))
 }
 
-fn free(view: &View<'_>, kind: &Kind, device: &Device, parts: Option<u32>) -> bool {
+fn free(view: &AllocationInput<'_>, kind: &Kind, device: &Device, parts: Option<u32>) -> bool {
     let key = (kind.name.clone(), device.name.clone());
     // A device without a number of parts can only be used whole.
     let shares = device.shares.max(1);
@@ -363,7 +371,7 @@ fn free(view: &View<'_>, kind: &Kind, device: &Device, parts: Option<u32>) -> bo
 
 /// For devices that containers share: keeps those with the fewest holders, and all others with equally few.
 fn least_used<'a>(
-    view: &View<'_>,
+    view: &AllocationInput<'_>,
     kind: &Kind,
     mut able: Vec<(&'a Device, Option<u32>)>,
     wanted: usize,
@@ -379,7 +387,7 @@ fn least_used<'a>(
     able
 }
 
-fn had(view: &View<'_>, kind: &Kind, device: &Device) -> bool {
+fn had(view: &AllocationInput<'_>, kind: &Kind, device: &Device) -> bool {
     view.pool
         .previous
         .iter()
@@ -388,7 +396,7 @@ fn had(view: &View<'_>, kind: &Kind, device: &Device) -> bool {
 
 /// Chooses the devices with the least left for shares, so that whole devices stay whole.
 fn packed<'a>(
-    view: &View<'_>,
+    view: &AllocationInput<'_>,
     kind: &Kind,
     mut able: Vec<(&'a Device, Option<u32>)>,
     wanted: usize,
@@ -403,7 +411,7 @@ fn packed<'a>(
 
 /// Chooses whole devices that are close to one another.
 fn nearest<'a>(
-    view: &View<'_>,
+    view: &AllocationInput<'_>,
     kind: &Kind,
     able: Vec<(&'a Device, Option<u32>)>,
     wanted: usize,
@@ -451,7 +459,7 @@ pub fn nearest_group(all: usize, wanted: usize, before: &[usize], link: &dyn Fn(
 }
 
 /// Describes the holders, such as `2 of 2 are held by train-a, train-b`.
-fn holders(view: &View<'_>, kind: &Kind, devices: &[&Device]) -> String {
+fn holders(view: &AllocationInput<'_>, kind: &Kind, devices: &[&Device]) -> String {
     let mut names: Vec<String> = Vec::new();
     let mut held = 0;
     for device in devices {
@@ -472,7 +480,7 @@ fn holders(view: &View<'_>, kind: &Kind, devices: &[&Device]) -> String {
 }
 
 /// Returns whether a device has the required properties.
-pub(crate) fn meets(device: &Device, needs: &Needs) -> bool {
+pub(crate) fn meets(device: &Device, needs: &DeviceRequirements) -> bool {
     let facts = &device.facts;
     let at_least = |have: &str, least: &Option<Vec<u32>>| {
         least.as_ref().is_none_or(|least| version(have).is_some_and(|have| have >= *least))

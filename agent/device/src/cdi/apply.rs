@@ -7,7 +7,7 @@ use oci_spec::runtime::{
     Hook, Hooks, Linux, LinuxDevice, LinuxDeviceCgroup, LinuxDeviceType, LinuxIntelRdt, LinuxNetDevice, Mount, Spec,
 };
 
-use super::{DeviceNode, Edits, IntelRdt, model};
+use super::{ContainerEdits, DeviceNode, IntelRdt, model};
 use crate::{DeviceError, Result};
 
 /// Applies edits to an OCI spec.
@@ -15,7 +15,7 @@ use crate::{DeviceError, Result};
 /// # Errors
 /// `Missing` if a device node or the source of a mount does not exist on this host, or has another type than the edits
 /// say.
-pub fn apply(edits: &Edits, spec: &mut Spec) -> Result<()> {
+pub fn apply(edits: &ContainerEdits, spec: &mut Spec) -> Result<()> {
     let process = spec.process_mut().get_or_insert_default();
     for variable in &edits.env {
         set_variable(process.env_mut().get_or_insert_default(), variable);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use super::{Device, Edits, QualifiedName, Spec, read};
+use super::{CdiDevice, CdiSpec, ContainerEdits, QualifiedName, read};
 use crate::{DeviceError, Result};
 
 /// The usual directories of specifications. A later directory takes precedence.
@@ -12,40 +12,40 @@ pub const SPEC_DIRS: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 
 /// All specifications. An invalid file does not affect the others.
 #[derive(Debug, Default)]
-pub struct Cache {
+pub struct CdiSpecCache {
     dirs: Vec<PathBuf>,
-    seen: Vec<Stamp>,
-    specs: Vec<File>,
+    seen: Vec<SpecFileStamp>,
+    specs: Vec<CachedSpecFile>,
     errors: Vec<DeviceError>,
 }
 
 /// Changes whenever the file does.
-type Stamp = (PathBuf, u64, Option<SystemTime>, u64);
+type SpecFileStamp = (PathBuf, u64, Option<SystemTime>, u64);
 
 #[derive(Debug)]
-struct File {
+struct CachedSpecFile {
     path: PathBuf,
     /// The index of its directory.
     rank: usize,
-    spec: Spec,
+    spec: CdiSpec,
 }
 
 /// A device as described in a file.
 #[derive(Debug, Clone, Copy)]
-pub struct Found<'a> {
+pub struct CdiDeviceRef<'a> {
     pub path: &'a Path,
-    pub spec: &'a Spec,
-    pub device: &'a Device,
+    pub spec: &'a CdiSpec,
+    pub device: &'a CdiDevice,
 }
 
-impl Found<'_> {
+impl CdiDeviceRef<'_> {
     /// The edits for every device of the file.
-    pub fn common(&self) -> &Edits {
+    pub fn common(&self) -> &ContainerEdits {
         &self.spec.container_edits
     }
 }
 
-impl Cache {
+impl CdiSpecCache {
     /// Returns an empty cache. Files are only read by [`refresh`](Self::refresh).
     pub fn new(dirs: Vec<PathBuf>) -> Self {
         Self { dirs, ..Self::default() }
@@ -66,7 +66,7 @@ impl Cache {
         for (path, ..) in &seen {
             let rank = self.dirs.iter().rposition(|dir| path.parent() == Some(dir)).unwrap_or(0);
             match read(path) {
-                Ok(spec) => self.specs.push(File { path: path.clone(), rank, spec }),
+                Ok(spec) => self.specs.push(CachedSpecFile { path: path.clone(), rank, spec }),
                 Err(error) => self.errors.push(error),
             }
         }
@@ -74,11 +74,11 @@ impl Cache {
         true
     }
 
-    fn look(&self) -> Vec<Stamp> {
+    fn look(&self) -> Vec<SpecFileStamp> {
         use std::os::unix::fs::MetadataExt;
         let mut found = Vec::new();
         for dir in &self.dirs {
-            let mut files: Vec<Stamp> = std::fs::read_dir(dir)
+            let mut files: Vec<SpecFileStamp> = std::fs::read_dir(dir)
                 .into_iter()
                 .flatten()
                 .flatten()
@@ -101,7 +101,7 @@ impl Cache {
     }
 
     /// Returns each device once, sorted by name, without those in conflict.
-    pub fn devices(&self) -> BTreeMap<QualifiedName, Found<'_>> {
+    pub fn devices(&self) -> BTreeMap<QualifiedName, CdiDeviceRef<'_>> {
         let names = self.specs.iter().flat_map(|file| {
             file.spec
                 .devices
@@ -116,7 +116,7 @@ impl Cache {
     /// # Errors
     /// `Conflict` if several files of the highest precedence describe it. `NoSuchDevice` also contains the errors in
     /// files, because the device may be described in one of these.
-    pub fn find(&self, name: &QualifiedName) -> Result<Found<'_>> {
+    pub fn find(&self, name: &QualifiedName) -> Result<CdiDeviceRef<'_>> {
         let having = self.specs.iter().filter(|file| file.spec.kind == name.kind).filter_map(|file| {
             let device = file.spec.devices.iter().find(|device| device.name == name.name)?;
             Some((file, device))
@@ -125,7 +125,7 @@ impl Cache {
         let top = having.iter().map(|(file, _)| file.rank).max();
         having.retain(|(file, _)| Some(file.rank) == top);
         match having[..] {
-            [(file, device)] => Ok(Found { path: &file.path, spec: &file.spec, device }),
+            [(file, device)] => Ok(CdiDeviceRef { path: &file.path, spec: &file.spec, device }),
             [] => Err(DeviceError::NoSuchDevice { name: name.to_string(), hint: self.hint(name) }),
             _ => Err(DeviceError::Conflict {
                 name: name.to_string(),

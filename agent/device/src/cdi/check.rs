@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::version::{minimum, rank};
-use super::{Edits, Spec};
+use super::{CdiSpec, ContainerEdits};
 use hoist_choice::{check_device, check_kind};
 
 /// The key, and what is wrong with it.
-type Wrong = (String, String);
+type SpecViolation = (String, String);
 
-pub(super) fn check(spec: &Spec) -> Result<(), Wrong> {
+pub(super) fn check(spec: &CdiSpec) -> Result<(), SpecViolation> {
     let Some(said) = rank(&spec.cdi_version) else {
         return Err(("cdiVersion".into(), format!("unknown version {:?} of the specification", spec.cdi_version)));
     };
@@ -40,7 +40,7 @@ pub(super) fn check(spec: &Spec) -> Result<(), Wrong> {
     Ok(())
 }
 
-fn annotations(annotations: &BTreeMap<String, String>, at: &str) -> Result<(), Wrong> {
+fn annotations(annotations: &BTreeMap<String, String>, at: &str) -> Result<(), SpecViolation> {
     let size: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     if size > 256 << 10 {
         return Err((at.to_owned(), format!("{size} bytes are more than 256 KiB")));
@@ -58,9 +58,9 @@ fn annotations(annotations: &BTreeMap<String, String>, at: &str) -> Result<(), W
     Ok(())
 }
 
-fn edits(edits: &Edits, at: &str) -> Result<(), Wrong> {
+fn edits(edits: &ContainerEdits, at: &str) -> Result<(), SpecViolation> {
     let wrong = |key: String, why: &str| Err((format!("{at}.{key}"), why.to_owned()));
-    let variables = |list: &[String], key: &str| -> Result<(), Wrong> {
+    let variables = |list: &[String], key: &str| -> Result<(), SpecViolation> {
         for (index, variable) in list.iter().enumerate() {
             if variable.split_once('=').is_none_or(|(name, _)| name.is_empty()) {
                 return Err((format!("{at}.{key}[{index}]"), format!("{variable:?} is not of the form NAME=value")));
@@ -94,10 +94,10 @@ fn edits(edits: &Edits, at: &str) -> Result<(), Wrong> {
         }
     }
     for (index, hook) in edits.hooks.iter().enumerate() {
-        const NAMES: [&str; 6] =
+        const HOOK_NAMES: [&str; 6] =
             ["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"];
-        if !NAMES.contains(&hook.hook_name.as_str()) {
-            return Err((format!("{at}.hooks[{index}].hookName"), format!("must be one of {}", NAMES.join(", "))));
+        if !HOOK_NAMES.contains(&hook.hook_name.as_str()) {
+            return Err((format!("{at}.hooks[{index}].hookName"), format!("must be one of {}", HOOK_NAMES.join(", "))));
         }
         if !hook.path.starts_with('/') {
             return wrong(format!("hooks[{index}].path"), "must be an absolute path");

@@ -10,26 +10,26 @@ use std::process::ExitCode;
 use hoist_toolbox::json;
 use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, openat2};
 
-use super::Image;
-use super::nvidia_hooks::{OWN, Wanted, for_loader};
+use super::ImageFileLookup;
+use super::nvidia_hooks::{HOOK_SUBCOMMAND, HookRequests, complete_loader_libraries};
 use crate::add_to_loader_cache;
-use crate::loader_cache::Library;
+use crate::loader_cache::LoaderLibrary;
 use crate::nvidia;
 
 /// Limits the bytes that are read from the engine.
-const LARGEST: u64 = 16 << 20;
+const MAX_HOOK_INPUT_BYTES: u64 = 16 << 20;
 
 /// The root directory of a container. Symbolic links in it cannot lead out of it.
-struct Root(OwnedFd);
+struct ContainerRootDir(OwnedFd);
 
-impl Root {
+impl ContainerRootDir {
     fn open(&self, path: &str) -> io::Result<OwnedFd> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         Ok(openat2(&self.0, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
     }
 }
 
-impl Image for Root {
+impl ImageFileLookup for ContainerRootDir {
     fn is_dir(&self, path: &str) -> bool {
         self.open(path).is_ok()
     }
@@ -42,9 +42,9 @@ impl Image for Root {
 
 /// Runs the hook if this is its command line: `hoist cdi-hook update-ldcache --folder DIR…`.
 #[allow(clippy::print_stderr)] // engines show a failed hook's standard error
-pub fn run_if_asked(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
+pub fn run_hook_if_invoked(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     let mut words = words.skip(1);
-    if words.next()? != OWN {
+    if words.next()? != HOOK_SUBCOMMAND {
         return None;
     }
     let words: Vec<String> = words.map(|word| word.to_string_lossy().into_owned()).collect();
@@ -56,19 +56,19 @@ pub fn run_if_asked(words: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     Some(match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("hoist {OWN}: {error}");
+            eprintln!("hoist {HOOK_SUBCOMMAND}: {error}");
             ExitCode::FAILURE
         }
     })
 }
 
 fn read_json(file: impl Read) -> io::Result<serde_json::Value> {
-    Ok(json::from_str(&io::read_to_string(file.take(LARGEST))?)?)
+    Ok(json::from_str(&io::read_to_string(file.take(MAX_HOOK_INPUT_BYTES))?)?)
 }
 
 /// Adds the libraries that are mounted in these folders to the container's loader cache.
 fn update(arguments: &[String], state: impl Read) -> io::Result<()> {
-    let mut wanted = Wanted::default();
+    let mut wanted = HookRequests::default();
     wanted.add("update-ldcache", arguments);
     let state = read_json(state)?;
     let bundle = state["bundle"].as_str().ok_or_else(|| io::Error::other("the container's state names no bundle"))?;
@@ -76,17 +76,17 @@ fn update(arguments: &[String], state: impl Read) -> io::Result<()> {
     let spec = read_json(fs_err::File::open(bundle.join("config.json"))?)?;
     let root = spec["root"]["path"].as_str().unwrap_or("rootfs");
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
-    let root = Root(rustix::fs::openat(CWD, bundle.join(root), flags, Mode::empty())?);
+    let root = ContainerRootDir(rustix::fs::openat(CWD, bundle.join(root), flags, Mode::empty())?);
     let mut libraries = Vec::new();
     for mount in spec["mounts"].as_array().into_iter().flatten() {
         let place = mount["destination"].as_str().unwrap_or_default();
         let Some((dir, name)) = place.rsplit_once('/') else { continue };
         if wanted.folders.contains(dir) && name.starts_with("lib") && name.contains(".so") {
-            let narrow = mount["source"].as_str().map(Path::new).is_some_and(nvidia::is_narrow);
-            libraries.push(Library { path: place.to_owned(), narrow });
+            let narrow = mount["source"].as_str().map(Path::new).is_some_and(nvidia::is_32_bit);
+            libraries.push(LoaderLibrary { path: place.to_owned(), narrow });
         }
     }
-    for_loader(&mut libraries, &root, wanted.compat);
+    complete_loader_libraries(&mut libraries, &root, wanted.compat);
     if libraries.is_empty() { Ok(()) } else { add_to_loader_cache(&root.0, &libraries) }
 }
 
@@ -96,7 +96,7 @@ mod tests {
     use crate::LoaderCache;
 
     #[test]
-    fn another_engines_container_gets_the_libraries_in_its_cache() {
+    fn hook_adds_mounted_libraries_to_the_loader_cache() {
         let bundle = tempfile::tempdir().unwrap();
         let root = bundle.path().join("rootfs");
         std::fs::create_dir_all(root.join("lib64")).unwrap();

@@ -12,11 +12,11 @@ mod version;
 pub use hoist_choice::{QualifiedName, is_qualified};
 
 pub use apply::apply;
-pub use cache::{Cache, Found, SPEC_DIRS};
-pub use hook::run_if_asked;
-pub use model::{Device, DeviceNode, Edits, Hook, IntelRdt, Mount, NetDevice, Spec};
-pub use nvidia_hooks::Image;
-pub(crate) use nvidia_hooks::{for_loader, hook_for_others, library_dir, take_over};
+pub use cache::{CdiDeviceRef, CdiSpecCache, SPEC_DIRS};
+pub use hook::run_hook_if_invoked;
+pub use model::{CdiDevice, CdiSpec, ContainerEdits, DeviceNode, Hook, IntelRdt, Mount, NetDevice};
+pub use nvidia_hooks::ImageFileLookup;
+pub(crate) use nvidia_hooks::{complete_loader_libraries, hook_for_other_engines, library_dir, replace_toolkit_hooks};
 pub use read::{parse, read};
 pub use version::minimum;
 

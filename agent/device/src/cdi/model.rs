@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 /// A specification, which is one file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Spec {
+pub struct CdiSpec {
     pub cdi_version: String,
     /// `vendor.com/class`
     pub kind: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    pub devices: Vec<Device>,
+    pub devices: Vec<CdiDevice>,
     /// Applied once to a container that gets any of the devices.
-    #[serde(default, skip_serializing_if = "Edits::is_empty")]
-    pub container_edits: Edits,
+    #[serde(default, skip_serializing_if = "ContainerEdits::is_empty")]
+    pub container_edits: ContainerEdits,
 }
 
 /// One device of a kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Device {
+pub struct CdiDevice {
     pub name: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    pub container_edits: Edits,
+    pub container_edits: ContainerEdits,
 }
 
 /// The changes to a container's OCI spec.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Edits {
+pub struct ContainerEdits {
     /// `NAME=value`
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Edits {
     pub additional_gids: Vec<u32>,
 }
 
-impl Edits {
+impl ContainerEdits {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

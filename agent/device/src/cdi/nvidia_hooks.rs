@@ -10,23 +10,23 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::{DeviceNode, Edits, Hook, Mount};
-use crate::loader_cache::Library;
+use super::{ContainerEdits, DeviceNode, Hook, Mount};
+use crate::loader_cache::LoaderLibrary;
 use crate::{DeviceError, Result};
 
-const PROGRAMS: [&str; 2] = ["nvidia-cdi-hook", "nvidia-ctk"];
-/// The first argument of this program in the hooks of specifications that it generates.
-pub(super) const OWN: &str = "cdi-hook";
+const TOOLKIT_HOOK_PROGRAMS: [&str; 2] = ["nvidia-cdi-hook", "nvidia-ctk"];
+/// The first argument of Hoist's binary in the hooks of specifications that it generates.
+pub(super) const HOOK_SUBCOMMAND: &str = "cdi-hook";
 
 /// The queries about an image's files.
-pub trait Image {
+pub trait ImageFileLookup {
     fn is_dir(&self, path: &str) -> bool;
     /// Returns the names in a directory; none if it does not exist.
     fn names(&self, dir: &str) -> Vec<String>;
 }
 
 /// Returns the image's library directory that its loader searches even without a cache.
-pub(crate) fn library_dir(image: &dyn Image) -> Option<String> {
+pub(crate) fn library_dir(image: &dyn ImageFileLookup) -> Option<String> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     // Debian's comes first: Debian also has the other two, but its loader does not search the second.
     [multiarch.as_str(), "/usr/lib64", "/usr/lib"].into_iter().find(|dir| image.is_dir(dir)).map(str::to_owned)
@@ -34,7 +34,7 @@ pub(crate) fn library_dir(image: &dyn Image) -> Option<String> {
 
 /// Everything that the hooks of one container request.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct HookRequests {
     /// `(target, link)`
     links: Vec<(String, String)>,
     /// Directories with libraries that the loader must find.
@@ -45,7 +45,7 @@ pub(super) struct Wanted {
 
 /// The work that remains for the caller, who writes the loader's cache.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
+pub(crate) struct PendingLoaderWork {
     /// Directories with libraries that the loader must find.
     pub folders: BTreeSet<String>,
     /// The image's directory with CUDA's libraries for older drivers, and the version of the host's driver.
@@ -53,8 +53,8 @@ pub(crate) struct Done {
 }
 
 /// Removes the toolkit's hooks and does their work, except for the loader's cache.
-pub(crate) fn take_over(edits: &mut Edits, image: &dyn Image) -> Done {
-    let mut wanted = Wanted::default();
+pub(crate) fn replace_toolkit_hooks(edits: &mut ContainerEdits, image: &dyn ImageFileLookup) -> PendingLoaderWork {
+    let mut wanted = HookRequests::default();
     edits.hooks.retain(|hook| match command(hook) {
         Some((name, arguments)) => {
             wanted.add(name, arguments);
@@ -67,12 +67,12 @@ pub(crate) fn take_over(edits: &mut Edits, image: &dyn Image) -> Done {
     let mut folders = wanted.folders;
     place(edits, &folders, image);
     folders.extend(library_dir(image).filter(|_| !folders.is_empty()));
-    Done { folders, compat: wanted.compat }
+    PendingLoaderWork { folders, compat: wanted.compat }
 }
 
 /// Returns the hook with which other engines add the libraries of these edits to a container's loader cache. It runs
 /// this program, so that NVIDIA's toolkit need not be installed.
-pub(crate) fn hook_for_others(edits: &Edits, driver: &str) -> Result<Hook> {
+pub(crate) fn hook_for_other_engines(edits: &ContainerEdits, driver: &str) -> Result<Hook> {
     let program = std::env::current_exe().map_err(|error| DeviceError::Missing(format!("/proc/self/exe: {error}")))?;
     let program = program.to_string_lossy().into_owned();
     // The file may have been replaced by a newer version since this process started.
@@ -80,7 +80,7 @@ pub(crate) fn hook_for_others(edits: &Edits, driver: &str) -> Result<Hook> {
     let libraries = edits.mounts.iter().filter(|mount| is_library(mount));
     let folders: BTreeSet<&str> =
         libraries.filter_map(|mount| Some(mount.container_path.rsplit_once('/')?.0)).collect();
-    let mut args = vec!["hoist".to_owned(), OWN.to_owned(), "update-ldcache".to_owned()];
+    let mut args = vec!["hoist".to_owned(), HOOK_SUBCOMMAND.to_owned(), "update-ldcache".to_owned()];
     args.extend(folders.iter().flat_map(|folder| ["--folder".to_owned(), (*folder).to_owned()]));
     args.push(format!("--host-driver-version={driver}"));
     Ok(Hook { hook_name: "createContainer".to_owned(), path, args, ..Hook::default() })
@@ -91,15 +91,15 @@ pub(crate) fn hook_for_others(edits: &Edits, driver: &str) -> Result<Hook> {
 fn command(hook: &Hook) -> Option<(&str, &[String])> {
     let program = Path::new(&hook.path).file_name()?.to_str()?;
     let words = hook.args.get(1..)?;
-    let is_own = words.first().is_some_and(|word| word == OWN);
-    if hook.hook_name != "createContainer" || !is_own && !PROGRAMS.contains(&program) {
+    let is_own = words.first().is_some_and(|word| word == HOOK_SUBCOMMAND);
+    if hook.hook_name != "createContainer" || !is_own && !TOOLKIT_HOOK_PROGRAMS.contains(&program) {
         return None;
     }
     let words = if is_own || words.first().is_some_and(|word| word == "hook") { &words[1..] } else { words };
     words.split_first().map(|(name, arguments)| (name.as_str(), arguments))
 }
 
-impl Wanted {
+impl HookRequests {
     pub fn add(&mut self, name: &str, arguments: &[String]) {
         match name {
             "create-symlinks" => {
@@ -137,7 +137,7 @@ fn values<'a>(arguments: &'a [String], name: &'a str) -> impl Iterator<Item = &'
 
 /// Mounts libraries under all names that the loader's cache would contain, which are those of links to them on the
 /// host.
-fn library_names(edits: &mut Edits, folders: &BTreeSet<String>) {
+fn library_names(edits: &mut ContainerEdits, folders: &BTreeSet<String>) {
     let mut more = Vec::new();
     for mount in edits.mounts.iter().filter(|mount| is_library(mount)) {
         let (inside, host) = (Path::new(&mount.container_path), Path::new(&mount.host_path));
@@ -163,7 +163,7 @@ fn library_names(edits: &mut Edits, folders: &BTreeSet<String>) {
 
 /// Replaces links by mounts or device nodes of their targets. Links can refer to each other in any order. A link whose
 /// target the container does not get is dropped.
-fn links(edits: &mut Edits, mut links: Vec<(String, String)>) {
+fn links(edits: &mut ContainerEdits, mut links: Vec<(String, String)>) {
     loop {
         let before = links.len();
         links.retain(|(target, link)| {
@@ -191,7 +191,7 @@ fn links(edits: &mut Edits, mut links: Vec<(String, String)>) {
 }
 
 /// Mounts libraries a second time if the image's loader does not search their directory by default.
-fn place(edits: &mut Edits, folders: &BTreeSet<String>, image: &dyn Image) {
+fn place(edits: &mut ContainerEdits, folders: &BTreeSet<String>, image: &dyn ImageFileLookup) {
     let Some(dir) = library_dir(image) else { return };
     let multiarch = dir.strip_prefix("/usr/lib/").map(|rest| format!("/lib/{rest}"));
     let looks = |folder: &str| match &multiarch {
@@ -241,15 +241,15 @@ fn clean(path: &Path) -> PathBuf {
 
 /// Completes a container's additional libraries for its loader's cache. If the image's own CUDA libraries are newer than
 /// the driver's, they are added last, as later entries take precedence; returns their directory.
-pub(crate) fn for_loader(
-    libraries: &mut Vec<Library>,
-    image: &dyn Image,
+pub(crate) fn complete_loader_libraries(
+    libraries: &mut Vec<LoaderLibrary>,
+    image: &dyn ImageFileLookup,
     compat: Option<(String, String)>,
 ) -> Option<String> {
     let newer = compat.filter(|(dir, driver)| has_newer(image, dir, driver)).map(|(dir, _)| dir);
     if let Some(dir) = &newer {
         let names = image.names(dir).into_iter().filter(|name| name.starts_with("lib") && name.contains(".so"));
-        libraries.extend(names.map(|name| Library { path: format!("{dir}/{name}"), narrow: false }));
+        libraries.extend(names.map(|name| LoaderLibrary { path: format!("{dir}/{name}"), narrow: false }));
     }
     let has_loader = ["/lib64", "/lib"]
         .iter()
@@ -262,7 +262,7 @@ pub(crate) fn for_loader(
 }
 
 /// Returns whether the image's CUDA libraries are for a newer driver than the host's.
-fn has_newer(image: &dyn Image, dir: &str, driver: &str) -> bool {
+fn has_newer(image: &dyn ImageFileLookup, dir: &str, driver: &str) -> bool {
     let major = |version: &str| version.split('.').next().and_then(|number| number.parse::<u32>().ok());
     let names = image.names(dir);
     let versions = names.iter().filter_map(|name| major(name.strip_prefix("libcuda.so.")?));
@@ -274,9 +274,9 @@ fn has_newer(image: &dyn Image, dir: &str, driver: &str) -> bool {
 mod tests {
     use super::*;
 
-    struct Of(Vec<&'static str>);
+    struct FakeImageFiles(Vec<&'static str>);
 
-    impl Image for Of {
+    impl ImageFileLookup for FakeImageFiles {
         fn is_dir(&self, path: &str) -> bool {
             self.0.iter().any(|there| there.starts_with(&format!("{path}/")))
         }
@@ -293,14 +293,14 @@ mod tests {
         Hook { hook_name: "createContainer".into(), path, args, ..Hook::default() }
     }
 
-    fn places(edits: &Edits) -> Vec<&str> {
+    fn places(edits: &ContainerEdits) -> Vec<&str> {
         let mut places: Vec<&str> = edits.mounts.iter().map(|mount| mount.container_path.as_str()).collect();
         places.sort_unstable();
         places
     }
 
     #[test]
-    fn links_and_the_loaders_cache_become_mounts() {
+    fn symlink_and_ldcache_hooks_become_mounts() {
         let dir = tempfile::tempdir().unwrap();
         let host = |name: &str| dir.path().join(name).to_string_lossy().into_owned();
         std::fs::write(host("libcuda.so.570.1"), "").unwrap();
@@ -312,7 +312,7 @@ mod tests {
             kind: None,
             options: vec!["ro".into(), "rbind".into()],
         };
-        let before = Edits {
+        let before = ContainerEdits {
             mounts: vec![library],
             device_nodes: vec![DeviceNode::at("/dev/dri/card1")],
             hooks: vec![
@@ -331,10 +331,10 @@ mod tests {
                 hook(&["nvidia-cdi-hook", "chmod", "--mode", "755", "--path", "/dev/dri"]),
                 hook(&["vendor-hook", "create-symlinks", "--link", "a::/b"]),
             ],
-            ..Edits::default()
+            ..ContainerEdits::default()
         };
         let mut edits = before.clone();
-        let done = take_over(&mut edits, &Of(vec!["/usr/lib64/libc.so.6"]));
+        let done = replace_toolkit_hooks(&mut edits, &FakeImageFiles(vec!["/usr/lib64/libc.so.6"]));
         assert_eq!(done.folders.into_iter().collect::<Vec<_>>(), ["/usr/lib64"]);
         let here = ["/opt/again.so", "/opt/libcuda.so", "/usr/lib64/libcuda.so.1", "/usr/lib64/libcuda.so.570.1"];
         assert_eq!(places(&edits), here);
@@ -348,35 +348,37 @@ mod tests {
         let debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
         let mut edits = before;
         let there: &'static str = format!("{debian}/libc.so.6").leak();
-        take_over(&mut edits, &Of(vec![there, "/usr/lib64/ld-linux-x86-64.so.2"]));
+        replace_toolkit_hooks(&mut edits, &FakeImageFiles(vec![there, "/usr/lib64/ld-linux-x86-64.so.2"]));
         let also: Vec<&str> = places(&edits).into_iter().filter(|place| place.starts_with(&debian)).collect();
         assert_eq!(also, [format!("{debian}/libcuda.so.1"), format!("{debian}/libcuda.so.570.1")]);
     }
 
     #[test]
-    fn hooks_for_other_engines_are_understood_here_too() {
+    fn generated_hook_is_also_replaced_by_hoist() {
         let library = Mount {
             host_path: "/opt/libcuda.so.1".into(),
             container_path: "/usr/lib64/libcuda.so.1".into(),
             kind: None,
             options: Vec::new(),
         };
-        let mut edits = Edits { mounts: vec![library], ..Edits::default() };
-        edits.hooks = vec![hook_for_others(&edits, "550.1").unwrap()];
-        let done = take_over(&mut edits, &Of(vec!["/usr/lib64/libc.so.6"]));
+        let mut edits = ContainerEdits { mounts: vec![library], ..ContainerEdits::default() };
+        edits.hooks = vec![hook_for_other_engines(&edits, "550.1").unwrap()];
+        let done = replace_toolkit_hooks(&mut edits, &FakeImageFiles(vec!["/usr/lib64/libc.so.6"]));
         assert!(edits.hooks.is_empty() && done.folders.contains("/usr/lib64"), "{done:?}");
         assert_eq!(done.compat.unwrap().1, "550.1");
     }
 
     #[test]
-    fn newer_cuda_libraries_of_an_image_are_known() {
+    fn newer_cuda_libraries_in_an_image_are_detected() {
         let newer = |driver: &str, image: Vec<&'static str>| {
             let version = format!("--host-driver-version={driver}");
-            let mut edits =
-                Edits { hooks: vec![hook(&["nvidia-cdi-hook", "enable-cuda-compat", &version])], ..Edits::default() };
-            let (dir, driver) = take_over(&mut edits, &Of(image.clone())).compat.unwrap();
+            let mut edits = ContainerEdits {
+                hooks: vec![hook(&["nvidia-cdi-hook", "enable-cuda-compat", &version])],
+                ..ContainerEdits::default()
+            };
+            let (dir, driver) = replace_toolkit_hooks(&mut edits, &FakeImageFiles(image.clone())).compat.unwrap();
             assert!(edits.hooks.is_empty());
-            has_newer(&Of(image), &dir, &driver)
+            has_newer(&FakeImageFiles(image), &dir, &driver)
         };
         let image = || vec!["/usr/local/cuda/compat/libcuda.so.1", "/usr/local/cuda/compat/libcuda.so.570.1"];
         assert!(newer("535.2", image()));

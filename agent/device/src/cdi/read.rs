@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use hoist_toolbox::json::Document;
+use hoist_toolbox::json::JsonDocument;
 
-use super::{Spec, check};
+use super::{CdiSpec, check};
 use crate::{DeviceError, Result};
 
 /// Reads and checks one file.
 ///
 /// # Errors
 /// [`DeviceError::Cdi`] with the file and the key.
-pub fn read(path: &Path) -> Result<Spec> {
+pub fn read(path: &Path) -> Result<CdiSpec> {
     let text = fs_err::read_to_string(path).map_err(|error| DeviceError::Cdi {
         path: path.to_owned(),
         key: ".".into(),
@@ -24,10 +24,10 @@ pub fn read(path: &Path) -> Result<Spec> {
 ///
 /// # Errors
 /// Those of [`read`].
-pub fn parse(path: &Path, text: &str) -> Result<Spec> {
+pub fn parse(path: &Path, text: &str) -> Result<CdiSpec> {
     let fail = |key: String, reason: String| DeviceError::Cdi { path: path.to_owned(), key, reason };
-    let spec: Spec = if path.extension().is_some_and(|ending| ending == "json") {
-        let document = Document::parse(text.as_bytes()).map_err(|error| fail(".".into(), error.to_string()))?;
+    let spec: CdiSpec = if path.extension().is_some_and(|ending| ending == "json") {
+        let document = JsonDocument::parse(text.as_bytes()).map_err(|error| fail(".".into(), error.to_string()))?;
         let key = || Some(document.path()).filter(|path| !path.is_empty()).unwrap_or_else(|| ".".into());
         document.read_bare().map_err(|error| fail(key(), error.to_string()))?
     } else {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::DeviceError;
 
-const WHOLE: &str = r#"
+const FULL_SPEC_YAML: &str = r#"
 cdiVersion: "1.1.0"
 kind: vendor.com/net.card
 annotations: { vendor.com/note: all of it }
@@ -29,13 +29,13 @@ containerEdits:
   env: [ANY=1]
 "#;
 
-fn yaml(text: &str) -> crate::Result<Spec> {
+fn yaml(text: &str) -> crate::Result<CdiSpec> {
     parse(Path::new("/etc/cdi/a.yaml"), text)
 }
 
 #[test]
-fn every_edit_arrives_in_the_oci_spec() {
-    let spec = yaml(WHOLE).unwrap();
+fn every_edit_is_applied_to_the_oci_spec() {
+    let spec = yaml(FULL_SPEC_YAML).unwrap();
     let mut edits = spec.container_edits.clone();
     edits.extend(spec.devices[0].container_edits.clone());
     let mut oci: oci_spec::runtime::Spec = serde_json::from_value(json!({
@@ -76,20 +76,20 @@ fn every_edit_arrives_in_the_oci_spec() {
 }
 
 #[test]
-fn what_is_not_on_the_host_is_an_error_when_it_is_needed() {
-    let node = |node: DeviceNode| Edits { device_nodes: vec![node], ..Edits::default() };
-    let fails = |edits: &Edits| apply(edits, &mut oci_spec::runtime::Spec::default()).unwrap_err().to_string();
+fn applying_edits_fails_for_missing_host_nodes_and_mounts() {
+    let node = |node: DeviceNode| ContainerEdits { device_nodes: vec![node], ..ContainerEdits::default() };
+    let fails = |edits: &ContainerEdits| apply(edits, &mut oci_spec::runtime::Spec::default()).unwrap_err().to_string();
     assert!(fails(&node(DeviceNode::at("/dev/none-such"))).contains("/dev/none-such"));
     assert!(fails(&node(DeviceNode::at("/etc/passwd"))).contains("not a device node"));
     let block = DeviceNode { kind: Some("b".into()), ..DeviceNode::at("/dev/null") };
     assert!(fails(&node(block)).contains("has the type c, not b"));
     let mount =
         Mount { host_path: "/none".into(), container_path: "/x".into(), options: vec!["bind".into()], kind: None };
-    assert!(fails(&Edits { mounts: vec![mount], ..Edits::default() }).contains("cannot mount /none"));
+    assert!(fails(&ContainerEdits { mounts: vec![mount], ..ContainerEdits::default() }).contains("cannot mount /none"));
 }
 
 #[test]
-fn mistakes_are_named_with_their_key() {
+fn spec_errors_name_the_invalid_key() {
     let with = |version: &str, kind: &str, device: &str| {
         format!("cdiVersion: {version}\nkind: {kind}\ndevices:\n  - name: a\n    containerEdits:\n      {device}\n")
     };
@@ -166,7 +166,7 @@ fn mistakes_are_named_with_their_key() {
 }
 
 #[test]
-fn directories_have_ranks_and_conflicts_are_told() {
+fn later_directories_take_precedence_and_conflicts_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let (low, high) = (dir.path().join("low"), dir.path().join("high"));
     for path in [&low, &high] {
@@ -183,7 +183,7 @@ fn directories_have_ranks_and_conflicts_are_told() {
     write(&low.join("one.json"), "low", &["x", "y", "z"]);
     write(&high.join("two.json"), "high", &["x"]);
     std::fs::write(low.join("ignored.txt"), "not looked at").unwrap();
-    let mut cache = Cache::new(vec![low.clone(), high.clone()]);
+    let mut cache = CdiSpecCache::new(vec![low.clone(), high.clone()]);
     assert!(cache.refresh() && !cache.refresh());
     let name = |name: &str| QualifiedName::parse(&format!("a.b/c={name}")).unwrap();
     assert_eq!(cache.find(&name("x")).unwrap().device.container_edits.env, ["FROM=high"]);
@@ -205,7 +205,7 @@ fn directories_have_ranks_and_conflicts_are_told() {
 }
 
 #[test]
-fn whole_names() {
+fn qualified_device_names_are_recognized() {
     for good in ["vendor.com/class=dev", "a/b=0", "nvidia.com/gpu=GPU-1-2", "nvidia.com/gpu=0:1"] {
         assert!(is_qualified(good), "{good}");
     }

@@ -4,49 +4,49 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use hoist_choice::Key;
+use hoist_choice::DeviceKey;
 
-use super::Options;
-use crate::cdi::{Cache, DeviceNode, Edits};
-use crate::inventory::{Declared, Inventory, Kind, assemble, discover_drm};
-use crate::measure::Faults;
-use crate::nvidia::Nvidia;
+use super::DeviceOptions;
+use crate::cdi::{CdiSpecCache, ContainerEdits, DeviceNode};
+use crate::inventory::{DeclaredDevices, DeviceInventory, InventoryKind, assemble, discover_drm};
+use crate::measure::FaultTracker;
+use crate::nvidia::NvidiaGpus;
 use crate::{Assigned, DeviceError, Result};
 
 /// How often to search for hardware. It rarely changes, and the search takes a while.
-const HARDWARE_EVERY: Duration = Duration::from_secs(30);
+const HARDWARE_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(super) struct State {
-    cache: Cache,
-    pub declared: BTreeMap<String, Declared>,
-    fixed: Vec<Kind>,
+pub(super) struct InventoryState {
+    cache: CdiSpecCache,
+    pub declared: BTreeMap<String, DeclaredDevices>,
+    fixed: Vec<InventoryKind>,
     /// When sysfs was last read; `found` are the devices from it.
     asked: Option<Instant>,
-    found: Vec<Kind>,
-    pub aside: BTreeMap<Key, String>,
+    found: Vec<InventoryKind>,
+    pub aside: BTreeMap<DeviceKey, String>,
     /// Devices that could not be assigned, with the reason and the missing file.
-    missing: BTreeMap<Key, (String, PathBuf)>,
-    pub faults: Faults,
+    missing: BTreeMap<DeviceKey, (String, PathBuf)>,
+    pub faults: FaultTracker,
     /// When the devices were last measured.
     pub looked: Option<Instant>,
-    pub inventory: Inventory,
+    pub inventory: DeviceInventory,
     /// The devices, and why each is set aside, at the last call of [`has_changed`](Self::has_changed).
-    before: Vec<(Key, Option<String>)>,
+    before: Vec<(DeviceKey, Option<String>)>,
 }
 
-impl State {
-    pub fn new(options: Options, fixed: Vec<Kind>) -> Self {
+impl InventoryState {
+    pub fn new(options: DeviceOptions, fixed: Vec<InventoryKind>) -> Self {
         Self {
-            cache: Cache::new(options.spec_dirs),
+            cache: CdiSpecCache::new(options.spec_dirs),
             declared: options.declared,
             fixed,
             asked: None,
             found: Vec::new(),
             aside: BTreeMap::new(),
             missing: BTreeMap::new(),
-            faults: Faults::default(),
+            faults: FaultTracker::default(),
             looked: None,
-            inventory: Inventory::default(),
+            inventory: DeviceInventory::default(),
             before: Vec::new(),
         }
     }
@@ -54,7 +54,7 @@ impl State {
     /// Returns whether devices were added, removed, set aside or returned since the last call.
     pub fn has_changed(&mut self) -> bool {
         let devices = self.inventory.kinds.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one)));
-        let now: Vec<(Key, Option<String>)> =
+        let now: Vec<(DeviceKey, Option<String>)> =
             devices.map(|(kind, one)| ((kind.name.clone(), one.name.clone()), one.set_aside.clone())).collect();
         let changed = self.before != now;
         self.before = now;
@@ -66,15 +66,15 @@ impl State {
     }
 
     /// Combines everything that is known now. Without `nvidia`, no hardware is searched for.
-    pub fn refresh(&mut self, nvidia: Option<&Nvidia>, side_by_side: bool) {
+    pub fn refresh(&mut self, nvidia: Option<&NvidiaGpus>, side_by_side: bool) {
         self.cache.refresh();
         let (mut found, mut warnings) = (Vec::new(), Vec::new());
         if let Some(nvidia) = nvidia {
-            if self.asked.is_none_or(|asked| asked.elapsed() > HARDWARE_EVERY) {
+            if self.asked.is_none_or(|asked| asked.elapsed() > HARDWARE_SCAN_INTERVAL) {
                 self.asked = Some(Instant::now());
                 self.found = discover_drm(Path::new("/sys"), Path::new("/dev"));
             }
-            let gpus = nvidia.found();
+            let gpus = nvidia.discovered();
             warnings = gpus.warnings;
             found.extend(gpus.kind);
             found.extend(self.found.iter().cloned());
@@ -89,7 +89,7 @@ impl State {
         self.inventory.warnings.extend(warnings);
     }
 
-    pub fn key(&self, kind: &str, name: &str) -> Result<Key> {
+    pub fn key(&self, kind: &str, name: &str) -> Result<DeviceKey> {
         let found = self.inventory.find(kind, name).map(|(kind, device)| (kind.name.clone(), device.name.clone()));
         found.ok_or_else(|| DeviceError::NoSuchDevice { name: format!("{kind}={name}"), hint: String::new() })
     }
@@ -106,15 +106,15 @@ impl State {
     }
 
     /// Makes a device available again, whatever was wrong with it.
-    pub fn forgive(&mut self, key: &Key) {
+    pub fn clear_problems(&mut self, key: &DeviceKey) {
         self.aside.remove(key);
         self.missing.remove(key);
-        self.faults.forgive(key);
+        self.faults.clear_fault(key);
     }
 
     /// Sets devices aside until a file exists that containers with them need, so that no further requests are sent here
     /// in vain.
-    pub fn cannot_give(&mut self, devices: &[Assigned], path: PathBuf, reason: &str) {
+    pub fn set_aside_for_missing_file(&mut self, devices: &[Assigned], path: PathBuf, reason: &str) {
         for one in devices {
             tracing::warn!(
                 device = format!("{}={}", one.kind, one.name),
@@ -127,7 +127,7 @@ impl State {
 }
 
 /// Returns the first file or node that edits need and the host lacks, with a message.
-pub(super) fn missing(edits: &Edits) -> Option<(PathBuf, String)> {
+pub(super) fn missing(edits: &ContainerEdits) -> Option<(PathBuf, String)> {
     let is_bind = |options: &[String]| options.iter().any(|option| option == "bind" || option == "rbind");
     let mounts = edits.mounts.iter().filter(|mount| is_bind(&mount.options)).map(|mount| &*mount.host_path);
     // A node with a complete type and number need not exist on the host.

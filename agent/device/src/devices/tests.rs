@@ -1,14 +1,14 @@
 use std::collections::BTreeMap;
 
-use hoist_choice::{Ledger, Pool, choose_all};
+use hoist_choice::{DeviceLedger, DevicePool, choose_all};
 use hoist_proto::spec::DeviceRequest;
 
 use crate::inventory::near;
-use crate::{Assigned, Declared, DeviceError, Devices, Options};
+use crate::{Assigned, DeclaredDevices, DeviceError, DeviceManager, DeviceOptions};
 
-fn devices(declared: &str) -> Devices {
-    let declared: BTreeMap<String, Declared> = serde_json::from_str(declared).unwrap();
-    Devices::new(Options { spec_dirs: Vec::new(), declared, generic: Vec::new(), hardware: false }).unwrap()
+fn devices(declared: &str) -> DeviceManager {
+    let declared: BTreeMap<String, DeclaredDevices> = serde_json::from_str(declared).unwrap();
+    DeviceManager::new(DeviceOptions { spec_dirs: Vec::new(), declared, generic: Vec::new(), hardware: false }).unwrap()
 }
 
 fn gpus(count: i64, options: &[(&str, &str)]) -> DeviceRequest {
@@ -24,17 +24,17 @@ fn these(names: &[&str]) -> DeviceRequest {
     DeviceRequest { count: None, device_ids: names.iter().map(|name| (*name).to_owned()).collect(), ..gpus(0, &[]) }
 }
 
-fn claim(devices: &Devices, holder: &str, request: DeviceRequest) -> crate::Result<Vec<String>> {
+fn claim(devices: &DeviceManager, holder: &str, request: DeviceRequest) -> crate::Result<Vec<String>> {
     let grant = devices.claim(holder, &[request], &[], &[], &|id| format!("<{id}>"))?;
     Ok(grant.assigned.into_iter().map(|one| one.name).collect())
 }
 
-const TWO: &str = r#"{"lab.example/gpu": {"nodes": ["/dev/null", "/dev/zero"], "inside": "/dev/lab{index}",
+const TWO_DECLARED_GPUS: &str = r#"{"lab.example/gpu": {"nodes": ["/dev/null", "/dev/zero"], "inside": "/dev/lab{index}",
                       "model": "Lab 9", "memory": 16000000000, "shares": 4}}"#;
 
 #[test]
-fn two_holders_get_two_devices_and_the_third_is_told_who_has_them() {
-    let devices = devices(TWO);
+fn claim_fails_with_the_holders_names_when_all_devices_are_held() {
+    let devices = devices(TWO_DECLARED_GPUS);
     assert_eq!(claim(&devices, "a", gpus(1, &[])).unwrap(), ["0"]);
     assert_eq!(claim(&devices, "b", gpus(1, &[])).unwrap(), ["1"]);
     let error = claim(&devices, "c", gpus(1, &[])).unwrap_err();
@@ -51,15 +51,15 @@ fn two_holders_get_two_devices_and_the_third_is_told_who_has_them() {
 }
 
 #[test]
-fn what_can_never_be_is_told_apart_from_what_is_held() {
-    let devices = devices(TWO);
+fn impossible_requests_are_distinguished_from_held_devices() {
+    let devices = devices(TWO_DECLARED_GPUS);
     claim(&devices, "a", gpus(2, &[])).unwrap();
     // A check ignores the current holders.
     devices.check(&[gpus(2, &[])]).unwrap();
     for (request, words) in [
         (gpus(3, &[]), "3 devices of lab.example/gpu were asked for, and this machine has 2"),
-        (gpus(1, &[("model", "other")]), "this machine has 0 that will do, of 2"),
-        (gpus(1, &[("memory", "20g")]), "this machine has 0 that will do"),
+        (gpus(1, &[("model", "other")]), "this machine has 0 matching, out of 2"),
+        (gpus(1, &[("memory", "20g")]), "this machine has 0 matching"),
         (gpus(1, &[("colour", "red")]), "option colour is not supported"),
         (gpus(1, &[("share-memory", "1g"), ("share", "0.5")]), "cannot be enforced"),
         (gpus(1, &[("share", "0.3")]), "not a whole number of its 4 parts"),
@@ -81,8 +81,8 @@ fn what_can_never_be_is_told_apart_from_what_is_held() {
 }
 
 #[test]
-fn shares_fill_a_device_before_the_next_and_no_whole_one_is_given_beside_them() {
-    let devices = devices(TWO);
+fn shares_are_packed_and_block_whole_device_claims() {
+    let devices = devices(TWO_DECLARED_GPUS);
     let half = || gpus(1, &[("share", "0.5")]);
     assert_eq!(claim(&devices, "a", half()).unwrap(), ["0"]);
     assert_eq!(claim(&devices, "b", half()).unwrap(), ["0"]);
@@ -97,8 +97,8 @@ fn shares_fill_a_device_before_the_next_and_no_whole_one_is_given_beside_them() 
 }
 
 #[test]
-fn a_holder_gets_what_it_had_and_a_failed_claim_changes_nothing() {
-    let devices = devices(TWO);
+fn previous_devices_are_reassigned_and_failed_claim_changes_nothing() {
+    let devices = devices(TWO_DECLARED_GPUS);
     let before = [Assigned { kind: "lab.example/gpu".into(), name: "1".into(), of: 4, ..Assigned::default() }];
     let grant = devices.claim("a", &[gpus(1, &[])], &before, &[], &str::to_owned).unwrap();
     assert_eq!(grant.assigned, before);
@@ -111,13 +111,13 @@ fn a_holder_gets_what_it_had_and_a_failed_claim_changes_nothing() {
     devices.release("b");
     let error = claim(&devices, "d", gpus(2, &[])).unwrap_err().to_string();
     assert!(error.contains("this machine has 1 (1 is set aside: XID 79)"), "{error}");
-    devices.take_back("lab.example/gpu", "1").unwrap();
+    devices.make_available("lab.example/gpu", "1").unwrap();
     assert_eq!(claim(&devices, "d", gpus(1, &[])).unwrap(), ["1"]);
 }
 
 #[test]
-fn in_the_container_devices_count_from_zero() {
-    let devices = devices(TWO);
+fn devices_are_numbered_from_zero_in_the_container() {
+    let devices = devices(TWO_DECLARED_GPUS);
     claim(&devices, "a", these(&["0"])).unwrap();
     let grant = devices.claim("b", &[gpus(1, &[])], &[], &[], &str::to_owned).unwrap();
     let node = &grant.edits.device_nodes[0];
@@ -126,10 +126,10 @@ fn in_the_container_devices_count_from_zero() {
 }
 
 #[test]
-fn plain_counters() {
+fn generic_resources_are_parsed_and_claimed() {
     let generic = ["SSD=2", "FPGA=left", "FPGA=right"].map(str::to_owned).to_vec();
-    let options = Options { spec_dirs: Vec::new(), generic, hardware: false, ..Options::default() };
-    let devices = Devices::new(options).unwrap();
+    let options = DeviceOptions { spec_dirs: Vec::new(), generic, hardware: false, ..DeviceOptions::default() };
+    let devices = DeviceManager::new(options).unwrap();
     let of =
         |kind: &str, count| DeviceRequest { driver: Some(kind.into()), count: Some(count), ..DeviceRequest::default() };
     assert_eq!(claim(&devices, "a", of("FPGA", 1)).unwrap(), ["left"]);
@@ -142,28 +142,28 @@ fn plain_counters() {
 }
 
 #[test]
-fn what_is_near_is_given_together() {
-    use crate::inventory::{Device, Kind, Source};
+fn nvlink_connected_gpus_are_assigned_together() {
+    use crate::inventory::{InventoryDevice, InventoryKind, Source};
     // Two pairs joined by NVLink, 0-2 and 1-3.
     let device = |index: u32| {
-        let mut device = Device::named(format!("G{index}"), index);
+        let mut device = InventoryDevice::named(format!("G{index}"), index);
         for other in (0..4).filter(|other| *other != index) {
             let near = if (index + other).is_multiple_of(2) { near::NVLINK } else { near::SAME_NUMA_NODE };
             device.facts.links.insert(format!("G{other}"), near);
         }
         device
     };
-    let kind = Kind {
+    let kind = InventoryKind {
         name: "x.com/gpu".into(),
         source: Source::Sysfs,
         capabilities: vec!["gpu".into()],
         devices: (0..4).map(device).collect(),
-        ..Kind::default()
+        ..InventoryKind::default()
     };
-    let kinds = [kind.plain()];
-    let mut ledger = Ledger::default();
-    let choose = |ledger: &Ledger, count| {
-        let pool = Pool {
+    let kinds = [kind.to_device_kind()];
+    let mut ledger = DeviceLedger::default();
+    let choose = |ledger: &DeviceLedger, count| {
+        let pool = DevicePool {
             kinds: &kinds,
             warnings: &[],
             previous: &[],
@@ -175,7 +175,7 @@ fn what_is_near_is_given_together() {
         chosen.into_iter().map(|one| one.name).collect::<Vec<_>>()
     };
     assert_eq!(choose(&ledger, 2), ["G0", "G2"]);
-    ledger.take(("x.com/gpu".into(), "G0".into()), crate::Hold { holder: "a".into(), parts: None });
+    ledger.take(("x.com/gpu".into(), "G0".into()), crate::DeviceHold { holder: "a".into(), parts: None });
     assert_eq!(choose(&ledger, 2), ["G1", "G3"]);
     // A single GPU is taken from the pair that is already broken up.
     assert_eq!(choose(&ledger, 1), ["G2"]);

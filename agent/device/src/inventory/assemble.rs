@@ -3,26 +3,27 @@
 use std::collections::BTreeMap;
 
 use super::declared::class;
-use super::{Declared, Device, Group, Inventory, Kind, Source};
-use crate::cdi::{Cache, Edits, QualifiedName};
-use crate::measure::Fault;
+use super::{DeclaredDevices, DeviceGroup, DeviceInventory, InventoryDevice, InventoryKind, Source};
+use crate::cdi::{CdiSpecCache, ContainerEdits, QualifiedName};
+use crate::measure::DeviceFault;
 use crate::nvidia;
 
 /// The GPUs that containers can use together, as with Docker. Other devices are only shared if their settings say so.
-const SIDE_BY_SIDE: [&str; 3] = [nvidia::KIND, "amd.com/gpu", "intel.com/gpu"];
+const SHAREABLE_GPU_KINDS: [&str; 3] = [nvidia::NVIDIA_GPU_KIND, "amd.com/gpu", "intel.com/gpu"];
 
 /// Combines the devices that were found. `found` are the kinds from drivers and sysfs, `fixed` are plain counters, and
 /// `side_by_side` determines whether containers share GPUs.
 pub(crate) fn assemble(
-    cache: &Cache,
-    declared: &BTreeMap<String, Declared>,
-    fixed: &[Kind],
-    found: Vec<Kind>,
+    cache: &CdiSpecCache,
+    declared: &BTreeMap<String, DeclaredDevices>,
+    fixed: &[InventoryKind],
+    found: Vec<InventoryKind>,
     aside: &BTreeMap<(String, String), String>,
-    faults: &BTreeMap<(String, String), Fault>,
+    faults: &BTreeMap<(String, String), DeviceFault>,
     side_by_side: bool,
-) -> Inventory {
-    let mut inventory = Inventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect() };
+) -> DeviceInventory {
+    let mut inventory =
+        DeviceInventory { kinds: found, warnings: cache.errors().iter().map(ToString::to_string).collect() };
     for kind in from_cdi(cache) {
         match inventory.kinds.iter_mut().find(|known| known.name == kind.name) {
             Some(known) => {
@@ -60,7 +61,7 @@ pub(crate) fn assemble(
     }
     for kind in &mut inventory.kinds {
         let has_shares = declared.get(&kind.name).is_some_and(|entry| entry.shares.is_some());
-        kind.side_by_side = side_by_side && !has_shares && SIDE_BY_SIDE.contains(&kind.name.as_str());
+        kind.side_by_side = side_by_side && !has_shares && SHAREABLE_GPU_KINDS.contains(&kind.name.as_str());
         let missing_files = kind.missing_files.clone().filter(|_| !kind.described);
         for device in &mut kind.devices {
             device.set_aside = device.set_aside.take().or_else(|| missing_files.clone());
@@ -79,24 +80,29 @@ pub(crate) fn assemble(
 
 /// Returns the kinds from CDI specifications. Names with equal edits are one device; `all` stands for all other
 /// devices.
-fn from_cdi(cache: &Cache) -> Vec<Kind> {
-    let mut kinds: Vec<Kind> = Vec::new();
+fn from_cdi(cache: &CdiSpecCache) -> Vec<InventoryKind> {
+    let mut kinds: Vec<InventoryKind> = Vec::new();
     for (QualifiedName { kind, name }, found) in cache.devices() {
         let place = kinds.iter().position(|known| known.name == kind).unwrap_or_else(|| {
-            kinds.push(Kind { capabilities: class(&kind), name: kind, source: Source::Cdi, ..Kind::default() });
+            kinds.push(InventoryKind {
+                capabilities: class(&kind),
+                name: kind,
+                source: Source::Cdi,
+                ..InventoryKind::default()
+            });
             kinds.len() - 1
         });
         let known = &mut kinds[place];
         let mut edits = found.common().clone();
         edits.extend(found.device.container_edits.clone());
         if name == "all" {
-            known.groups.insert(name, Group { members: Vec::new(), edits });
+            known.groups.insert(name, DeviceGroup { members: Vec::new(), edits });
             continue;
         }
         match known.devices.iter_mut().find(|device| device.edits == edits) {
             Some(device) => device.aliases.push(name),
             None => {
-                let mut device = Device::named(name, 0);
+                let mut device = InventoryDevice::named(name, 0);
                 device.edits = edits;
                 device.annotations = found.spec.annotations.clone();
                 device.annotations.extend(found.device.annotations.clone());
@@ -106,19 +112,19 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
     }
     for kind in &mut kinds {
         // Numeric names are sorted as numbers.
-        let key = |device: &Device| device.short().parse::<u32>().unwrap_or(u32::MAX);
+        let key = |device: &InventoryDevice| device.short().parse::<u32>().unwrap_or(u32::MAX);
         kind.devices.sort_by(|one, other| key(one).cmp(&key(other)).then_with(|| one.name.cmp(&other.name)));
         for (index, device) in (0..).zip(&mut kind.devices) {
             device.index = index;
         }
         if let Some(all) = kind.groups.remove("all") {
             if kind.devices.is_empty() {
-                let mut device = Device::named("all", 0);
+                let mut device = InventoryDevice::named("all", 0);
                 device.edits = all.edits;
                 kind.devices.push(device);
             } else {
                 let members = (0..kind.devices.len()).collect();
-                kind.groups.insert("all".into(), Group { members, ..all });
+                kind.groups.insert("all".into(), DeviceGroup { members, ..all });
             }
         }
     }
@@ -126,7 +132,7 @@ fn from_cdi(cache: &Cache) -> Vec<Kind> {
 }
 
 /// Returns a warning if a specification is for another version of the driver than the running one, as after an update.
-fn stale(cache: &Cache, known: &Kind, cdi: &Kind) -> Option<String> {
+fn stale(cache: &CdiSpecCache, known: &InventoryKind, cdi: &InventoryKind) -> Option<String> {
     let running =
         known.devices.iter().map(|device| &device.facts.driver_version).find(|version| !version.is_empty())?;
     let edits = cdi.devices.iter().map(|device| &device.edits).chain(cdi.groups.values().map(|group| &group.edits));
@@ -134,13 +140,13 @@ fn stale(cache: &Cache, known: &Kind, cdi: &Kind) -> Option<String> {
     let name = cdi.devices.first()?.name.clone();
     let file = cache.find(&QualifiedName { kind: cdi.name.clone(), name }).ok()?.path.display().to_string();
     Some(format!(
-        "CDI file {file} is for NVIDIA's driver {version}, and {running} runs: it is passed over; renew it with \
+        "CDI file {file} is for NVIDIA's driver {version}, but {running} is running: it is ignored; regenerate it with \
          \"nvidia-ctk cdi generate\", or remove it"
     ))
 }
 
 /// Returns the version of NVIDIA's driver whose libraries these edits mount.
-fn driver_version(edits: &Edits) -> Option<String> {
+fn driver_version(edits: &ContainerEdits) -> Option<String> {
     edits.mounts.iter().find_map(|mount| {
         let name = mount.host_path.rsplit('/').next()?;
         let version = name.strip_prefix("libcuda.so.").or_else(|| name.strip_prefix("libnvidia-ml.so."))?;
@@ -150,12 +156,12 @@ fn driver_version(edits: &Edits) -> Option<String> {
 
 /// Adds a CDI specification to the devices that a driver reported. Unless it is stale, it determines what a container
 /// with one of them sees.
-fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
+fn describe(known: &mut InventoryKind, cdi: InventoryKind, stale: bool) {
     for described in cdi.devices {
         let names: Vec<&String> = std::iter::once(&described.name).chain(&described.aliases).collect();
-        match known.devices.iter_mut().find(|device| names.iter().any(|name| device.is(name))) {
+        match known.devices.iter_mut().find(|device| names.iter().any(|name| device.has_name(name))) {
             Some(device) => {
-                let more: Vec<String> = names.into_iter().filter(|name| !device.is(name)).cloned().collect();
+                let more: Vec<String> = names.into_iter().filter(|name| !device.has_name(name)).cloned().collect();
                 device.aliases.extend(more);
                 device.annotations = described.annotations;
                 if !stale {
@@ -170,10 +176,10 @@ fn describe(known: &mut Kind, cdi: Kind, stale: bool) {
         return;
     }
     known.described = true;
-    known.common = Edits::default();
+    known.common = ContainerEdits::default();
     if let Some(all) = cdi.groups.get("all") {
         let members = (0..known.devices.len()).collect();
-        known.groups.insert("all".into(), Group { members, edits: all.edits.clone() });
+        known.groups.insert("all".into(), DeviceGroup { members, edits: all.edits.clone() });
     }
     for (index, device) in (0..).zip(&mut known.devices) {
         device.index = index;

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Device, Facts, Kind, Source};
-use crate::cdi::{DeviceNode, Edits};
+use super::{Facts, InventoryDevice, InventoryKind, Source};
+use crate::cdi::{ContainerEdits, DeviceNode};
 use crate::{DeviceError, Result};
 
 /// One entry of the setting `devices`. The key is the kind's name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-pub struct Declared {
+pub struct DeclaredDevices {
     /// A plain counter of this size, without nodes.
     pub count: Option<u32>,
     /// The nodes, with one entry per device.
@@ -55,7 +55,7 @@ impl DeclaredNode {
     }
 }
 
-impl Declared {
+impl DeclaredDevices {
     /// Returns whether the entry only has rules for devices from other sources.
     pub fn is_rule(&self) -> bool {
         self.count.is_none() && self.nodes.is_empty()
@@ -111,12 +111,12 @@ impl Declared {
         }
     }
 
-    pub(super) fn kind(&self, name: &str) -> Kind {
-        let mut common = Edits { env: self.env.clone(), ..Edits::default() };
+    pub(super) fn kind(&self, name: &str) -> InventoryKind {
+        let mut common = ContainerEdits { env: self.env.clone(), ..ContainerEdits::default() };
         common.device_nodes = self.shared_nodes.iter().map(DeviceNode::at).collect();
         let facts = Facts { model: self.model.clone().unwrap_or_default(), memory: self.memory, ..Facts::default() };
         let make = |index: u32, node: Option<&DeclaredNode>| {
-            let mut device = Device::named(index.to_string(), index);
+            let mut device = InventoryDevice::named(index.to_string(), index);
             device.facts = facts.clone();
             device.shares = self.shares.unwrap_or(1);
             for (place, path) in node.map(DeclaredNode::paths).unwrap_or_default().iter().enumerate() {
@@ -136,14 +136,14 @@ impl Declared {
             None => (0..).zip(&self.nodes).map(|(index, node)| make(index, Some(node))).collect(),
         };
         let capabilities = if self.capabilities.is_empty() { class(name) } else { self.capabilities.clone() };
-        Kind {
+        InventoryKind {
             name: name.to_owned(),
             source: Source::Declared,
             capabilities,
             common,
             devices,
             open: self.open,
-            ..Kind::default()
+            ..InventoryKind::default()
         }
     }
 }
@@ -157,12 +157,12 @@ pub(super) fn class(kind: &str) -> Vec<String> {
 ///
 /// # Errors
 /// [`DeviceError::Setting`] for entries in neither form.
-pub fn parse_generic(list: &[String]) -> Result<Vec<Kind>> {
+pub fn parse_generic(list: &[String]) -> Result<Vec<InventoryKind>> {
     let wrong = |text: &str, reason: &str| DeviceError::Setting {
         key: "node-generic-resources".into(),
         reason: format!("{text:?}: {reason}"),
     };
-    let mut kinds: Vec<Kind> = Vec::new();
+    let mut kinds: Vec<InventoryKind> = Vec::new();
     for text in list {
         let (name, value) = text
             .split_once('=')
@@ -171,11 +171,13 @@ pub fn parse_generic(list: &[String]) -> Result<Vec<Kind>> {
         let known = kinds.iter().position(|kind| kind.name == name);
         match (value.parse::<u32>(), known) {
             (Ok(0), _) => return Err(wrong(text, "the number must be above zero")),
-            (Ok(count), None) => kinds.push(Declared { count: Some(count), ..Declared::default() }.kind(name)),
+            (Ok(count), None) => {
+                kinds.push(DeclaredDevices { count: Some(count), ..DeclaredDevices::default() }.kind(name))
+            }
             (Ok(_), Some(_)) => return Err(wrong(text, "it is listed twice")),
             (Err(_), known) => {
                 let place = known.unwrap_or_else(|| {
-                    kinds.push(Kind { devices: Vec::new(), ..Declared::default().kind(name) });
+                    kinds.push(InventoryKind { devices: Vec::new(), ..DeclaredDevices::default().kind(name) });
                     kinds.len() - 1
                 });
                 let devices = &mut kinds[place].devices;
@@ -183,7 +185,7 @@ pub fn parse_generic(list: &[String]) -> Result<Vec<Kind>> {
                     return Err(wrong(text, "it is listed twice"));
                 }
                 let index = u32::try_from(devices.len()).unwrap_or(u32::MAX);
-                devices.push(Device::named(value, index));
+                devices.push(InventoryDevice::named(value, index));
             }
         }
     }

@@ -5,18 +5,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Device, Kind, Source};
-use crate::cdi::{DeviceNode, Edits};
+use super::{InventoryDevice, InventoryKind, Source};
+use crate::cdi::{ContainerEdits, DeviceNode};
 
 /// `(PCI vendor, kind, nodes that all devices need)`
-const VENDORS: [(&str, &str, &[&str]); 2] =
+const DRM_VENDORS: [(&str, &str, &[&str]); 2] =
     [("0x1002", "amd.com/gpu", &["/dev/kfd"]), ("0x8086", "intel.com/gpu", &[])];
 
 /// AMD GPUs with less memory than this are integrated graphics, which use the machine's memory.
-const SMALLEST: u64 = 4 << 30;
+const MIN_DISCRETE_GPU_MEMORY: u64 = 4 << 30;
 
 /// Returns the GPUs below `sys` (usually `/sys`) whose nodes are below `dev` (`/dev`).
-pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
+pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<InventoryKind> {
     let mut cards: Vec<(u32, PathBuf)> = std::fs::read_dir(sys.join("class/drm"))
         .into_iter()
         .flatten()
@@ -28,17 +28,17 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
         })
         .collect();
     cards.sort();
-    let mut found: BTreeMap<&str, Vec<Device>> = BTreeMap::new();
+    let mut found: BTreeMap<&str, Vec<InventoryDevice>> = BTreeMap::new();
     for (card, path) in &cards {
         let hardware = path.join("device");
         let part_of = part_of(sys, &hardware, &cards);
         let vendor = read(&part_of.as_ref().unwrap_or(&hardware).join("vendor"));
-        let Some((_, name, _)) = VENDORS.iter().find(|(known, ..)| *known == vendor) else { continue };
+        let Some((_, name, _)) = DRM_VENDORS.iter().find(|(known, ..)| *known == vendor) else { continue };
         let devices = found.entry(name).or_default();
         let index = u32::try_from(devices.len()).unwrap_or(u32::MAX);
         let mut device = device(index, *card, &hardware, part_of.as_deref(), dev);
         device.facts.by_name_only = match (*name, device.facts.memory) {
-            ("amd.com/gpu", memory) => memory.is_some_and(|memory| memory < SMALLEST),
+            ("amd.com/gpu", memory) => memory.is_some_and(|memory| memory < MIN_DISCRETE_GPU_MEMORY),
             _ => true,
         };
         devices.push(device);
@@ -50,24 +50,28 @@ pub(crate) fn discover(sys: &Path, dev: &Path) -> Vec<Kind> {
     let kind = |(_, name, shared): &(&str, &str, &[&str])| {
         let devices = found.remove(*name)?;
         let shared = shared.iter().filter(|path| dev.join(path.trim_start_matches("/dev/")).exists());
-        Some(Kind {
+        Some(InventoryKind {
             name: (*name).to_owned(),
             source: Source::Sysfs,
             capabilities: ["gpu", "compute", "graphics", "video", "display", "utility"].map(str::to_owned).to_vec(),
-            common: Edits { device_nodes: shared.map(|path| DeviceNode::at(*path)).collect(), ..Edits::default() },
+            common: ContainerEdits {
+                device_nodes: shared.map(|path| DeviceNode::at(*path)).collect(),
+                ..ContainerEdits::default()
+            },
             devices,
-            ..Kind::default()
+            ..InventoryKind::default()
         })
     };
-    VENDORS.iter().filter_map(kind).collect()
+    DRM_VENDORS.iter().filter_map(kind).collect()
 }
 
 /// Counts the GPUs on the PCI bus, with or without a driver. Simple display adapters, as in servers, do not count.
 fn count_gpus(sys: &Path) -> usize {
-    const MAKERS: [&str; 3] = ["0x1002", "0x10de", "0x8086"];
+    const GPU_PCI_VENDOR_IDS: [&str; 3] = ["0x1002", "0x10de", "0x8086"];
     let devices = std::fs::read_dir(sys.join("bus/pci/devices")).into_iter().flatten().flatten();
     let is_gpu = |path: PathBuf| {
-        read(&path.join("class")).starts_with("0x03") && MAKERS.contains(&read(&path.join("vendor")).as_str())
+        read(&path.join("class")).starts_with("0x03")
+            && GPU_PCI_VENDOR_IDS.contains(&read(&path.join("vendor")).as_str())
     };
     devices.filter(|device| is_gpu(device.path())).count()
 }
@@ -104,7 +108,7 @@ fn render_node(hardware: &Path) -> Option<String> {
     })
 }
 
-fn device(index: u32, card: u32, hardware: &Path, part_of: Option<&Path>, dev: &Path) -> Device {
+fn device(index: u32, card: u32, hardware: &Path, part_of: Option<&Path>, dev: &Path) -> InventoryDevice {
     let whole = part_of.unwrap_or(hardware);
     let base = |path: &Path| {
         let path = std::fs::canonicalize(path).ok();
@@ -119,7 +123,7 @@ fn device(index: u32, card: u32, hardware: &Path, part_of: Option<&Path>, dev: &
     if part_of.is_some() {
         name.push_str(&format!("-{}", base(hardware)));
     }
-    let mut device = Device::named(name, index);
+    let mut device = InventoryDevice::named(name, index);
     let address = Some(pci).filter(|pci| part_of.is_none() && !pci.is_empty());
     device.aliases = [Some(index.to_string()), address.clone()]
         .into_iter()
@@ -147,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cards_of_each_vendor_are_counted_apart() {
+    fn cards_are_discovered_as_one_kind_per_vendor() {
         let dir = tempfile::tempdir().unwrap();
         let (sys, dev) = (dir.path().join("sys"), dir.path().join("dev"));
         std::fs::create_dir_all(dev.join("dri")).unwrap();
@@ -184,7 +188,7 @@ mod tests {
         assert_eq!(amd.common.device_nodes, [DeviceNode::at("/dev/kfd")]);
         let [small, card, part] = &amd.devices[..] else { panic!("{amd:?}") };
         assert!(small.facts.by_name_only && !card.facts.by_name_only && !part.facts.by_name_only);
-        assert!(card.is("1") && card.is("0000:c4:00.0") && card.is("pci-0000:c4:00.0"), "{card:?}");
+        assert!(card.has_name("1") && card.has_name("0000:c4:00.0") && card.has_name("pci-0000:c4:00.0"), "{card:?}");
         assert_eq!((part.name.as_str(), part.facts.memory), ("pci-0000:c4:00.0-amdgpu_xcp_1", Some(206_158_430_208)));
         let paths: Vec<&str> = part.edits.device_nodes.iter().map(|node| node.path.as_str()).collect();
         assert_eq!(paths, ["/dev/dri/card3", "/dev/dri/renderD131"]);

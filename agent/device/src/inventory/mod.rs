@@ -4,21 +4,21 @@ mod assemble;
 mod declared;
 mod drm;
 
-pub use hoist_proto::spec::{DeviceFacts as Facts, DeviceSource as Source};
+pub use hoist_proto::spec::{DeviceAttributes as Facts, DeviceSource as Source};
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{DeviceKind, NodeDevice};
 use serde::Serialize;
 
 pub(crate) use assemble::assemble;
-pub use declared::{Declared, DeclaredNode, parse_generic};
+pub use declared::{DeclaredDevices, DeclaredNode, parse_generic};
 pub(crate) use drm::discover as discover_drm;
 
-use crate::cdi::Edits;
+use crate::cdi::ContainerEdits;
 
-/// Devices that are interchangeable except for their facts.
+/// Devices that are interchangeable except for their properties.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Kind {
+pub struct InventoryKind {
     /// `vendor.com/class`, or a single word for a counter.
     pub name: String,
     pub source: Source,
@@ -26,12 +26,12 @@ pub struct Kind {
     pub capabilities: Vec<String>,
     /// The edits for a container with any of the devices.
     #[serde(skip)]
-    pub common: Edits,
+    pub common: ContainerEdits,
     /// In the order of their index.
-    pub devices: Vec<Device>,
+    pub devices: Vec<InventoryDevice>,
     /// Names that stand for several devices, such as `all`.
     #[serde(skip)]
-    pub groups: BTreeMap<String, Group>,
+    pub groups: BTreeMap<String, DeviceGroup>,
     /// Whether the devices are available to everyone at any time, and are not counted.
     pub open: bool,
     /// Whether containers that request no share use the devices together ([`DeviceKind::common`]).
@@ -44,9 +44,9 @@ pub struct Kind {
     pub missing_files: Option<String>,
 }
 
-impl Kind {
+impl InventoryKind {
     /// Returns the parts that are needed for choosing devices.
-    pub(crate) fn plain(&self) -> DeviceKind {
+    pub(crate) fn to_device_kind(&self) -> DeviceKind {
         DeviceKind {
             name: self.name.clone(),
             source: self.source,
@@ -54,23 +54,23 @@ impl Kind {
             groups: self.groups.keys().cloned().collect(),
             open: self.open,
             common: self.side_by_side,
-            devices: self.devices.iter().map(Device::plain).collect(),
+            devices: self.devices.iter().map(InventoryDevice::plain).collect(),
         }
     }
 }
 
 /// A name that stands for several devices.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Group {
-    /// Indices into [`Kind::devices`].
+pub struct DeviceGroup {
+    /// Indices into [`InventoryKind::devices`].
     pub members: Vec<usize>,
     /// Used instead of the members' edits.
-    pub edits: Edits,
+    pub edits: ContainerEdits,
 }
 
 /// One device.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-pub struct Device {
+pub struct InventoryDevice {
     /// Its unique name in the ledger: a UUID if it has one.
     pub name: String,
     /// Other names by which it can be requested.
@@ -89,7 +89,7 @@ pub struct Device {
     #[serde(skip)]
     pub annotations: BTreeMap<String, String>,
     #[serde(skip)]
-    pub edits: Edits,
+    pub edits: ContainerEdits,
     /// Whether node paths can contain `{index}`, which is replaced by the device's index in the container.
     #[serde(skip)]
     pub renumbered: bool,
@@ -107,7 +107,7 @@ pub mod near {
     pub const SAME_MACHINE: u32 = 10;
 }
 
-impl Device {
+impl InventoryDevice {
     /// Creates a device of which only the name and the index are known.
     pub fn named(name: impl Into<String>, index: u32) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl Device {
             set_aside: None,
             faulty: false,
             annotations: BTreeMap::new(),
-            edits: Edits::default(),
+            edits: ContainerEdits::default(),
             renumbered: false,
         }
     }
@@ -138,7 +138,7 @@ impl Device {
     }
 
     /// Returns whether this is one of the device's names.
-    pub fn is(&self, name: &str) -> bool {
+    pub fn has_name(&self, name: &str) -> bool {
         self.name == name || self.aliases.iter().any(|alias| alias == name)
     }
 
@@ -155,20 +155,20 @@ impl Device {
 
 /// All devices of the machine.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub struct Inventory {
-    pub kinds: Vec<Kind>,
+pub struct DeviceInventory {
+    pub kinds: Vec<InventoryKind>,
     /// Messages about problems, such as unreadable files or a driver that does not answer.
     pub warnings: Vec<String>,
 }
 
-impl Inventory {
-    pub fn kind(&self, name: &str) -> Option<&Kind> {
+impl DeviceInventory {
+    pub fn kind(&self, name: &str) -> Option<&InventoryKind> {
         self.kinds.iter().find(|kind| kind.name == name)
     }
 
     /// Finds a device by its kind and any of its names.
-    pub fn find(&self, kind: &str, name: &str) -> Option<(&Kind, &Device)> {
+    pub fn find(&self, kind: &str, name: &str) -> Option<(&InventoryKind, &InventoryDevice)> {
         let kind = self.kind(kind)?;
-        kind.devices.iter().find(|device| device.is(name)).map(|device| (kind, device))
+        kind.devices.iter().find(|device| device.has_name(name)).map(|device| (kind, device))
     }
 }

@@ -1,47 +1,47 @@
 //! Reads measurements and faults of devices from the files that their kind's settings name. Other programs write these
 //! files.
 
-use hoist_proto::spec::{DeviceFigures, DeviceProcess};
+use hoist_proto::spec::{DeviceMetrics, DeviceProcess};
 use hoist_proto::unit::parse_bytes;
 use hoist_toolbox::json;
 use serde::Deserialize;
 
-use crate::Declared;
+use crate::DeclaredDevices;
 
-/// The contents of the file `figures`, in the units that people use.
+/// The contents of the metrics file (the setting `figures`), in human-friendly units.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
-struct File {
+struct MetricsFile {
     /// Percent.
     utilisation: Option<u32>,
-    memory_used: Option<Bytes>,
+    memory_used: Option<BytesOrText>,
     /// Watts.
     power: Option<f64>,
     temperature: Option<i32>,
     /// MHz.
     clock: Option<u32>,
     memory_clock: Option<u32>,
-    /// In joules, counted up.
+    /// A cumulative counter in joules.
     energy: Option<f64>,
-    processes: Vec<Process>,
+    processes: Vec<MetricsFileProcess>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Process {
+struct MetricsFileProcess {
     pid: u32,
-    memory: Option<Bytes>,
+    memory: Option<BytesOrText>,
 }
 
 /// A number of bytes, or a text such as `3g`.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-enum Bytes {
+enum BytesOrText {
     Number(u64),
     Text(String),
 }
 
-impl Bytes {
+impl BytesOrText {
     fn read(self) -> Option<u64> {
         match self {
             Self::Number(number) => Some(number),
@@ -55,10 +55,10 @@ fn at(path: &str, index: u32) -> String {
 }
 
 /// Returns the measurements from the device's file; none if the file is missing or invalid.
-pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> {
+pub(super) fn read_metrics(declared: &DeclaredDevices, index: u32) -> Option<DeviceMetrics> {
     let path = at(declared.figures.as_ref()?, index);
     let text = std::fs::read_to_string(&path).ok()?;
-    let file: File = match json::from_str(&text) {
+    let file: MetricsFile = match json::from_str(&text) {
         Ok(file) => file,
         Err(error) => {
             tracing::debug!(path, %error, "ignoring a device's measurements: the file is invalid");
@@ -66,10 +66,11 @@ pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> 
         }
     };
     let millis = |units: f64| (units.max(0.0) * 1000.0).round() as u64;
-    let process = |one: Process| DeviceProcess { pid: one.pid, memory: one.memory.and_then(Bytes::read) };
-    Some(DeviceFigures {
+    let process =
+        |one: MetricsFileProcess| DeviceProcess { pid: one.pid, memory: one.memory.and_then(BytesOrText::read) };
+    Some(DeviceMetrics {
         utilisation: file.utilisation.map(|percent| percent.min(100)),
-        memory_used: file.memory_used.and_then(Bytes::read),
+        memory_used: file.memory_used.and_then(BytesOrText::read),
         memory_total: declared.memory,
         power_milliwatts: file.power.map(millis),
         temperature: file.temperature,
@@ -81,7 +82,7 @@ pub(super) fn figures(declared: &Declared, index: u32) -> Option<DeviceFigures> 
 }
 
 /// Returns the first line of the device's fault file.
-pub(super) fn fault(declared: &Declared, index: u32) -> Option<String> {
+pub(super) fn fault(declared: &DeclaredDevices, index: u32) -> Option<String> {
     let text = std::fs::read_to_string(at(declared.health.as_ref()?, index)).ok()?;
     let reason = text.lines().next().unwrap_or_default().trim();
     (!reason.is_empty() && !reason.eq_ignore_ascii_case("ok")).then(|| reason.to_owned())
@@ -92,17 +93,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_say_what_a_device_does_and_what_is_wrong() {
+    fn metrics_and_faults_are_read_from_declared_files() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| Some(dir.path().join(name).to_string_lossy().into_owned());
-        let declared =
-            Declared { figures: path("{index}.json"), health: path("{index}.health"), ..Declared::default() };
-        assert_eq!((figures(&declared, 1), fault(&declared, 1)), (None, None));
+        let declared = DeclaredDevices {
+            figures: path("{index}.json"),
+            health: path("{index}.health"),
+            ..DeclaredDevices::default()
+        };
+        assert_eq!((read_metrics(&declared, 1), fault(&declared, 1)), (None, None));
         let text =
             r#"{"utilisation": 40, "memory-used": "3g", "power": 250.5, "processes": [{"pid": 7, "memory": 9}]}"#;
         std::fs::write(dir.path().join("1.json"), text).unwrap();
         std::fs::write(dir.path().join("1.health"), "fan stands still\nsince noon\n").unwrap();
-        let found = figures(&declared, 1).unwrap();
+        let found = read_metrics(&declared, 1).unwrap();
         assert_eq!(
             (found.utilisation, found.memory_used, found.power_milliwatts),
             (Some(40), Some(3 << 30), Some(250_500))
@@ -111,6 +115,6 @@ mod tests {
         assert_eq!(fault(&declared, 1).as_deref(), Some("fan stands still"));
         std::fs::write(dir.path().join("1.json"), r#"{"colour": 1}"#).unwrap();
         std::fs::write(dir.path().join("1.health"), "OK\n").unwrap();
-        assert_eq!((figures(&declared, 1), fault(&declared, 1)), (None, None));
+        assert_eq!((read_metrics(&declared, 1), fault(&declared, 1)), (None, None));
     }
 }

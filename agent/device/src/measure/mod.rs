@@ -8,43 +8,50 @@ mod uses;
 use std::path::Path;
 use std::time::Duration;
 
-use hoist_proto::spec::DeviceFigures;
+use hoist_proto::spec::DeviceMetrics;
 
-pub(crate) use faults::{Fault, Faults};
-pub(crate) use uses::Uses;
+pub(crate) use faults::{DeviceFault, FaultTracker};
+pub(crate) use uses::UsageByHolder;
 
-use crate::Declared;
-use crate::inventory::{Device, Kind, Source};
-use crate::nvidia::Nvidia;
+use crate::DeclaredDevices;
+use crate::inventory::{InventoryDevice, InventoryKind, Source};
+use crate::nvidia::NvidiaGpus;
 
 /// How often to measure the devices.
-pub const MEASURE_EVERY: Duration = Duration::from_secs(2);
+pub const MEASURE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The measurements of a device.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Measured {
+pub struct MeasuredDevice {
     pub kind: String,
     pub name: String,
-    pub figures: DeviceFigures,
+    pub figures: DeviceMetrics,
 }
 
 /// The result of checking a device once.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
-    pub(crate) figures: Option<DeviceFigures>,
+pub(crate) struct DeviceCheckResult {
+    pub(crate) figures: Option<DeviceMetrics>,
     /// A description of its fault, if it has one.
     pub(crate) fault: Option<String>,
 }
 
 /// Checks one device. The node's settings for its kind take precedence over the driver.
-pub(crate) fn look(nvidia: &Nvidia, declared: Option<&Declared>, kind: &Kind, device: &Device) -> Seen {
+pub(crate) fn check_device(
+    nvidia: &NvidiaGpus,
+    declared: Option<&DeclaredDevices>,
+    kind: &InventoryKind,
+    device: &InventoryDevice,
+) -> DeviceCheckResult {
     let mut seen = match kind.source {
-        Source::Nvidia => nvidia.look(device),
-        Source::Sysfs => Seen { figures: sysfs::figures(Path::new("/sys"), &device.facts.pci), fault: None },
-        Source::Cdi | Source::Declared => Seen::default(),
+        Source::Nvidia => nvidia.check_device(device),
+        Source::Sysfs => {
+            DeviceCheckResult { figures: sysfs::read_metrics(Path::new("/sys"), &device.facts.pci), fault: None }
+        }
+        Source::Cdi | Source::Declared => DeviceCheckResult::default(),
     };
     if let Some(declared) = declared {
-        seen.figures = declared::figures(declared, device.index).or(seen.figures);
+        seen.figures = declared::read_metrics(declared, device.index).or(seen.figures);
         seen.fault = declared::fault(declared, device.index).or(seen.fault);
     }
     seen

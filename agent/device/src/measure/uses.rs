@@ -2,43 +2,43 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use hoist_choice::{Key, Ledger};
-use hoist_proto::spec::{DeviceFigures, DeviceUse};
+use hoist_choice::{DeviceKey, DeviceLedger};
+use hoist_proto::spec::{DeviceMetrics, DeviceUsageTotals};
 
 /// If two measurements are further apart than this, the time between them is not counted.
-const LONGEST: Duration = Duration::from_secs(60);
+const MAX_MEASUREMENT_GAP: Duration = Duration::from_secs(60);
 
 /// The usage of each holder.
 #[derive(Debug, Default)]
-pub(crate) struct Uses {
-    of: BTreeMap<String, DeviceUse>,
+pub(crate) struct UsageByHolder {
+    of: BTreeMap<String, DeviceUsageTotals>,
 }
 
-impl Uses {
-    pub(crate) fn of(&self, holder: &str) -> DeviceUse {
+impl UsageByHolder {
+    pub(crate) fn of(&self, holder: &str) -> DeviceUsageTotals {
         self.of.get(holder).copied().unwrap_or_default()
     }
 
-    pub(crate) fn all(&self) -> Vec<(String, DeviceUse)> {
+    pub(crate) fn all(&self) -> Vec<(String, DeviceUsageTotals)> {
         self.of.iter().map(|(holder, used)| (holder.clone(), *used)).collect()
     }
 
     /// Forgets all holders that `keep` rejects. Former holders stay until then, so that their final usage can be read.
-    pub(crate) fn forget_all_but(&mut self, keep: impl Fn(&str) -> bool) {
+    pub(crate) fn retain_holders(&mut self, keep: impl Fn(&str) -> bool) {
         self.of.retain(|holder, _| keep(holder));
     }
 
     /// Adds a device's usage during `span` to its holders, in proportion to their parts.
     pub(crate) fn add(
         &mut self,
-        ledger: &Ledger,
-        key: &Key,
+        ledger: &DeviceLedger,
+        key: &DeviceKey,
         shares: u32,
-        before: Option<&DeviceFigures>,
-        now: &DeviceFigures,
+        before: Option<&DeviceMetrics>,
+        now: &DeviceMetrics,
         span: Duration,
     ) {
-        if span > LONGEST {
+        if span > MAX_MEASUREMENT_GAP {
             return;
         }
         let energy = before
@@ -64,28 +64,29 @@ impl Uses {
 
 #[cfg(test)]
 mod tests {
-    use hoist_choice::Hold;
+    use hoist_choice::DeviceHold;
 
     use super::*;
 
     #[test]
-    fn holders_are_counted_by_their_parts() {
-        let (mut uses, mut ledger, key) = (Uses::default(), Ledger::default(), ("gpu".to_owned(), "0".to_owned()));
-        ledger.take(key.clone(), Hold { holder: "half".into(), parts: Some(2) });
-        let figures = |energy| DeviceFigures {
+    fn usage_is_split_among_holders_by_their_shares() {
+        let (mut uses, mut ledger, key) =
+            (UsageByHolder::default(), DeviceLedger::default(), ("gpu".to_owned(), "0".to_owned()));
+        ledger.take(key.clone(), DeviceHold { holder: "half".into(), parts: Some(2) });
+        let figures = |energy| DeviceMetrics {
             utilisation: Some(25),
             power_milliwatts: Some(100_000),
             energy_millijoules: energy,
-            ..DeviceFigures::default()
+            ..DeviceMetrics::default()
         };
         let second = Duration::from_secs(1);
         uses.add(&ledger, &key, 4, Some(&figures(Some(1000))), &figures(Some(5000)), second);
-        let expected = DeviceUse { measured_millis: 500, busy_millis: 125, energy_millijoules: 2000 };
+        let expected = DeviceUsageTotals { measured_millis: 500, busy_millis: 125, energy_millijoules: 2000 };
         assert_eq!(uses.of("half"), expected);
         // Without a valid counter, the energy is calculated from the power. A counter that has decreased is not valid.
         uses.add(&ledger, &key, 4, Some(&figures(Some(9000))), &figures(Some(10)), second);
         assert_eq!(uses.of("half").energy_millijoules, 52_000);
-        uses.add(&ledger, &key, 4, None, &figures(None), LONGEST * 2);
+        uses.add(&ledger, &key, 4, None, &figures(None), MAX_MEASUREMENT_GAP * 2);
         assert_eq!(uses.of("half").measured_millis, 1000, "a long pause is not counted");
     }
 }

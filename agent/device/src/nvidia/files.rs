@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::library::WSL_NODE;
-use crate::cdi::{Edits, Mount};
+use crate::cdi::{ContainerEdits, Mount};
 use crate::loader_cache::LoaderCache;
 
 /// Where distributions keep shared libraries, including 32-bit ones.
@@ -27,12 +27,12 @@ const LIBRARY_DIRS: [&str; 9] = [
 ];
 const PROGRAM_DIRS: [&str; 4] = ["/usr/bin", "/usr/local/bin", "/usr/local/nvidia/bin", "/opt/bin"];
 /// Where a container's 32-bit libraries are, unless its image has them elsewhere.
-pub(crate) const NARROW_DIR: &str = "/usr/lib/i386-linux-gnu";
+pub(crate) const LIB32_DIR: &str = "/usr/lib/i386-linux-gnu";
 const WSL_DIR: &str = "/usr/lib/wsl";
 
 /// The capabilities that need each library of the driver. Libraries that are not listed count as `graphics`: every
 /// version of the driver adds new ones, and most of them are for that.
-const LIBRARIES: &[(&str, &[&str])] = &[
+const LIBRARY_CAPABILITIES: &[(&str, &[&str])] = &[
     ("libnvidia-ml", &["utility"]),
     ("libnvidia-cfg", &["utility"]),
     ("libnvidia-nscq", &["utility"]),
@@ -55,7 +55,7 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("libnvidia-ngx", &["ngx"]),
 ];
 /// Libraries of the driver whose versions differ from the driver's own.
-const OTHER_VERSIONS: [&str; 7] = [
+const SEPARATELY_VERSIONED_LIBRARIES: [&str; 7] = [
     "libnvidia-egl-gbm",
     "libnvidia-egl-wayland",
     "libnvidia-egl-wayland2",
@@ -64,12 +64,12 @@ const OTHER_VERSIONS: [&str; 7] = [
     "libnvidia-nvvm70",
     "libnvidia-api",
 ];
-const PROGRAMS: [(&str, &[&str]); 2] = [
+const DRIVER_PROGRAMS: [(&str, &[&str]); 2] = [
     ("utility", &["nvidia-smi", "nvidia-debugdump", "nvidia-persistenced"]),
     ("compute", &["nvidia-cuda-mps-control", "nvidia-cuda-mps-server"]),
 ];
 /// Directories in which Vulkan, EGL, OpenCL and OptiX look for drivers. NVIDIA's files are recognised by their names.
-const DATA: [(&str, &str); 6] = [
+const DRIVER_DATA_DIRS: [(&str, &str); 6] = [
     ("graphics", "vulkan/icd.d"),
     ("graphics", "vulkan/implicit_layer.d"),
     ("graphics", "glvnd/egl_vendor.d"),
@@ -79,14 +79,14 @@ const DATA: [(&str, &str); 6] = [
 ];
 
 /// A mount, and the capabilities that need it.
-type For = (&'static [&'static str], Mount);
+type CapabilityMount = (&'static [&'static str], Mount);
 
 /// The driver's files.
 #[derive(Debug, Default)]
-pub(crate) struct Files {
+pub(crate) struct NvidiaFileSet {
     /// The directory of the libraries in the mounts, for containers whose image has no library directory.
     pub library_dir: String,
-    mounts: Vec<For>,
+    mounts: Vec<CapabilityMount>,
     /// Mounts for every container.
     always: Vec<Mount>,
     /// Libraries in directories that are mounted as a whole.
@@ -94,14 +94,14 @@ pub(crate) struct Files {
 }
 
 /// The directories to search, best first.
-struct Places {
+struct DriverSearchDirs {
     libraries: Vec<PathBuf>,
     programs: Vec<PathBuf>,
     /// Each with the directory for its files in a container.
     data: Vec<(PathBuf, &'static str)>,
 }
 
-impl Places {
+impl DriverSearchDirs {
     /// Returns the directories near the library that answered, then those where the loader finds NVIDIA's libraries,
     /// then the usual ones.
     fn of(library: Option<&Path>) -> Self {
@@ -133,10 +133,10 @@ pub(crate) fn running_version() -> Option<String> {
 
 /// Returns a message that the running driver and its files have different versions, as after an update.
 pub(crate) fn mismatch(running: &str, library: Option<&Path>) -> String {
-    said_mismatch(running, &Places::of(library))
+    said_mismatch(running, &DriverSearchDirs::of(library))
 }
 
-fn said_mismatch(running: &str, places: &Places) -> String {
+fn said_mismatch(running: &str, places: &DriverSearchDirs) -> String {
     let installed = places.libraries.iter().find_map(|dir| {
         let names = names(dir);
         let versions = names.iter().filter_map(|name| name.strip_prefix("libnvidia-ml.so."));
@@ -153,7 +153,7 @@ fn said_mismatch(running: &str, places: &Places) -> String {
     }
 }
 
-impl Files {
+impl NvidiaFileSet {
     /// Finds the files of the running driver, and ignores leftovers of other versions.
     ///
     /// # Errors
@@ -162,10 +162,10 @@ impl Files {
         if Path::new(WSL_NODE).exists() && Path::new(WSL_DIR).is_dir() {
             return Ok(Self::of_wsl(Path::new(WSL_DIR)));
         }
-        Self::find_in(version, &Places::of(library))
+        Self::find_in(version, &DriverSearchDirs::of(library))
     }
 
-    fn find_in(version: &str, places: &Places) -> Result<Self, String> {
+    fn find_in(version: &str, places: &DriverSearchDirs) -> Result<Self, String> {
         let found = libraries(version, &places.libraries);
         // Search for the file's own name, as links to it can be in other directories.
         let main = ["libcuda", "libnvidia-ml"].into_iter().find_map(|stem| {
@@ -177,17 +177,20 @@ impl Files {
         };
         let mut mounts = Vec::new();
         for ((narrow, name), library) in &found {
-            let dir = if *narrow { NARROW_DIR } else { &library_dir };
-            let of = LIBRARIES.iter().find(|(stem, _)| *stem == library.stem).map_or(&["graphics"][..], |(_, of)| *of);
+            let dir = if *narrow { LIB32_DIR } else { &library_dir };
+            let of = LIBRARY_CAPABILITIES
+                .iter()
+                .find(|(stem, _)| *stem == library.stem)
+                .map_or(&["graphics"][..], |(_, of)| *of);
             let of = if *narrow { &["compat32"][..] } else { of };
             mounts.push((of, bind(&library.file, &Path::new(dir).join(name))));
         }
-        for (capability, names) in &PROGRAMS {
+        for (capability, names) in &DRIVER_PROGRAMS {
             let find = |name: &&str| places.programs.iter().map(|dir| dir.join(name)).find(|path| path.is_file());
             let programs = names.iter().filter_map(|name| Some((find(name)?, Path::new("/usr/bin").join(name))));
             mounts.extend(programs.map(|(file, place)| (std::slice::from_ref(capability), bind(&file, &place))));
         }
-        for (capability, dir) in &DATA {
+        for (capability, dir) in &DRIVER_DATA_DIRS {
             for (root, inside) in &places.data {
                 let names =
                     names(&root.join(dir)).into_iter().filter(|name| name.contains("nvidia") || name == "nvoptix.bin");
@@ -208,8 +211,8 @@ impl Files {
         Ok(Self { library_dir, mounts, always, inside: Vec::new() })
     }
 
-    /// Under Windows, the host provides the driver's libraries in one directory. They look for each other there, so it
-    /// is mounted as a whole.
+    /// On WSL, the host provides the driver's libraries in one directory. They look for each other there, so it is
+    /// mounted as a whole.
     fn of_wsl(dir: &Path) -> Self {
         let lib = dir.join("lib");
         let inside = names(&lib).into_iter().filter(|name| name.contains(".so"));
@@ -221,20 +224,20 @@ impl Files {
     }
 
     /// Returns the mounts for some capabilities, or for all when empty.
-    pub(crate) fn edits(&self, capabilities: &[String]) -> Edits {
+    pub(crate) fn edits(&self, capabilities: &[String]) -> ContainerEdits {
         let wanted = |of: &&str| {
             // `display` and `graphics` need the same libraries.
             let same = |asked: &String| asked == *of || (asked == "display" && *of == "graphics");
             capabilities.is_empty() || capabilities.iter().any(same)
         };
         let mounts = self.mounts.iter().filter(|(of, _)| of.iter().any(wanted)).map(|(_, mount)| mount);
-        Edits { mounts: self.always.iter().chain(mounts).cloned().collect(), ..Edits::default() }
+        ContainerEdits { mounts: self.always.iter().chain(mounts).cloned().collect(), ..ContainerEdits::default() }
     }
 }
 
 /// A file of the driver, under one of its names.
 #[derive(Debug)]
-struct Library {
+struct DriverLibrary {
     /// The path without links.
     file: PathBuf,
     /// The directory in which the name was found.
@@ -245,12 +248,12 @@ struct Library {
 
 /// Finds the libraries of one version, by whether they are 32-bit and by all their names, including those of links. If
 /// several directories contain a name, the first one is used.
-fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Library> {
+fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), DriverLibrary> {
     let ending = format!(".so.{version}");
     let stem = |name: &str| name.split(".so").next().unwrap_or_default().to_owned();
     let all: Vec<(&PathBuf, Vec<String>)> = dirs.iter().map(|dir| (dir, names(dir))).collect();
     let own = all.iter().flat_map(|(_, names)| names).filter(|name| name.ends_with(&ending)).map(|name| stem(name));
-    let stems: BTreeSet<String> = own.chain(OTHER_VERSIONS.map(str::to_owned)).collect();
+    let stems: BTreeSet<String> = own.chain(SEPARATELY_VERSIONED_LIBRARIES.map(str::to_owned)).collect();
     let mut found = BTreeMap::new();
     for (dir, names) in all {
         let ours = names.into_iter().filter(|name| name.contains(".so") && stems.contains(&stem(name)));
@@ -259,9 +262,9 @@ fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Librar
             let Ok(file) = std::fs::canonicalize(dir.join(&name)) else { continue };
             let target = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
             let stem = stem(&target);
-            if target.ends_with(&ending) || OTHER_VERSIONS.contains(&stem.as_str()) {
-                let key = (is_narrow(&file), name);
-                found.entry(key).or_insert_with(|| Library { file, dir: dir.clone(), stem });
+            if target.ends_with(&ending) || SEPARATELY_VERSIONED_LIBRARIES.contains(&stem.as_str()) {
+                let key = (is_32_bit(&file), name);
+                found.entry(key).or_insert_with(|| DriverLibrary { file, dir: dir.clone(), stem });
             }
         }
     }
@@ -269,7 +272,7 @@ fn libraries(version: &str, dirs: &[PathBuf]) -> BTreeMap<(bool, String), Librar
 }
 
 /// Returns whether a library is for 32-bit programs.
-pub(crate) fn is_narrow(file: &Path) -> bool {
+pub(crate) fn is_32_bit(file: &Path) -> bool {
     use std::io::Read;
     let mut begin = [0; 5];
     let read = std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut begin));
@@ -303,7 +306,7 @@ mod tests {
         std::fs::write(path, content).unwrap();
     }
 
-    fn places(files: &Files, dir: &Path, capabilities: &[&str]) -> Vec<String> {
+    fn places(files: &NvidiaFileSet, dir: &Path, capabilities: &[&str]) -> Vec<String> {
         let asked: Vec<String> = capabilities.iter().map(|name| (*name).to_owned()).collect();
         let mounts = files.edits(&asked).mounts.into_iter();
         let ours = mounts.filter(|mount| Path::new(&mount.host_path).starts_with(dir));
@@ -331,12 +334,12 @@ mod tests {
         write(&dir.join("share/vulkan/icd.d/nvidia_icd.json"), b"");
         write(&dir.join("share/vulkan/icd.d/intel_icd.json"), b"");
         write(&dir.join("etc/OpenCL/vendors/nvidia.icd"), b"");
-        let roots = Places {
+        let roots = DriverSearchDirs {
             libraries: vec![lib.clone(), up, dir.join("lib32")],
             programs: vec![dir.join("bin")],
             data: vec![(dir.join("share"), "/usr/share"), (dir.join("etc"), "/etc")],
         };
-        let files = Files::find_in("550.54", &roots).unwrap();
+        let files = NvidiaFileSet::find_in("550.54", &roots).unwrap();
         assert_eq!(Path::new(&files.library_dir), lib);
         let compute = [
             "/etc/OpenCL/vendors/nvidia.icd",
@@ -358,19 +361,19 @@ mod tests {
         assert_eq!(places(&files, &dir, &["compat32"]), ["/usr/lib/i386-linux-gnu/libcuda.so.550.54"]);
         assert_eq!(places(&files, &dir, &[]).len(), 10);
         // An update has replaced the files of the driver that is still running.
-        let told = Files::find_in("530.1", &roots).unwrap_err();
+        let told = NvidiaFileSet::find_in("530.1", &roots).unwrap_err();
         assert!(told.contains("530.1 runs, and 550.54 is installed: restart"), "{told}");
-        let none = Places { libraries: vec![dir.join("none")], ..roots };
-        assert!(Files::find_in("530.1", &none).unwrap_err().contains("install those of this version"));
+        let none = DriverSearchDirs { libraries: vec![dir.join("none")], ..roots };
+        assert!(NvidiaFileSet::find_in("530.1", &none).unwrap_err().contains("install those of this version"));
     }
 
     #[test]
-    fn windows_gives_its_driver_as_one_directory() {
+    fn wsl_driver_is_mounted_as_one_directory() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("wsl");
         write(&dir.join("lib/libcuda.so.1"), b"");
         write(&dir.join("lib/nvidia-smi"), b"");
-        let files = Files::of_wsl(&dir);
+        let files = NvidiaFileSet::of_wsl(&dir);
         assert_eq!(places(&files, &dir, &["compute"]), ["", "/usr/bin/nvidia-smi"]);
         assert_eq!(files.inside, [dir.join("lib/libcuda.so.1").to_string_lossy()]);
     }

@@ -5,32 +5,32 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use hoist_proto::spec::DeviceFigures;
+use hoist_proto::spec::DeviceMetrics;
 use nvml_wrapper::bitmasks::event::EventTypes;
 use nvml_wrapper::enum_wrappers::device::TopologyLevel;
 use nvml_wrapper::enums::event::XidError;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device as Gpu, EventSet, Nvml};
 
-use super::figures::{figures, in_fabric, memory_total, recovery, remapped_rows};
-use super::files::Files;
-use super::xid::Recovery;
+use super::figures::{in_fabric, memory_total, read_metrics, recovery, remapped_rows};
+use super::files::NvidiaFileSet;
+use super::xid::GpuRecoveryAction;
 use crate::cdi::DeviceNode;
-use crate::inventory::{Device, Facts, near};
+use crate::inventory::{Facts, InventoryDevice, near};
 
 /// Maximum number of NVLinks of a GPU; queries beyond it return an error.
-const LINKS_MAX: u32 = 18;
+const MAX_NVLINKS: u32 = 18;
 /// The one device node for all GPUs under WSL.
 pub(super) const WSL_NODE: &str = "/dev/dxg";
 
 /// The reason why the driver does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum DriverFailure {
     #[error("the library libnvidia-ml.so.1 cannot be loaded")]
     NoLibrary,
     #[error("no driver is loaded")]
     NoDriver,
-    #[error("its libraries on the disk are of another version")]
+    #[error("its installed libraries have a different version")]
     Mismatch,
     #[error("the driver has lost it: it has fallen off the bus")]
     Lost,
@@ -38,7 +38,7 @@ pub(crate) enum Failure {
     Other(String),
 }
 
-impl From<NvmlError> for Failure {
+impl From<NvmlError> for DriverFailure {
     fn from(error: NvmlError) -> Self {
         match error {
             NvmlError::LibloadingError(_) => Self::NoLibrary,
@@ -51,24 +51,24 @@ impl From<NvmlError> for Failure {
 }
 
 /// The interface to a driver, which the tests replace.
-pub(crate) trait Driver: Send + Sync {
+pub(crate) trait GpuDriver: Send + Sync {
     /// Opens the driver while `work` runs. During this time, it cannot be reset or replaced.
     ///
     /// # Errors
     /// A driver that cannot be opened.
-    fn open(&self, work: &mut dyn FnMut(&mut dyn Session)) -> Result<(), Failure>;
+    fn open(&self, work: &mut dyn FnMut(&mut dyn DriverSession)) -> Result<(), DriverFailure>;
 }
 
 /// An open driver.
-pub(crate) trait Session {
+pub(crate) trait DriverSession {
     /// Returns the version of the running driver.
-    fn version(&self) -> Result<String, Failure>;
-    fn count(&self) -> Result<u32, Failure>;
+    fn version(&self) -> Result<String, DriverFailure>;
+    fn count(&self) -> Result<u32, DriverFailure>;
     /// Describes a GPU, or its parts if it is divided.
-    fn describe(&mut self, index: u32, version: &str) -> Result<Vec<Device>, Failure>;
+    fn describe(&mut self, index: u32, version: &str) -> Result<Vec<InventoryDevice>, DriverFailure>;
     /// Records how close the GPUs are to each other.
-    fn link(&self, devices: &mut [Device]);
-    fn measure(&self, index: u32) -> Result<Measure, Failure>;
+    fn link(&self, devices: &mut [InventoryDevice]);
+    fn measure(&self, index: u32) -> Result<GpuMeasurement, DriverFailure>;
     /// Returns the errors since the last call: the GPU's index, and the XID.
     fn errors(&mut self) -> Vec<(u32, u64)>;
     /// Returns why containers cannot get the driver's files; `None` if they can.
@@ -79,62 +79,62 @@ pub(crate) trait Session {
 
 /// The measurements of a GPU.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Measure {
+pub(crate) struct GpuMeasurement {
     /// Of the GPU, or of each of its parts, by name.
-    pub figures: BTreeMap<String, DeviceFigures>,
+    pub figures: BTreeMap<String, DeviceMetrics>,
     /// Whether rows of its memory are broken and could not be remapped.
     pub broken_rows: bool,
     /// Whether rows will be remapped at the next reset; until then, the GPU continues to work.
     pub waiting_rows: bool,
     /// `None` if the driver does not report it.
-    pub recovery: Option<Recovery>,
+    pub recovery: Option<GpuRecoveryAction>,
     /// Whether NVIDIA's fabric manager has connected the GPU to the machine's NVLink switches; `None` on machines
     /// without any.
     pub in_fabric: Option<bool>,
 }
 
 /// The library that is installed on the machine.
-pub(crate) struct Library;
+pub(crate) struct NvmlDriver;
 
-impl Driver for Library {
-    fn open(&self, work: &mut dyn FnMut(&mut dyn Session)) -> Result<(), Failure> {
+impl GpuDriver for NvmlDriver {
+    fn open(&self, work: &mut dyn FnMut(&mut dyn DriverSession)) -> Result<(), DriverFailure> {
         let nvml = Nvml::builder().lib_path(OsStr::new("libnvidia-ml.so.1")).init()?;
-        work(&mut Open { nvml: &nvml, gpus: BTreeMap::new(), events: None, heard: Vec::new() });
+        work(&mut NvmlSession { nvml: &nvml, gpus: BTreeMap::new(), events: None, heard: Vec::new() });
         Ok(())
     }
 }
 
-struct Open<'a> {
+struct NvmlSession<'a> {
     nvml: &'a Nvml,
     /// Handles are kept because the library cannot find any GPU by its UUID while one of them is lost.
-    gpus: BTreeMap<u32, Handles<'a>>,
+    gpus: BTreeMap<u32, GpuHandles<'a>>,
     events: Option<EventSet<'a>>,
     /// The GPUs that existed when `events` was created.
     heard: Vec<u32>,
 }
 
-struct Handles<'a> {
+struct GpuHandles<'a> {
     whole: Gpu<'a>,
     /// Empty for a divided GPU.
     name: String,
     parts: Vec<(String, Gpu<'a>)>,
 }
 
-impl Session for Open<'_> {
-    fn version(&self) -> Result<String, Failure> {
+impl DriverSession for NvmlSession<'_> {
+    fn version(&self) -> Result<String, DriverFailure> {
         Ok(self.nvml.sys_driver_version()?)
     }
 
-    fn count(&self) -> Result<u32, Failure> {
+    fn count(&self) -> Result<u32, DriverFailure> {
         Ok(self.nvml.device_count()?)
     }
 
-    fn describe(&mut self, index: u32, version: &str) -> Result<Vec<Device>, Failure> {
+    fn describe(&mut self, index: u32, version: &str) -> Result<Vec<InventoryDevice>, DriverFailure> {
         if !self.gpus.contains_key(&index) {
             let whole = self.nvml.device_by_index(index)?;
-            self.gpus.insert(index, Handles { whole, name: String::new(), parts: Vec::new() });
+            self.gpus.insert(index, GpuHandles { whole, name: String::new(), parts: Vec::new() });
         }
-        let Some(known) = self.gpus.get_mut(&index) else { return Err(Failure::Lost) };
+        let Some(known) = self.gpus.get_mut(&index) else { return Err(DriverFailure::Lost) };
         let device = whole(&known.whole, index, version)?;
         // A divided GPU cannot be assigned as a whole.
         if known.whole.mig_mode().is_ok_and(|mode| mode.current == 1) {
@@ -149,8 +149,8 @@ impl Session for Open<'_> {
         Ok(vec![device])
     }
 
-    fn link(&self, devices: &mut [Device]) {
-        let handle = |device: &Device| self.gpus.get(&device.index).filter(|_| device.facts.parent.is_empty());
+    fn link(&self, devices: &mut [InventoryDevice]) {
+        let handle = |device: &InventoryDevice| self.gpus.get(&device.index).filter(|_| device.facts.parent.is_empty());
         let gpus: Vec<Option<&Gpu<'_>>> = devices.iter().map(|device| Some(&handle(device)?.whole)).collect();
         let lines: Vec<Vec<String>> = gpus.iter().map(|gpu| gpu.map(nvlinks).unwrap_or_default()).collect();
         for one in 0..devices.len() {
@@ -167,15 +167,15 @@ impl Session for Open<'_> {
         }
     }
 
-    fn measure(&self, index: u32) -> Result<Measure, Failure> {
-        let Some(known) = self.gpus.get(&index) else { return Err(Failure::Lost) };
+    fn measure(&self, index: u32) -> Result<GpuMeasurement, DriverFailure> {
+        let Some(known) = self.gpus.get(&index) else { return Err(DriverFailure::Lost) };
         // Only this call distinguishes a lost GPU from one that does not support a measurement.
         known.whole.uuid()?;
         let (waiting_rows, broken_rows) = remapped_rows(self.nvml, &known.whole).unwrap_or_default();
         let own = Some((&known.name, &known.whole)).filter(|(name, _)| !name.is_empty());
         let devices = own.into_iter().chain(known.parts.iter().map(|(name, gpu)| (name, gpu)));
-        Ok(Measure {
-            figures: devices.map(|(name, gpu)| (name.clone(), figures(gpu))).collect(),
+        Ok(GpuMeasurement {
+            figures: devices.map(|(name, gpu)| (name.clone(), read_metrics(gpu))).collect(),
             broken_rows,
             waiting_rows,
             recovery: recovery(&known.whole),
@@ -200,7 +200,7 @@ impl Session for Open<'_> {
     }
 
     fn missing_files(&self, version: &str) -> Option<String> {
-        Files::find(version, self.library().as_deref()).err()
+        NvidiaFileSet::find(version, self.library().as_deref()).err()
     }
 
     fn library(&self) -> Option<PathBuf> {
@@ -222,7 +222,7 @@ fn is_same(one: &Gpu<'_>, other: &Gpu<'_>) -> bool {
 
 /// Subscribes to the errors of all GPUs that support this. If a GPU refuses, the set of events is lost, so a new one is
 /// created without that GPU.
-fn listen<'a>(nvml: &'a Nvml, gpus: &BTreeMap<u32, Handles<'a>>) -> Option<EventSet<'a>> {
+fn listen<'a>(nvml: &'a Nvml, gpus: &BTreeMap<u32, GpuHandles<'a>>) -> Option<EventSet<'a>> {
     let tells =
         |gpu: &Gpu<'_>| gpu.supported_event_types().is_ok_and(|types| types.contains(EventTypes::CRITICAL_XID_ERROR));
     let mut telling: Vec<&Gpu<'a>> = gpus.values().map(|known| &known.whole).filter(|gpu| tells(gpu)).collect();
@@ -239,8 +239,8 @@ fn listen<'a>(nvml: &'a Nvml, gpus: &BTreeMap<u32, Handles<'a>>) -> Option<Event
     None
 }
 
-fn whole(gpu: &Gpu<'_>, index: u32, version: &str) -> Result<Device, Failure> {
-    let mut device = Device::named(gpu.uuid()?, index);
+fn whole(gpu: &Gpu<'_>, index: u32, version: &str) -> Result<InventoryDevice, DriverFailure> {
+    let mut device = InventoryDevice::named(gpu.uuid()?, index);
     let pci = gpu.pci_info().map(|pci| plain_address(&pci.bus_id)).unwrap_or_default();
     device.aliases = [index.to_string(), pci.clone()].into_iter().filter(|alias| !alias.is_empty()).collect();
     device.facts = Facts {
@@ -269,13 +269,13 @@ fn plain_address(pci: &str) -> String {
 }
 
 /// Returns the instances of a divided GPU, with the nodes that control access to each.
-fn parts<'a>(nvml: &Nvml, gpu: &Gpu<'a>, whole: &Device) -> Vec<(Device, Gpu<'a>)> {
+fn parts<'a>(nvml: &Nvml, gpu: &Gpu<'a>, whole: &InventoryDevice) -> Vec<(InventoryDevice, Gpu<'a>)> {
     let (Ok(count), Ok(minor)) = (gpu.mig_device_count(), gpu.minor_number()) else { return Vec::new() };
     let mut found = Vec::new();
     for place in 0..count {
         let Ok(part) = gpu.mig_device_by_index(place) else { continue };
         let (Ok(uuid), Some((instance, compute))) = (part.uuid(), instance_ids(nvml, &part)) else { continue };
-        let mut device = Device::named(uuid, whole.index);
+        let mut device = InventoryDevice::named(uuid, whole.index);
         device.aliases = vec![format!("{}:{place}", whole.index)];
         device.facts = whole.facts.clone();
         device.facts.memory = memory_total(&part);
@@ -303,14 +303,14 @@ fn capability_minor(path: &Path) -> Option<u32> {
 }
 
 /// Returns the IDs of the GPU instance and the compute instance, for which the wrapper has no function.
-#[allow(unsafe_code, reason = "two calls of the library that the wrapper has no safe form of")]
+#[allow(unsafe_code, reason = "two NVML calls that have no safe wrapper")]
 fn instance_ids(nvml: &Nvml, part: &Gpu<'_>) -> Option<(u32, u32)> {
     let library = nvml.lib();
     let (gpu, compute) =
         (library.nvmlDeviceGetGpuInstanceId.as_ref().ok()?, library.nvmlDeviceGetComputeInstanceId.as_ref().ok()?);
     let (mut gpu_id, mut compute_id) = (0, 0);
-    // SAFETY: the handle came from this library, which lives as long as `nvml`; both calls write one number to memory
-    // that is ours for the time of the call.
+    // SAFETY: the handle came from this library, which lives as long as `nvml`; both calls write one integer to memory
+    // that we own for the duration of the call.
     let answers = unsafe { [gpu(part.handle(), &raw mut gpu_id), compute(part.handle(), &raw mut compute_id)] };
     (answers == [0, 0]).then_some((gpu_id, compute_id))
 }
@@ -328,6 +328,7 @@ fn pcie(nvml: &Nvml, one: &Gpu<'_>, other: &Gpu<'_>) -> u32 {
 
 /// Returns the PCI addresses at the other ends of a GPU's active links.
 fn nvlinks(gpu: &Gpu<'_>) -> Vec<String> {
-    let active = (0..LINKS_MAX).map(|link| gpu.link_wrapper_for(link)).filter(|link| link.is_active().unwrap_or(false));
+    let active =
+        (0..MAX_NVLINKS).map(|link| gpu.link_wrapper_for(link)).filter(|link| link.is_active().unwrap_or(false));
     active.filter_map(|link| link.remote_pci_info().ok()).map(|pci| plain_address(&pci.bus_id)).collect()
 }

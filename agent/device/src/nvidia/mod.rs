@@ -11,61 +11,62 @@ mod xid;
 use std::path::Path;
 use std::time::Duration;
 
-pub(crate) use files::{Files, NARROW_DIR, is_narrow};
+pub(crate) use files::{LIB32_DIR, NvidiaFileSet, is_32_bit};
 
-use crate::cdi::{Edits, Mount};
-use crate::inventory::{Device, Kind, Source};
-use crate::measure::Seen;
-use library::{Failure, Library};
-use watch::Watch;
+use crate::cdi::{ContainerEdits, Mount};
+use crate::inventory::{InventoryDevice, InventoryKind, Source};
+use crate::measure::DeviceCheckResult;
+use library::{DriverFailure, NvmlDriver};
+use watch::DriverWatcher;
 
 /// The kind of all NVIDIA GPUs, as NVIDIA's own CDI files name it.
-pub(crate) const KIND: &str = "nvidia.com/gpu";
+pub(crate) const NVIDIA_GPU_KIND: &str = "nvidia.com/gpu";
 /// The capabilities that `NVIDIA_DRIVER_CAPABILITIES` can name.
-pub(crate) const CAPABILITIES: [&str; 7] = ["compute", "compat32", "graphics", "utility", "video", "display", "ngx"];
+pub(crate) const DRIVER_CAPABILITIES: [&str; 7] =
+    ["compute", "compat32", "graphics", "utility", "video", "display", "ngx"];
 
 /// How long a request for a GPU waits for a driver that does not answer. After that, the last known state is used.
-const PATIENCE: Duration = Duration::from_secs(15);
+const DRIVER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum age of the list of GPUs when a container starts.
-const FRESH: Duration = Duration::from_secs(30);
+const MAX_GPU_LIST_AGE: Duration = Duration::from_secs(30);
 
 /// The driver's GPUs.
-pub(crate) struct Nvidia {
-    watch: Watch,
+pub(crate) struct NvidiaGpus {
+    watch: DriverWatcher,
 }
 
 /// What containers need from the driver, or messages that say why it is missing.
-pub(crate) struct Ready {
-    pub files: Result<Files, String>,
+pub(crate) struct DriverPrerequisites {
+    pub files: Result<NvidiaFileSet, String>,
     /// Whether the device node that CUDA needs exists.
     pub uvm: Result<(), String>,
 }
 
 /// The last answer of the driver.
-pub(crate) struct Found {
+pub(crate) struct DiscoveredGpus {
     /// `None` if there are no GPUs.
-    pub kind: Option<Kind>,
+    pub kind: Option<InventoryKind>,
     pub warnings: Vec<String>,
 }
 
-impl Nvidia {
+impl NvidiaGpus {
     pub(crate) fn new() -> Self {
-        Self { watch: Watch::new(Box::new(Library)) }
+        Self { watch: DriverWatcher::new(Box::new(NvmlDriver)) }
     }
 
     /// Returns the GPUs that are known, without asking the driver.
-    pub(crate) fn found(&self) -> Found {
-        let answer = self.watch.answer();
+    pub(crate) fn discovered(&self) -> DiscoveredGpus {
+        let answer = self.watch.last_snapshot();
         let mut warnings = answer.warnings;
         let unusable = match &answer.failure {
             None => None,
             // Without a driver, a missing library is not a problem.
             Some(_) if answer.devices.is_empty() && files::running_version().is_none() => None,
-            Some(Failure::Mismatch) => {
+            Some(DriverFailure::Mismatch) => {
                 let running = files::running_version().unwrap_or(answer.version);
                 Some(files::mismatch(&running, answer.library.as_deref()))
             }
-            Some(Failure::NoLibrary) => Some(
+            Some(DriverFailure::NoLibrary) => Some(
                 "NVIDIA's driver is loaded, and its library libnvidia-ml.so.1 is not found: install the driver's \
                  user-space libraries of the same version"
                     .to_owned(),
@@ -75,20 +76,20 @@ impl Nvidia {
         warnings.extend(unusable.clone());
         let mut devices = answer.devices;
         devices.iter_mut().for_each(|device| device.set_aside.clone_from(&unusable));
-        let kind = Kind {
-            name: KIND.to_owned(),
+        let kind = InventoryKind {
+            name: NVIDIA_GPU_KIND.to_owned(),
             source: Source::Nvidia,
-            capabilities: ["gpu", "nvidia"].into_iter().chain(CAPABILITIES).map(str::to_owned).collect(),
+            capabilities: ["gpu", "nvidia"].into_iter().chain(DRIVER_CAPABILITIES).map(str::to_owned).collect(),
             devices,
             missing_files: answer.missing_files,
-            ..Kind::default()
+            ..InventoryKind::default()
         };
-        Found { kind: Some(kind).filter(|kind| !kind.devices.is_empty()), warnings }
+        DiscoveredGpus { kind: Some(kind).filter(|kind| !kind.devices.is_empty()), warnings }
     }
 
     /// Waits for the driver's first answer, if there has been none.
-    pub(crate) fn get_to_know(&self) {
-        self.watch.refresh(Duration::MAX, PATIENCE);
+    pub(crate) fn wait_for_driver(&self) {
+        self.watch.refresh(Duration::MAX, DRIVER_TIMEOUT);
     }
 
     /// Returns whether the driver has reported its GPUs, or that there are none.
@@ -98,7 +99,7 @@ impl Nvidia {
 
     /// Updates the list of GPUs, unless it is recent.
     pub(crate) fn refresh(&self) {
-        self.watch.refresh(FRESH, PATIENCE);
+        self.watch.refresh(MAX_GPU_LIST_AGE, DRIVER_TIMEOUT);
     }
 
     /// Updates the measurements of the GPUs, unless they are recent.
@@ -106,39 +107,39 @@ impl Nvidia {
         self.watch.measure(Duration::from_secs(2));
     }
 
-    /// Must be called regularly; see [`Watch::tend`].
-    pub(crate) fn tend(&self, held: bool, drained: bool) {
-        self.watch.tend(held, drained);
+    /// Must be called regularly; see [`DriverWatcher::update_watch_state`].
+    pub(crate) fn update_watch_state(&self, held: bool, drained: bool) {
+        self.watch.update_watch_state(held, drained);
     }
 
-    pub(crate) fn look(&self, device: &Device) -> Seen {
-        self.watch.look(device)
+    pub(crate) fn check_device(&self, device: &InventoryDevice) -> DeviceCheckResult {
+        self.watch.check_device(device)
     }
 
-    pub(crate) fn forgive(&self, name: &str) {
-        self.watch.forgive(name);
+    pub(crate) fn clear_fault(&self, name: &str) {
+        self.watch.clear_fault(name);
     }
 
     /// Updates the list of GPUs in any case, and looks for the driver's files again.
-    pub(crate) fn renew(&self) {
-        self.watch.renew(PATIENCE);
+    pub(crate) fn force_refresh(&self) {
+        self.watch.force_refresh(DRIVER_TIMEOUT);
     }
 
     /// Returns what containers need from the driver; `None` if there are no GPUs.
-    pub(crate) fn ready(&self) -> Option<Ready> {
-        self.found().kind?;
+    pub(crate) fn prerequisites(&self) -> Option<DriverPrerequisites> {
+        self.discovered().kind?;
         let files = self.files();
-        let uvm = if files.is_ok() { nodes::make_uvm() } else { Ok(()) };
-        Some(Ready { files, uvm })
+        let uvm = if files.is_ok() { nodes::create_uvm_node() } else { Ok(()) };
+        Some(DriverPrerequisites { files, uvm })
     }
 
     /// Returns the driver's current files.
     ///
     /// # Errors
     /// A message that says why there are none.
-    pub(crate) fn files(&self) -> Result<Files, String> {
-        let answer = self.watch.answer();
-        Files::find(&answer.version, answer.library.as_deref())
+    pub(crate) fn files(&self) -> Result<NvidiaFileSet, String> {
+        let answer = self.watch.last_snapshot();
+        NvidiaFileSet::find(&answer.version, answer.library.as_deref())
     }
 }
 
@@ -157,30 +158,30 @@ pub fn driver_files() -> Option<DriverFiles> {
     if version.is_none() && !Path::new(library::WSL_NODE).exists() {
         return None;
     }
-    // 32-bit programs are not among those that compute.
+    // Compute workloads do not need the 32-bit libraries.
     let capabilities: Vec<String> =
-        CAPABILITIES.iter().filter(|name| **name != "compat32").map(|name| (*name).to_owned()).collect();
-    Some(match Files::find(&version.unwrap_or_default(), None) {
-        Ok(files) => DriverFiles { mounts: files.edits(&capabilities).mounts, problem: nodes::make_uvm().err() },
+        DRIVER_CAPABILITIES.iter().filter(|name| **name != "compat32").map(|name| (*name).to_owned()).collect();
+    Some(match NvidiaFileSet::find(&version.unwrap_or_default(), None) {
+        Ok(files) => DriverFiles { mounts: files.edits(&capabilities).mounts, problem: nodes::create_uvm_node().err() },
         Err(problem) => DriverFiles { mounts: Vec::new(), problem: Some(problem) },
     })
 }
 
 /// Returns the edits for a container with any GPU, for the capabilities that its image needs, or for all when empty.
-pub(crate) fn common(files: &Files, capabilities: &[String]) -> Edits {
+pub(crate) fn common(files: &NvidiaFileSet, capabilities: &[String]) -> ContainerEdits {
     let mut edits = files.edits(capabilities);
-    edits.device_nodes = nodes::shared(capabilities.is_empty() || draws(capabilities));
+    edits.device_nodes = nodes::shared(capabilities.is_empty() || needs_graphics(capabilities));
     edits
 }
 
 /// Returns whether a container needs graphics.
-pub(crate) fn draws(capabilities: &[String]) -> bool {
+pub(crate) fn needs_graphics(capabilities: &[String]) -> bool {
     capabilities.iter().any(|capability| capability == "graphics" || capability == "display")
 }
 
 /// Returns the nodes that a GPU needs for graphics.
-pub(crate) fn display(device: &Device) -> Edits {
-    Edits { device_nodes: nodes::display(Path::new("/sys"), &device.facts.pci), ..Edits::default() }
+pub(crate) fn display(device: &InventoryDevice) -> ContainerEdits {
+    ContainerEdits { device_nodes: nodes::display(Path::new("/sys"), &device.facts.pci), ..ContainerEdits::default() }
 }
 
 #[cfg(test)]

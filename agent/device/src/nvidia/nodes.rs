@@ -9,13 +9,13 @@ use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use super::library::WSL_NODE;
 use crate::cdi::DeviceNode;
 
-const UVM: &str = "/dev/nvidia-uvm";
+const UVM_NODE: &str = "/dev/nvidia-uvm";
 /// Maximum time for a program that loads modules. One that takes longer is waiting for a driver that does not answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const MODPROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the nodes for every container with a GPU.
 pub(super) fn shared(display: bool) -> Vec<DeviceNode> {
-    let mut paths = vec![WSL_NODE, "/dev/nvidiactl", UVM, "/dev/nvidia-uvm-tools"];
+    let mut paths = vec![WSL_NODE, "/dev/nvidiactl", UVM_NODE, "/dev/nvidia-uvm-tools"];
     if display {
         paths.push("/dev/nvidia-modeset");
     }
@@ -36,8 +36,8 @@ pub(crate) fn display(sys: &Path, pci: &str) -> Vec<DeviceNode> {
 ///
 /// # Errors
 /// A message that says what failed.
-pub(crate) fn make_uvm() -> Result<(), String> {
-    let is_there = || Path::new(UVM).exists() || Path::new(WSL_NODE).exists();
+pub(crate) fn create_uvm_node() -> Result<(), String> {
+    let is_there = || Path::new(UVM_NODE).exists() || Path::new(WSL_NODE).exists();
     if is_there() {
         return Ok(());
     }
@@ -51,10 +51,10 @@ pub(crate) fn make_uvm() -> Result<(), String> {
     }
     let Some(major) = major() else {
         return Err(format!(
-            "{UVM} is missing, which CUDA needs, and the module nvidia-uvm cannot be loaded: see \"dmesg\""
+            "{UVM_NODE} is missing, which CUDA needs, and the module nvidia-uvm cannot be loaded: see \"dmesg\""
         ));
     };
-    for (path, minor) in [(UVM, 0), ("/dev/nvidia-uvm-tools", 1)] {
+    for (path, minor) in [(UVM_NODE, 0), ("/dev/nvidia-uvm-tools", 1)] {
         let mode = Mode::from_raw_mode(0o666);
         match mknodat(CWD, path, FileType::CharacterDevice, mode, makedev(major, minor)) {
             Ok(()) | Err(rustix::io::Errno::EXIST) => {}
@@ -76,10 +76,10 @@ fn run(program: &str, arguments: &[&str]) {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let Ok(mut child) = command.spawn() else { return };
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + MODPROBE_TIMEOUT;
     while matches!(child.try_wait(), Ok(None)) {
         if Instant::now() > end {
-            tracing::warn!(program, "it did not end within {} seconds", PATIENCE.as_secs());
+            tracing::warn!(program, "the program did not exit within {} seconds", MODPROBE_TIMEOUT.as_secs());
             let _ = child.kill();
             // A process that hangs in the kernel only ends once the kernel call returns.
             std::thread::spawn(move || child.wait());

@@ -9,59 +9,59 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_proto::spec::DeviceFigures;
+use hoist_proto::spec::DeviceMetrics;
 
-use super::library::{Driver, Failure, Measure, Session};
-use super::xid::Xids;
-use crate::MEASURE_EVERY;
-use crate::inventory::Device;
-use crate::measure::Seen;
+use super::library::{DriverFailure, DriverSession, GpuDriver, GpuMeasurement};
+use super::xid::XidTracker;
+use crate::MEASURE_INTERVAL;
+use crate::inventory::InventoryDevice;
+use crate::measure::DeviceCheckResult;
 
 /// A GPU that has not answered for this long is set aside.
-const SILENT: Duration = Duration::from_secs(10);
+const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the list of GPUs is updated while the driver is open.
-const LIST_EVERY: Duration = Duration::from_secs(30);
+const GPU_LIST_INTERVAL: Duration = Duration::from_secs(30);
 /// How often GPUs are checked while none is in use. With a fault, this happens more often, as the GPU may have been
 /// reset.
-const IDLE_EVERY: Duration = Duration::from_secs(300);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the driver stays open after measurements were requested, in case they are requested again.
-const LINGER: Duration = Duration::from_secs(10);
+const DRIVER_LINGER_TIME: Duration = Duration::from_secs(10);
 /// One thread can hang on a GPU while another one queries the rest. If that one hangs too, the first GPU may block the
 /// whole driver, and further threads would not help.
-const MOST_THREADS: usize = 2;
+const MAX_QUERY_THREADS: usize = 2;
 
 /// The last answer of the driver.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Answer {
+pub(crate) struct DriverSnapshot {
     pub version: String,
     /// The library that answered.
     pub library: Option<PathBuf>,
     /// GPUs and parts of GPUs, including those that the driver has lost.
-    pub devices: Vec<Device>,
+    pub devices: Vec<InventoryDevice>,
     pub warnings: Vec<String>,
     /// Why the driver no longer answers.
-    pub failure: Option<Failure>,
+    pub failure: Option<DriverFailure>,
     /// Why containers cannot get the driver's files.
     pub missing_files: Option<String>,
 }
 
 /// A GPU that used to work and no longer answers.
 #[derive(Debug)]
-struct Trouble {
+struct FailedGpu {
     reason: String,
     /// Its index, if the driver still lists it.
     index: Option<u32>,
 }
 
 #[derive(Default)]
-struct State {
-    answer: Answer,
+struct DriverWatchState {
+    answer: DriverSnapshot,
     /// Indexed by the names of whole GPUs.
-    troubles: BTreeMap<String, Trouble>,
-    measures: BTreeMap<u32, Measure>,
+    troubles: BTreeMap<String, FailedGpu>,
+    measures: BTreeMap<u32, GpuMeasurement>,
     /// GPUs that were connected to the NVLink switches at some time. What happens later is for their programs to handle.
     in_fabric: BTreeSet<u32>,
-    xids: Xids,
+    xids: XidTracker,
     listed: Option<Instant>,
     measured: Option<Instant>,
     /// The thread that queries the driver now. Others may still wait for answers that are no longer used.
@@ -78,33 +78,33 @@ struct State {
     asked: Option<Instant>,
 }
 
-struct Shared {
-    driver: Box<dyn Driver>,
+struct DriverWatchShared {
+    driver: Box<dyn GpuDriver>,
     silent: Duration,
-    state: Mutex<State>,
+    state: Mutex<DriverWatchState>,
     news: Condvar,
 }
 
 /// A driver, and the thread that queries it.
-pub(crate) struct Watch(Arc<Shared>);
+pub(crate) struct DriverWatcher(Arc<DriverWatchShared>);
 
-impl Watch {
-    pub(crate) fn new(driver: Box<dyn Driver>) -> Self {
-        Self::with_patience(driver, SILENT)
+impl DriverWatcher {
+    pub(crate) fn new(driver: Box<dyn GpuDriver>) -> Self {
+        Self::with_timeout(driver, UNRESPONSIVE_TIMEOUT)
     }
 
-    pub(super) fn with_patience(driver: Box<dyn Driver>, silent: Duration) -> Self {
-        Self(Arc::new(Shared { driver, silent, state: Mutex::default(), news: Condvar::new() }))
+    pub(super) fn with_timeout(driver: Box<dyn GpuDriver>, silent: Duration) -> Self {
+        Self(Arc::new(DriverWatchShared { driver, silent, state: Mutex::default(), news: Condvar::new() }))
     }
 
     pub(crate) fn has_answered(&self) -> bool {
         self.0.state().listed.is_some()
     }
 
-    pub(crate) fn answer(&self) -> Answer {
+    pub(crate) fn last_snapshot(&self) -> DriverSnapshot {
         let state = self.0.state();
         let mut answer = state.answer.clone();
-        let waits = |device: &&Device| state.measures.get(&device.index).is_some_and(|one| one.waiting_rows);
+        let waits = |device: &&InventoryDevice| state.measures.get(&device.index).is_some_and(|one| one.waiting_rows);
         answer.warnings.extend(state.answer.devices.iter().filter(waits).map(|device| {
             format!("GPU {}: memory rows are waiting to be remapped: reset the GPU when it is idle", device.short())
         }));
@@ -117,31 +117,35 @@ impl Watch {
 
     /// Starts or replaces the thread if necessary. `held` says whether a GPU is in use, and `drained` whether all of
     /// them were set aside by command.
-    pub(crate) fn tend(&self, held: bool, drained: bool) {
+    pub(crate) fn update_watch_state(&self, held: bool, drained: bool) {
         let asleep = !held && self.all_sleep();
         let mut state = self.0.state();
         if drained && !state.drained && !held {
             tracing::info!("NVIDIA's driver stays closed until a GPU is returned: GPUs can be reset");
         }
         (state.held, state.drained) = (held, drained);
-        let often = if state.has_fault(Instant::now(), self.0.silent) { LIST_EVERY } else { IDLE_EVERY };
+        let often =
+            if state.has_fault(Instant::now(), self.0.silent) { GPU_LIST_INTERVAL } else { IDLE_CHECK_INTERVAL };
         let due = state.listed.is_none_or(|at| !drained && !asleep && at.elapsed() > often);
         state.list |= due && !held;
-        Shared::supervise(&self.0, &mut state);
+        DriverWatchShared::supervise(&self.0, &mut state);
         drop(state);
         self.0.news.notify_all();
     }
 
     /// Waits until the list of GPUs is no older than `age`, but at most for `patience`. Drained GPUs are not accessed.
     pub(crate) fn refresh(&self, age: Duration, patience: Duration) {
-        let is_new = |state: &State| state.listed.is_some_and(|at| state.drained && !state.held || at.elapsed() <= age);
+        let is_new = |state: &DriverWatchState| {
+            state.listed.is_some_and(|at| state.drained && !state.held || at.elapsed() <= age)
+        };
         self.wait(patience, is_new, |state| state.list = true);
     }
 
     /// Waits until the list of GPUs was updated after this call, but at most for `patience`.
-    pub(crate) fn renew(&self, patience: Duration) {
+    pub(crate) fn force_refresh(&self, patience: Duration) {
         let begin = Instant::now();
-        let is_new = |state: &State| state.listed.is_some_and(|at| state.drained && !state.held || at > begin);
+        let is_new =
+            |state: &DriverWatchState| state.listed.is_some_and(|at| state.drained && !state.held || at > begin);
         self.wait(patience, is_new, |state| state.list = true);
     }
 
@@ -150,20 +154,25 @@ impl Watch {
         if self.0.state().answer.devices.is_empty() || self.all_sleep() {
             return;
         }
-        let is_new = |state: &State| {
-            state.drained && !state.held || state.measured.is_some_and(|at| at.elapsed() <= MEASURE_EVERY * 2)
+        let is_new = |state: &DriverWatchState| {
+            state.drained && !state.held || state.measured.is_some_and(|at| at.elapsed() <= MEASURE_INTERVAL * 2)
         };
         self.wait(patience, is_new, |state| state.asked = Some(Instant::now()));
     }
 
-    fn wait(&self, patience: Duration, is_new: impl Fn(&State) -> bool, want: impl Fn(&mut State)) {
+    fn wait(
+        &self,
+        patience: Duration,
+        is_new: impl Fn(&DriverWatchState) -> bool,
+        want: impl Fn(&mut DriverWatchState),
+    ) {
         let end = Instant::now() + patience;
         let mut state = self.0.state();
         if !is_new(&state) {
             want(&mut state);
         }
         while !is_new(&state) {
-            Shared::supervise(&self.0, &mut state);
+            DriverWatchShared::supervise(&self.0, &mut state);
             self.0.news.notify_all();
             let left = end.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -176,16 +185,16 @@ impl Watch {
     }
 
     /// Returns the measurements and the fault of a GPU or a part of one.
-    pub(crate) fn look(&self, device: &Device) -> Seen {
+    pub(crate) fn check_device(&self, device: &InventoryDevice) -> DeviceCheckResult {
         let (state, now) = (self.0.state(), Instant::now());
-        let recent = state.measured.is_some_and(|at| now.duration_since(at) <= MEASURE_EVERY * 3);
+        let recent = state.measured.is_some_and(|at| now.duration_since(at) <= MEASURE_INTERVAL * 3);
         let measure = state.measures.get(&device.index).filter(|_| recent);
-        let figures: Option<DeviceFigures> = measure.and_then(|one| one.figures.get(&device.name)).cloned();
-        Seen { figures, fault: state.fault(device, now, self.0.silent) }
+        let figures: Option<DeviceMetrics> = measure.and_then(|one| one.figures.get(&device.name)).cloned();
+        DeviceCheckResult { figures, fault: state.fault(device, now, self.0.silent) }
     }
 
     /// Forgets the faults of a GPU, and asks the driver about it again.
-    pub(crate) fn forgive(&self, name: &str) {
+    pub(crate) fn clear_fault(&self, name: &str) {
         let mut state = self.0.state();
         let owner = state.answer.devices.iter().find(|device| device.name == name).map(|one| owner(one).to_owned());
         let owner = owner.unwrap_or_else(|| name.to_owned());
@@ -195,7 +204,7 @@ impl Watch {
             state.answer.devices.retain(|device| self::owner(device) != owner);
         }
         state.list = true;
-        Shared::supervise(&self.0, &mut state);
+        DriverWatchShared::supervise(&self.0, &mut state);
         drop(state);
         self.0.news.notify_all();
     }
@@ -213,18 +222,22 @@ impl Watch {
 }
 
 /// Returns the name of the GPU that a device is, or that it is a part of.
-fn owner(device: &Device) -> &str {
+fn owner(device: &InventoryDevice) -> &str {
     if device.facts.parent.is_empty() { &device.name } else { &device.facts.parent }
 }
 
-impl State {
+impl DriverWatchState {
     /// Returns how often to update the list. This is more often while a GPU is lost, as it may return at any time.
     fn list_every(&self) -> Duration {
-        if self.troubles.values().any(|trouble| trouble.index.is_some()) { MEASURE_EVERY * 3 } else { LIST_EVERY }
+        if self.troubles.values().any(|trouble| trouble.index.is_some()) {
+            MEASURE_INTERVAL * 3
+        } else {
+            GPU_LIST_INTERVAL
+        }
     }
 
     fn is_wanted(&self, now: Instant) -> bool {
-        let read = !self.drained && self.asked.is_some_and(|at| now.duration_since(at) < LINGER);
+        let read = !self.drained && self.asked.is_some_and(|at| now.duration_since(at) < DRIVER_LINGER_TIME);
         self.list || self.held || read
     }
 
@@ -236,7 +249,7 @@ impl State {
         late.map(|(_, (index, _))| index).collect()
     }
 
-    fn fault(&self, device: &Device, now: Instant, silent: Duration) -> Option<String> {
+    fn fault(&self, device: &InventoryDevice, now: Instant, silent: Duration) -> Option<String> {
         let owner = owner(device);
         if let Some(trouble) = self.troubles.get(owner) {
             return Some(trouble.reason.clone());
@@ -260,7 +273,7 @@ impl State {
     }
 
     /// Replaces the list of devices. Missing GPUs stay in it, so that their holders learn about the fault.
-    fn take(&mut self, mut found: Vec<Device>, failed: &BTreeMap<u32, String>) {
+    fn take(&mut self, mut found: Vec<InventoryDevice>, failed: &BTreeMap<u32, String>) {
         let mut troubles = BTreeMap::new();
         for before in std::mem::take(&mut self.answer.devices) {
             // Parts are also created and removed while their GPU works normally.
@@ -268,8 +281,8 @@ impl State {
                 continue;
             }
             let trouble = match failed.get(&before.index) {
-                Some(reason) => Trouble { reason: reason.clone(), index: Some(before.index) },
-                None => Trouble { reason: "the driver no longer lists it".into(), index: None },
+                Some(reason) => FailedGpu { reason: reason.clone(), index: Some(before.index) },
+                None => FailedGpu { reason: "the driver no longer lists it".into(), index: None },
             };
             troubles.insert(owner(&before).to_owned(), trouble);
             found.push(before);
@@ -283,19 +296,19 @@ impl State {
     }
 }
 
-impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl DriverWatchShared {
+    fn state(&self) -> MutexGuard<'_, DriverWatchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts a thread if one is needed, or if the current one hangs on a GPU.
-    fn supervise(shared: &Arc<Self>, state: &mut State) {
+    fn supervise(shared: &Arc<Self>, state: &mut DriverWatchState) {
         let now = Instant::now();
         if let Some(current) = state.current {
             let waits = state.waiting.get(&current);
             let in_vain =
                 waits.is_some_and(|(index, since)| index.is_some() && now.duration_since(*since) > shared.silent);
-            if !in_vain || state.waiting.len() >= MOST_THREADS {
+            if !in_vain || state.waiting.len() >= MAX_QUERY_THREADS {
                 return;
             }
             state.current = None;
@@ -305,7 +318,7 @@ impl Shared {
         }
         state.threads += 1;
         let (number, own) = (state.threads, Arc::clone(shared));
-        match std::thread::Builder::new().name("hoist-nvidia".into()).spawn(move || own.attend(number)) {
+        match std::thread::Builder::new().name("hoist-nvidia".into()).spawn(move || own.run_query_thread(number)) {
             Ok(_) => {
                 state.current = Some(number);
                 state.waiting.insert(number, (None, now));
@@ -315,7 +328,7 @@ impl Shared {
     }
 
     /// Runs one thread, from opening the driver to closing it.
-    fn attend(&self, number: u64) {
+    fn run_query_thread(&self, number: u64) {
         let opened = self.driver.open(&mut |session| {
             self.state().waiting.remove(&number);
             self.run(number, session);
@@ -334,7 +347,7 @@ impl Shared {
         self.news.notify_all();
     }
 
-    fn run(&self, number: u64, session: &mut dyn Session) {
+    fn run(&self, number: u64, session: &mut dyn DriverSession) {
         let mut is_new = true;
         loop {
             let due = {
@@ -348,12 +361,12 @@ impl Shared {
             let goes_on = (!due || self.list(number, session)) && self.measure(number, session);
             self.news.notify_all();
             let (mut state, began) = (self.state(), Instant::now());
-            let waits = |state: &State| {
+            let waits = |state: &DriverWatchState| {
                 let is_asked = state.is_wanted(Instant::now()) && state.current == Some(number);
-                is_asked && !state.list && began.elapsed() < MEASURE_EVERY
+                is_asked && !state.list && began.elapsed() < MEASURE_INTERVAL
             };
             while goes_on && waits(&state) {
-                let left = MEASURE_EVERY.saturating_sub(began.elapsed());
+                let left = MEASURE_INTERVAL.saturating_sub(began.elapsed());
                 state = self.news.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
             }
             if !goes_on || state.current != Some(number) || !state.is_wanted(Instant::now()) {
@@ -363,7 +376,7 @@ impl Shared {
     }
 
     /// Asks the driver a question; returns `None` if another thread has taken over in the meantime.
-    fn ask<T>(&self, number: u64, index: Option<u32>, question: impl FnOnce() -> T) -> Option<T> {
+    fn query_driver<T>(&self, number: u64, index: Option<u32>, question: impl FnOnce() -> T) -> Option<T> {
         self.state().waiting.insert(number, (index, Instant::now()));
         let answer = question();
         let mut state = self.state();
@@ -377,8 +390,10 @@ impl Shared {
     }
 
     /// Updates the list of GPUs. An error of one GPU does not affect the others.
-    fn list(&self, number: u64, session: &mut dyn Session) -> bool {
-        let Some(answer) = self.ask(number, None, || Ok((session.version()?, session.count()?))) else { return false };
+    fn list(&self, number: u64, session: &mut dyn DriverSession) -> bool {
+        let Some(answer) = self.query_driver(number, None, || Ok((session.version()?, session.count()?))) else {
+            return false;
+        };
         let (version, count) = match answer {
             Ok(answer) => answer,
             Err(failure) => {
@@ -393,7 +408,7 @@ impl Shared {
                 failed.insert(index, format!("it has not answered its driver for {} seconds", self.silent.as_secs()));
                 continue;
             }
-            match self.ask(number, Some(index), || session.describe(index, &version)) {
+            match self.query_driver(number, Some(index), || session.describe(index, &version)) {
                 None => return false,
                 Some(Ok(devices)) => found.extend(devices),
                 Some(Err(failure)) => drop(failed.insert(index, failure.to_string())),
@@ -403,7 +418,7 @@ impl Shared {
             self.state().answer.devices.iter().map(|one| (one.name.clone(), one.facts.links.clone())).collect();
         if found.iter().all(|device| links.contains_key(&device.name)) {
             found.iter_mut().for_each(|device| device.facts.links.clone_from(&links[&device.name]));
-        } else if self.ask(number, None, || session.link(&mut found)).is_none() {
+        } else if self.query_driver(number, None, || session.link(&mut found)).is_none() {
             return false;
         }
         let (library, missing_files) = (session.library(), session.missing_files(&version));
@@ -417,13 +432,13 @@ impl Shared {
     }
 
     /// Measures all GPUs, and collects the errors that have occurred.
-    fn measure(&self, number: u64, session: &mut dyn Session) -> bool {
+    fn measure(&self, number: u64, session: &mut dyn DriverSession) -> bool {
         let indexes: BTreeSet<u32> = self.state().answer.devices.iter().map(|device| device.index).collect();
         for index in indexes {
             if self.is_waited_for(number, index) {
                 continue;
             }
-            let Some(answer) = self.ask(number, Some(index), || session.measure(index)) else { return false };
+            let Some(answer) = self.query_driver(number, Some(index), || session.measure(index)) else { return false };
             let mut state = self.state();
             let troubles = &state.troubles;
             let was_lost = troubles.values().any(|trouble| trouble.index == Some(index));
@@ -440,16 +455,16 @@ impl Shared {
                 }
                 Err(failure) => {
                     state.measures.remove(&index);
-                    let trouble = |gpu| (gpu, Trouble { reason: failure.to_string(), index: Some(index) });
+                    let trouble = |gpu| (gpu, FailedGpu { reason: failure.to_string(), index: Some(index) });
                     state.troubles.extend(well.into_iter().map(trouble));
                 }
             }
         }
-        let Some(errors) = self.ask(number, None, || session.errors()) else { return false };
+        let Some(errors) = self.query_driver(number, None, || session.errors()) else { return false };
         let (mut state, now) = (self.state(), Instant::now());
         for (index, xid) in errors {
             let gpu = state.answer.devices.iter().find(|device| device.index == index).map(|one| owner(one).to_owned());
-            gpu.into_iter().for_each(|gpu| state.xids.note(&gpu, xid, now));
+            gpu.into_iter().for_each(|gpu| state.xids.record_xid(&gpu, xid, now));
         }
         state.measured = Some(now);
         true

@@ -3,16 +3,18 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use hoist_build::{BuildError, CacheDocument, CachePlace, IndexedImage, LayerBlob, NewImage, NewIndex, Report};
+use hoist_build::{
+    BuildError, CacheDocument, ExternalCache, IndexedImage, LayerBlob, NewImage, NewIndex, ProgressCallback,
+};
 use hoist_image::{
-    BuildLayer, BuildOptions, BuiltLayer, CacheManifest, Compression, Descriptor, Error, Images, IndexForm, IndexImage,
-    LayerArchive, Platform, Reference,
+    BuildLayer, BuiltImageOptions, BuiltLayer, CacheManifest, Compression, Descriptor, Error, ImageStore, IndexFormat,
+    IndexImage, LayerArchive, Platform, Reference,
 };
 
 use super::worker::{digest, engine_error, names};
 
 /// Converts a new image to the image store's build options.
-pub(super) fn options(image: &NewImage) -> Result<BuildOptions, BuildError> {
+pub(super) fn options(image: &NewImage) -> Result<BuiltImageOptions, BuildError> {
     let layers = image
         .layers
         .iter()
@@ -21,7 +23,7 @@ pub(super) fn options(image: &NewImage) -> Result<BuildOptions, BuildError> {
             BuiltLayer { name: name.clone(), archive }
         })
         .collect();
-    Ok(BuildOptions {
+    Ok(BuiltImageOptions {
         base: image.base.as_ref().map(|base| digest(&base.id)).transpose()?,
         layers,
         names: names(&image.names)?,
@@ -40,18 +42,18 @@ fn index_images(images: Vec<IndexedImage>) -> Result<Vec<IndexImage>, BuildError
         .collect()
 }
 
-pub(super) fn index(index: NewIndex) -> Result<(Vec<IndexImage>, Vec<Reference>, IndexForm), BuildError> {
-    let form = IndexForm { oci: index.oci, layers: index.layers, annotations: index.annotations };
+pub(super) fn index(index: NewIndex) -> Result<(Vec<IndexImage>, Vec<Reference>, IndexFormat), BuildError> {
+    let form = IndexFormat { oci: index.oci, layers: index.layers, annotations: index.annotations };
     Ok((index_images(index.images)?, names(&index.names)?, form))
 }
 
-async fn place(place: CachePlace) -> Result<hoist_image::CachePlace, BuildError> {
+async fn place(place: ExternalCache) -> Result<hoist_image::CacheLocation, BuildError> {
     Ok(match place {
-        CachePlace::Directory(path) => hoist_image::CachePlace::Directory(path),
-        CachePlace::Registry { reference, logins } => {
+        ExternalCache::Directory(path) => hoist_image::CacheLocation::Directory(path),
+        ExternalCache::Registry { reference, logins } => {
             let reference = Reference::parse(&reference).map_err(|error| engine_error(Error::from(error)))?;
-            let auth = logins.of(reference.domain()).await?;
-            hoist_image::CachePlace::Registry { reference: reference.with_default_tag(), auth }
+            let auth = logins.for_registry(reference.domain()).await?;
+            hoist_image::CacheLocation::Registry { reference: reference.with_default_tag(), auth }
         }
     })
 }
@@ -69,8 +71,8 @@ fn descriptor(blob: &LayerBlob) -> Result<Descriptor, BuildError> {
 }
 
 pub(super) async fn read(
-    images: &Images,
-    from: CachePlace,
+    images: &ImageStore,
+    from: ExternalCache,
     platform: &Platform,
 ) -> Result<Option<CacheDocument>, BuildError> {
     let found = images.read_cache(&place(from).await?, platform).await.map_err(engine_error)?;
@@ -82,12 +84,12 @@ pub(super) async fn read(
 }
 
 pub(super) async fn fetch_layer(
-    images: &Images,
-    from: CachePlace,
+    images: &ImageStore,
+    from: ExternalCache,
     layer: &LayerBlob,
     diff_id: &str,
     below: Vec<PathBuf>,
-    report: Report,
+    report: ProgressCallback,
 ) -> Result<BuildLayer, BuildError> {
     let layer = descriptor(layer)?;
     let (part, total) = (format!("Downloading {}", layer.digest.short()), layer.size);
@@ -96,12 +98,12 @@ pub(super) async fn fetch_layer(
 }
 
 pub(super) async fn put_layer(
-    images: &Images,
-    to: CachePlace,
+    images: &ImageStore,
+    to: ExternalCache,
     name: &str,
     known: Option<&LayerBlob>,
     (compression, level): (Compression, Option<i32>),
-    report: Report,
+    report: ProgressCallback,
 ) -> Result<LayerBlob, BuildError> {
     let known = known.map(descriptor).transpose()?;
     let how = (compression, level);
@@ -111,7 +113,7 @@ pub(super) async fn put_layer(
     put.map(|put| blob(&put)).map_err(engine_error)
 }
 
-pub(super) async fn put(images: &Images, to: CachePlace, document: CacheDocument) -> Result<String, BuildError> {
+pub(super) async fn put(images: &ImageStore, to: ExternalCache, document: CacheDocument) -> Result<String, BuildError> {
     let layers = document.layers.iter().map(descriptor).collect::<Result<_, _>>()?;
     let manifest = CacheManifest { config_type: document.kind, config: document.config, layers };
     let digest = images.put_cache(&place(to).await?, &manifest).await.map_err(engine_error)?;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hoist_build::BuildError;
-use hoist_device::cdi::Edits;
-use hoist_device::{DeviceError, Devices};
+use hoist_device::cdi::ContainerEdits;
+use hoist_device::{DeviceError, DeviceManager};
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::DeviceRequest;
 use hoist_toolbox::blocking;
@@ -14,12 +14,12 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::Result;
-use crate::inner::Inner;
-use crate::rootfs::Union;
+use crate::inner::EngineInner;
+use crate::rootfs::LayerUnion;
 
 /// The commands of builds that hold devices.
 #[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct BuildDeviceQueue {
     /// Only one command requests devices at a time. If it is refused, it thus knows whether other builds hold devices.
     asking: tokio::sync::Mutex<()>,
     holders: AtomicUsize,
@@ -27,14 +27,14 @@ pub(super) struct Turns {
 }
 
 /// The devices of a command, which are released when this is dropped.
-pub(super) struct Held {
-    pub edits: Edits,
-    devices: Devices,
+pub(super) struct BuildDeviceGuard {
+    pub edits: ContainerEdits,
+    devices: DeviceManager,
     id: ContainerId,
-    turns: Arc<Turns>,
+    turns: Arc<BuildDeviceQueue>,
 }
 
-impl Drop for Held {
+impl Drop for BuildDeviceGuard {
     fn drop(&mut self) {
         self.devices.release(self.id.as_str());
         self.turns.holders.fetch_sub(1, Ordering::SeqCst);
@@ -44,12 +44,12 @@ impl Drop for Held {
 
 /// Assigns devices by their full names; returns `None` if none are requested.
 pub(super) async fn take(
-    engine: &Inner,
-    turns: &Arc<Turns>,
+    engine: &EngineInner,
+    turns: &Arc<BuildDeviceQueue>,
     (id, names, env): (&ContainerId, &[String], &[String]),
-    root: &Union,
+    root: &LayerUnion,
     cancel: &CancellationToken,
-) -> Result<Option<Held>> {
+) -> Result<Option<BuildDeviceGuard>> {
     if names.is_empty() {
         return Ok(None);
     }
@@ -88,10 +88,10 @@ pub(super) async fn take(
             Err(error) => return Err(error.into()),
         }
     };
-    grant.fit(root);
+    grant.adapt_to_image(root);
     // The loader's cache would become part of the image, so it is not written.
     grant.without_cache(env);
-    Ok(Some(Held {
+    Ok(Some(BuildDeviceGuard {
         edits: grant.edits,
         devices: engine.options.devices.clone(),
         id: id.clone(),

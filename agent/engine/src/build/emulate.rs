@@ -4,11 +4,11 @@
 use std::path::Path;
 
 /// The directory where the kernel lists interpreters.
-const REGISTERED: &str = "/proc/sys/fs/binfmt_misc";
+const BINFMT_MISC_DIR: &str = "/proc/sys/fs/binfmt_misc";
 
 /// The beginning of an ELF program for each architecture: 32 or 64 bits (1, 2), byte order (1 little, 2 big), and
 /// machine number.
-const MACHINES: [(&str, u8, u8, u16); 11] = [
+const ELF_ARCHITECTURES: [(&str, u8, u8, u16); 11] = [
     ("amd64", 2, 1, 62),
     ("386", 1, 1, 3),
     ("arm64", 2, 1, 183),
@@ -25,7 +25,7 @@ const MACHINES: [(&str, u8, u8, u16); 11] = [
 /// Returns why commands of a platform (`os/arch[/variant]`) cannot run here, and a remedy; `None` if they can.
 pub(super) fn cannot_run(platform: &str) -> Option<String> {
     let host = hoist_image::Platform::host();
-    why_not(platform, &host, Path::new(REGISTERED))
+    why_not(platform, &host, Path::new(BINFMT_MISC_DIR))
 }
 
 fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> Option<String> {
@@ -34,7 +34,7 @@ fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> O
     if os != host.os {
         return Some(format!("commands of {platform} cannot be run on {}: no emulator runs another system", host.os));
     }
-    // Some processors also run programs of an older architecture natively.
+    // Some CPUs also run programs of an older architecture natively.
     let itself = architecture == host.architecture || (host.architecture == "amd64" && architecture == "386");
     if itself {
         return None;
@@ -47,7 +47,7 @@ fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> O
     let entries = fs_err::read_dir(registered).into_iter().flatten().flatten();
     let fitting = entries
         .filter_map(|entry| fs_err::read_to_string(entry.path()).ok())
-        .filter_map(|text| Interpreter::parse(&text))
+        .filter_map(|text| BinfmtInterpreter::parse(&text))
         .find(|interpreter| interpreter.takes(&start));
     match fitting {
         Some(interpreter) if interpreter.everywhere => None,
@@ -65,7 +65,7 @@ fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> O
 
 /// Returns the first bytes of an executable file.
 fn start_of(architecture: &str) -> Option<[u8; 20]> {
-    let (_, class, order, machine) = MACHINES.into_iter().find(|(name, ..)| *name == architecture)?;
+    let (_, class, order, machine) = ELF_ARCHITECTURES.into_iter().find(|(name, ..)| *name == architecture)?;
     let bytes = |number: u16| if order == 1 { number.to_le_bytes() } else { number.to_be_bytes() };
     let mut start = [0; 20];
     start[..7].copy_from_slice(&[0x7f, b'E', b'L', b'F', class, order, 1]);
@@ -75,7 +75,7 @@ fn start_of(architecture: &str) -> Option<[u8; 20]> {
 }
 
 /// An interpreter, parsed from the lines that the kernel prints for it.
-struct Interpreter {
+struct BinfmtInterpreter {
     program: String,
     /// Whether it was opened at registration, so that it works in every file tree.
     everywhere: bool,
@@ -84,7 +84,7 @@ struct Interpreter {
     mask: Vec<u8>,
 }
 
-impl Interpreter {
+impl BinfmtInterpreter {
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
         if lines.next()? != "enabled" {
@@ -125,11 +125,11 @@ fn bytes(hex: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    const ARM64: &str = "enabled\ninterpreter /usr/bin/qemu-aarch64-static\nflags: OCF\noffset 0\n\
+    const ARM64_BINFMT_ENTRY: &str = "enabled\ninterpreter /usr/bin/qemu-aarch64-static\nflags: OCF\noffset 0\n\
         magic 7f454c460201010000000000000000000200b700\nmask ffffffffffffff00fffffffffffffffffeffffff\n";
 
     #[test]
-    fn an_emulator_that_takes_the_programs_is_enough() {
+    fn foreign_platform_needs_an_enabled_emulator_with_flag_f() {
         let dir = tempfile::tempdir().unwrap();
         let host = hoist_image::Platform::new("linux", "amd64");
         let why = |platform: &str| why_not(platform, &host, dir.path());
@@ -139,12 +139,12 @@ mod tests {
         assert!(why("linux/z80").unwrap().contains("\"z80\" is unknown"));
         let entry = dir.path().join("qemu-aarch64");
         std::fs::write(dir.path().join("status"), "enabled\n").unwrap();
-        std::fs::write(&entry, ARM64).unwrap();
+        std::fs::write(&entry, ARM64_BINFMT_ENTRY).unwrap();
         assert_eq!(why("linux/arm64"), None);
         assert!(why("linux/riscv64").is_some());
-        std::fs::write(&entry, ARM64.replace("OCF", "OC")).unwrap();
+        std::fs::write(&entry, ARM64_BINFMT_ENTRY.replace("OCF", "OC")).unwrap();
         assert!(why("linux/arm64").unwrap().contains("without the flag F"));
-        std::fs::write(&entry, ARM64.replace("enabled", "disabled")).unwrap();
+        std::fs::write(&entry, ARM64_BINFMT_ENTRY.replace("enabled", "disabled")).unwrap();
         assert!(why("linux/arm64").unwrap().contains("no emulator is set up"));
     }
 }

@@ -20,13 +20,13 @@ use std::sync::Arc;
 use hoist_build::{Builder, BuilderOptions};
 
 use crate::Result;
-use crate::inner::Inner;
+use crate::inner::EngineInner;
 
 pub(crate) use sweep::sweep;
 pub(crate) use worker::BuildWorker;
 
 /// Opens the builder of an engine.
-pub(crate) async fn open(engine: &Arc<Inner>) -> Result<Builder<BuildWorker>> {
+pub(crate) async fn open(engine: &Arc<EngineInner>) -> Result<Builder<BuildWorker>> {
     let options = BuilderOptions {
         root: engine.options.data_root.join("build"),
         cache_limit: engine.options.build_cache_limit,

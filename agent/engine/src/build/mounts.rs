@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use hoist_build::MountSource;
-use hoist_device::cdi::Edits;
+use hoist_device::cdi::ContainerEdits;
 use hoist_image::BuildLayer;
 use hoist_image::unpack::SafeRoot;
 use hoist_toolbox::blocking;
@@ -19,23 +19,23 @@ use rustix::mount::{
     fsconfig_set_string, fsmount, fsopen, move_mount,
 };
 
-use super::run::{Place, inside};
-use super::ssh::{Forward, forward};
-use crate::selinux::{Sharing, with_socket_label};
+use super::run::{BuildStepSandbox, inside};
+use super::ssh::{SshAgentForwarder, forward};
+use crate::selinux::{LabelSharing, with_socket_label};
 use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
 /// The mounts, and everything that must exist while the command runs.
-pub(super) struct Mounts {
+pub(super) struct BuildStepMounts {
     pub list: Vec<ReadyMount>,
     /// Whether the target is a directory, for each mount in `list`.
     directories: Vec<bool>,
     _layers: Vec<BuildLayer>,
-    _agents: Vec<Forward>,
+    _agents: Vec<SshAgentForwarder>,
 }
 
-impl Mounts {
-    pub(super) async fn ready(place: &Place<'_>) -> Result<Self> {
+impl BuildStepMounts {
+    pub(super) async fn prepare_mounts(place: &BuildStepSandbox<'_>) -> Result<Self> {
         let mut mounts = Self { list: Vec::new(), directories: Vec::new(), _layers: Vec::new(), _agents: Vec::new() };
         let dir = place.run_dir.join("mounts");
         fs_err::create_dir_all(&dir)?;
@@ -49,7 +49,7 @@ impl Mounts {
             let (ready, directory) = match &mount.source {
                 MountSource::Path(source) => {
                     // Other commands may use the same cache or context at the same time.
-                    place.label(source, Sharing::All).await?;
+                    place.label(source, LabelSharing::All).await?;
                     (bind(source.clone(), mount.read_only), source.is_dir())
                 }
                 MountSource::Tmpfs { size } => {
@@ -65,18 +65,18 @@ impl Mounts {
                     (bind(source, mount.read_only), directory)
                 }
                 MountSource::Secret { bytes, uid, gid, mode } => {
-                    let path = place.engine.secrets.make(&place.id)?.join(number.to_string());
+                    let path = place.engine.secrets.create_dir(&place.id)?.join(number.to_string());
                     fs_err::write(&path, &bytes.0)?;
                     std::os::unix::fs::chown(&path, Some(*uid), Some(*gid))?;
                     fs_err::set_permissions(&path, std::fs::Permissions::from_mode(*mode))?;
-                    place.label(&path, Sharing::Private).await?;
+                    place.label(&path, LabelSharing::Private).await?;
                     (bind(path, true), false)
                 }
                 MountSource::Ssh { agent, uid, gid, mode } => {
                     let socket = place.run_dir.join(format!("ssh{number}"));
                     let listen = || forward(&socket, agent.clone(), *uid, *gid, *mode);
                     mounts._agents.push(with_socket_label(&place.selinux.process, listen)?);
-                    place.label(&socket, Sharing::Private).await?;
+                    place.label(&socket, LabelSharing::Private).await?;
                     (bind(socket, false), false)
                 }
             };
@@ -87,12 +87,18 @@ impl Mounts {
     }
 
     /// Mounts a tree of layers and returns its directory; changes to it are discarded.
-    async fn tree(&mut self, place: &Place<'_>, lower: &[PathBuf], own: &Path, read_only: bool) -> Result<PathBuf> {
+    async fn tree(
+        &mut self,
+        place: &BuildStepSandbox<'_>,
+        lower: &[PathBuf],
+        own: &Path,
+        read_only: bool,
+    ) -> Result<PathBuf> {
         fs_err::create_dir(own)?;
         place.label_layers(lower).await?;
         let (label, mut lower) = (place.selinux.mount.as_str(), lower.to_vec());
         match lower.as_slice() {
-            [] => return place.label(own, Sharing::Private).await.map(|()| own.to_owned()),
+            [] => return place.label(own, LabelSharing::Private).await.map(|()| own.to_owned()),
             // A single layer needs no overlay, except for the label; then the empty mount point is the second layer.
             [only] if read_only && label.is_empty() => return Ok(only.clone()),
             [_] if read_only => lower.push(own.to_owned()),
@@ -112,7 +118,11 @@ impl Mounts {
     }
 
     /// Creates a layer with the mount points that are missing in the layers below; returns `None` if none are missing.
-    pub(super) async fn points(&self, place: &Place<'_>, edits: &Edits) -> Result<Option<BuildLayer>> {
+    pub(super) async fn mount_point_layer(
+        &self,
+        place: &BuildStepSandbox<'_>,
+        edits: &ContainerEdits,
+    ) -> Result<Option<BuildLayer>> {
         let lower = &place.request.lower;
         if lower.is_empty() {
             return Ok(None);
@@ -235,7 +245,7 @@ fn point(root: &mut SafeRoot<'_>, path: &Path, directory: bool) -> std::io::Resu
             Err(error) => return Err(error.into()),
         }
     }
-    root.forget();
+    root.clear_dir_cache();
     if let (Some(fd), Some(stat)) = (existing, before) {
         let times = Timestamps {
             last_access: Timespec { tv_sec: stat.st_atime as _, tv_nsec: stat.st_atime_nsec as _ },

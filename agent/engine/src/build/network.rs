@@ -7,13 +7,13 @@ use hoist_build::{NetworkChoice, RunRequest};
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Endpoint, files};
 use hoist_proto::spec::{ContainerSpec, NetworkMode};
 
-use super::run::{Place, hostname};
+use super::run::{BuildStepSandbox, hostname};
 use crate::record::DEFAULT_NETWORK;
-use crate::spec::Namespace;
+use crate::spec::NamespaceChoice;
 use crate::{EngineError, Result};
 
-pub(super) struct Network {
-    pub namespace: Namespace,
+pub(super) struct BuildStepNetwork {
+    pub namespace: NamespaceChoice,
     pub files: Vec<(&'static str, PathBuf)>,
 }
 
@@ -27,7 +27,7 @@ pub(super) fn mode(request: &RunRequest) -> NetworkMode {
 }
 
 /// Connects the command to its network, and writes the related files.
-pub(super) async fn attach(place: &Place<'_>, spec: &ContainerSpec) -> Result<Network> {
+pub(super) async fn attach(place: &BuildStepSandbox<'_>, spec: &ContainerSpec) -> Result<BuildStepNetwork> {
     let networks = &place.engine.options.networks;
     let name = match &place.request.network {
         NetworkChoice::Default => Some(DEFAULT_NETWORK.to_owned()),
@@ -35,12 +35,12 @@ pub(super) async fn attach(place: &Place<'_>, spec: &ContainerSpec) -> Result<Ne
         NetworkChoice::None | NetworkChoice::Host => None,
     };
     let (namespace, endpoints) = if spec.network_mode == NetworkMode::Host {
-        (Namespace::Host, Vec::new())
+        (NamespaceChoice::Host, Vec::new())
     } else {
         let networks_wanted = name.map(|network| ConnectRequest { network, ..ConnectRequest::default() });
         let request = AttachRequest { networks: networks_wanted.into_iter().collect(), ..AttachRequest::default() };
         let attached = networks.attach(place.id.as_str(), request).await?;
-        (Namespace::Path(attached.sandbox.path), attached.endpoints)
+        (NamespaceChoice::Path(attached.sandbox.path), attached.endpoints)
     };
     let host = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let embedded = endpoints.iter().any(|endpoint| endpoint.interface.is_some());
@@ -53,10 +53,10 @@ pub(super) async fn attach(place: &Place<'_>, spec: &ContainerSpec) -> Result<Ne
     let hostname = write("hostname", format!("{}\n", hostname(place.request)))?;
     let hosts = write("hosts", hosts(place, spec, &endpoints).await?)?;
     let files = vec![("/etc/resolv.conf", resolv_conf), ("/etc/hostname", hostname), ("/etc/hosts", hosts)];
-    Ok(Network { namespace, files })
+    Ok(BuildStepNetwork { namespace, files })
 }
 
-async fn hosts(place: &Place<'_>, spec: &ContainerSpec, endpoints: &[Endpoint]) -> Result<String> {
+async fn hosts(place: &BuildStepSandbox<'_>, spec: &ContainerSpec, endpoints: &[Endpoint]) -> Result<String> {
     let mut extra = Vec::new();
     for (name, address) in &place.request.extra_hosts {
         if address == "host-gateway" && !place.engine.options.defaults.host_gateway.is_empty() {

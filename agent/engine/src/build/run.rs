@@ -5,53 +5,55 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_build::{RunRequest, Sink, Stream};
+use hoist_build::{OutputSink, RunRequest, StepOutputStream};
 use hoist_image::BuildLayer;
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Resources, Security};
-use hoist_runtime::supervisor::{Reply, Request, RootfsSpec, SPEC_FILE, StartRequest, Streams};
+use hoist_runtime::supervisor::{
+    AttachedStreamSet, RootfsSpec, SPEC_FILE, SupervisorReply, SupervisorRequest, SupervisorStartRequest,
+};
 use hoist_toolbox::blocking;
 use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 
-use super::devices::{self, Turns};
-use super::mounts::Mounts;
+use super::devices::{self, BuildDeviceQueue};
+use super::mounts::BuildStepMounts;
 use super::{network, sweep};
-use crate::inner::Inner;
-use crate::io::{Channel, supervisor};
-use crate::model::{Effective, SelinuxLabels};
-use crate::record::Record;
-use crate::rootfs::{Union, resolve_user};
-use crate::selinux::{Sharing, relabel, relabel_layer};
-use crate::spec::{Input, NamespacePaths, all_host_devices, build, find_blocks};
-use crate::streams::{Attached, StreamKind};
+use crate::inner::EngineInner;
+use crate::io::{SupervisorChannel, request_supervisor};
+use crate::model::{EffectiveConfig, SelinuxLabels};
+use crate::record::ContainerRecord;
+use crate::rootfs::{LayerUnion, resolve_user};
+use crate::selinux::{LabelSharing, relabel, relabel_layer};
+use crate::spec::{NamespacePaths, OciSpecInput, all_host_devices, build, find_blocks};
+use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
 
 /// The hostname for commands of builds. It is always the same, as it can become part of their results.
-const HOSTNAME: &str = "buildkitsandbox";
+const BUILD_HOSTNAME: &str = "buildkitsandbox";
 
 /// Returns the hostname for a command.
 pub(super) fn hostname(request: &RunRequest) -> &str {
-    request.hostname.as_deref().unwrap_or(HOSTNAME)
+    request.hostname.as_deref().unwrap_or(BUILD_HOSTNAME)
 }
 
 /// The environment of one command.
-pub(super) struct Place<'a> {
-    pub engine: &'a Inner,
+pub(super) struct BuildStepSandbox<'a> {
+    pub engine: &'a EngineInner,
     pub id: ContainerId,
     pub run_dir: PathBuf,
     pub request: &'a RunRequest,
     /// Empty if containers get no labels.
     pub selinux: SelinuxLabels,
-    turns: &'a Arc<Turns>,
+    turns: &'a Arc<BuildDeviceQueue>,
 }
 
 /// Runs a command; returns its exit code. Afterwards, only its changes to its layer remain.
 pub(super) async fn run(
-    (engine, turns): (&Arc<Inner>, &Arc<Turns>),
+    (engine, turns): (&Arc<EngineInner>, &Arc<BuildDeviceQueue>),
     request: RunRequest,
-    draft: &super::worker::Layer,
-    output: Sink,
+    draft: &super::worker::EngineDraftLayer,
+    output: OutputSink,
     cancel: CancellationToken,
 ) -> Result<i32> {
     let id = ContainerId::random();
@@ -60,7 +62,8 @@ pub(super) async fn run(
     let cgroup = cgroup_of(engine, &request, &id);
     // If this daemon is killed, the next one finds the cgroup through this file.
     fs_err::write(run_dir.join(sweep::CGROUP_FILE), &cgroup)?;
-    let mut place = Place { engine, id, run_dir, request: &request, selinux: SelinuxLabels::default(), turns };
+    let mut place =
+        BuildStepSandbox { engine, id, run_dir, request: &request, selinux: SelinuxLabels::default(), turns };
     let ended = place.go(&draft.0, &cgroup, output, cancel).await;
     engine.selinux.release(&place.id);
     if let Err(error) = engine.options.networks.release(place.id.as_str()).await {
@@ -72,14 +75,14 @@ pub(super) async fn run(
     ended
 }
 
-fn cgroup_of(engine: &Inner, request: &RunRequest, id: &ContainerId) -> String {
+fn cgroup_of(engine: &EngineInner, request: &RunRequest, id: &ContainerId) -> String {
     let parent = request.cgroup_parent.as_deref().filter(|parent| !parent.is_empty());
     format!("{}/{id}", parent.unwrap_or(&engine.options.cgroup_parent).trim_matches('/'))
 }
 
-impl Place<'_> {
+impl BuildStepSandbox<'_> {
     /// Gives the command's SELinux label to files that it mounts.
-    pub(super) async fn label(&self, path: &Path, sharing: Sharing) -> Result<()> {
+    pub(super) async fn label(&self, path: &Path, sharing: LabelSharing) -> Result<()> {
         if self.selinux.mount.is_empty() {
             return Ok(());
         }
@@ -96,27 +99,33 @@ impl Place<'_> {
         Ok(blocking(move || layers.iter().try_for_each(|layer| relabel_layer(layer, &label))).await?)
     }
 
-    async fn go(&mut self, draft: &BuildLayer, cgroup: &str, output: Sink, cancel: CancellationToken) -> Result<i32> {
+    async fn go(
+        &mut self,
+        draft: &BuildLayer,
+        cgroup: &str,
+        output: OutputSink,
+        cancel: CancellationToken,
+    ) -> Result<i32> {
         let options = Vec::from_iter(self.request.insecure.then(|| "disable".to_owned()));
         self.selinux = self.engine.selinux.choose(&self.id, &options)?.unwrap_or_default();
         let record = self.record();
         let network = network::attach(self, &record.spec).await?;
         for (_, path) in &network.files {
-            self.label(path, Sharing::Private).await?;
+            self.label(path, LabelSharing::Private).await?;
         }
         self.label_layers(&self.request.lower).await?;
         let mut lower = self.request.lower.clone();
         let asked = (&self.id, self.request.devices.as_slice(), self.request.env.as_slice());
-        let held = devices::take(self.engine, self.turns, asked, &Union::new(lower.clone()), &cancel).await?;
+        let held = devices::take(self.engine, self.turns, asked, &LayerUnion::new(lower.clone()), &cancel).await?;
         let edits = held.as_ref().map(|held| held.edits.clone()).unwrap_or_default();
-        let mounts = Mounts::ready(self).await?;
-        let points = mounts.points(self, &edits).await?;
+        let mounts = BuildStepMounts::prepare_mounts(self).await?;
+        let points = mounts.mount_point_layer(self, &edits).await?;
         lower.extend(points.iter().map(BuildLayer::path));
         // The layer with the mount points is on top of the other lower layers.
         lower.rotate_right(usize::from(points.is_some()));
-        let root = Union::new(lower.clone());
+        let root = LayerUnion::new(lower.clone());
         let user = resolve_user(&root, &self.request.user, &[])?;
-        let oci = build(&Input {
+        let oci = build(&OciSpecInput {
             record: &record,
             user: &user,
             mounts: mounts.list.clone(),
@@ -132,15 +141,15 @@ impl Place<'_> {
         })?;
         fs_err::write(self.run_dir.join(SPEC_FILE), serde_json::to_vec(&oci).map_err(std::io::Error::from)?)?;
         let rootfs = if lower.is_empty() {
-            self.label(&draft.path(), Sharing::Private).await?;
+            self.label(&draft.path(), LabelSharing::Private).await?;
             RootfsSpec::Path(draft.path())
         } else {
             // After a power failure, layers that were not synced are discarded, so nothing has to wait for the disk
             // here.
             RootfsSpec::Overlay { lower, upper: draft.path(), work: draft.work().to_owned(), volatile: true }
         };
-        let wants = Streams { stdin: false, stdout: true, stderr: true };
-        let start = StartRequest {
+        let wants = AttachedStreamSet { stdin: false, stdout: true, stderr: true };
+        let start = SupervisorStartRequest {
             restore: None,
             id: self.id.to_string(),
             run_dir: self.run_dir.clone(),
@@ -171,7 +180,7 @@ impl Place<'_> {
     }
 
     /// Describes the step as if it were a container, so that its runtime configuration can be generated.
-    fn record(&self) -> Record {
+    fn record(&self) -> ContainerRecord {
         let request = self.request;
         let spec = ContainerSpec {
             network_mode: network::mode(request),
@@ -182,16 +191,16 @@ impl Place<'_> {
             resources: Resources { cgroup_parent: request.cgroup_parent.clone(), ..request.resources.clone() },
             ..ContainerSpec::default()
         };
-        let effective = Effective {
+        let effective = EffectiveConfig {
             command: request.args.clone(),
             env: request.env.clone(),
             working_dir: request.cwd.clone(),
             user: request.user.clone(),
             hostname: hostname(request).to_owned(),
-            ..Effective::default()
+            ..EffectiveConfig::default()
         };
-        Record {
-            version: Record::VERSION,
+        ContainerRecord {
+            version: ContainerRecord::FORMAT_VERSION,
             id: self.id.clone(),
             name: format!("build-{}", self.id.short()),
             created: self.engine.options.clock.now(),
@@ -204,16 +213,23 @@ impl Place<'_> {
         }
     }
 
-    async fn supervise(&self, start: StartRequest, output: Sink, cancel: &CancellationToken) -> Result<i32> {
-        let (channel, theirs) = Channel::pair()?;
+    async fn supervise(
+        &self,
+        start: SupervisorStartRequest,
+        output: OutputSink,
+        cancel: &CancellationToken,
+    ) -> Result<i32> {
+        let (channel, theirs) = SupervisorChannel::pair()?;
         let (ours, stream) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let mut attached = Attached::over(UnixStream::from_std(ours)?, false, false);
+        let mut attached = AttachedStreams::from_supervisor(UnixStream::from_std(ours)?, false, false);
         self.engine.starter.start(&start, &[theirs.as_fd(), stream.as_fd()]).await?;
         drop((theirs, stream));
-        match channel.hear().await?.map(|received| received.message) {
-            Some(Reply::Started { .. }) => {}
-            Some(Reply::Failed { message, exit_code }) => return Err(EngineError::Start { message, exit_code }),
+        match channel.receive_reply().await?.map(|received| received.message) {
+            Some(SupervisorReply::Started { .. }) => {}
+            Some(SupervisorReply::Failed { message, exit_code }) => {
+                return Err(EngineError::Start { message, exit_code });
+            }
             _ => {
                 let message = "the container's supervisor exited unexpectedly".into();
                 return Err(EngineError::Start { message, exit_code: 125 });
@@ -222,8 +238,8 @@ impl Place<'_> {
         let reading = async {
             while let Some(chunk) = attached.output.next().await? {
                 let stream = match chunk.stream {
-                    StreamKind::Stdout => Stream::Stdout,
-                    StreamKind::Stderr => Stream::Stderr,
+                    StreamKind::Stdout => StepOutputStream::Stdout,
+                    StreamKind::Stderr => StepOutputStream::Stderr,
                 };
                 output(stream, &chunk.data);
             }
@@ -233,17 +249,17 @@ impl Place<'_> {
             let mut killed = false;
             loop {
                 let heard = tokio::select! {
-                    heard = channel.hear() => heard?,
+                    heard = channel.receive_reply() => heard?,
                     () = cancel.cancelled(), if !killed => {
                         killed = true;
-                        let kill = Request::Signal { signal: nix::libc::SIGKILL };
+                        let kill = SupervisorRequest::Signal { signal: nix::libc::SIGKILL };
                         // The command may have ended in the meantime.
-                        let _ = supervisor(&self.run_dir, &kill, &[]).await;
+                        let _ = request_supervisor(&self.run_dir, &kill, &[]).await;
                         continue;
                     }
                 };
                 match heard.map(|received| received.message) {
-                    Some(Reply::Exited(exit)) => return Ok(exit.code),
+                    Some(SupervisorReply::Exited(exit)) => return Ok(exit.code),
                     Some(_) => {}
                     None => return Err(EngineError::Internal("the command's supervisor exited unexpectedly".into())),
                 }

@@ -7,16 +7,22 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::AbortHandle;
 
 /// A forwarded SSH agent; connections are forwarded until this is dropped.
-pub(super) struct Forward(AbortHandle);
+pub(super) struct SshAgentForwarder(AbortHandle);
 
-impl Drop for Forward {
+impl Drop for SshAgentForwarder {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 /// Listens at `socket` and forwards connections to `agent`.
-pub(super) fn forward(socket: &Path, agent: PathBuf, uid: u32, gid: u32, mode: u32) -> std::io::Result<Forward> {
+pub(super) fn forward(
+    socket: &Path,
+    agent: PathBuf,
+    uid: u32,
+    gid: u32,
+    mode: u32,
+) -> std::io::Result<SshAgentForwarder> {
     let listener = UnixListener::bind(socket)?;
     std::os::unix::fs::chown(socket, Some(uid), Some(gid))?;
     fs_err::set_permissions(socket, std::fs::Permissions::from_mode(mode))?;
@@ -34,5 +40,5 @@ pub(super) fn forward(socket: &Path, agent: PathBuf, uid: u32, gid: u32, mode: u
             while connections.try_join_next().is_some() {}
         }
     });
-    Ok(Forward(task.abort_handle()))
+    Ok(SshAgentForwarder(task.abort_handle()))
 }

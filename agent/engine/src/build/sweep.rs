@@ -5,14 +5,14 @@ use std::path::Path;
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use nix::mount::{MntFlags, umount2};
 
-use crate::inner::Inner;
+use crate::inner::EngineInner;
 
 /// The file in a command's run directory that names its cgroup.
 pub(super) const CGROUP_FILE: &str = "cgroup";
 
 /// Removes everything that an earlier daemon's builds have left, except networks, which the subsequent recovery cleans
 /// up.
-pub(crate) fn sweep(engine: &Inner) {
+pub(crate) fn sweep(engine: &EngineInner) {
     let root = engine.options.run_root.join("build");
     for entry in std::fs::read_dir(&root).into_iter().flatten().flatten() {
         tracing::info!(build = %entry.file_name().to_string_lossy(), "removing the remains of an interrupted build");

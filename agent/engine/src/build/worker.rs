@@ -7,30 +7,31 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use hoist_build::{
-    BaseImage, BuildError, CacheDocument, CachePlace, Draft, ImageRequest, LayerBlob, LayerDigest, Logins,
-    NamedDevices, NewImage, NewIndex, Push, Report, RunRequest, Secret, Sink, Worker,
+    BaseImage, BuildBackend, BuildError, BuildSecret, CacheDocument, DraftLayer, ExternalCache, ImageRequest,
+    LayerBlob, LayerDigest, NamedDevices, NewImage, NewIndex, OutputSink, ProgressCallback, PushMode, RegistryLogins,
+    RunRequest,
 };
 use hoist_image::{
-    BuildLayer, Compression, Digest, Error, Images, LayerForm, Phase, Platform, PullEvent, PullOptions, PullPolicy,
-    PushOptions, Reference, RemoveOptions, SaveFormat,
+    BuildLayer, Compression, Digest, Error, ImageRemoveOptions, ImageStore, LayerCompressionOptions, LayerPhase,
+    Platform, PullEvent, PullOptions, PullPolicy, PushOptions, Reference, SaveFormat,
 };
 use hoist_toolbox::blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::{caches, devices};
 use crate::EngineError;
-use crate::inner::Inner;
+use crate::inner::EngineInner;
 
-/// The engine's implementation of [`Worker`].
+/// The engine's implementation of [`BuildBackend`].
 pub(crate) struct BuildWorker {
-    pub(super) engine: Arc<Inner>,
-    turns: Arc<devices::Turns>,
+    pub(super) engine: Arc<EngineInner>,
+    turns: Arc<devices::BuildDeviceQueue>,
 }
 
 /// A layer that is being created.
-pub(crate) struct Layer(pub(super) BuildLayer);
+pub(crate) struct EngineDraftLayer(pub(super) BuildLayer);
 
-impl Draft for Layer {
+impl DraftLayer for EngineDraftLayer {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -57,15 +58,15 @@ pub(super) fn engine_error(error: impl Into<EngineError>) -> BuildError {
 }
 
 impl BuildWorker {
-    pub(super) fn new(engine: &Arc<Inner>) -> Self {
+    pub(super) fn new(engine: &Arc<EngineInner>) -> Self {
         Self { engine: Arc::clone(engine), turns: Arc::default() }
     }
 
-    fn images(&self) -> &Images {
+    fn images(&self) -> &ImageStore {
         &self.engine.options.images
     }
 
-    async fn find(&self, request: &ImageRequest, report: Report) -> Result<hoist_image::Image, EngineError> {
+    async fn find(&self, request: &ImageRequest, report: ProgressCallback) -> Result<hoist_image::Image, EngineError> {
         let platform = request.platform.as_deref().map(str::parse::<Platform>).transpose();
         let platform = platform.map_err(|error| EngineError::InvalidParameter(error.to_string()))?;
         // An id always refers to the same image, so no registry has a newer one.
@@ -79,7 +80,7 @@ impl BuildWorker {
         let reference = Reference::parse(&request.reference).map_err(Error::from)?;
         let options = PullOptions {
             platform,
-            auth: request.logins.of(reference.domain()).await?,
+            auth: request.logins.for_registry(reference.domain()).await?,
             policy: if request.pull { PullPolicy::Always } else { PullPolicy::Missing },
             ..PullOptions::default()
         };
@@ -95,18 +96,18 @@ impl BuildWorker {
 }
 
 /// Reports the image store's transfers to the builder.
-fn progress(report: Report) -> Arc<dyn hoist_image::Progress> {
+fn progress(report: ProgressCallback) -> Arc<dyn hoist_image::TransferProgress> {
     Arc::new(move |event: PullEvent| {
         if let PullEvent::Layer { id, phase, current, total } = event {
             let moving = matches!(
                 phase,
-                Phase::Downloading
-                    | Phase::DownloadComplete
-                    | Phase::Extracting
-                    | Phase::PullComplete
-                    | Phase::Pushing
-                    | Phase::Pushed
-                    | Phase::Retrying(_)
+                LayerPhase::Downloading
+                    | LayerPhase::DownloadComplete
+                    | LayerPhase::Extracting
+                    | LayerPhase::PullComplete
+                    | LayerPhase::Pushing
+                    | LayerPhase::Pushed
+                    | LayerPhase::Retrying(_)
             );
             if moving {
                 report(format!("{phase} {id}"), current, Some(total));
@@ -126,10 +127,10 @@ pub(super) fn digest(text: &str) -> Result<hoist_image::Digest, BuildError> {
     text.parse().map_err(|error| BuildError::Engine(format!("digest {text:?}: {error}")))
 }
 
-impl Worker for BuildWorker {
-    type Draft = Layer;
+impl BuildBackend for BuildWorker {
+    type Draft = EngineDraftLayer;
 
-    async fn image(&self, request: ImageRequest, report: Report) -> Result<BaseImage, BuildError> {
+    async fn image(&self, request: ImageRequest, report: ProgressCallback) -> Result<BaseImage, BuildError> {
         let image = self.find(&request, report).await.map_err(engine_error)?;
         let hold = self.images().hold(&image.id).await.map_err(engine_error)?;
         let pinned = image.repo_digests.first().and_then(|name| name.split_once('@')).map(|(_, digest)| digest);
@@ -145,15 +146,15 @@ impl Worker for BuildWorker {
         })
     }
 
-    async fn draft(&self, lower: &[PathBuf]) -> Result<Layer, BuildError> {
-        self.images().new_build_layer(lower.first().cloned()).await.map(Layer).map_err(engine_error)
+    async fn draft(&self, lower: &[PathBuf]) -> Result<EngineDraftLayer, BuildError> {
+        self.images().new_build_layer(lower.first().cloned()).await.map(EngineDraftLayer).map_err(engine_error)
     }
 
-    async fn join(&self, layers: Vec<String>) -> Result<Layer, BuildError> {
-        self.images().join_build_layers(layers).await.map(Layer).map_err(engine_error)
+    async fn join(&self, layers: Vec<String>) -> Result<EngineDraftLayer, BuildError> {
+        self.images().join_build_layers(layers).await.map(EngineDraftLayer).map_err(engine_error)
     }
 
-    async fn keep(&self, draft: Layer) -> Result<(), BuildError> {
+    async fn keep(&self, draft: EngineDraftLayer) -> Result<(), BuildError> {
         self.images().keep_build_layer(draft.0).await.map(drop).map_err(engine_error)
     }
 
@@ -183,7 +184,7 @@ impl Worker for BuildWorker {
         })
     }
 
-    async fn mount(&self, lower: Vec<PathBuf>, draft: Option<&Layer>) -> Result<OwnedFd, BuildError> {
+    async fn mount(&self, lower: Vec<PathBuf>, draft: Option<&EngineDraftLayer>) -> Result<OwnedFd, BuildError> {
         let upper = draft.map(|draft| (draft.path(), draft.work()));
         self.images().mount_layers(lower, upper).await.map_err(engine_error)
     }
@@ -191,8 +192,8 @@ impl Worker for BuildWorker {
     async fn run(
         &self,
         request: RunRequest,
-        draft: &Layer,
-        output: Sink,
+        draft: &EngineDraftLayer,
+        output: OutputSink,
         cancel: CancellationToken,
     ) -> Result<i32, BuildError> {
         super::run::run((&self.engine, &self.turns), request, draft, output, cancel).await.map_err(engine_error)
@@ -261,48 +262,48 @@ impl Worker for BuildWorker {
         super::emulate::cannot_run(platform)
     }
 
-    async fn read_cache(&self, place: CachePlace, platform: Platform) -> Result<Option<CacheDocument>, BuildError> {
+    async fn read_cache(&self, place: ExternalCache, platform: Platform) -> Result<Option<CacheDocument>, BuildError> {
         caches::read(self.images(), place, &platform).await
     }
 
     async fn fetch_layer(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         blob: LayerBlob,
         diff_id: String,
         below: Vec<PathBuf>,
-        report: Report,
-    ) -> Result<Layer, BuildError> {
-        caches::fetch_layer(self.images(), place, &blob, &diff_id, below, report).await.map(Layer)
+        report: ProgressCallback,
+    ) -> Result<EngineDraftLayer, BuildError> {
+        caches::fetch_layer(self.images(), place, &blob, &diff_id, below, report).await.map(EngineDraftLayer)
     }
 
     async fn put_layer(
         &self,
-        place: CachePlace,
+        place: ExternalCache,
         name: String,
         known: Option<LayerBlob>,
         how: (Compression, Option<i32>),
-        report: Report,
+        report: ProgressCallback,
     ) -> Result<LayerBlob, BuildError> {
         caches::put_layer(self.images(), place, &name, known.as_ref(), how, report).await
     }
 
-    async fn put_cache(&self, place: CachePlace, document: CacheDocument) -> Result<String, BuildError> {
+    async fn put_cache(&self, place: ExternalCache, document: CacheDocument) -> Result<String, BuildError> {
         caches::put(self.images(), place, document).await
     }
 
     async fn push(
         &self,
         name: String,
-        logins: Logins,
-        (layers, push): (LayerForm, Push),
-        report: Report,
+        logins: RegistryLogins,
+        (layers, push): (LayerCompressionOptions, PushMode),
+        report: ProgressCallback,
     ) -> Result<String, BuildError> {
         let reference = Reference::parse(&name).map_err(|error| engine_error(Error::from(error)))?;
         let options = PushOptions {
-            auth: logins.of(reference.domain()).await?,
+            auth: logins.for_registry(reference.domain()).await?,
             layers,
-            by_digest: push == Push::Digest,
+            by_digest: push == PushMode::Digest,
             ..PushOptions::default()
         };
         let pushed = self.images().push(&reference, options, progress(report)).await.map_err(engine_error)?;
@@ -313,7 +314,7 @@ impl Worker for BuildWorker {
         &self,
         image: String,
         called: Vec<String>,
-        (oci, layers): (bool, LayerForm),
+        (oci, layers): (bool, LayerCompressionOptions),
         to: PathBuf,
     ) -> Result<(), BuildError> {
         let file = tokio::fs::File::create(&to).await.map_err(|error| BuildError::io("create", &to, error))?;
@@ -337,7 +338,7 @@ impl Worker for BuildWorker {
     async fn forget(&self, image: String) {
         // An image with a name was not recorded only for this export.
         let unnamed = self.images().get(&image).await.is_ok_and(|found| found.repo_tags.is_empty());
-        if unnamed && let Err(error) = self.images().remove(&image, RemoveOptions::default()).await {
+        if unnamed && let Err(error) = self.images().remove(&image, ImageRemoveOptions::default()).await {
             tracing::debug!(%error, image, "cannot remove an image after its export");
         }
     }
@@ -345,9 +346,9 @@ impl Worker for BuildWorker {
     async fn download(
         &self,
         url: String,
-        auth: Option<Secret>,
+        auth: Option<BuildSecret>,
         to: PathBuf,
-        report: Report,
+        report: ProgressCallback,
     ) -> Result<Option<i64>, BuildError> {
         let name = url.clone();
         let hear = move |done, total| report(name.clone(), done, total);

@@ -6,23 +6,23 @@ use std::time::Duration;
 use hoist_proto::spec::Healthcheck;
 use tokio::time::Instant;
 
-use crate::container::Handle;
-use crate::exec::Run;
-use crate::inner::Inner;
-use crate::model::{ExecSpec, Health, HealthResult, HealthStatus, Status};
+use crate::container::ContainerHandle;
+use crate::exec::RunningExec;
+use crate::inner::EngineInner;
+use crate::model::{ContainerHealth, ContainerStatus, ExecSpec, HealthResult, HealthStatus};
 
-const INTERVAL: Duration = Duration::from_secs(30);
-const TIMEOUT: Duration = Duration::from_secs(30);
-const START_INTERVAL: Duration = Duration::from_secs(5);
-const RETRIES: u32 = 3;
+const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_START_INTERVAL: Duration = Duration::from_secs(5);
+const DEFAULT_CHECK_RETRIES: u32 = 3;
 /// The maximum number of bytes kept of the output.
-const OUTPUT: usize = 4096;
+const MAX_CHECK_OUTPUT_BYTES: usize = 4096;
 /// The number of results to keep.
-const KEPT: usize = 5;
+const MAX_KEPT_RESULTS: usize = 5;
 
-impl Inner {
+impl EngineInner {
     /// Starts the health checks of a container that has just been started or recovered, if it has any.
-    pub(crate) fn check_health(self: &Arc<Self>, handle: &Arc<Handle>) {
+    pub(crate) fn check_health(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
         let record = handle.record();
         let Some(check) = record.effective.healthcheck.clone() else { return };
         let (engine, handle) = (self.clone(), handle.clone());
@@ -39,7 +39,7 @@ impl Inner {
                     () = care.cancelled() => return,
                     () = engine.closing.cancelled() => return,
                 }
-                if handle.status() != Status::Running {
+                if handle.status() != ContainerStatus::Running {
                     continue;
                 }
                 let result = tokio::select! {
@@ -47,7 +47,7 @@ impl Inner {
                     () = care.cancelled() => return,
                     () = engine.closing.cancelled() => return,
                 };
-                engine.metrics.checked(result.exit_code == 0);
+                engine.metrics.record_health_check(result.exit_code == 0);
                 if !care.is_cancelled() {
                     engine.note_health(&handle, &check, result, begin.elapsed()).await;
                 }
@@ -55,34 +55,40 @@ impl Inner {
         });
     }
 
-    async fn note_health(self: &Arc<Self>, handle: &Handle, check: &Healthcheck, result: HealthResult, age: Duration) {
+    async fn note_health(
+        self: &Arc<Self>,
+        handle: &ContainerHandle,
+        check: &Healthcheck,
+        result: HealthResult,
+        age: Duration,
+    ) {
         let noted = handle.change(false, |cell| {
             let health = cell.state.health.get_or_insert_default();
             let before = health.status;
-            judge(health, check, result, age);
+            apply_check_result(health, check, result, age);
             (before != health.status).then_some(health.status)
         });
         if let Some(status) = noted {
             self.publish(handle, &format!("health_status: {}", status.as_str()), &[]);
-            self.tell_health(handle, status != HealthStatus::Unhealthy).await;
+            self.report_health_to_dns(handle, status != HealthStatus::Unhealthy).await;
         }
     }
 }
 
 /// Returns how long to wait before the next check.
-fn pause(check: &Healthcheck, age: Duration, health: Option<&Health>) -> Duration {
+fn pause(check: &Healthcheck, age: Duration, health: Option<&ContainerHealth>) -> Duration {
     let starting = health.is_none_or(|health| health.status == HealthStatus::Starting);
     let period = check.start_period.unwrap_or_default();
-    let interval = check.interval.filter(|interval| !interval.is_zero()).unwrap_or(INTERVAL);
+    let interval = check.interval.filter(|interval| !interval.is_zero()).unwrap_or(DEFAULT_CHECK_INTERVAL);
     if starting && age < period {
-        check.start_interval.filter(|interval| !interval.is_zero()).unwrap_or(START_INTERVAL).min(interval)
+        check.start_interval.filter(|interval| !interval.is_zero()).unwrap_or(DEFAULT_START_INTERVAL).min(interval)
     } else {
         interval
     }
 }
 
 /// Updates the health: a success counts at once, failures only after the start period.
-fn judge(health: &mut Health, check: &Healthcheck, result: HealthResult, age: Duration) {
+fn apply_check_result(health: &mut ContainerHealth, check: &Healthcheck, result: HealthResult, age: Duration) {
     if result.exit_code == 0 {
         health.failing_streak = 0;
         health.status = HealthStatus::Healthy;
@@ -90,20 +96,25 @@ fn judge(health: &mut Health, check: &Healthcheck, result: HealthResult, age: Du
         let spared = health.status == HealthStatus::Starting && age < check.start_period.unwrap_or_default();
         if !spared {
             health.failing_streak += 1;
-            if health.failing_streak >= check.retries.filter(|retries| *retries > 0).unwrap_or(RETRIES) {
+            if health.failing_streak >= check.retries.filter(|retries| *retries > 0).unwrap_or(DEFAULT_CHECK_RETRIES) {
                 health.status = HealthStatus::Unhealthy;
             }
         }
     }
     health.log.push(result);
-    if health.log.len() > KEPT {
+    if health.log.len() > MAX_KEPT_RESULTS {
         health.log.remove(0);
     }
 }
 
-async fn probe(engine: &Arc<Inner>, handle: &Arc<Handle>, check: &Healthcheck, shell: &[String]) -> HealthResult {
+async fn probe(
+    engine: &Arc<EngineInner>,
+    handle: &Arc<ContainerHandle>,
+    check: &Healthcheck,
+    shell: &[String],
+) -> HealthResult {
     let start = engine.options.clock.now();
-    let limit = check.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(TIMEOUT);
+    let limit = check.timeout.filter(|timeout| !timeout.is_zero()).unwrap_or(DEFAULT_CHECK_TIMEOUT);
     let command = match check.test.split_first() {
         Some((kind, rest)) if kind == "CMD-SHELL" => {
             let shell = if shell.is_empty() { vec!["/bin/sh".to_owned(), "-c".to_owned()] } else { shell.to_vec() };
@@ -113,18 +124,18 @@ async fn probe(engine: &Arc<Inner>, handle: &Arc<Handle>, check: &Healthcheck, s
         None => Vec::new(),
     };
     let spec = ExecSpec { command, ..ExecSpec::default() };
-    let (exit_code, output) = match Run::start(engine, handle, &spec, true).await {
+    let (exit_code, output) = match RunningExec::start(engine, handle, &spec, true).await {
         Err(error) => (-1, error.message()),
         Ok(mut run) => {
             let mut output = Vec::new();
-            let ended = tokio::time::timeout(limit, run.finish_into(&mut output, OUTPUT)).await;
+            let ended = tokio::time::timeout(limit, run.finish_into(&mut output, MAX_CHECK_OUTPUT_BYTES)).await;
             let output = String::from_utf8_lossy(&output).into_owned();
             match ended {
                 Ok(Ok(code)) => (code, output),
                 Ok(Err(error)) => (-1, error.message()),
                 Err(_) => {
                     run.kill().await;
-                    (-1, too_long(limit, &output))
+                    (-1, timeout_output(limit, &output))
                 }
             }
         }
@@ -133,7 +144,7 @@ async fn probe(engine: &Arc<Inner>, handle: &Arc<Handle>, check: &Healthcheck, s
 }
 
 /// Returns the output of a check that timed out, including what it had written until then.
-fn too_long(limit: Duration, output: &str) -> String {
+fn timeout_output(limit: Duration, output: &str) -> String {
     let sentence = format!("Health check exceeded timeout ({})", hoist_proto::unit::format_duration(limit));
     if output.is_empty() { sentence } else { format!("{sentence}: {output}") }
 }
@@ -143,14 +154,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_count_after_the_start_period_only() {
+    fn failed_checks_count_only_after_the_start_period() {
         let check =
             Healthcheck { start_period: Some(Duration::from_secs(10)), retries: Some(2), ..Healthcheck::default() };
-        let mut health = Health::default();
+        let mut health = ContainerHealth::default();
         let mut after = |seconds, code| {
             let now = "2026-01-01T00:00:00Z".parse().unwrap();
             let result = HealthResult { start: now, end: now, exit_code: code, output: String::new() };
-            judge(&mut health, &check, result, Duration::from_secs(seconds));
+            apply_check_result(&mut health, &check, result, Duration::from_secs(seconds));
             (health.status, health.failing_streak, health.log.len())
         };
         assert_eq!(after(1, 1), (HealthStatus::Starting, 0, 1));
@@ -163,13 +174,13 @@ mod tests {
     }
 
     #[test]
-    fn checks_come_faster_at_the_beginning() {
+    fn start_interval_applies_until_healthy_or_start_period_ends() {
         let seconds = Duration::from_secs;
         let check =
             Healthcheck { start_period: Some(seconds(10)), start_interval: Some(seconds(1)), ..Default::default() };
-        assert_eq!(pause(&check, seconds(5), Some(&Health::default())), seconds(1));
-        assert_eq!(pause(&check, seconds(15), Some(&Health::default())), INTERVAL);
-        let well = Health { status: HealthStatus::Healthy, ..Health::default() };
-        assert_eq!(pause(&check, seconds(5), Some(&well)), INTERVAL);
+        assert_eq!(pause(&check, seconds(5), Some(&ContainerHealth::default())), seconds(1));
+        assert_eq!(pause(&check, seconds(15), Some(&ContainerHealth::default())), DEFAULT_CHECK_INTERVAL);
+        let well = ContainerHealth { status: HealthStatus::Healthy, ..ContainerHealth::default() };
+        assert_eq!(pause(&check, seconds(5), Some(&well)), DEFAULT_CHECK_INTERVAL);
     }
 }

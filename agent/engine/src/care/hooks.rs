@@ -1,19 +1,24 @@
-//! Runs hook commands in a container at certain points of its life.
+//! Runs lifecycle hook commands in a container.
 
-use hoist_proto::spec::Hook;
+use hoist_proto::spec::LifecycleHook;
 
-use crate::container::Handle;
-use crate::exec::Run;
-use crate::inner::Inner;
+use crate::container::ContainerHandle;
+use crate::exec::RunningExec;
+use crate::inner::EngineInner;
 use crate::model::ExecSpec;
 use crate::{EngineError, Result};
 
 /// The maximum number of bytes reported of a failed hook's output.
-const OUTPUT: usize = 1024;
+const MAX_HOOK_OUTPUT_BYTES: usize = 1024;
 
-impl Inner {
+impl EngineInner {
     /// Runs the hooks one after the other, up to the first failure.
-    pub(crate) async fn run_hooks(&self, handle: &Handle, hooks: &[Hook], moment: &str) -> Result<()> {
+    pub(crate) async fn run_hooks(
+        &self,
+        handle: &ContainerHandle,
+        hooks: &[LifecycleHook],
+        moment: &str,
+    ) -> Result<()> {
         for hook in hooks {
             let spec = ExecSpec {
                 command: hook.command.clone(),
@@ -23,7 +28,8 @@ impl Inner {
                 privileged: hook.privileged,
                 ..ExecSpec::default()
             };
-            let (code, output) = Run::start(self, handle, &spec, false).await?.finish(OUTPUT).await?;
+            let (code, output) =
+                RunningExec::start(self, handle, &spec, false).await?.finish(MAX_HOOK_OUTPUT_BYTES).await?;
             if code != 0 {
                 return Err(EngineError::Conflict(format!(
                     "{moment} hook {:?} ended with exit code {code}: {}",

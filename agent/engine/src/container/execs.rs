@@ -8,21 +8,21 @@ use hoist_proto::id::{ContainerId, ExecId};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::watch;
 
-use crate::io::Channel;
+use crate::io::SupervisorChannel;
 use crate::model::ExecSpec;
 use crate::{EngineError, Result};
 
 /// The maximum number of execs to remember; the oldest results are dropped first.
-const REMEMBERED: usize = 512;
+const MAX_REMEMBERED_EXECS: usize = 512;
 
 /// The execs of all containers. The results of those that have ended are remembered for a while.
 #[derive(Default)]
-pub(crate) struct Execs {
-    known: Mutex<Known>,
+pub(crate) struct ExecRegistry {
+    known: Mutex<ExecTable>,
 }
 
 #[derive(Default)]
-struct Known {
+struct ExecTable {
     by_id: HashMap<ExecId, Arc<Exec>>,
     /// Oldest first.
     order: VecDeque<ExecId>,
@@ -33,22 +33,22 @@ pub(crate) struct Exec {
     pub id: ExecId,
     pub container: ContainerId,
     pub spec: ExecSpec,
-    live: Mutex<Live>,
+    live: Mutex<ExecRuntimeState>,
     /// Its exit code, once it has ended.
     pub exit: watch::Sender<Option<i32>>,
 }
 
 #[derive(Default)]
-pub(crate) struct Live {
+pub(crate) struct ExecRuntimeState {
     /// Whether a start was requested; there is only one.
     pub started: bool,
     pub pid: Option<i32>,
-    pub channel: Option<Arc<Channel>>,
+    pub channel: Option<Arc<SupervisorChannel>>,
     pub terminal: Option<Arc<AsyncFd<OwnedFd>>>,
 }
 
-impl Execs {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+impl ExecRegistry {
+    fn lock(&self) -> MutexGuard<'_, ExecTable> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -68,7 +68,7 @@ impl Execs {
         let mut known = self.lock();
         known.order.push_back(exec.id.clone());
         known.by_id.insert(exec.id.clone(), exec);
-        while known.order.len() > REMEMBERED {
+        while known.order.len() > MAX_REMEMBERED_EXECS {
             let over = known.order.iter().position(|id| known.by_id.get(id).is_none_or(|exec| exec.is_over()));
             let Some(id) = over.and_then(|index| known.order.remove(index)) else { break };
             known.by_id.remove(&id);
@@ -76,10 +76,10 @@ impl Execs {
     }
 
     /// Forgets a container's execs that have ended.
-    pub(crate) fn forget(&self, container: &ContainerId) {
+    pub(crate) fn remove_finished(&self, container: &ContainerId) {
         let mut known = self.lock();
         known.by_id.retain(|_, exec| exec.container != *container || !exec.is_over());
-        let Known { by_id, order } = &mut *known;
+        let ExecTable { by_id, order } = &mut *known;
         order.retain(|id| by_id.contains_key(id));
     }
 }
@@ -89,7 +89,7 @@ impl Exec {
         Self { id: ExecId::random(), container, spec, live: Mutex::default(), exit: watch::Sender::new(None) }
     }
 
-    pub(crate) fn live(&self) -> MutexGuard<'_, Live> {
+    pub(crate) fn live(&self) -> MutexGuard<'_, ExecRuntimeState> {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

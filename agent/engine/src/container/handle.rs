@@ -7,28 +7,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hoist_proto::id::{ContainerId, ExecId};
 use hoist_runtime::launch::TerminalSize;
-use hoist_runtime::supervisor::Streams;
+use hoist_runtime::supervisor::AttachedStreamSet;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::persist::{read_json, settle, write_json};
-use crate::events::Actor;
-use crate::model::{ContainerPaths, State, Status};
-use crate::record::Record;
+use super::persist::{read_json, sync_written_file, write_json};
+use crate::events::EventActor;
+use crate::model::{ContainerPaths, ContainerRunState, ContainerStatus};
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
 /// A container. Operations that change it lock `op` first, so that they run one after the other. They change `cell`,
 /// whose lock is never held across an await.
-pub(crate) struct Handle {
+pub(crate) struct ContainerHandle {
     pub id: ContainerId,
     /// The directory below the data root.
     pub dir: PathBuf,
     /// The directory below the run root; created by each start.
     pub run_dir: PathBuf,
     pub op: tokio::sync::Mutex<()>,
-    cell: Mutex<Cell>,
+    cell: Mutex<ContainerCell>,
     /// Held from a change until it is written, so that the disk always has the latest state.
-    disk: Mutex<Behind>,
+    disk: Mutex<StateUnwritten>,
     /// The task that syncs the record of a new container to the disk.
     settling: tokio::sync::Mutex<Option<tokio::task::JoinHandle<io::Result<()>>>>,
     changed: watch::Sender<u64>,
@@ -36,16 +36,16 @@ pub(crate) struct Handle {
 
 /// Whether the disk lacks the latest state, for example because it is full. Until the state can be written there, it is
 /// kept beside the run directory, which is usually in memory, so that the next daemon finds it.
-struct Behind(bool);
+struct StateUnwritten(bool);
 
 /// Returns where the state is kept if the disk has no room for it.
-fn aside(run_dir: &Path) -> PathBuf {
+fn fallback_state_path(run_dir: &Path) -> PathBuf {
     run_dir.with_extension("state")
 }
 
-pub(crate) struct Cell {
-    pub record: Arc<Record>,
-    pub state: State,
+pub(crate) struct ContainerCell {
+    pub record: Arc<ContainerRecord>,
+    pub state: ContainerRunState,
     /// The number of runs that have ended.
     pub exits: u64,
     /// Whether its removal has begun.
@@ -55,7 +55,7 @@ pub(crate) struct Cell {
     /// Whether a call is stopping it, so that its end is not a failure.
     pub stopping: bool,
     /// Clients that wait for the container to start.
-    pub attached: Vec<(OwnedFd, Streams)>,
+    pub attached: Vec<(OwnedFd, AttachedStreamSet)>,
     /// The size of the terminal, kept for the next start.
     pub size: Option<TerminalSize>,
     /// Cancels the tasks of the current run: health checks, a pending restart.
@@ -64,13 +64,13 @@ pub(crate) struct Cell {
     pub quick_restarts: u32,
     pub execs: Vec<ExecId>,
     /// The networks that it is connected to while it runs, as events name them.
-    pub connected: Vec<Actor>,
+    pub connected: Vec<EventActor>,
 }
 
-impl Handle {
+impl ContainerHandle {
     /// Creates a handle with the state from the disk, or with a newer one that the disk had no room for.
-    pub(crate) fn new(dir: PathBuf, run_dir: PathBuf, record: Record, state: State) -> Self {
-        let (later, behind) = match read_json(&aside(&run_dir)) {
+    pub(crate) fn new(dir: PathBuf, run_dir: PathBuf, record: ContainerRecord, state: ContainerRunState) -> Self {
+        let (later, behind) = match read_json(&fallback_state_path(&run_dir)) {
             Some(later) => (later, true),
             None => (state, false),
         };
@@ -79,7 +79,7 @@ impl Handle {
             dir,
             run_dir,
             op: tokio::sync::Mutex::new(()),
-            cell: Mutex::new(Cell {
+            cell: Mutex::new(ContainerCell {
                 record: Arc::new(record),
                 state: later,
                 exits: 0,
@@ -93,34 +93,34 @@ impl Handle {
                 execs: Vec::new(),
                 connected: Vec::new(),
             }),
-            disk: Mutex::new(Behind(behind)),
+            disk: Mutex::new(StateUnwritten(behind)),
             settling: tokio::sync::Mutex::new(None),
             changed: watch::Sender::new(0),
         }
     }
 
     /// Locks `op`, unless the container was removed while the call waited.
-    pub(crate) async fn take(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
+    pub(crate) async fn lock_operation(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
         let op = self.op.lock().await;
         if self.cell().removed { Err(EngineError::NoSuchContainer(self.id.to_string())) } else { Ok(op) }
     }
 
-    pub(crate) fn cell(&self) -> MutexGuard<'_, Cell> {
+    pub(crate) fn cell(&self) -> MutexGuard<'_, ContainerCell> {
         self.cell.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn record(&self) -> Arc<Record> {
+    pub(crate) fn record(&self) -> Arc<ContainerRecord> {
         self.cell().record.clone()
     }
 
-    pub(crate) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> ContainerStatus {
         self.cell().state.status
     }
 
     /// Changes the state, writes it to the disk and notifies waiting calls.
     ///
-    /// The state records what has already happened, so it changes even if the disk accepts no writes: see [`Behind`].
-    pub(crate) fn change<T>(&self, durable: bool, change: impl FnOnce(&mut Cell) -> T) -> T {
+    /// The state records what has already happened, so it changes even if the disk accepts no writes: see [`StateUnwritten`].
+    pub(crate) fn change<T>(&self, durable: bool, change: impl FnOnce(&mut ContainerCell) -> T) -> T {
         let mut disk = self.disk();
         let (result, state) = {
             let mut cell = self.cell();
@@ -132,22 +132,22 @@ impl Handle {
         if let Some(state) = state {
             self.keep(&mut disk, &state, durable);
         }
-        self.tell();
+        self.notify_waiters();
         result
     }
 
-    /// Changes the state in memory only, and notifies waiting calls: for a container that is about to be removed, of
-    /// which the disk needs no more than that it is gone.
-    pub(crate) fn note<T>(&self, change: impl FnOnce(&mut Cell) -> T) -> T {
+    /// Changes the state in memory only, and notifies waiting calls. Used for a container that is about to be removed,
+    /// whose state need not be written to disk.
+    pub(crate) fn change_in_memory<T>(&self, change: impl FnOnce(&mut ContainerCell) -> T) -> T {
         // What is being written belongs to an earlier state.
         let _disk = self.disk();
         let result = change(&mut self.cell());
-        self.tell();
+        self.notify_waiters();
         result
     }
 
     /// Writes the state to the disk if an earlier attempt failed.
-    pub(crate) fn catch_up(&self) {
+    pub(crate) fn retry_state_write(&self) {
         let mut disk = self.disk();
         if disk.0 && !self.cell().removed {
             let state = self.cell().state.clone();
@@ -155,12 +155,12 @@ impl Handle {
         }
     }
 
-    fn disk(&self) -> MutexGuard<'_, Behind> {
+    fn disk(&self) -> MutexGuard<'_, StateUnwritten> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, behind: &mut Behind, state: &State, durable: bool) {
-        let aside = aside(&self.run_dir);
+    fn keep(&self, behind: &mut StateUnwritten, state: &ContainerRunState, durable: bool) {
+        let aside = fallback_state_path(&self.run_dir);
         match write_json(&self.state_path(), state, durable) {
             Ok(()) if behind.0 => {
                 let _ = std::fs::remove_file(&aside);
@@ -180,12 +180,12 @@ impl Handle {
     }
 
     /// Notifies calls that wait for a change.
-    pub(crate) fn tell(&self) {
+    pub(crate) fn notify_waiters(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 
     /// Waits until `test` returns a value for the container.
-    pub(crate) async fn until<T>(&self, mut test: impl FnMut(&Cell) -> Option<T>) -> T {
+    pub(crate) async fn wait_until<T>(&self, mut test: impl FnMut(&ContainerCell) -> Option<T>) -> T {
         let mut changes = self.changed.subscribe();
         loop {
             changes.borrow_and_update();
@@ -198,21 +198,21 @@ impl Handle {
     }
 
     /// Replaces the record, first on the disk and then in memory.
-    pub(crate) fn rewrite(&self, record: Record) -> Result<()> {
+    pub(crate) fn rewrite(&self, record: ContainerRecord) -> Result<()> {
         write_json(&self.record_path(), &record, true)?;
         self.cell().record = Arc::new(record);
-        self.tell();
+        self.notify_waiters();
         Ok(())
     }
 
     /// Starts syncing the record of a new container, which is already written, to the disk.
-    pub(crate) async fn begin_settling(&self) {
+    pub(crate) async fn begin_record_sync(&self) {
         let path = self.record_path();
-        *self.settling.lock().await = Some(tokio::task::spawn_blocking(move || settle(&path)));
+        *self.settling.lock().await = Some(tokio::task::spawn_blocking(move || sync_written_file(&path)));
     }
 
-    /// Waits for what [`begin_settling`](Self::begin_settling) has begun.
-    pub(crate) async fn settled(&self) -> Result<()> {
+    /// Waits for the sync that [`begin_record_sync`](Self::begin_record_sync) started.
+    pub(crate) async fn wait_record_synced(&self) -> Result<()> {
         let mut settling = self.settling.lock().await;
         match settling.as_mut() {
             Some(task) => {
@@ -225,8 +225,8 @@ impl Handle {
     }
 
     /// Removes a state that was kept elsewhere because the disk was full.
-    pub(crate) fn forget_aside(&self) {
-        let _ = std::fs::remove_file(aside(&self.run_dir));
+    pub(crate) fn remove_fallback_state(&self) {
+        let _ = std::fs::remove_file(fallback_state_path(&self.run_dir));
     }
 
     pub(crate) fn record_path(&self) -> PathBuf {

@@ -5,8 +5,8 @@ mod handle;
 mod persist;
 mod registry;
 
-pub(crate) use execs::{Exec, Execs};
-pub(crate) use handle::{Cell, Handle};
+pub(crate) use execs::{Exec, ExecRegistry};
+pub(crate) use handle::{ContainerCell, ContainerHandle};
 pub(crate) use persist::{make_private, read_json, write_json};
-pub(crate) use registry::Registry;
+pub(crate) use registry::ContainerRegistry;
 pub use registry::friendly_name;

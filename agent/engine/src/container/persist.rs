@@ -4,21 +4,21 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const PRIVATE: u32 = 0o600;
+const OWNER_ONLY_MODE: u32 = 0o600;
 
 /// Replaces a file in one step. Only its owner can read it, as environments contain passwords. With `durable`, the file
 /// also survives a power failure.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T, durable: bool) -> io::Result<()> {
-    Replace::PRIVATE.durable(durable).write(path, &serde_json::to_vec(value)?)
+    AtomicWrite::PRIVATE.durable(durable).write(path, &serde_json::to_vec(value)?)
 }
 
 /// Syncs a file that was written earlier. Until then, a power failure may leave only a part of it.
-pub(crate) fn settle(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_written_file(path: &Path) -> io::Result<()> {
     fs_err::File::open(path)?.sync_all()?;
     path.parent().map_or(Ok(()), |dir| fs_err::File::open(dir)?.sync_all())
 }
@@ -28,10 +28,10 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     json::from_slice(&std::fs::read(path).ok()?).ok()
 }
 
-/// Removes other users' permissions from a file that an earlier version of the program created.
+/// Removes other users' permissions from a file that an earlier version of Hoist created.
 pub(crate) fn make_private(path: &Path) -> io::Result<()> {
     if fs_err::metadata(path)?.permissions().mode() & 0o077 != 0 {
-        fs_err::set_permissions(path, std::fs::Permissions::from_mode(PRIVATE))?;
+        fs_err::set_permissions(path, std::fs::Permissions::from_mode(OWNER_ONLY_MODE))?;
     }
     Ok(())
 }

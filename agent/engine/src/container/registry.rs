@@ -6,34 +6,34 @@ use std::sync::{Arc, RwLock};
 
 use hoist_proto::id::ContainerId;
 
-use super::handle::Handle;
+use super::handle::ContainerHandle;
 use crate::record::links;
 use crate::{EngineError, Result};
 
 /// All containers. A name is reserved before its container exists, so that two concurrent creates cannot use the same
 /// one.
 #[derive(Default)]
-pub(crate) struct Registry {
-    inner: RwLock<Maps>,
+pub(crate) struct ContainerRegistry {
+    inner: RwLock<ContainerIndexes>,
 }
 
 #[derive(Default)]
-struct Maps {
-    by_id: BTreeMap<ContainerId, Arc<Handle>>,
+struct ContainerIndexes {
+    by_id: BTreeMap<ContainerId, Arc<ContainerHandle>>,
     by_name: HashMap<String, ContainerId>,
 }
 
-impl Registry {
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Maps> {
+impl ContainerRegistry {
+    fn read(&self) -> std::sync::RwLockReadGuard<'_, ContainerIndexes> {
         self.inner.read().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    fn write(&self) -> std::sync::RwLockWriteGuard<'_, Maps> {
+    fn write(&self) -> std::sync::RwLockWriteGuard<'_, ContainerIndexes> {
         self.inner.write().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Finds a container by name, id or unambiguous prefix of an id; a leading slash makes no difference.
-    pub(crate) fn find(&self, name: &str) -> Result<Arc<Handle>> {
+    pub(crate) fn find(&self, name: &str) -> Result<Arc<ContainerHandle>> {
         let maps = self.read();
         let plain = name.strip_prefix('/').unwrap_or(name);
         let missing = || EngineError::NoSuchContainer(name.to_owned());
@@ -62,7 +62,7 @@ impl Registry {
         }
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Handle>> {
+    pub(crate) fn all(&self) -> Vec<Arc<ContainerHandle>> {
         self.read().by_id.values().cloned().collect()
     }
 
@@ -91,11 +91,11 @@ impl Registry {
         }
     }
 
-    pub(crate) fn insert(&self, handle: Arc<Handle>) {
+    pub(crate) fn insert(&self, handle: Arc<ContainerHandle>) {
         self.write().by_id.insert(handle.id.clone(), handle);
     }
 
-    pub(crate) fn remove(&self, handle: &Handle) {
+    pub(crate) fn remove(&self, handle: &ContainerHandle) {
         let name = handle.record().name.clone();
         self.release_name(&name, &handle.id);
         self.write().by_id.remove(&handle.id);
@@ -120,19 +120,19 @@ fn valid(name: &str) -> Result<&str> {
 /// Generates a name from an adjective and a thing found on a building site, both chosen by the id. Appends more of the
 /// id if the name is taken.
 pub fn friendly_name(id: &ContainerId, is_taken: impl FnOnce(&str) -> bool) -> String {
-    const HOW: [&str; 32] = [
+    const NAME_ADJECTIVES: [&str; 32] = [
         "able", "amber", "brave", "bright", "calm", "clever", "cosy", "eager", "early", "fair", "fast", "fond",
         "gentle", "glad", "golden", "grand", "happy", "jolly", "keen", "kind", "light", "lucky", "mellow", "merry",
         "neat", "noble", "proud", "quiet", "steady", "sunny", "swift", "warm",
     ];
-    const WHAT: [&str; 32] = [
+    const NAME_NOUNS: [&str; 32] = [
         "anchor", "arch", "barrow", "beam", "block", "boom", "bridge", "cable", "chain", "clamp", "crane", "derrick",
         "girder", "hook", "jack", "jib", "ladder", "lever", "lift", "mast", "pallet", "pillar", "plank", "pulley",
         "ramp", "rope", "sling", "tackle", "tower", "truss", "wheel", "winch",
     ];
     let digits: Vec<usize> = id.as_str().bytes().map(|b| char::from(b).to_digit(16).unwrap_or(0) as usize).collect();
     let pick = |at: usize| digits[at] * 16 + digits[at + 1];
-    let name = format!("{}_{}", HOW[pick(0) % 32], WHAT[pick(2) % 32]);
+    let name = format!("{}_{}", NAME_ADJECTIVES[pick(0) % 32], NAME_NOUNS[pick(2) % 32]);
     if is_taken(&name) { format!("{name}_{}", &id.as_str()[4..10]) } else { name }
 }
 
@@ -141,8 +141,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_one_holder() {
-        let registry = Registry::default();
+    fn container_names_are_unique_and_validated() {
+        let registry = ContainerRegistry::default();
         let (one, two) = (ContainerId::random(), ContainerId::random());
         assert_eq!(registry.reserve("/web", &one).unwrap(), "web");
         let error = registry.reserve("web", &two).unwrap_err().to_string();

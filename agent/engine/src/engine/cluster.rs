@@ -8,7 +8,7 @@ use super::Engine;
 use crate::{Result, cluster::ClusterData};
 
 impl Engine {
-    /// Sets who answers questions about the cluster's volumes and images.
+    /// Sets the provider of information about the cluster's volumes and images.
     pub fn set_cluster_data(&self, data: Option<Arc<dyn ClusterData>>) {
         *self.inner.cluster_data.write().unwrap_or_else(PoisonError::into_inner) = data;
     }

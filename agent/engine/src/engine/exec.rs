@@ -5,7 +5,7 @@ use hoist_proto::id::ExecId;
 use super::Engine;
 use crate::Result;
 use crate::model::{ExecInfo, ExecSpec, TerminalSize};
-use crate::streams::Attached;
+use crate::streams::AttachedStreams;
 
 impl Engine {
     /// Prepares another process in a running container.
@@ -22,7 +22,7 @@ impl Engine {
     /// # Errors
     /// `Start` with the exit code 125, 126 or 127; `Conflict` if it was already started.
     #[hoist_toolbox::boxed]
-    pub async fn exec_start(&self, id: &str, size: Option<TerminalSize>) -> Result<Attached> {
+    pub async fn exec_start(&self, id: &str, size: Option<TerminalSize>) -> Result<AttachedStreams> {
         self.inner.exec_start(id, size).await
     }
 

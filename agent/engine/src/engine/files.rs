@@ -4,7 +4,7 @@ use tokio::io::AsyncRead;
 
 use super::Engine;
 use crate::Result;
-use crate::metrics::Action;
+use crate::metrics::ContainerAction;
 use crate::model::{CopyOptions, PathStat};
 
 impl Engine {
@@ -65,18 +65,18 @@ impl Engine {
     /// # Errors
     /// If the snapshot cannot be read.
     #[hoist_toolbox::boxed]
-    pub async fn changes(&self, name: &str) -> Result<Vec<hoist_image::Change>> {
+    pub async fn changes(&self, name: &str) -> Result<Vec<hoist_image::FileChange>> {
         let handle = self.inner.registry.find(name)?;
         let diff = async { Ok(self.inner.options.images.diff(handle.id.as_str()).await?) };
-        let changes = self.inner.metrics.time(Action::Changes, diff).await?;
+        let changes = self.inner.metrics.time(ContainerAction::Changes, diff).await?;
         let places = handle.cell().state.device_places.clone();
-        Ok(crate::files::own(changes, &places))
+        Ok(crate::files::without_mount_points(changes, &places))
     }
 
     /// Creates an image from a container; with `pause`, the container is paused meanwhile.
     ///
     /// # Errors
-    /// Those of the images.
+    /// If the image store returns an error.
     #[hoist_toolbox::boxed]
     pub async fn commit(
         &self,
@@ -84,6 +84,6 @@ impl Engine {
         options: hoist_image::CommitOptions,
         pause: bool,
     ) -> Result<hoist_image::Image> {
-        self.inner.metrics.time(Action::Commit, self.inner.commit(name, options, pause)).await
+        self.inner.metrics.time(ContainerAction::Commit, self.inner.commit(name, options, pause)).await
     }
 }

@@ -1,17 +1,17 @@
 //! The changes in a container's files, without those that the engine has made.
 
-use hoist_image::{Change, ChangeKind};
+use hoist_image::{ChangeKind, FileChange};
 
 /// Mount points that exist in every container. If the image lacks them, they are created empty; Docker counts them as
 /// part of the image.
-const PLACES: [&str; 9] =
+const STANDARD_MOUNT_POINTS: [&str; 9] =
     ["/dev", "/dev/mqueue", "/dev/pts", "/dev/shm", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/proc", "/sys"];
 
 /// Leaves out the mount points, also those of devices, and directories that changed only because of them.
-pub(crate) fn own(mut changes: Vec<Change>, of_devices: &[String]) -> Vec<Change> {
-    let is_place = |change: &Change| {
+pub(crate) fn without_mount_points(mut changes: Vec<FileChange>, of_devices: &[String]) -> Vec<FileChange> {
+    let is_place = |change: &FileChange| {
         change.kind == ChangeKind::Added
-            && (PLACES.contains(&change.path.as_str()) || of_devices.contains(&change.path))
+            && (STANDARD_MOUNT_POINTS.contains(&change.path.as_str()) || of_devices.contains(&change.path))
     };
     let parents: Vec<String> = changes
         .iter()
@@ -32,20 +32,24 @@ pub(crate) fn own(mut changes: Vec<Change>, of_devices: &[String]) -> Vec<Change
 mod tests {
     use super::*;
 
-    fn changes(list: &[(&str, ChangeKind)]) -> Vec<Change> {
-        list.iter().map(|(path, kind)| Change { path: (*path).to_owned(), kind: *kind }).collect()
+    fn changes(list: &[(&str, ChangeKind)]) -> Vec<FileChange> {
+        list.iter().map(|(path, kind)| FileChange { path: (*path).to_owned(), kind: *kind }).collect()
     }
 
     #[test]
-    fn places_for_mounts_are_not_the_containers_doing() {
+    fn mount_points_are_not_reported_as_changes() {
         use ChangeKind::{Added, Deleted, Modified};
         let made = [("/dev", Added), ("/etc", Modified), ("/etc/hosts", Added), ("/proc", Added), ("/sys", Added)];
-        assert_eq!(own(changes(&made), &[]), []);
+        assert_eq!(without_mount_points(changes(&made), &[]), []);
         let mixed = [("/etc", Modified), ("/etc/hosts", Added), ("/etc/passwd", Modified), ("/proc", Deleted)];
         let left = [("/etc", Modified), ("/etc/passwd", Modified), ("/proc", Deleted)];
-        assert_eq!(own(changes(&mixed), &[]), changes(&left));
-        assert_eq!(own(changes(&[("/etc", Modified)]), &[]), changes(&[("/etc", Modified)]), "the container did that");
+        assert_eq!(without_mount_points(changes(&mixed), &[]), changes(&left));
+        assert_eq!(
+            without_mount_points(changes(&[("/etc", Modified)]), &[]),
+            changes(&[("/etc", Modified)]),
+            "the container did that"
+        );
         let library = [("/usr/lib64", Modified), ("/usr/lib64/libcuda.so.1", Added)];
-        assert_eq!(own(changes(&library), &["/usr/lib64/libcuda.so.1".to_owned()]), []);
+        assert_eq!(without_mount_points(changes(&library), &["/usr/lib64/libcuda.so.1".to_owned()]), []);
     }
 }

@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-use hoist_image::Images;
+use hoist_image::ImageStore;
 use hoist_image::archive::{ArchiveError, ArchiveOptions, archive};
 use hoist_image::unpack::{UnpackError, UnpackOptions, unpack};
 use hoist_proto::clock::Timestamp;
@@ -14,22 +14,22 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, 
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::Place;
-use super::root::{Found, clean};
+use super::ContainerFileSource;
+use super::root::{RootedPath, clean};
 use crate::model::{CopyOptions, PathStat};
 use crate::{EngineError, Result};
 
 /// Size of the buffer between the archive's writer and its reader, in bytes.
-const PIPE: usize = 256 << 10;
+const ARCHIVE_PIPE_BYTES: usize = 256 << 10;
 
 /// Returns the status of a path. A symbolic link at its end is not followed, but its target is included.
-pub(crate) async fn stat_path(images: &Images, place: &Place, path: &str) -> Result<PathStat> {
+pub(crate) async fn stat_path(images: &ImageStore, place: &ContainerFileSource, path: &str) -> Result<PathStat> {
     let found = place.find(images, path, false).await?;
-    look(place, &found, path)
+    stat_found_path(place, &found, path)
 }
 
 /// Returns the status of a path that was found; one that ends like a directory's must be a directory.
-fn look(place: &Place, found: &Found, path: &str) -> Result<PathStat> {
+fn stat_found_path(place: &ContainerFileSource, found: &RootedPath, path: &str) -> Result<PathStat> {
     let stat = stat_at(&found.root, &found.path, follows(path)).map_err(|error| missing(place, path, error))?;
     if follows(path) && !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!("{path} of container {}: not a directory", place.name)));
@@ -39,12 +39,12 @@ fn look(place: &Place, found: &Found, path: &str) -> Result<PathStat> {
 
 /// Returns a file or directory as an archive, whose entries begin with the path's last name.
 pub(crate) async fn copy_from(
-    images: &Images,
-    place: &Place,
+    images: &ImageStore,
+    place: &ContainerFileSource,
     path: &str,
 ) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
     let found = place.find(images, path, false).await?;
-    let stat = look(place, &found, path)?;
+    let stat = stat_found_path(place, &found, path)?;
     let name = match (path.ends_with("/."), clean(path).file_name()) {
         (false, Some(name)) => name.as_bytes().to_vec(),
         // Clients rename the root by replacing this slash.
@@ -56,15 +56,18 @@ pub(crate) async fn copy_from(
 }
 
 /// Returns an archive of the container's whole file system, without its mounts.
-pub(crate) async fn export(images: &Images, place: &Place) -> Result<Box<dyn AsyncRead + Send + Unpin>> {
+pub(crate) async fn export(
+    images: &ImageStore,
+    place: &ContainerFileSource,
+) -> Result<Box<dyn AsyncRead + Send + Unpin>> {
     let root = images.mount(&place.id, false).await?;
     Ok(stream(place, root, PathBuf::new(), ArchiveOptions::default()))
 }
 
 /// Unpacks an archive into an existing directory.
 pub(crate) async fn copy_to(
-    images: &Images,
-    place: &Place,
+    images: &ImageStore,
+    place: &ContainerFileSource,
     path: &str,
     source: Box<dyn AsyncRead + Send + Unpin>,
     options: CopyOptions,
@@ -86,7 +89,7 @@ pub(crate) async fn copy_to(
         no_overwrite_dir_non_dir: options.no_overwrite_dir_non_dir,
         owner: (!options.copy_uid_gid).then_some((0, 0)),
     };
-    let reader = BufReader::with_capacity(PIPE, SyncIoBridge::new(source));
+    let reader = BufReader::with_capacity(ARCHIVE_PIPE_BYTES, SyncIoBridge::new(source));
     let root = found.root;
     match blocking(move || unpack(root.as_fd(), reader, &unpacking)).await {
         Ok(_) => Ok(()),
@@ -136,7 +139,7 @@ fn link_target(file: &OwnedFd, path: &Path) -> rustix::io::Result<String> {
     Ok(format!("/{}", clean(&whole.to_string_lossy()).display()))
 }
 
-fn missing(place: &Place, path: &str, error: rustix::io::Errno) -> EngineError {
+fn missing(place: &ContainerFileSource, path: &str, error: rustix::io::Errno) -> EngineError {
     use rustix::io::Errno;
     match error {
         Errno::NOENT | Errno::NOTDIR | Errno::LOOP => place.no_such_path(path),
@@ -148,8 +151,13 @@ fn missing(place: &Place, path: &str, error: rustix::io::Errno) -> EngineError {
 }
 
 /// Writes the archive in the background, so that a slow reader delays nothing else. An error cuts the stream short.
-fn stream(place: &Place, root: OwnedFd, path: PathBuf, options: ArchiveOptions) -> Box<dyn AsyncRead + Send + Unpin> {
-    let (reader, writer) = tokio::io::duplex(PIPE);
+fn stream(
+    place: &ContainerFileSource,
+    root: OwnedFd,
+    path: PathBuf,
+    options: ArchiveOptions,
+) -> Box<dyn AsyncRead + Send + Unpin> {
+    let (reader, writer) = tokio::io::duplex(ARCHIVE_PIPE_BYTES);
     let name = place.name.clone();
     let bridge = SyncIoBridge::new(writer);
     tokio::task::spawn_blocking(move || match write(root.as_fd(), &path, &options, bridge) {
@@ -166,6 +174,6 @@ fn write(
     options: &ArchiveOptions,
     bridge: SyncIoBridge<tokio::io::DuplexStream>,
 ) -> Result<(), ArchiveError> {
-    let mut out = archive(root, path, options, BufWriter::with_capacity(PIPE, bridge))?;
+    let mut out = archive(root, path, options, BufWriter::with_capacity(ARCHIVE_PIPE_BYTES, bridge))?;
     out.flush().and_then(|()| out.get_mut().shutdown()).map_err(ArchiveError::Write)
 }

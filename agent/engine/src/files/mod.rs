@@ -7,6 +7,6 @@ mod changes;
 mod copy;
 mod root;
 
-pub(crate) use changes::own;
+pub(crate) use changes::without_mount_points;
 pub(crate) use copy::{copy_from, copy_to, export, stat_path};
-pub(crate) use root::Place;
+pub(crate) use root::ContainerFileSource;

@@ -3,14 +3,14 @@
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
-use hoist_image::Images;
+use hoist_image::ImageStore;
 use rustix::fs::{CWD, Mode, OFlags, openat};
 
 use crate::{EngineError, Result};
 
 /// The container whose files are requested.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct ContainerFileSource {
     /// The name that the caller used, for error messages.
     pub name: String,
     pub id: String,
@@ -22,21 +22,21 @@ pub(crate) struct Place {
 
 /// An open directory and a path in it.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct RootedPath {
     pub root: OwnedFd,
     /// The path relative to `root`.
     pub path: PathBuf,
     pub read_only: bool,
 }
 
-impl Place {
+impl ContainerFileSource {
     /// Opens the tree that contains `path`. For a running container, that is what its processes see; otherwise its
     /// layers, or the volume that would be mounted there.
-    pub(crate) async fn find(&self, images: &Images, path: &str, writable: bool) -> Result<Found> {
+    pub(crate) async fn find(&self, images: &ImageStore, path: &str, writable: bool) -> Result<RootedPath> {
         let path = clean(path);
         if let Some(pid) = self.pid {
             let root = open_dir(&PathBuf::from(format!("/proc/{pid}/root")))?;
-            return Ok(Found { root, path, read_only: false });
+            return Ok(RootedPath { root, path, read_only: false });
         }
         let covering = self
             .mounts
@@ -48,9 +48,9 @@ impl Place {
             .max_by_key(|(length, ..)| *length);
         match covering {
             Some((_, source, rest, read_only)) if source.is_dir() => {
-                Ok(Found { root: open_dir(source)?, path: rest, read_only })
+                Ok(RootedPath { root: open_dir(source)?, path: rest, read_only })
             }
-            _ => Ok(Found { root: images.mount(&self.id, writable).await?, path, read_only: false }),
+            _ => Ok(RootedPath { root: images.mount(&self.id, writable).await?, path, read_only: false }),
         }
     }
 

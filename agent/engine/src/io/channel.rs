@@ -4,30 +4,30 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use hoist_runtime::supervisor::{Received, Reply, Request, connect, receive, send};
+use hoist_runtime::supervisor::{ReceivedMessage, SupervisorReply, SupervisorRequest, connect, receive, send};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use tokio::io::unix::AsyncFd;
 
 /// A connection that carries requests and replies.
 #[derive(Debug)]
-pub(crate) struct Channel {
+pub(crate) struct SupervisorChannel {
     socket: AsyncFd<OwnedFd>,
 }
 
-impl Channel {
+impl SupervisorChannel {
     /// Creates a connected pair; the second end is for a supervisor that is about to start.
     pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let (ours, theirs) = rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)?;
-        Ok((Self { socket: crate::io::watched(ours)? }, theirs))
+        Ok((Self { socket: crate::io::register_async_fd(ours)? }, theirs))
     }
 
     /// Connects to the supervisor of the container with that run directory.
     pub(crate) fn open(run_dir: &Path) -> io::Result<Self> {
-        Ok(Self { socket: crate::io::watched(connect(run_dir)?)? })
+        Ok(Self { socket: crate::io::register_async_fd(connect(run_dir)?)? })
     }
 
-    pub(crate) async fn say(&self, request: &Request, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    pub(crate) async fn send_request(&self, request: &SupervisorRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         loop {
             let mut ready = self.socket.writable().await?;
             match ready.try_io(|socket| send(socket.as_fd(), request, fds)) {
@@ -38,7 +38,7 @@ impl Channel {
     }
 
     /// Receives the next reply, or `None` once the supervisor has exited.
-    pub(crate) async fn hear(&self) -> io::Result<Option<Received<Reply>>> {
+    pub(crate) async fn receive_reply(&self) -> io::Result<Option<ReceivedMessage<SupervisorReply>>> {
         loop {
             let mut ready = self.socket.readable().await?;
             match ready.try_io(|socket| receive(socket.as_fd())) {
@@ -50,11 +50,11 @@ impl Channel {
     }
 
     /// Sends a request and waits for a plain reply.
-    pub(crate) async fn ask(&self, request: &Request, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        self.say(request, fds).await?;
-        match self.hear().await?.map(|received| received.message) {
-            Some(Reply::Done) => Ok(()),
-            Some(Reply::Refused { message }) => Err(io::Error::other(message)),
+    pub(crate) async fn round_trip(&self, request: &SupervisorRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+        self.send_request(request, fds).await?;
+        match self.receive_reply().await?.map(|received| received.message) {
+            Some(SupervisorReply::Done) => Ok(()),
+            Some(SupervisorReply::Refused { message }) => Err(io::Error::other(message)),
             Some(_) => Err(io::Error::other("unexpected answer from the container's supervisor")),
             None => Err(io::Error::other("the container has just ended")),
         }
@@ -62,6 +62,10 @@ impl Channel {
 }
 
 /// Sends a single request to the supervisor of the container with that run directory.
-pub(crate) async fn supervisor(run_dir: &Path, request: &Request, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-    Channel::open(run_dir)?.ask(request, fds).await
+pub(crate) async fn request_supervisor(
+    run_dir: &Path,
+    request: &SupervisorRequest,
+    fds: &[BorrowedFd<'_>],
+) -> io::Result<()> {
+    SupervisorChannel::open(run_dir)?.round_trip(request, fds).await
 }

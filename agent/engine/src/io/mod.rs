@@ -3,11 +3,11 @@
 mod channel;
 mod start;
 
-pub(crate) use channel::{Channel, supervisor};
-pub(crate) use start::Starter;
+pub(crate) use channel::{SupervisorChannel, request_supervisor};
+pub(crate) use start::SupervisorStarter;
 
 /// Registers a descriptor with the runtime, so that it can be awaited.
-pub(crate) fn watched<T: std::os::fd::AsRawFd>(fd: T) -> std::io::Result<tokio::io::unix::AsyncFd<T>> {
+pub(crate) fn register_async_fd<T: std::os::fd::AsRawFd>(fd: T) -> std::io::Result<tokio::io::unix::AsyncFd<T>> {
     // The other constructor is unsafe because a type may return a wrong descriptor or close it early. The types used
     // here own their descriptor and return no other.
     #[allow(deprecated)]

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 
 use hoist_proto::spec::Security;
-use hoist_runtime::supervisor::{StartRequest, Zygote};
+use hoist_runtime::supervisor::{SupervisorStartRequest, Zygote};
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 
@@ -14,21 +14,21 @@ use crate::spec::{capabilities, seccomp};
 fn spawn(heir: &[String]) -> io::Result<AsyncFd<Zygote>> {
     let plain = Security::default();
     let filter = capabilities(&plain).and_then(|caps| seccomp(&plain.seccomp, plain.privileged, &caps));
-    crate::io::watched(Zygote::spawn(filter.ok().flatten().into_iter().collect(), heir.to_vec())?)
+    crate::io::register_async_fd(Zygote::spawn(filter.ok().flatten().into_iter().collect(), heir.to_vec())?)
 }
 
 /// The starter of supervisors. It uses the zygote, and starts a new one if it has died.
-pub(crate) struct Starter {
+pub(crate) struct SupervisorStarter {
     zygote: Mutex<Option<AsyncFd<Zygote>>>,
     heir: Vec<String>,
 }
 
-impl Starter {
+impl SupervisorStarter {
     pub(crate) fn new(heir: Vec<String>) -> io::Result<Self> {
         Ok(Self { zygote: Mutex::new(Some(spawn(&heir)?)), heir })
     }
 
-    pub(crate) async fn start(&self, request: &StartRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    pub(crate) async fn start(&self, request: &SupervisorStartRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
         let mut slot = self.zygote.lock().await;
         for attempt in 0.. {
             if slot.is_none() {
@@ -47,7 +47,11 @@ impl Starter {
         Ok(())
     }
 
-    async fn send(zygote: &AsyncFd<Zygote>, request: &StartRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+    async fn send(
+        zygote: &AsyncFd<Zygote>,
+        request: &SupervisorStartRequest,
+        fds: &[BorrowedFd<'_>],
+    ) -> io::Result<()> {
         loop {
             let mut ready = zygote.writable().await?;
             match ready.try_io(|zygote| zygote.get_ref().start(request, fds)) {

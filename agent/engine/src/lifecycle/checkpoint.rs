@@ -3,26 +3,26 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hoist_runtime::checkpoint::{CheckpointError, Criu, Dump, dump, is_checkpoint};
-use hoist_runtime::supervisor::{Reply, Request, RestoreFrom, SPEC_FILE};
+use hoist_runtime::checkpoint::{CheckpointError, Criu, DumpOptions, dump, is_checkpoint};
+use hoist_runtime::supervisor::{CheckpointSource, SPEC_FILE, SupervisorReply, SupervisorRequest};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
 
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::io::Channel;
-use crate::model::{CheckpointOptions, Status};
-use crate::record::Record;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::io::SupervisorChannel;
+use crate::model::{CheckpointOptions, ContainerStatus};
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
 /// The checkpoints' directory within a container's directory.
-const CHECKPOINTS: &str = "checkpoints";
+const CHECKPOINTS_DIR: &str = "checkpoints";
 /// The container's own files, packed as an image layer.
-const FILES: &str = "files.tar";
+const CHECKPOINT_FILES_ARCHIVE: &str = "files.tar";
 /// The directory of CRIU's logs within a container's directory.
-const WORDS: &str = "criu";
+const CRIU_LOG_DIR: &str = "criu";
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn checkpoint(
         self: &Arc<Self>,
         name: &str,
@@ -30,10 +30,10 @@ impl Inner {
         with_files: bool,
     ) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let _op = handle.take().await?;
+        let _op = handle.lock_operation().await?;
         let record = handle.record();
-        let images = place(&handle, &options.name, options.dir.as_deref())?;
-        self.may_be_written(name, &handle, &record, &options)?;
+        let images = checkpoint_path(&handle, &options.name, options.dir.as_deref())?;
+        self.check_can_checkpoint(name, &handle, &record, &options)?;
         if fs_err::symlink_metadata(&images).is_ok() {
             return Err(EngineError::Conflict(format!(
                 "checkpoint with name {} already exists for container {name}: {}",
@@ -42,7 +42,7 @@ impl Inner {
             )));
         }
         let criu = find_criu().await?;
-        let streams = match Channel::open(&handle.run_dir) {
+        let streams = match SupervisorChannel::open(&handle.run_dir) {
             Ok(channel) => streams(&channel).await?,
             Err(_) => return Err(not_running(name)),
         };
@@ -50,14 +50,14 @@ impl Inner {
             .map_err(|error| EngineError::Internal(format!("reading the container's spec: {error}")))?;
         let Some(init) = handle.cell().state.pid else { return Err(not_running(name)) };
         // If the container is to end, its restart policy must not start it again.
-        let ending = if options.leave_running { None } else { self.begin_ending(&handle) };
+        let ending = if options.leave_running { None } else { self.mark_stopping(&handle) };
         handle.cell().state.stopped_by_hand = ending.is_some();
         let (bundle, log) = (handle.run_dir.clone(), words(&handle, "dump"));
         let leave_running = options.leave_running;
         let written = blocking(move || {
-            let part = Part::new(&images)?;
+            let part = PartialCheckpoint::new(&images)?;
             let (spec, bundle, log) = (&spec, &bundle, &log);
-            dump(&criu, &Dump { init, spec, bundle, streams, images: part.path(), log, leave_running })?;
+            dump(&criu, &DumpOptions { init, spec, bundle, streams, images: part.path(), log, leave_running })?;
             Ok::<_, EngineError>((part, images))
         });
         let written = match written.await {
@@ -65,7 +65,7 @@ impl Inner {
             Err(error) => Err(error),
         };
         match (&written, ending) {
-            (Ok(()), Some(run)) => handle.until(|cell| (cell.exits > run).then_some(())).await,
+            (Ok(()), Some(run)) => handle.wait_until(|cell| (cell.exits > run).then_some(())).await,
             (Err(_), _) => {
                 let mut cell = handle.cell();
                 cell.stopping = false;
@@ -80,18 +80,30 @@ impl Inner {
     }
 
     /// Adds the container's own files, which no longer change, and gives the checkpoint its final name.
-    async fn complete(&self, handle: &Handle, part: Part, images: PathBuf, with_files: bool) -> Result<()> {
+    async fn complete(
+        &self,
+        handle: &ContainerHandle,
+        part: PartialCheckpoint,
+        images: PathBuf,
+        with_files: bool,
+    ) -> Result<()> {
         if with_files {
-            self.options.images.pack_snapshot(handle.id.as_str(), part.path().join(FILES)).await?;
+            self.options.images.pack_snapshot(handle.id.as_str(), part.path().join(CHECKPOINT_FILES_ARCHIVE)).await?;
         }
         blocking(move || part.keep(&images)).await
     }
 
     /// Returns an error unless the container can be checkpointed.
-    fn may_be_written(&self, name: &str, handle: &Handle, record: &Record, options: &CheckpointOptions) -> Result<()> {
+    fn check_can_checkpoint(
+        &self,
+        name: &str,
+        handle: &ContainerHandle,
+        record: &ContainerRecord,
+        options: &CheckpointOptions,
+    ) -> Result<()> {
         match handle.status() {
-            Status::Running => {}
-            Status::Paused => {
+            ContainerStatus::Running => {}
+            ContainerStatus::Paused => {
                 return Err(EngineError::Conflict(format!(
                     "container {name} is paused: unpause it before a checkpoint is made"
                 )));
@@ -141,11 +153,11 @@ impl Inner {
             return Err(EngineError::InvalidParameter("only Hoist's own runtime can restore a checkpoint".into()));
         }
         let criu = find_criu().await?;
-        let files = images.join(FILES);
-        if handle.status() == Status::Created && files.exists() {
+        let files = images.join(CHECKPOINT_FILES_ARCHIVE);
+        if handle.status() == ContainerStatus::Created && files.exists() {
             self.options.images.unpack_snapshot(handle.id.as_str(), files).await?;
         }
-        let from = RestoreFrom { criu, images, log: words(&handle, "restore") };
+        let from = CheckpointSource { criu, images, log: words(&handle, "restore") };
         self.start_handle(&handle, Some(from)).await
     }
 }
@@ -154,10 +166,10 @@ async fn find_criu() -> Result<Criu> {
     Ok(blocking(Criu::find).await?)
 }
 
-async fn streams(channel: &Channel) -> Result<[Option<u64>; 3]> {
-    channel.say(&Request::Streams, &[]).await?;
-    match channel.hear().await?.map(|received| received.message) {
-        Some(Reply::Streams { inodes }) => Ok(inodes),
+async fn streams(channel: &SupervisorChannel) -> Result<[Option<u64>; 3]> {
+    channel.send_request(&SupervisorRequest::Streams, &[]).await?;
+    match channel.receive_reply().await?.map(|received| received.message) {
+        Some(SupervisorReply::Streams { inodes }) => Ok(inodes),
         // Supervisors close the connection on requests that they do not know.
         _ => Err(CheckpointError::Unsupported(
             "the container was started by an earlier version of Hoist: restart it once to have checkpoints".into(),
@@ -183,9 +195,9 @@ fn check_name(name: &str) -> Result<()> {
     )))
 }
 
-fn base(handle: &Handle, dir: Option<&Path>) -> Result<PathBuf> {
+fn base(handle: &ContainerHandle, dir: Option<&Path>) -> Result<PathBuf> {
     match dir {
-        None => Ok(handle.dir.join(CHECKPOINTS)),
+        None => Ok(handle.dir.join(CHECKPOINTS_DIR)),
         Some(dir) if dir.is_absolute() => Ok(dir.to_owned()),
         Some(dir) => Err(EngineError::InvalidParameter(format!(
             "the checkpoint directory {} is not an absolute path",
@@ -195,27 +207,27 @@ fn base(handle: &Handle, dir: Option<&Path>) -> Result<PathBuf> {
 }
 
 /// Returns the path of a checkpoint, whether it exists or not.
-fn place(handle: &Handle, checkpoint: &str, dir: Option<&Path>) -> Result<PathBuf> {
+fn checkpoint_path(handle: &ContainerHandle, checkpoint: &str, dir: Option<&Path>) -> Result<PathBuf> {
     check_name(checkpoint)?;
     Ok(base(handle, dir)?.join(checkpoint))
 }
 
-fn existing(handle: &Handle, container: &str, checkpoint: &str, dir: Option<&Path>) -> Result<PathBuf> {
-    let images = place(handle, checkpoint, dir)?;
+fn existing(handle: &ContainerHandle, container: &str, checkpoint: &str, dir: Option<&Path>) -> Result<PathBuf> {
+    let images = checkpoint_path(handle, checkpoint, dir)?;
     if is_checkpoint(&images) {
         return Ok(images);
     }
     Err(EngineError::NoSuchCheckpoint { container: container.to_owned(), checkpoint: checkpoint.to_owned() })
 }
 
-fn words(handle: &Handle, verb: &str) -> PathBuf {
-    handle.dir.join(WORDS).join(format!("{verb}.log"))
+fn words(handle: &ContainerHandle, verb: &str) -> PathBuf {
+    handle.dir.join(CRIU_LOG_DIR).join(format!("{verb}.log"))
 }
 
 /// A checkpoint that is being written; it is removed unless it is complete.
-struct Part(Option<PathBuf>);
+struct PartialCheckpoint(Option<PathBuf>);
 
-impl Part {
+impl PartialCheckpoint {
     fn new(images: &Path) -> Result<Self> {
         let name = images.file_name().unwrap_or_default().to_string_lossy();
         let part = images.with_file_name(format!(".{name}.part"));
@@ -246,7 +258,7 @@ impl Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for PartialCheckpoint {
     fn drop(&mut self) {
         if let Some(part) = self.0.take() {
             let _ = std::fs::remove_dir_all(part);

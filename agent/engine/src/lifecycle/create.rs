@@ -8,37 +8,37 @@ use hoist_proto::spec::{ContainerSpec, FileContent, Mount, NamespaceMode, Networ
 use hoist_proto::unit::parse_bytes;
 
 use super::{labels, mounts};
-use crate::container::{Handle, write_json};
-use crate::inner::Inner;
-use crate::model::{Created, Health, RemoveOptions, State};
-use crate::record::{PlannedMount, Record, effective};
+use crate::container::{ContainerHandle, write_json};
+use crate::inner::EngineInner;
+use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerRunState, CreatedContainer};
+use crate::record::{ContainerRecord, PlannedMount, effective};
 use crate::spec::{capabilities, find_blocks, limits, seccomp};
 use crate::{EngineError, Result};
 
 /// The parts of a container created so far, to be removed if a later step fails.
 #[derive(Default)]
-struct Made {
+struct CreateRollback {
     name: Option<String>,
     snapshot: bool,
     volumes: Vec<PlannedMount>,
     dir: bool,
 }
 
-impl Inner {
-    pub(crate) async fn create(self: &Arc<Self>, spec: ContainerSpec) -> Result<Created> {
+impl EngineInner {
+    pub(crate) async fn create(self: &Arc<Self>, spec: ContainerSpec) -> Result<CreatedContainer> {
         let created = self.create_to_start(spec).await?;
         let handle = self.registry.find(created.id.as_str())?;
-        if let Err(error) = handle.settled().await {
-            self.remove_handle(&handle, RemoveOptions { force: true, volumes: true }).await?;
+        if let Err(error) = handle.wait_record_synced().await {
+            self.remove_handle(&handle, ContainerRemoveOptions { force: true, volumes: true }).await?;
             return Err(error);
         }
         Ok(created)
     }
 
     /// Creates a container that the caller starts next: its record is still being synced, and the start waits for that.
-    pub(crate) async fn create_to_start(self: &Arc<Self>, spec: ContainerSpec) -> Result<Created> {
+    pub(crate) async fn create_to_start(self: &Arc<Self>, spec: ContainerSpec) -> Result<CreatedContainer> {
         let id = ContainerId::random();
-        let mut made = Made::default();
+        let mut made = CreateRollback::default();
         match self.create_all(&id, spec, &mut made).await {
             Ok(created) => Ok(created),
             Err(error) => {
@@ -52,8 +52,8 @@ impl Inner {
         self: &Arc<Self>,
         id: &ContainerId,
         mut spec: ContainerSpec,
-        made: &mut Made,
-    ) -> Result<Created> {
+        made: &mut CreateRollback,
+    ) -> Result<CreatedContainer> {
         let mut warnings = check(&spec)?;
         if !spec.ports.is_empty() || spec.publish_all {
             // A published port that cannot be reached looks fine otherwise, so the user needs a warning.
@@ -77,7 +77,7 @@ impl Inner {
         self.check_others(&spec)?;
         self.pin_links(&mut spec)?;
         self.check_devices(&spec).await?;
-        // The scheduler has already taken a task to its volumes.
+        // The scheduler has already placed a task on the node that has its volumes.
         if !spec.labels.contains_key(label::TASK) {
             for volume in spec.mounts.iter().filter_map(Mount::local_volume) {
                 warnings.extend(self.check_new_volume(volume).await?);
@@ -99,9 +99,9 @@ impl Inner {
         made.dir = true;
         self.keep_files(id, &mut spec)?;
 
-        let health = effective.healthcheck.is_some().then(Health::default);
-        let record = Record {
-            version: Record::VERSION,
+        let health = effective.healthcheck.is_some().then(ContainerHealth::default);
+        let record = ContainerRecord {
+            version: ContainerRecord::FORMAT_VERSION,
             id: id.clone(),
             name: name.clone(),
             created: self.options.clock.now(),
@@ -112,21 +112,21 @@ impl Inner {
             selinux,
             spec,
         };
-        let state = State { health, ..State::default() };
+        let state = ContainerRunState { health, ..ContainerRunState::default() };
         // A container that is removed when it stops does not have to survive a power failure.
         let durable = !record.spec.auto_remove;
-        let handle = Arc::new(Handle::new(dir, self.run_dir(id), record.clone(), state));
+        let handle = Arc::new(ContainerHandle::new(dir, self.run_dir(id), record.clone(), state));
         // Not synced yet: if a power failure leaves only a part of the first record, the container is removed.
         write_json(&handle.record_path(), &record, false)?;
         if durable {
-            handle.begin_settling().await;
+            handle.begin_record_sync().await;
         }
         self.registry.insert(handle.clone());
         self.publish(&handle, "create", &[]);
-        Ok(Created { id: id.clone(), warnings })
+        Ok(CreatedContainer { id: id.clone(), warnings })
     }
 
-    async fn unmake(&self, id: &ContainerId, made: Made) {
+    async fn unmake(&self, id: &ContainerId, made: CreateRollback) {
         self.selinux.release(id);
         if made.dir {
             let _ = std::fs::remove_dir_all(self.container_dir(id));
@@ -205,7 +205,8 @@ impl Inner {
         for (index, file) in spec.files.iter_mut().enumerate() {
             match &mut file.content {
                 FileContent::Inline(bytes) => {
-                    let dir = if file.secret { self.secrets.make(id)? } else { self.container_dir(id).join("files") };
+                    let dir =
+                        if file.secret { self.secrets.create_dir(id)? } else { self.container_dir(id).join("files") };
                     fs_err::create_dir_all(&dir)?;
                     fs_err::write(dir.join(format!("{index}.content")), &*bytes)?;
                     bytes.clear();
@@ -250,7 +251,7 @@ fn platform(spec: &ContainerSpec) -> Result<Option<hoist_image::Platform>> {
     wanted.map_err(|error: hoist_image::PlatformError| EngineError::InvalidParameter(error.to_string()))
 }
 
-/// Checks everything that the spec alone can show to be wrong. Returns warnings.
+/// Validates everything that can be checked from the spec alone. Returns warnings.
 fn check(spec: &ContainerSpec) -> Result<Vec<String>> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(why));
     let mut warnings = Vec::new();

@@ -3,19 +3,19 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use hoist_device::cdi::Edits;
-use hoist_device::{Assigned, Library};
+use hoist_device::cdi::ContainerEdits;
+use hoist_device::{Assigned, LoaderLibrary};
 use hoist_proto::spec::{ContainerSpec, DeviceRequest};
 use hoist_toolbox::blocking;
 
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::record::Record;
-use crate::rootfs::Union;
-use crate::runtimes::NVIDIA;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::record::ContainerRecord;
+use crate::rootfs::LayerUnion;
+use crate::runtimes::NVIDIA_RUNTIME;
 use crate::{EngineError, Result};
 
-impl Inner {
+impl EngineInner {
     /// Refuses requests that could not be met even if every device were free, so that creating the container fails.
     pub(super) async fn check_devices(&self, spec: &ContainerSpec) -> Result<()> {
         if spec.resources.device_requests.is_empty() {
@@ -30,13 +30,13 @@ impl Inner {
     /// container runs, so that the next engine knows it.
     pub(super) async fn claim_devices(
         self: &Arc<Self>,
-        handle: &Arc<Handle>,
-        record: &Arc<Record>,
-        root: &Union,
-    ) -> Result<Edits> {
+        handle: &Arc<ContainerHandle>,
+        record: &Arc<ContainerRecord>,
+        root: &LayerUnion,
+    ) -> Result<ContainerEdits> {
         let by_runtime = self.has_nvidia_runtime(record)?;
-        if !asks(record, by_runtime) {
-            return Ok(Edits::default());
+        if !requests_devices(record, by_runtime) {
+            return Ok(ContainerEdits::default());
         }
         let (engine, id, claimed) = (self.clone(), handle.id.clone(), record.clone());
         let previous = handle.cell().state.devices.clone();
@@ -50,12 +50,12 @@ impl Inner {
             devices.claim(id.as_str(), &requests, &previous, &claimed.effective.env, &name)
         })
         .await?;
-        grant.fit(root);
-        if let Err(error) = self.enter_libraries(handle, std::mem::take(&mut grant.libraries)).await {
+        grant.adapt_to_image(root);
+        if let Err(error) = self.add_libraries_to_loader_cache(handle, std::mem::take(&mut grant.libraries)).await {
             tracing::warn!(container = %handle.id, %error, "cannot add the libraries of the container's devices to its loader's cache");
             grant.without_cache(&record.effective.env);
         }
-        let mut new = places(&grant.edits, root);
+        let mut new = new_mount_points(&grant.edits, root);
         handle.change(false, |cell| {
             cell.state.devices = grant.assigned;
             // Those of earlier starts are still there.
@@ -67,7 +67,11 @@ impl Inner {
 
     /// Adds libraries to the loader cache of the container. That file belongs to the container, as programs installed
     /// there also write it.
-    async fn enter_libraries(&self, handle: &Handle, libraries: Vec<Library>) -> Result<()> {
+    async fn add_libraries_to_loader_cache(
+        &self,
+        handle: &ContainerHandle,
+        libraries: Vec<LoaderLibrary>,
+    ) -> Result<()> {
         if libraries.is_empty() {
             return Ok(());
         }
@@ -77,17 +81,17 @@ impl Inner {
     }
 
     /// Returns whether the container requests GPUs as with NVIDIA's own runtime: by the variables of its image.
-    fn has_nvidia_runtime(&self, record: &Record) -> Result<bool> {
-        Ok(record.spec.runtime.as_deref() == Some(NVIDIA) && self.other_runtime(record)?.is_none())
+    fn has_nvidia_runtime(&self, record: &ContainerRecord) -> Result<bool> {
+        Ok(record.spec.runtime.as_deref() == Some(NVIDIA_RUNTIME) && self.other_runtime(record)?.is_none())
     }
 
     /// Releases the container's devices; its state still lists them for the next start.
-    pub(super) fn release_devices(&self, handle: &Handle) {
+    pub(super) fn release_devices(&self, handle: &ContainerHandle) {
         self.options.devices.release(handle.id.as_str());
     }
 
     /// Reserves the devices of a container that was already running, as its state lists them.
-    pub(super) async fn restore_devices(&self, handle: &Handle) {
+    pub(super) async fn restore_devices(&self, handle: &ContainerHandle) {
         let assigned: Vec<Assigned> = handle.cell().state.devices.clone();
         if assigned.is_empty() {
             return;
@@ -98,11 +102,11 @@ impl Inner {
 }
 
 /// Returns the files that the container lacks and that will be created for the devices' mounts, without symbolic links.
-fn places(edits: &Edits, root: &Union) -> Vec<String> {
+fn new_mount_points(edits: &ContainerEdits, root: &LayerUnion) -> Vec<String> {
     let targets = edits.mounts.iter().map(|mount| Path::new(&mount.container_path));
-    let missing = targets.filter(|target| root.real(&target.to_string_lossy()).is_none());
+    let missing = targets.filter(|target| root.canonicalize(&target.to_string_lossy()).is_none());
     let place = |target: &Path| {
-        let there = target.ancestors().skip(1).find_map(|dir| Some((dir, root.real(&dir.to_string_lossy())?)));
+        let there = target.ancestors().skip(1).find_map(|dir| Some((dir, root.canonicalize(&dir.to_string_lossy())?)));
         let (dir, real) = there?;
         Some(Path::new(&real).join(target.strip_prefix(dir).ok()?).display().to_string())
     };
@@ -110,22 +114,22 @@ fn places(edits: &Edits, root: &Union) -> Vec<String> {
 }
 
 /// Returns whether a container requests devices in any way; most do not, and skip the work.
-fn asks(record: &Record, by_runtime: bool) -> bool {
+fn requests_devices(record: &ContainerRecord, by_runtime: bool) -> bool {
     !record.spec.resources.device_requests.is_empty() || visible(record, by_runtime).is_some()
 }
 
-const VISIBLE: &str = "NVIDIA_VISIBLE_DEVICES=";
+const VISIBLE_DEVICES_PREFIX: &str = "NVIDIA_VISIBLE_DEVICES=";
 
 /// Returns the GPUs that the container's variable requests. An image's own variable only counts with NVIDIA's runtime:
 /// CUDA images request all GPUs, and every container of such an image would reserve them.
-fn visible(record: &Record, by_runtime: bool) -> Option<&str> {
+fn visible(record: &ContainerRecord, by_runtime: bool) -> Option<&str> {
     let env = if by_runtime { &record.effective.env } else { &record.spec.env };
-    let said = env.iter().rev().find_map(|variable| variable.strip_prefix(VISIBLE))?;
+    let said = env.iter().rev().find_map(|variable| variable.strip_prefix(VISIBLE_DEVICES_PREFIX))?;
     (!matches!(said, "" | "none" | "void")).then_some(said)
 }
 
 /// Returns the container's requests, including the one in its variable.
-fn requests(engine: &Inner, record: &Record, by_runtime: bool) -> Vec<DeviceRequest> {
+fn requests(engine: &EngineInner, record: &ContainerRecord, by_runtime: bool) -> Vec<DeviceRequest> {
     let mut requests = record.spec.resources.device_requests.clone();
     let Some(said) = visible(record, by_runtime).filter(|_| requests.is_empty()) else { return requests };
     // Without NVIDIA's runtime, the variable alone is not a reason to fail on a machine that lacks NVIDIA's driver.

@@ -5,30 +5,30 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use hoist_proto::spec::RestartPolicy;
-use hoist_runtime::supervisor::{Exit, Reply, read_exit};
+use hoist_runtime::supervisor::{ProcessExit, SupervisorReply, read_exit};
 
 use crate::Result;
-use crate::container::{Cell, Handle};
-use crate::inner::{Inner, actor};
-use crate::io::Channel;
-use crate::model::{RemoveOptions, State, Status};
+use crate::container::{ContainerCell, ContainerHandle};
+use crate::inner::{EngineInner, actor};
+use crate::io::SupervisorChannel;
+use crate::model::{ContainerRemoveOptions, ContainerRunState, ContainerStatus};
 
-/// The first pause before a restart; it doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-/// After a run of this length, the pauses start again from the first.
-const GOOD_RUN: Duration = Duration::from_secs(10);
+/// The delay before the first restart; it doubles with each further restart.
+const INITIAL_RESTART_DELAY: Duration = Duration::from_millis(100);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(60);
+/// A run of at least this length resets the restart delay.
+const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(10);
 const AGENT_TIMEOUT: Duration = Duration::from_secs(15);
 
-impl Inner {
+impl EngineInner {
     /// Monitors a running container until it exits.
-    pub(crate) fn look_after(self: &Arc<Self>, handle: &Arc<Handle>, channel: Channel) {
+    pub(crate) fn spawn_exit_monitor(self: &Arc<Self>, handle: &Arc<ContainerHandle>, channel: SupervisorChannel) {
         self.check_health(handle);
         let (engine, handle) = (self.clone(), handle.clone());
         self.tasks.spawn(async move {
             let exit = engine.watch(&handle, &channel).await;
             if let Some(exit) = exit
-                && let Err(error) = engine.ended(&handle, exit).await
+                && let Err(error) = engine.handle_exit(&handle, exit).await
             {
                 tracing::error!(container = %handle.id, %error, "failed to handle a container's exit");
             }
@@ -36,16 +36,16 @@ impl Inner {
     }
 
     /// Waits for the exit; `None` when the engine closes.
-    async fn watch(&self, handle: &Handle, channel: &Channel) -> Option<Exit> {
+    async fn watch(&self, handle: &ContainerHandle, channel: &SupervisorChannel) -> Option<ProcessExit> {
         loop {
             let heard = tokio::select! {
-                heard = channel.hear() => heard,
+                heard = channel.receive_reply() => heard,
                 () = self.closing.cancelled() => return None,
             };
             match heard {
                 Ok(Some(received)) => match received.message {
-                    Reply::Exited(exit) => return Some(exit),
-                    Reply::Oom => self.publish(handle, "oom", &[]),
+                    SupervisorReply::Exited(exit) => return Some(exit),
+                    SupervisorReply::Oom => self.publish(handle, "oom", &[]),
                     _ => {}
                 },
                 Ok(None) | Err(_) => return Some(self.exit_of(handle).await),
@@ -54,7 +54,7 @@ impl Inner {
     }
 
     /// Returns the exit of a container whose supervisor is gone.
-    pub(crate) async fn exit_of(&self, handle: &Handle) -> Exit {
+    pub(crate) async fn exit_of(&self, handle: &ContainerHandle) -> ProcessExit {
         if let Ok(Some(exit)) = read_exit(&handle.run_dir) {
             return exit;
         }
@@ -67,11 +67,11 @@ impl Inner {
         let _ = killed.await;
         let now = self.options.clock.now();
         let started_at = handle.cell().state.started_at.unwrap_or(now);
-        Exit { code: 255, signal: None, oom_killed: false, started_at, finished_at: now }
+        ProcessExit { code: 255, signal: None, oom_killed: false, started_at, finished_at: now }
     }
 
     /// Handles a container's exit.
-    pub(crate) async fn ended(self: &Arc<Self>, handle: &Arc<Handle>, exit: Exit) -> Result<()> {
+    pub(crate) async fn handle_exit(self: &Arc<Self>, handle: &Arc<ContainerHandle>, exit: ProcessExit) -> Result<()> {
         let record = handle.record();
         handle.cell().care.cancel();
         let vanishes = record.spec.auto_remove
@@ -80,25 +80,25 @@ impl Inner {
             && !self.going_down.load(Ordering::SeqCst)
             && self.other_runtime(&record).is_ok_and(|other| other.is_none());
         let parting = match vanishes {
-            // The rest can wait until those who wait for the removal know of it.
-            true => self.leave(handle, &record).await,
+            // The remaining cleanup can wait until callers that wait for the removal have been notified.
+            true => self.release_shared_resources(handle, &record).await,
             false => self.clean_up(handle, &record).await,
         };
         if self.going_down.load(Ordering::SeqCst) {
             handle.cell().exits += 1;
-            handle.tell();
+            handle.notify_waiters();
             return Ok(());
         }
         let ran = exit.finished_at.duration_since(exit.started_at).as_secs().max(0);
         let died = actor(handle, &[("exitCode", exit.code.to_string()), ("execDuration", ran.to_string())]);
-        let end = |cell: &mut Cell| {
-            let next = after(cell, record.spec.restart, &exit);
+        let end = |cell: &mut ContainerCell| {
+            let next = next_restart_delay(cell, record.spec.restart, &exit);
             let state = &mut cell.state;
             state.pid = None;
             state.exit_code = Some(exit.code);
             state.oom_killed = exit.oom_killed;
             state.finished_at = Some(exit.finished_at);
-            state.status = if next.is_some() { Status::Restarting } else { Status::Exited };
+            state.status = if next.is_some() { ContainerStatus::Restarting } else { ContainerStatus::Exited };
             state.restart_count += u32::from(next.is_some());
             cell.execs.clear();
             cell.exits += 1;
@@ -113,8 +113,8 @@ impl Inner {
             next
         };
         if vanishes {
-            handle.note(end);
-            return self.vanish(handle, &record).await;
+            handle.change_in_memory(end);
+            return self.auto_remove_exited(handle, &record).await;
         }
         let next = handle.change(false, end);
         // The container keeps its devices between two runs.
@@ -125,7 +125,7 @@ impl Inner {
             Some(pause) => self.restart_later(handle, pause.max(wait_for_agent(handle))),
             None if record.spec.auto_remove && !self.closing.is_cancelled() => {
                 // Boxed because a removal may, several calls down, wait for another exit.
-                let options = RemoveOptions { force: false, volumes: true };
+                let options = ContainerRemoveOptions { force: false, volumes: true };
                 Box::pin(self.remove_handle(handle, options)).await?;
             }
             None => {}
@@ -134,7 +134,7 @@ impl Inner {
     }
 
     /// Restarts the container after a pause, unless it is stopped, started or removed first.
-    pub(crate) fn restart_later(self: &Arc<Self>, handle: &Arc<Handle>, pause: Duration) {
+    pub(crate) fn restart_later(self: &Arc<Self>, handle: &Arc<ContainerHandle>, pause: Duration) {
         let (engine, handle) = (self.clone(), handle.clone());
         let care = handle.cell().care.clone();
         self.tasks.spawn(async move {
@@ -144,7 +144,7 @@ impl Inner {
                 () = engine.closing.cancelled() => return,
             }
             let _op = handle.op.lock().await;
-            if care.is_cancelled() || handle.status() != Status::Restarting {
+            if care.is_cancelled() || handle.status() != ContainerStatus::Restarting {
                 return;
             }
             if let Err(error) = Box::pin(engine.start_locked(&handle)).await {
@@ -155,14 +155,14 @@ impl Inner {
     }
 
     /// Schedules another attempt after a failed restart, if the policy allows it.
-    fn retry(self: &Arc<Self>, handle: &Arc<Handle>) {
+    fn retry(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
         let policy = handle.record().spec.restart;
         let now = self.options.clock.now();
         let next = handle.change(false, |cell| {
-            let exit = Exit { code: 125, signal: None, oom_killed: false, started_at: now, finished_at: now };
-            let next = after(cell, policy, &exit);
+            let exit = ProcessExit { code: 125, signal: None, oom_killed: false, started_at: now, finished_at: now };
+            let next = next_restart_delay(cell, policy, &exit);
             if next.is_some() {
-                cell.state.status = Status::Restarting;
+                cell.state.status = ContainerStatus::Restarting;
                 cell.state.restart_count += 1;
                 cell.care = tokio_util::sync::CancellationToken::new();
             }
@@ -178,27 +178,27 @@ impl Inner {
 ///
 /// After a reboot, the agent first asks the managers whether a task still belongs on this machine, restores its secrets,
 /// and then starts it. The policy takes over if no agent runs, as on a locked manager.
-fn wait_for_agent(handle: &Handle) -> Duration {
-    let is_task = handle.record().is_of_task();
+fn wait_for_agent(handle: &ContainerHandle) -> Duration {
+    let is_task = handle.record().belongs_to_task();
     if is_task && handle.cell().state.interrupted { AGENT_TIMEOUT } else { Duration::ZERO }
 }
 
-/// Returns the pause before the next restart, or `None` if the policy wants none.
-fn after(cell: &mut Cell, policy: RestartPolicy, exit: &Exit) -> Option<Duration> {
+/// Returns the delay before the next restart, or `None` if the policy does not restart the container.
+fn next_restart_delay(cell: &mut ContainerCell, policy: RestartPolicy, exit: &ProcessExit) -> Option<Duration> {
     if cell.stopping || cell.removed || !wants_restart(policy, &cell.state, exit.code) {
         return None;
     }
     let ran = exit.finished_at.duration_since(exit.started_at);
-    if ran.as_secs() >= GOOD_RUN.as_secs().cast_signed() {
+    if ran.as_secs() >= BACKOFF_RESET_UPTIME.as_secs().cast_signed() {
         cell.quick_restarts = 0;
     }
-    let pause = FIRST_PAUSE.saturating_mul(1 << cell.quick_restarts.min(16)).min(LONGEST_PAUSE);
+    let pause = INITIAL_RESTART_DELAY.saturating_mul(1 << cell.quick_restarts.min(16)).min(MAX_RESTART_DELAY);
     cell.quick_restarts += 1;
     Some(pause)
 }
 
 /// Returns whether the policy restarts a container that exited with `code`.
-pub(super) fn wants_restart(policy: RestartPolicy, state: &State, code: i32) -> bool {
+pub(super) fn wants_restart(policy: RestartPolicy, state: &ContainerRunState, code: i32) -> bool {
     match policy {
         RestartPolicy::No => false,
         RestartPolicy::Always => true,

@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 
 use hoist_network::{Endpoint, files};
 use hoist_proto::spec::{FileContent, FileMount, NetworkMode};
-use hoist_toolbox::{Replace, blocking};
-use hoist_volume::FirstCopy;
+use hoist_toolbox::{AtomicWrite, blocking};
+use hoist_volume::InitialVolumeCopy;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 use super::network;
-use crate::container::Handle;
-use crate::inner::Inner;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
 use crate::links::addresses;
-use crate::record::{DEFAULT_NETWORK, Record};
+use crate::record::{ContainerRecord, DEFAULT_NETWORK};
 use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
@@ -23,10 +23,10 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Writes `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf` for a start. A container in another container's network
 /// uses that container's files.
-pub(super) async fn write_names(
-    engine: &Inner,
-    handle: &Handle,
-    record: &Record,
+pub(super) async fn write_network_files(
+    engine: &EngineInner,
+    handle: &ContainerHandle,
+    record: &ContainerRecord,
     endpoints: &[Endpoint],
 ) -> Result<Vec<(&'static str, PathBuf)>> {
     let paths = match &record.spec.network_mode {
@@ -46,7 +46,7 @@ pub(super) async fn write_names(
     Ok(vec![("/etc/resolv.conf", paths.resolv_conf), ("/etc/hostname", paths.hostname), ("/etc/hosts", paths.hosts)])
 }
 
-async fn hosts(engine: &Inner, record: &Record, endpoints: &[Endpoint]) -> Result<String> {
+async fn hosts(engine: &EngineInner, record: &ContainerRecord, endpoints: &[Endpoint]) -> Result<String> {
     let spec = &record.spec;
     let mut extra = Vec::new();
     for (name, address) in &spec.extra_hosts {
@@ -89,24 +89,24 @@ async fn hosts(engine: &Inner, record: &Record, endpoints: &[Endpoint]) -> Resul
     Ok(files::hosts(&record.effective.hostname, domain, &addresses(endpoints), &extra, ipv6))
 }
 
-impl Inner {
+impl EngineInner {
     /// Returns whether a reboot has erased any of a container's secrets.
-    pub(crate) fn lacks_secrets(&self, record: &Record) -> bool {
+    pub(crate) fn lacks_secrets(&self, record: &ContainerRecord) -> bool {
         self.missing_secrets(record).next().is_some()
     }
 
     /// Stores those of `files` that the container lacks. They must be the files that it was created with.
-    pub(crate) fn restore_secrets(&self, record: &Record, files: &[FileMount]) -> Result<()> {
+    pub(crate) fn restore_secrets(&self, record: &ContainerRecord, files: &[FileMount]) -> Result<()> {
         for (index, path) in self.missing_secrets(record) {
             if let Some(FileContent::Inline(bytes)) = files.get(index).map(|file| &file.content) {
-                self.secrets.make(&record.id)?;
-                Replace::PRIVATE.durable(false).write(&path, bytes)?;
+                self.secrets.create_dir(&record.id)?;
+                AtomicWrite::PRIVATE.durable(false).write(&path, bytes)?;
             }
         }
         Ok(())
     }
 
-    fn missing_secrets<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (usize, PathBuf)> + 'a {
+    fn missing_secrets<'a>(&'a self, record: &'a ContainerRecord) -> impl Iterator<Item = (usize, PathBuf)> + 'a {
         let in_memory = record
             .spec
             .files
@@ -119,11 +119,11 @@ impl Inner {
 }
 
 /// Returns secrets and configs as mounts, with the requested owner and mode.
-pub(super) fn ready_files(engine: &Inner, record: &Record) -> Result<Vec<ReadyMount>> {
+pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Result<Vec<ReadyMount>> {
     let mut mounts = Vec::new();
     for (index, file) in record.spec.files.iter().enumerate() {
         let dir = if file.secret {
-            engine.secrets.make(&record.id)?
+            engine.secrets.create_dir(&record.id)?
         } else {
             let dir = engine.container_dir(&record.id).join("files");
             fs_err::create_dir_all(&dir)?;
@@ -158,11 +158,11 @@ pub(super) fn ready_files(engine: &Inner, record: &Record) -> Result<Vec<ReadyMo
 
 /// Copies the image's contents at `target` into an empty volume.
 pub(super) async fn populate(
-    engine: &Inner,
-    record: &Record,
+    engine: &EngineInner,
+    record: &ContainerRecord,
     target: &str,
     volume: &Path,
-    first: FirstCopy,
+    first: InitialVolumeCopy,
 ) -> Result<()> {
     let root = engine.options.images.mount(record.id.as_str(), false).await?;
     let is_temporary = record.spec.auto_remove
@@ -177,10 +177,10 @@ pub(super) async fn populate(
         if fs_err::read_dir(&from)?.next().is_some() {
             copy_dir(&from, first.stage()?)?;
             // The owner must be right even if the daemon dies after the commit, which changes the times again.
-            like(&from, &volume, &meta)?;
+            copy_metadata(&from, &volume, &meta)?;
             first.commit(!is_temporary)?;
         }
-        like(&from, &volume, &meta)
+        copy_metadata(&from, &volume, &meta)
     };
     Ok(blocking(copy).await?)
 }
@@ -204,13 +204,13 @@ fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
         } else {
             continue;
         }
-        like(&source, &dest, &meta)?;
+        copy_metadata(&source, &dest, &meta)?;
     }
     Ok(())
 }
 
 /// Copies the owner, mode, extended attributes and times of `source` to `dest`.
-fn like(source: &Path, dest: &Path, meta: &std::fs::Metadata) -> std::io::Result<()> {
+fn copy_metadata(source: &Path, dest: &Path, meta: &std::fs::Metadata) -> std::io::Result<()> {
     use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
     std::os::unix::fs::lchown(dest, Some(meta.uid()), Some(meta.gid()))?;
     if !meta.is_symlink() {

@@ -6,16 +6,16 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode};
 use hoist_toolbox::blocking;
 
-use crate::inner::Inner;
+use crate::inner::EngineInner;
 use crate::model::SelinuxLabels;
-use crate::record::Record;
-use crate::selinux::{Sharing, is_system_directory, relabel, relabel_layer, same_as};
+use crate::record::ContainerRecord;
+use crate::selinux::{LabelSharing, is_system_directory, options_for_same_label, relabel, relabel_layer};
 use crate::spec::ReadyMount;
 use crate::{EngineError, Result};
 
-/// Chooses the labels of a new container. Without `label=` options, one that is meant to reach the machine is not
-/// confined, and one that shares another's processes or memory gets that one's label.
-pub(super) fn choose(engine: &Inner, id: &ContainerId, spec: &ContainerSpec) -> Result<Option<SelinuxLabels>> {
+/// Chooses the labels of a new container. Without `label=` options, a container with access to the host is unconfined,
+/// and one that shares another container's PID or IPC namespace gets that container's label.
+pub(super) fn choose(engine: &EngineInner, id: &ContainerId, spec: &ContainerSpec) -> Result<Option<SelinuxLabels>> {
     if !engine.selinux.is_enabled() {
         return Ok(None);
     }
@@ -31,7 +31,7 @@ pub(super) fn choose(engine: &Inner, id: &ContainerId, spec: &ContainerSpec) -> 
     for mode in modes {
         if let NamespaceMode::Container(name) = mode {
             let other = engine.registry.find(name)?.record();
-            shared.push(engine.selinux.in_force(other.selinux.as_ref(), &other.spec.security.selinux));
+            shared.push(engine.selinux.effective_labels(other.selinux.as_ref(), &other.spec.security.selinux));
         }
     }
     if shared.first().map(|labels| &labels.process) != shared.last().map(|labels| &labels.process) {
@@ -42,11 +42,11 @@ pub(super) fn choose(engine: &Inner, id: &ContainerId, spec: &ContainerSpec) -> 
         ));
     }
     // A container that joins an unconfined one still gets its own label.
-    engine.selinux.choose(id, &shared.first().map(same_as).unwrap_or_default())
+    engine.selinux.choose(id, &shared.first().map(options_for_same_label).unwrap_or_default())
 }
 
 /// Refuses `z` and `Z` for a directory whose labels the machine or the daemon needs.
-fn check(engine: &Inner, mount: &Mount) -> Result<()> {
+fn check(engine: &EngineInner, mount: &Mount) -> Result<()> {
     match (&mount.selinux, &mount.source) {
         (Some(option), Some(source)) if mount.kind == MountKind::Bind && is_spared(engine, Path::new(source)) => {
             Err(refusal(source, option))
@@ -55,7 +55,7 @@ fn check(engine: &Inner, mount: &Mount) -> Result<()> {
     }
 }
 
-fn is_spared(engine: &Inner, path: &Path) -> bool {
+fn is_spared(engine: &EngineInner, path: &Path) -> bool {
     is_system_directory(path, &[&engine.options.data_root, &engine.options.run_root])
 }
 
@@ -70,8 +70,8 @@ fn refusal(source: &str, option: &str) -> EngineError {
 /// configs, and the files in `names`. `mounts` has one entry for each of the record's mounts, followed by the secrets
 /// and configs.
 pub(super) async fn apply(
-    engine: &Inner,
-    record: &Record,
+    engine: &EngineInner,
+    record: &ContainerRecord,
     (upper, lower): (&Path, &[PathBuf]),
     mounts: &mut [ReadyMount],
     names: &[(&'static str, PathBuf)],
@@ -79,10 +79,10 @@ pub(super) async fn apply(
     let Some(label) = engine.selinux.file_label(record.selinux.as_ref()) else { return Ok(()) };
     // In another container's network, the files are that container's too.
     let is_guest = matches!(record.spec.network_mode, NetworkMode::Container(_));
-    let sharing = if is_guest { Sharing::All } else { Sharing::Private };
-    let mut paths: Vec<(PathBuf, Sharing)> = names.iter().map(|(_, path)| (path.clone(), sharing)).collect();
+    let sharing = if is_guest { LabelSharing::All } else { LabelSharing::Private };
+    let mut paths: Vec<(PathBuf, LabelSharing)> = names.iter().map(|(_, path)| (path.clone(), sharing)).collect();
     // Files that were copied into the stopped container do not have its label yet.
-    paths.push((upper.to_owned(), Sharing::Private));
+    paths.push((upper.to_owned(), LabelSharing::Private));
     let mut layers = lower.to_vec();
     for (index, ready) in mounts.iter_mut().enumerate() {
         if let ReadyMount::Overlay { lower, .. } = ready {
@@ -90,7 +90,7 @@ pub(super) async fn apply(
         }
         let ReadyMount::Bind { source, target, .. } = ready else { continue };
         let Some(mount) = record.mounts.get(index).map(|planned| &planned.mount) else {
-            paths.push((source.clone(), Sharing::Private));
+            paths.push((source.clone(), LabelSharing::Private));
             continue;
         };
         match (mount.kind, mount.selinux.as_deref()) {
@@ -106,8 +106,8 @@ pub(super) async fn apply(
             }
             // With `volumes_from`, the files stay private to the container that asked for it.
             (_, Some("Z")) if !record.spec.mounts.iter().any(|own| own.target == mount.target) => {}
-            (_, Some("Z")) => paths.push((source.clone(), Sharing::Private)),
-            (MountKind::Volume, None) | (_, Some(_)) => paths.push((source.clone(), Sharing::All)),
+            (_, Some("Z")) => paths.push((source.clone(), LabelSharing::Private)),
+            (MountKind::Volume, None) | (_, Some(_)) => paths.push((source.clone(), LabelSharing::All)),
             (_, None) => {}
         }
     }

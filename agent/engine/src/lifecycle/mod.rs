@@ -1,4 +1,4 @@
-//! From create to remove.
+//! The container lifecycle, from creation to removal.
 
 mod checkpoint;
 mod create;

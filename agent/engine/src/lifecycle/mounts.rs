@@ -9,19 +9,19 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount, MountKind, VolumeSpec};
 use hoist_toolbox::blocking;
 
-use super::run_as::{self, Opened};
-use crate::events::{Actor, Told};
-use crate::inner::Inner;
+use super::run_as::{self, OpenedMountSource};
+use crate::events::{EventActor, PendingEvent};
+use crate::inner::EngineInner;
 use crate::model::MountPoint;
-use crate::record::{PlannedMount, Record};
-use crate::rootfs::Union;
+use crate::record::{ContainerRecord, PlannedMount};
+use crate::rootfs::LayerUnion;
 use crate::spec::{BindOptions, ReadyMount, check_propagation};
 use crate::{EngineError, Result};
 
 /// Plans all mounts of a new container: its own, those of other containers (`volumes_from`), and a volume for each path
 /// that the image declares. Creates and acquires the volumes; `acquired` lists them, even if the call fails.
 pub(super) fn plan(
-    engine: &Inner,
+    engine: &EngineInner,
     id: &ContainerId,
     spec: &ContainerSpec,
     image_volumes: &[String],
@@ -58,7 +58,7 @@ pub(super) fn plan(
     for mut mount in mounts {
         let mut anonymous = false;
         if mount.kind == MountKind::Bind {
-            beside_data(&engine.options.data_root, &mut mount)?;
+            check_data_root_propagation(&engine.options.data_root, &mut mount)?;
         }
         if mount.kind == MountKind::Volume {
             let name = mount.source.as_deref().unwrap_or_default();
@@ -115,7 +115,7 @@ fn check(mount: &Mount) -> Result<()> {
 
 /// Checks the propagation of a mount that includes the engine's own directories. The container must follow unmounts
 /// there, or the unmounted directories could not be removed.
-fn beside_data(data: &Path, mount: &mut Mount) -> Result<()> {
+fn check_data_root_propagation(data: &Path, mount: &mut Mount) -> Result<()> {
     let source = Path::new(mount.source.as_deref().unwrap_or_default());
     if !source.starts_with(data) && !data.starts_with(source) {
         return Ok(());
@@ -136,7 +136,7 @@ fn beside_data(data: &Path, mount: &mut Mount) -> Result<()> {
 }
 
 /// Releases the container's volumes; with `remove`, also removes the anonymous ones.
-pub(super) fn release(engine: &Inner, id: &ContainerId, mounts: &[PlannedMount], remove: bool) {
+pub(super) fn release(engine: &EngineInner, id: &ContainerId, mounts: &[PlannedMount], remove: bool) {
     for planned in mounts {
         let Some(name) = planned.mount.source.as_deref().filter(|_| planned.mount.kind == MountKind::Volume) else {
             continue;
@@ -151,17 +151,17 @@ pub(super) fn release(engine: &Inner, id: &ContainerId, mounts: &[PlannedMount],
     }
 }
 
-/// Returns a volume as events name it. All volumes have the same driver.
-fn actor(name: &str, more: &[(&str, &str)]) -> Actor {
+/// Returns the event actor for a volume. All volumes have the same driver.
+fn actor(name: &str, more: &[(&str, &str)]) -> EventActor {
     let attributes = std::iter::once(&("driver", "local")).chain(more);
-    Actor {
+    EventActor {
         id: name.to_owned(),
         attributes: attributes.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
     }
 }
 
 /// Unmounts the file systems of volumes once the container has stopped. Returns the events to publish.
-pub(super) fn unmount(engine: &Inner, record: &Record) -> Vec<Told> {
+pub(super) fn unmount(engine: &EngineInner, record: &ContainerRecord) -> Vec<PendingEvent> {
     let mut told = Vec::new();
     let mut held = BTreeSet::new();
     for planned in record.mounts.iter().filter(|planned| planned.mount.kind == MountKind::Volume) {
@@ -180,12 +180,12 @@ pub(super) fn unmount(engine: &Inner, record: &Record) -> Vec<Told> {
 
 /// Makes all sources available, and fills empty volumes from the image. `root` is the container's current file tree,
 /// `image` the original one. Also returns what must stay open until the container runs.
-pub(super) async fn ready(
-    engine: &Inner,
-    record: &Record,
-    root: &Union,
-    image: &Union,
-) -> Result<(Vec<ReadyMount>, Vec<Opened>)> {
+pub(super) async fn prepare_sources(
+    engine: &EngineInner,
+    record: &ContainerRecord,
+    root: &LayerUnion,
+    image: &LayerUnion,
+) -> Result<(Vec<ReadyMount>, Vec<OpenedMountSource>)> {
     let mut mounts = Vec::new();
     let mut opened = Vec::new();
     for PlannedMount { mount, .. } in &record.mounts {
@@ -215,7 +215,7 @@ pub(super) async fn ready(
             }
             MountKind::Bind => match record.spec.run_as.as_ref().filter(|run_as| !run_as.trusted.contains(&source)) {
                 Some(run_as) => {
-                    let file = Opened::new(run_as, &source, &target, mount.create_host_path).await?;
+                    let file = OpenedMountSource::new(run_as, &source, &target, mount.create_host_path).await?;
                     let ready = file.mount(bind_options(mount))?;
                     opened.push(file);
                     ready
@@ -259,7 +259,7 @@ pub(super) async fn ready(
 }
 
 /// Returns the mount of a file or directory of the host, which is created if it is missing and the mount allows it.
-fn from_host(mount: &Mount, source: String, target: String, root: &Union) -> Result<ReadyMount> {
+fn from_host(mount: &Mount, source: String, target: String, root: &LayerUnion) -> Result<ReadyMount> {
     let path = PathBuf::from(&source);
     if !path.exists() {
         if !mount.create_host_path {
@@ -313,7 +313,7 @@ fn tmpfs_options(mount: &Mount) -> Vec<String> {
 }
 
 /// Returns the mounts as shown to users.
-pub(crate) fn points(engine: &Inner, record: &Record) -> Vec<MountPoint> {
+pub(crate) fn mount_points(engine: &EngineInner, record: &ContainerRecord) -> Vec<MountPoint> {
     let point = |PlannedMount { mount, anonymous }: &PlannedMount| {
         let volume = (mount.kind == MountKind::Volume).then(|| mount.source.clone().unwrap_or_default());
         let source = match &volume {

@@ -5,15 +5,15 @@ use std::net::IpAddr;
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
 
-use crate::container::Handle;
-use crate::events::Actor;
-use crate::inner::Inner;
-use crate::record::{DEFAULT_NETWORK, Record};
-use crate::wide::Joining;
+use crate::container::ContainerHandle;
+use crate::events::EventActor;
+use crate::inner::EngineInner;
+use crate::record::{ContainerRecord, DEFAULT_NETWORK};
+use crate::wide::NetworkJoinRequest;
 use crate::{EngineError, Result};
 
 /// Returns everything that a start needs from the networks, or `None` if the container uses another's namespace.
-pub(super) fn attach_request(record: &Record) -> Result<Option<AttachRequest>> {
+pub(super) fn attach_request(record: &ContainerRecord) -> Result<Option<AttachRequest>> {
     let spec = &record.spec;
     let dns = dns(spec)?;
     match &spec.network_mode {
@@ -35,7 +35,7 @@ pub(super) fn attach_request(record: &Record) -> Result<Option<AttachRequest>> {
     }
 }
 
-pub(super) fn connect_request(record: &Record, wish: &NetworkAttachment) -> Result<ConnectRequest> {
+pub(super) fn connect_request(record: &ContainerRecord, wish: &NetworkAttachment) -> Result<ConnectRequest> {
     let mut aliases = wish.aliases.clone();
     aliases.push(record.id.short().to_owned());
     if record.spec.hostname.as_ref().is_some_and(|name| !name.is_empty()) {
@@ -68,12 +68,12 @@ pub(super) fn connect_request(record: &Record, wish: &NetworkAttachment) -> Resu
     })
 }
 
-impl Inner {
+impl EngineInner {
     /// Finds a network of this machine, or one of the cluster's, which is created here on first use.
     pub(crate) async fn find_network(&self, name: &str) -> Result<Network> {
         match self.options.networks.inspect(name).await {
             Err(error @ hoist_network::Error::NotFound(_)) => {
-                let Some(wide) = self.wide() else { return Err(error.into()) };
+                let Some(wide) = self.cluster_networks() else { return Err(error.into()) };
                 match wide.provide(name).await {
                     Ok(true) => Ok(self.options.networks.inspect(name).await?),
                     Ok(false) => Err(error.into()),
@@ -90,21 +90,21 @@ impl Inner {
     /// now. It stays once the cluster has given the new container an address, so few attempts are needed.
     pub(super) async fn attach_networks(
         &self,
-        handle: &Handle,
-        record: &Record,
+        handle: &ContainerHandle,
+        record: &ContainerRecord,
         request: AttachRequest,
-    ) -> Result<(hoist_network::Attached, Vec<Network>)> {
-        const ATTEMPTS: u32 = 4;
+    ) -> Result<(hoist_network::AttachResult, Vec<Network>)> {
+        const MAX_ATTACH_ATTEMPTS: u32 = 4;
         let mut attempt = 1;
         loop {
             let mut request = request.clone();
             let attached = async {
-                let networks = self.ask_wide(handle, record, &mut request.networks).await?;
+                let networks = self.request_cluster_addresses(handle, record, &mut request.networks).await?;
                 Ok((self.options.networks.attach(handle.id.as_str(), request).await?, networks))
             };
             match attached.await {
                 Err(EngineError::Network(hoist_network::Error::NotFound(_)))
-                    if attempt < ATTEMPTS && self.wide().is_some() =>
+                    if attempt < MAX_ATTACH_ATTEMPTS && self.cluster_networks().is_some() =>
                 {
                     attempt += 1
                 }
@@ -114,18 +114,18 @@ impl Inner {
     }
 
     /// Requests addresses from the cluster for those networks that span machines. Returns all requested networks.
-    pub(super) async fn ask_wide(
+    pub(super) async fn request_cluster_addresses(
         &self,
-        handle: &Handle,
-        record: &Record,
+        handle: &ContainerHandle,
+        record: &ContainerRecord,
         requests: &mut [ConnectRequest],
     ) -> Result<Vec<Network>> {
         let mut networks = Vec::new();
         for request in requests {
             let network = self.find_network(&request.network).await?;
             networks.push(network.clone());
-            let Some(wide) = self.wide().filter(|_| network.overlay.is_some()) else { continue };
-            let asked = Joining {
+            let Some(wide) = self.cluster_networks().filter(|_| network.overlay.is_some()) else { continue };
+            let asked = NetworkJoinRequest {
                 network: network.spec.name.clone(),
                 container: handle.id.to_string(),
                 labels: record.effective.labels.clone(),
@@ -145,8 +145,8 @@ impl Inner {
     }
 
     /// Publishes that a container is connected to networks, and remembers them until it ends.
-    pub(super) fn tell_connected(&self, handle: &Handle, networks: &[Network]) {
-        let actors: Vec<Actor> = networks.iter().map(|network| actor(handle, network)).collect();
+    pub(super) fn publish_connected(&self, handle: &ContainerHandle, networks: &[Network]) {
+        let actors: Vec<EventActor> = networks.iter().map(|network| actor(handle, network)).collect();
         handle.cell().connected.extend(actors.iter().cloned());
         for actor in actors {
             self.events.publish("network", "connect", actor);
@@ -154,14 +154,14 @@ impl Inner {
     }
 
     /// Publishes that a container was disconnected from a network.
-    pub(super) fn tell_disconnected(&self, handle: &Handle, network: &Network) {
+    pub(super) fn publish_disconnected(&self, handle: &ContainerHandle, network: &Network) {
         handle.cell().connected.retain(|actor| actor.id != network.id);
         self.events.publish("network", "disconnect", actor(handle, network));
     }
 
     /// Returns the `host` or `none` network if the container uses it. Neither is a real network, but events report a
     /// connection to it.
-    pub(super) async fn nominal(&self, mode: &NetworkMode) -> Vec<Network> {
+    pub(super) async fn pseudo_networks(&self, mode: &NetworkMode) -> Vec<Network> {
         let name = match mode {
             NetworkMode::Host => "host",
             NetworkMode::None => "none",
@@ -171,34 +171,34 @@ impl Inner {
     }
 
     /// Determines the networks of a container that an earlier daemon has started.
-    pub(super) async fn remember_connected(&self, handle: &Handle) {
-        let mut networks = self.nominal(&handle.record().spec.network_mode).await;
+    pub(super) async fn remember_connected(&self, handle: &ContainerHandle) {
+        let mut networks = self.pseudo_networks(&handle.record().spec.network_mode).await;
         for endpoint in self.options.networks.endpoints_of(handle.id.as_str()).await {
             networks.extend(self.options.networks.inspect(&endpoint.network).await);
         }
-        let actors: Vec<Actor> = networks.iter().map(|network| actor(handle, network)).collect();
+        let actors: Vec<EventActor> = networks.iter().map(|network| actor(handle, network)).collect();
         handle.cell().connected = actors;
     }
 
-    pub(super) fn leave_wide(&self, handle: &Handle, network: &Network) {
-        if let Some(wide) = self.wide().filter(|_| network.overlay.is_some()) {
+    pub(super) fn leave_cluster_network(&self, handle: &ContainerHandle, network: &Network) {
+        if let Some(wide) = self.cluster_networks().filter(|_| network.overlay.is_some()) {
             wide.leave(handle.id.as_str(), Some(&network.spec.name));
         }
     }
 }
 
 /// Returns a network as it appears in the events of a container on it.
-fn actor(handle: &Handle, network: &Network) -> Actor {
+fn actor(handle: &ContainerHandle, network: &Network) -> EventActor {
     let attributes = [
         ("container".to_owned(), handle.id.to_string()),
         ("name".to_owned(), network.spec.name.clone()),
         ("type".to_owned(), network.spec.driver.clone()),
     ];
-    Actor { id: network.id.clone(), attributes: attributes.into() }
+    EventActor { id: network.id.clone(), attributes: attributes.into() }
 }
 
 /// Returns the exposed ports that are not published explicitly.
-fn exposed(record: &Record) -> Vec<PortSpec> {
+fn exposed(record: &ContainerRecord) -> Vec<PortSpec> {
     let parse = |text: &String| {
         let (number, word) = text.split_once('/')?;
         Some((number.parse::<u16>().ok()?, word.parse::<Protocol>().ok()?))

@@ -8,25 +8,25 @@ use std::time::Duration;
 
 use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{MountKind, RestartPolicy};
-use hoist_runtime::supervisor::{Reply, Request};
+use hoist_runtime::supervisor::{SupervisorReply, SupervisorRequest};
 
 use super::end::wants_restart;
 use super::start::{remove_cgroup, remove_run_dir};
 use crate::Result;
-use crate::container::{Handle, make_private, read_json};
-use crate::inner::Inner;
-use crate::io::Channel;
-use crate::model::{Health, RemoveOptions, State, Status};
-use crate::record::Record;
+use crate::container::{ContainerHandle, make_private, read_json};
+use crate::inner::EngineInner;
+use crate::io::SupervisorChannel;
+use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerRunState, ContainerStatus};
+use crate::record::ContainerRecord;
 
 /// Recovers all containers. An error in one container is logged and does not affect the others.
-pub(crate) async fn recover(engine: &Arc<Inner>) -> Result<()> {
+pub(crate) async fn recover(engine: &Arc<EngineInner>) -> Result<()> {
     let root = engine.options.data_root.join("containers");
     fs_err::create_dir_all(&root)?;
     let running = engine.options.run_root.join("containers");
     fs_err::create_dir_all(&running)?;
     for dir in [&root, &running] {
-        hoist_image::keep_apart(dir);
+        hoist_image::spread_subdirectories(dir);
     }
     let mut ids = HashSet::new();
     for entry in fs_err::read_dir(&root)? {
@@ -71,9 +71,9 @@ pub(crate) async fn recover(engine: &Arc<Inner>) -> Result<()> {
         }
     }
     let live: HashSet<String> = live.into_iter().collect();
-    leftovers(engine, &ids, &live);
+    remove_leftovers(engine, &ids, &live);
     for (handle, channel) in alive {
-        engine.look_after(&handle, channel);
+        engine.spawn_exit_monitor(&handle, channel);
     }
     for handle in handles.iter().filter(|handle| !live.contains(handle.id.as_str())) {
         if let Err(error) = settle(engine, handle).await {
@@ -96,16 +96,19 @@ fn is_unfinished(dir: &Path) -> bool {
 }
 
 /// Loads a container's record; returns `None` if there is no valid one.
-fn load(engine: &Inner, id: &ContainerId) -> Option<Handle> {
+fn load(engine: &EngineInner, id: &ContainerId) -> Option<ContainerHandle> {
     let dir = engine.container_dir(id);
-    let record: Record = read_json(&dir.join("container.json"))?;
-    if record.version != Record::VERSION || record.id != *id {
+    let record: ContainerRecord = read_json(&dir.join("container.json"))?;
+    if record.version != ContainerRecord::FORMAT_VERSION || record.id != *id {
         return None;
     }
-    keep_from_others(&dir);
+    restrict_permissions(&dir);
     // A container that was never started has no state file.
-    let fresh = || State { health: record.effective.healthcheck.is_some().then(Health::default), ..State::default() };
-    let state: State = read_json(&dir.join("state.json")).unwrap_or_else(fresh);
+    let fresh = || ContainerRunState {
+        health: record.effective.healthcheck.is_some().then(ContainerHealth::default),
+        ..ContainerRunState::default()
+    };
+    let state: ContainerRunState = read_json(&dir.join("state.json")).unwrap_or_else(fresh);
     if let Err(error) = engine.registry.reserve(&record.name, id) {
         tracing::error!(container = %id, %error, "two containers have the same name");
         return None;
@@ -116,12 +119,12 @@ fn load(engine: &Inner, id: &ContainerId) -> Option<Handle> {
             tracing::warn!(container = %id, %error, "a volume of a container is missing");
         }
     }
-    engine.selinux.adopt(id, &engine.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux));
-    Some(Handle::new(dir, engine.run_dir(id), record, state))
+    engine.selinux.adopt(id, &engine.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux));
+    Some(ContainerHandle::new(dir, engine.run_dir(id), record, state))
 }
 
 /// Makes environments and logs inaccessible to other users of the machine, who could read those of earlier versions.
-fn keep_from_others(dir: &Path) {
+fn restrict_permissions(dir: &Path) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let name = name.to_string_lossy();
@@ -134,10 +137,10 @@ fn keep_from_others(dir: &Path) {
 
 /// Connects to the supervisor of a container; returns `None` if there is none, which means that the container does not
 /// run.
-async fn adopt(engine: &Inner, handle: &Handle) -> Option<Channel> {
-    let channel = Channel::open(&handle.run_dir).ok()?;
-    channel.say(&Request::Watch, &[]).await.ok()?;
-    let Reply::Started { pid, at } = channel.hear().await.ok()??.message else { return None };
+async fn adopt(engine: &EngineInner, handle: &ContainerHandle) -> Option<SupervisorChannel> {
+    let channel = SupervisorChannel::open(&handle.run_dir).ok()?;
+    channel.send_request(&SupervisorRequest::Watch, &[]).await.ok()?;
+    let SupervisorReply::Started { pid, at } = channel.receive_reply().await.ok()??.message else { return None };
     let record = handle.record();
     for planned in record.mounts.iter().filter(|planned| planned.mount.kind == MountKind::Volume) {
         let name = planned.mount.source.as_deref().unwrap_or_default();
@@ -146,7 +149,7 @@ async fn adopt(engine: &Inner, handle: &Handle) -> Option<Channel> {
     handle.change(false, |cell| {
         // A start counts even if its engine was killed before it was complete.
         if !cell.state.status.is_up() {
-            cell.state.status = Status::Running;
+            cell.state.status = ContainerStatus::Running;
         }
         cell.state.pid = Some(pid);
         cell.state.started_at = Some(at);
@@ -154,30 +157,31 @@ async fn adopt(engine: &Inner, handle: &Handle) -> Option<Channel> {
     Some(channel)
 }
 
-/// Handles a container that does not run: processes an end that nobody has noticed, and applies the restart policy.
-async fn settle(engine: &Arc<Inner>, handle: &Arc<Handle>) -> Result<()> {
+/// Handles a container that is not running: processes an exit that has not been handled yet, and applies the restart
+/// policy.
+async fn settle(engine: &Arc<EngineInner>, handle: &Arc<ContainerHandle>) -> Result<()> {
     let record = handle.record();
     match handle.status() {
-        Status::Running | Status::Paused => {
+        ContainerStatus::Running | ContainerStatus::Paused => {
             // The run root does not survive a reboot.
             let interrupted = !handle.run_dir.exists();
-            handle.note(|cell| cell.state.interrupted = interrupted);
+            handle.change_in_memory(|cell| cell.state.interrupted = interrupted);
             let exit = engine.exit_of(handle).await;
-            return engine.ended(handle, exit).await;
+            return engine.handle_exit(handle, exit).await;
         }
-        Status::Removing | Status::Dead => {
-            return engine.remove_handle(handle, RemoveOptions { force: true, volumes: false }).await;
+        ContainerStatus::Removing | ContainerStatus::Dead => {
+            return engine.remove_handle(handle, ContainerRemoveOptions { force: true, volumes: false }).await;
         }
-        Status::Created | Status::Exited | Status::Restarting => {}
+        ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Restarting => {}
     }
     engine.clean_up(handle, &record).await;
-    if record.spec.auto_remove && handle.status() != Status::Created {
-        return engine.remove_handle(handle, RemoveOptions { force: false, volumes: true }).await;
+    if record.spec.auto_remove && handle.status() != ContainerStatus::Created {
+        return engine.remove_handle(handle, ContainerRemoveOptions { force: false, volumes: true }).await;
     }
-    let restarting = handle.status() == Status::Restarting;
+    let restarting = handle.status() == ContainerStatus::Restarting;
     let again = match record.spec.restart {
         // A task that was stopped here may be running on another node by now.
-        _ if record.is_of_task() => restarting,
+        _ if record.belongs_to_task() => restarting,
         RestartPolicy::Always | RestartPolicy::UnlessStopped => {
             let state = handle.cell().state.clone();
             state.started_at.is_some() && wants_restart(record.spec.restart, &state, 0)
@@ -185,16 +189,16 @@ async fn settle(engine: &Arc<Inner>, handle: &Arc<Handle>) -> Result<()> {
         _ => restarting,
     };
     if again {
-        handle.change(false, |cell| cell.state.status = Status::Restarting);
+        handle.change(false, |cell| cell.state.status = ContainerStatus::Restarting);
         engine.restart_later(handle, Duration::ZERO);
     } else if restarting {
-        handle.change(false, |cell| cell.state.status = Status::Exited);
+        handle.change(false, |cell| cell.state.status = ContainerStatus::Exited);
     }
     Ok(())
 }
 
 /// Removes what belongs to no existing container: run directories, secrets, cgroups.
-fn leftovers(engine: &Inner, known: &HashSet<ContainerId>, live: &HashSet<String>) {
+fn remove_leftovers(engine: &EngineInner, known: &HashSet<ContainerId>, live: &HashSet<String>) {
     let names = |dir: &std::path::Path| -> Vec<ContainerId> {
         let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect()

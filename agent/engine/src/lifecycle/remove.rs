@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use super::mounts;
 use super::start::remove_run_dir;
-use crate::container::Handle;
-use crate::events::Actor;
-use crate::inner::Inner;
-use crate::model::{PruneOptions, PruneReport, RemoveOptions, Status};
-use crate::record::Record;
+use crate::container::ContainerHandle;
+use crate::events::EventActor;
+use crate::inner::EngineInner;
+use crate::model::{ContainerRemoveOptions, ContainerStatus, PruneOptions, PruneReport};
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
-impl Inner {
-    pub(crate) async fn remove(self: &Arc<Self>, name: &str, options: RemoveOptions) -> Result<()> {
+impl EngineInner {
+    pub(crate) async fn remove(self: &Arc<Self>, name: &str, options: ContainerRemoveOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
         let status = handle.status();
-        if (status.is_up() || status == Status::Restarting) && !options.force {
+        if (status.is_up() || status == ContainerStatus::Restarting) && !options.force {
             let state = status.as_str();
             return Err(EngineError::Conflict(format!(
                 "cannot remove container {name:?}: container is {state}: stop the container before removing or force remove"
@@ -24,7 +24,11 @@ impl Inner {
         self.remove_handle(&handle, options).await
     }
 
-    pub(crate) async fn remove_handle(self: &Arc<Self>, handle: &Arc<Handle>, options: RemoveOptions) -> Result<()> {
+    pub(crate) async fn remove_handle(
+        self: &Arc<Self>,
+        handle: &Arc<ContainerHandle>,
+        options: ContainerRemoveOptions,
+    ) -> Result<()> {
         let _op = handle.op.lock().await;
         if handle.cell().removed {
             return Ok(());
@@ -35,10 +39,10 @@ impl Inner {
             }
             self.kill_for_removal(handle).await?;
         }
-        handle.note(|cell| {
+        handle.change_in_memory(|cell| {
             cell.care.cancel();
             cell.removed = true;
-            cell.state.status = Status::Removing;
+            cell.state.status = ContainerStatus::Removing;
             cell.attached.clear();
         });
         let record = handle.record();
@@ -47,7 +51,7 @@ impl Inner {
             // The container stays, so that its removal can be retried.
             handle.change(false, |cell| {
                 cell.removed = false;
-                cell.state.status = Status::Dead;
+                cell.state.status = ContainerStatus::Dead;
                 cell.state.error = error.message();
             });
             return Err(error);
@@ -57,25 +61,29 @@ impl Inner {
     }
 
     /// Forgets a container that was removed from the disk, and notifies callers that wait for that.
-    fn forget(&self, handle: &Handle, record: &Record, volumes: bool) {
+    fn forget(&self, handle: &ContainerHandle, record: &ContainerRecord, volumes: bool) {
         mounts::release(self, &handle.id, &record.mounts, volumes);
         self.registry.remove(handle);
         self.selinux.release(&handle.id);
-        self.execs.forget(&handle.id);
+        self.execs.remove_finished(&handle.id);
         self.publish(handle, "destroy", &[]);
         handle.cell().gone = true;
-        handle.tell();
+        handle.notify_waiters();
     }
 
-    /// Removes a container with `auto_remove` that has exited. Without its record it no longer exists for anyone, so
-    /// callers that wait for the removal continue while its files are removed.
-    pub(super) async fn vanish(self: &Arc<Self>, handle: &Arc<Handle>, record: &Record) -> Result<()> {
+    /// Removes a container with `auto_remove` that has exited. It counts as removed once its record is gone, so callers
+    /// that wait for the removal continue while its files are deleted.
+    pub(super) async fn auto_remove_exited(
+        self: &Arc<Self>,
+        handle: &Arc<ContainerHandle>,
+        record: &ContainerRecord,
+    ) -> Result<()> {
         let _op = handle.op.lock().await;
         if handle.status().is_up() {
             return Err(EngineError::Conflict(format!("container {} was started in the meantime", handle.id)));
         }
-        let is_first = handle.note(|cell| {
-            cell.state.status = Status::Removing;
+        let is_first = handle.change_in_memory(|cell| {
+            cell.state.status = ContainerStatus::Removing;
             cell.attached.clear();
             !std::mem::replace(&mut cell.removed, true)
         });
@@ -84,25 +92,26 @@ impl Inner {
             let _ = std::fs::remove_file(handle.record_path());
             self.forget(handle, record, true);
         }
-        // Whoever waits for the removal was woken on this thread, and goes first: removing the rest blocks it.
+        // Tasks that wait for the removal were woken on this thread. Let them run first, because the remaining cleanup
+        // blocks it.
         tokio::task::yield_now().await;
-        self.sweep(handle, record).await;
+        self.remove_run_state(handle, record).await;
         // The next daemon removes what could not be removed now.
         self.remove_files(handle).await
     }
 
-    async fn kill_for_removal(self: &Arc<Self>, handle: &Arc<Handle>) -> Result<()> {
-        let Some(run) = self.begin_ending(handle) else { return Ok(()) };
-        let frozen = handle.status() == Status::Paused;
+    async fn kill_for_removal(self: &Arc<Self>, handle: &Arc<ContainerHandle>) -> Result<()> {
+        let Some(run) = self.mark_stopping(handle) else { return Ok(()) };
+        let frozen = handle.status() == ContainerStatus::Paused;
         self.signal(handle, libc::SIGKILL).await?;
         if frozen {
             self.set_frozen(handle, false).await?;
         }
-        handle.until(|cell| (cell.exits > run).then_some(())).await;
+        handle.wait_until(|cell| (cell.exits > run).then_some(())).await;
         Ok(())
     }
 
-    async fn remove_files(&self, handle: &Handle) -> Result<()> {
+    async fn remove_files(&self, handle: &ContainerHandle) -> Result<()> {
         let secrets = self.secrets.dir(&handle.id);
         if secrets.exists() {
             let _ = std::fs::remove_dir_all(&secrets);
@@ -111,7 +120,7 @@ impl Inner {
         let _ = std::fs::remove_file(handle.record_path());
         let snapshot = self.options.images.remove_snapshot(handle.id.as_str()).await;
         remove_run_dir(&handle.run_dir);
-        handle.forget_aside();
+        handle.remove_fallback_state();
         match fs_err::remove_dir_all(&handle.dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
@@ -127,11 +136,16 @@ impl Inner {
             let fits = options.until.is_none_or(|until| record.created < until)
                 && options.labels.iter().all(has)
                 && !options.without_labels.iter().any(has);
-            if !fits || !matches!(handle.status(), Status::Created | Status::Exited | Status::Dead) {
+            if !fits
+                || !matches!(
+                    handle.status(),
+                    ContainerStatus::Created | ContainerStatus::Exited | ContainerStatus::Dead
+                )
+            {
                 continue;
             }
             let size = self.options.images.snapshot_size(handle.id.as_str()).await.map_or(0, |(own, _)| own);
-            match self.remove_handle(&handle, RemoveOptions::default()).await {
+            match self.remove_handle(&handle, ContainerRemoveOptions::default()).await {
                 Ok(()) => {
                     report.removed.push(handle.id.clone());
                     report.reclaimed += size;
@@ -142,7 +156,7 @@ impl Inner {
             }
         }
         let attributes = [("reclaimed".to_owned(), report.reclaimed.to_string())].into();
-        self.events.publish("container", "prune", Actor { id: String::new(), attributes });
+        self.events.publish("container", "prune", EventActor { id: String::new(), attributes });
         Ok(report)
     }
 }

@@ -1,9 +1,9 @@
-//! Mounts of containers that run as a person without root.
+//! Mounts of containers that run as an unprivileged user.
 //!
-//! The engine is root, and so is the process that mounts: a person could name a path below a directory that is closed to
-//! them, or have an empty file created where they may not write. So sources are opened with the person's own rights, and
-//! the mount uses the opened file, whatever the path leads to by then. In the container, nothing may be missing below
-//! such a mount that the runtime would then create.
+//! The engine and the mounting process run as root, so a user could name a path below a directory that they cannot
+//! access, or have an empty file created where they may not write. Sources are therefore opened with the user's own
+//! permissions, and the mount uses the open file, even if the path resolves differently by then. In the container,
+//! every mount point below such a mount must already exist, or the runtime would create it.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -14,27 +14,27 @@ use hoist_toolbox::{SYSTEM_DIRS, blocking};
 use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use crate::record::Record;
-use crate::rootfs::Union;
+use crate::record::ContainerRecord;
+use crate::rootfs::LayerUnion;
 use crate::spec::{BindOptions, ReadyMount};
 use crate::{EngineError, Result};
 
-/// Further directories that only root changes. Like those of every system, they are mounted read-only.
-const OF_ROOT: [&str; 5] = ["/root", "/var/cache", "/var/lib", "/var/log", "/var/spool"];
-/// Places below them that belong to everybody or to the person.
-const OPEN: [&str; 2] = ["/dev/shm", "/run/user"];
+/// Additional directories that only root modifies. Like the standard system directories, they are mounted read-only.
+const ROOT_OWNED_DIRS: [&str; 5] = ["/root", "/var/cache", "/var/lib", "/var/log", "/var/spool"];
+/// Exceptions below those directories, which are shared or belong to the user.
+const USER_WRITABLE_DIRS: [&str; 2] = ["/dev/shm", "/run/user"];
 
-/// A source that was opened with a person's rights. The mount refers to the open file, which must therefore stay open
-/// until the container has started.
+/// A mount source that was opened with the user's permissions. The mount refers to the open file, which must therefore
+/// stay open until the container has started.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct OpenedMountSource {
     file: OwnedFd,
     source: String,
     target: String,
 }
 
-impl Opened {
-    /// Opens a source. A missing directory is created by the person if `create` is set.
+impl OpenedMountSource {
+    /// Opens a source. If `create` is set, a missing directory is created as the user.
     pub(super) async fn new(run_as: &RunAs, source: &str, target: &str, create: bool) -> Result<Self> {
         let (person, path) = (run_as.clone(), PathBuf::from(source));
         let opened = blocking(move || with_rights_of(&person, || open(&path, create))).await;
@@ -47,7 +47,7 @@ impl Opened {
 
     /// Returns the mount of the opened file.
     pub(super) fn mount(&self, mut options: BindOptions) -> Result<ReadyMount> {
-        // Also for a process of another name, which does the mounting.
+        // Use the pid, because a different process does the mounting.
         let source = PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.file.as_raw_fd()));
         if is_systems(&fs_err::read_link(&source)?) {
             options.read_only = true;
@@ -67,7 +67,7 @@ fn is_systems(path: &Path) -> bool {
     let is_below = |dirs: &[&str]| dirs.iter().any(|dir| path.starts_with(dir));
     path == Path::new("/")
         || path == Path::new("/var")
-        || (is_below(&SYSTEM_DIRS) || is_below(&OF_ROOT)) && !is_below(&OPEN)
+        || (is_below(&SYSTEM_DIRS) || is_below(&ROOT_OWNED_DIRS)) && !is_below(&USER_WRITABLE_DIRS)
 }
 
 fn open(path: &Path, create: bool) -> io::Result<OwnedFd> {
@@ -80,8 +80,8 @@ fn open(path: &Path, create: bool) -> io::Result<OwnedFd> {
     }
 }
 
-/// Does something with files as the person could do it. Only the identity for files is changed, in a thread that ends
-/// afterwards: with the person's real identity, the person could send signals to the daemon.
+/// Runs `work` with the user's file permissions. Only the file system uid and gid change, in a thread that exits
+/// afterwards: changing the real uid would let the user send signals to the daemon.
 fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let in_thread = || {
         let groups: Vec<_> = run_as.groups.iter().map(|group| rustix::process::Gid::from_raw(*group)).collect();
@@ -89,7 +89,7 @@ fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> 
         let (uid, gid) = (Uid::from_raw(run_as.uid), Gid::from_raw(run_as.gid));
         setfsgid(gid);
         setfsuid(uid);
-        // These calls report no errors, but return the identity so far. An invalid one changes nothing.
+        // These calls report no errors and return the previous id. An invalid id changes nothing.
         if setfsgid(Gid::from_raw(u32::MAX)) != gid || setfsuid(Uid::from_raw(u32::MAX)) != uid {
             return Err(io::Error::other("the kernel does not let the daemon access files as this user"));
         }
@@ -98,11 +98,11 @@ fn with_rights_of<T: Send>(run_as: &RunAs, work: impl FnOnce() -> io::Result<T> 
     std::thread::scope(|scope| scope.spawn(in_thread).join()).unwrap_or_else(|_| Err(io::Error::other("a bug")))
 }
 
-/// Checks that nothing has to be created below the person's mounts, and that they cannot be reached by other names.
-pub(super) fn check(record: &Record, root: &Union, opened: &[Opened]) -> Result<()> {
+/// Checks that nothing has to be created below the user's mounts, and that they cannot be reached through other paths.
+pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[OpenedMountSource]) -> Result<()> {
     let refuse = |why: String| Err(EngineError::InvalidParameter(why));
     for mount in opened {
-        let Opened { source, target, .. } = mount;
+        let OpenedMountSource { source, target, .. } = mount;
         let is_kernels = ["/dev", "/proc", "/sys"].iter().any(|dir| Path::new(target).starts_with(dir));
         if target == "/" || is_kernels && target != "/dev/shm" {
             return refuse(format!("cannot mount {source} on {target}: a file system of the kernel is mounted there"));
@@ -131,7 +131,7 @@ pub(super) fn check(record: &Record, root: &Union, opened: &[Opened]) -> Result<
             ));
         }
     }
-    // These are mounted first, and the person's mounts would hide them.
+    // These are mounted first, and the user's mounts would hide them.
     let others = record.mounts.iter().map(|planned| crate::spec::clean(&planned.mount.target));
     let files = record.spec.files.iter().map(|file| crate::spec::clean(&file.target));
     for other in others.chain(files).filter(|other| opened.iter().all(|mount| mount.target != *other)) {
@@ -140,7 +140,7 @@ pub(super) fn check(record: &Record, root: &Union, opened: &[Opened]) -> Result<
         }
     }
     let dir = crate::spec::clean(&record.effective.working_dir);
-    let real = if root.has_link(&dir) { root.real(&dir) } else { Some(dir.clone()) };
+    let real = if root.has_link(&dir) { root.canonicalize(&dir) } else { Some(dir.clone()) };
     let is_there = real.is_some_and(|real| match below(&real) {
         Some((around, rest)) => around.has(&rest),
         None => true,
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; tests/run runs it"]
-    fn files_are_opened_as_the_person_could() {
+    fn files_are_opened_with_user_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let (own, closed) = (dir.path().join("own"), dir.path().join("closed"));
         std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -179,12 +179,12 @@ mod tests {
         assert_eq!(std::fs::metadata(own.join("new/deep")).unwrap().uid(), 61_234);
         person.groups = vec![61_235];
         opens(&person, &closed.join("open")).unwrap();
-        // This thread has kept its rights.
+        // This thread keeps its privileges.
         std::fs::create_dir(dir.path().join("roots")).unwrap();
     }
 
     #[test]
-    fn directories_of_the_system_are_known() {
+    fn system_directories_are_recognized() {
         for (path, is) in [("/", true), ("/etc/ssh", true), ("/usr", true), ("/run/user/7", false), ("/home/a", false)]
         {
             assert_eq!(is_systems(Path::new(path)), is, "{path}");

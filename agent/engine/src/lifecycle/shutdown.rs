@@ -7,18 +7,18 @@ use std::sync::atomic::Ordering;
 use futures_util::future::join_all;
 use hoist_proto::label::{DEPENDS_ON, PROJECT, SERVICE};
 
-use crate::container::Handle;
-use crate::inner::Inner;
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
 use crate::model::StopOptions;
 
-/// A container's place in its project.
+/// A container's position in the dependency graph of its project.
 #[derive(Debug, Clone, Default)]
-struct Place {
+struct ShutdownDependencies {
     service: String,
     depends_on: Vec<String>,
 }
 
-impl Place {
+impl ShutdownDependencies {
     fn of(labels: &BTreeMap<String, String>) -> Self {
         let depends_on = labels.get(DEPENDS_ON).map(String::as_str).unwrap_or_default().split(',');
         let names = depends_on.filter_map(|one| one.split(':').next()).filter(|name| !name.is_empty());
@@ -29,31 +29,31 @@ impl Place {
     }
 }
 
-impl Inner {
+impl EngineInner {
     /// Stops all containers. Their saved states still say "running", so that the next engine treats them as after a
     /// power failure.
     pub(crate) async fn shut_down(self: &Arc<Self>) {
         self.going_down.store(true, Ordering::SeqCst);
-        let mut projects: HashMap<String, Vec<(Place, Arc<Handle>)>> = HashMap::new();
+        let mut projects: HashMap<String, Vec<(ShutdownDependencies, Arc<ContainerHandle>)>> = HashMap::new();
         for handle in self.registry.all().into_iter().filter(|handle| handle.status().is_up()) {
             let record = handle.record();
             let labels = &record.effective.labels;
             // A container without a project does not wait for others.
             let project = labels.get(PROJECT).cloned().unwrap_or_else(|| handle.id.to_string());
-            projects.entry(project).or_default().push((Place::of(labels), handle));
+            projects.entry(project).or_default().push((ShutdownDependencies::of(labels), handle));
         }
         join_all(projects.into_values().map(|containers| self.shut_down_project(containers))).await;
     }
 
-    async fn shut_down_project(self: &Arc<Self>, containers: Vec<(Place, Arc<Handle>)>) {
+    async fn shut_down_project(self: &Arc<Self>, containers: Vec<(ShutdownDependencies, Arc<ContainerHandle>)>) {
         let (places, handles): (Vec<_>, Vec<_>) = containers.into_iter().unzip();
-        for group in in_order(&places) {
+        for group in shutdown_groups(&places) {
             let ends = group.into_iter().map(|one| self.shut_down_one(&handles[one]));
             join_all(ends).await;
         }
     }
 
-    async fn shut_down_one(self: &Arc<Self>, handle: &Arc<Handle>) {
+    async fn shut_down_one(self: &Arc<Self>, handle: &Arc<ContainerHandle>) {
         let _op = handle.op.lock().await;
         if let Err(error) = self.stop_locked(handle, &StopOptions::default()).await {
             tracing::warn!(container = %handle.id, error = %error.message(), "cannot stop a container");
@@ -62,7 +62,7 @@ impl Inner {
 }
 
 /// Returns groups of containers that can stop together, as indexes. Those on which no other depends come first.
-fn in_order(places: &[Place]) -> Vec<Vec<usize>> {
+fn shutdown_groups(places: &[ShutdownDependencies]) -> Vec<Vec<usize>> {
     let mut left: BTreeSet<usize> = (0..places.len()).collect();
     let mut groups = Vec::new();
     while !left.is_empty() {
@@ -86,9 +86,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dependents_end_first() {
+    fn dependents_stop_before_their_dependencies() {
         let place = |service: &str, depends_on: &str| {
-            Place::of(&BTreeMap::from([(SERVICE.into(), service.into()), (DEPENDS_ON.into(), depends_on.into())]))
+            ShutdownDependencies::of(&BTreeMap::from([
+                (SERVICE.into(), service.into()),
+                (DEPENDS_ON.into(), depends_on.into()),
+            ]))
         };
         let places = [
             place("db", ""),
@@ -96,8 +99,8 @@ mod tests {
             place("api", "db:service_healthy:true"),
             place("api", "db:service_healthy:true"),
         ];
-        assert_eq!(in_order(&places), [vec![1], vec![2, 3], vec![0]]);
+        assert_eq!(shutdown_groups(&places), [vec![1], vec![2, 3], vec![0]]);
         let circle = [place("a", "b:service_started:false"), place("b", "a:service_started:false")];
-        assert_eq!(in_order(&circle), [vec![0, 1]]);
+        assert_eq!(shutdown_groups(&circle), [vec![0, 1]]);
     }
 }

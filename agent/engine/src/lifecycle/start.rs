@@ -8,33 +8,34 @@ use std::sync::Arc;
 use hoist_proto::clock::Timestamp;
 use hoist_proto::spec::{ContainerSpec, NamespaceMode, NetworkMode};
 use hoist_runtime::supervisor::{
-    OtherRuntime, Reply, RestoreFrom, RootfsSpec, SPEC_FILE, StartRequest, remove_remains,
+    CheckpointSource, ExternalOciRuntime, RootfsSpec, SPEC_FILE, SupervisorReply, SupervisorStartRequest,
+    remove_leftovers,
 };
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use tokio_util::sync::CancellationToken;
 
 use super::{files, labels, mounts, network};
-use crate::container::Handle;
-use crate::events::Told;
-use crate::inner::Inner;
-use crate::io::Channel;
-use crate::model::{Health, RemoveOptions, Status};
-use crate::record::Record;
-use crate::rootfs::{ResolvedUser, Union, continues_as, person, resolve_user};
-use crate::spec::{Input, Namespace, NamespacePaths, all_host_devices, build, find_blocks, find_devices};
+use crate::container::ContainerHandle;
+use crate::events::PendingEvent;
+use crate::inner::EngineInner;
+use crate::io::SupervisorChannel;
+use crate::model::{ContainerHealth, ContainerRemoveOptions, ContainerStatus};
+use crate::record::ContainerRecord;
+use crate::rootfs::{LayerUnion, ResolvedUser, reexec_user, resolve_run_as, resolve_user};
+use crate::spec::{NamespaceChoice, NamespacePaths, OciSpecInput, all_host_devices, build, find_blocks, find_devices};
 use crate::{EngineError, Result, logging};
 
 /// The mount point of the root file system in a container's run directory.
-const ROOT: &str = "rootfs";
+const ROOTFS_DIR: &str = "rootfs";
 
 /// The result of a start: the container runs.
-struct Started {
-    channel: Channel,
+struct StartedContainer {
+    channel: SupervisorChannel,
     pid: i32,
     at: Timestamp,
 }
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn start(self: &Arc<Self>, name: &str) -> Result<()> {
         let handle = self.registry.find(name)?;
         self.start_handle(&handle, None).await
@@ -43,8 +44,8 @@ impl Inner {
     /// Starts the container's command, or restores it from a checkpoint.
     pub(super) async fn start_handle(
         self: &Arc<Self>,
-        handle: &Arc<Handle>,
-        restore: Option<RestoreFrom>,
+        handle: &Arc<ContainerHandle>,
+        restore: Option<CheckpointSource>,
     ) -> Result<()> {
         // If restoring fails, the container stays even with `auto_remove`, because it can still be started.
         let goes = restore.is_none();
@@ -52,7 +53,7 @@ impl Inner {
             let _op = handle.op.lock().await;
             {
                 let mut cell = handle.cell();
-                if cell.state.status == Status::Restarting {
+                if cell.state.status == ContainerStatus::Restarting {
                     // A user's start does not wait for the pause of the restart policy.
                     cell.care.cancel();
                 }
@@ -68,22 +69,26 @@ impl Inner {
             }
         };
         if started.is_err() && goes && handle.record().spec.auto_remove && !handle.status().is_up() {
-            self.remove_handle(handle, RemoveOptions { force: false, volumes: true }).await?;
+            self.remove_handle(handle, ContainerRemoveOptions { force: false, volumes: true }).await?;
         }
-        if let Err(error) = handle.settled().await {
-            // Nobody has been told about the container yet, and a power failure would lose it.
-            self.remove_handle(handle, RemoveOptions { force: true, volumes: true }).await?;
+        if let Err(error) = handle.wait_record_synced().await {
+            // The container has not been reported to any client yet, and a power failure would lose it.
+            self.remove_handle(handle, ContainerRemoveOptions { force: true, volumes: true }).await?;
             return Err(error);
         }
         started
     }
 
     /// Starts the container; the caller holds `op`.
-    pub(crate) async fn start_locked(self: &Arc<Self>, handle: &Arc<Handle>) -> Result<()> {
+    pub(crate) async fn start_locked(self: &Arc<Self>, handle: &Arc<ContainerHandle>) -> Result<()> {
         self.start_with(handle, None).await
     }
 
-    async fn start_with(self: &Arc<Self>, handle: &Arc<Handle>, restore: Option<RestoreFrom>) -> Result<()> {
+    async fn start_with(
+        self: &Arc<Self>,
+        handle: &Arc<ContainerHandle>,
+        restore: Option<CheckpointSource>,
+    ) -> Result<()> {
         startable(handle)?;
         let record = handle.record();
         let restored = restore.is_some();
@@ -92,7 +97,7 @@ impl Inner {
                 let care = CancellationToken::new();
                 handle.change(false, |cell| {
                     let state = &mut cell.state;
-                    state.status = Status::Running;
+                    state.status = ContainerStatus::Running;
                     state.pid = Some(started.pid);
                     state.started_at = Some(started.at);
                     state.exit_code = None;
@@ -100,12 +105,12 @@ impl Inner {
                     state.oom_killed = false;
                     state.stopped_by_hand = false;
                     state.interrupted = false;
-                    state.health = record.effective.healthcheck.is_some().then(Health::default);
+                    state.health = record.effective.healthcheck.is_some().then(ContainerHealth::default);
                     cell.stopping = false;
                     cell.care = care.clone();
                 });
                 self.publish(handle, "start", &[]);
-                self.look_after(handle, started.channel);
+                self.spawn_exit_monitor(handle, started.channel);
                 if !restored {
                     self.run_hooks(handle, &record.spec.post_start, "post_start").await?;
                 }
@@ -122,8 +127,8 @@ impl Inner {
                     cell.state.error.clone_from(&message);
                     cell.state.exit_code = Some(code);
                     cell.state.pid = None;
-                    if cell.state.status == Status::Restarting {
-                        cell.state.status = Status::Exited;
+                    if cell.state.status == ContainerStatus::Restarting {
+                        cell.state.status = ContainerStatus::Exited;
                     }
                     cell.exits += 1;
                     cell.attached.clear();
@@ -135,30 +140,30 @@ impl Inner {
 
     async fn launch(
         self: &Arc<Self>,
-        handle: &Arc<Handle>,
-        record: &Arc<Record>,
-        restore: Option<RestoreFrom>,
-    ) -> Result<Started> {
+        handle: &Arc<ContainerHandle>,
+        record: &Arc<ContainerRecord>,
+        restore: Option<CheckpointSource>,
+    ) -> Result<StartedContainer> {
         let run_dir = &handle.run_dir;
-        let bundle = run_dir.join(ROOT);
+        let bundle = run_dir.join(ROOTFS_DIR);
         fs_err::create_dir_all(&bundle)?;
         let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
         snapshot.allow_mount()?;
         let layers = std::iter::once(snapshot.upper.clone()).chain(snapshot.lower.iter().cloned()).collect();
-        let root = Union::new(layers);
-        let image = Union::new(snapshot.lower.clone());
+        let root = LayerUnion::new(layers);
+        let image = LayerUnion::new(snapshot.lower.clone());
         let attach = async {
-            self.tell_connected(handle, &self.nominal(&record.spec.network_mode).await);
+            self.publish_connected(handle, &self.pseudo_networks(&record.spec.network_mode).await);
             let Some(request) = network::attach_request(record)? else { return Ok((None, Vec::new())) };
             let (attached, networks) = self.attach_networks(handle, record, request).await?;
-            self.tell_connected(handle, &networks);
+            self.publish_connected(handle, &networks);
             Ok::<_, EngineError>((Some(attached.sandbox.path), attached.endpoints))
         };
         let prepare = async {
-            let (mut mounts, opened) = mounts::ready(self, record, &root, &image).await?;
+            let (mut mounts, opened) = mounts::prepare_sources(self, record, &root, &image).await?;
             mounts.extend(files::ready_files(self, record)?);
             let user = match &record.spec.run_as {
-                Some(run_as) => person(&root, run_as)?,
+                Some(run_as) => resolve_run_as(&root, run_as)?,
                 None => first_user(&root, record)?,
             };
             Ok::<_, EngineError>((mounts, opened, user))
@@ -167,16 +172,16 @@ impl Inner {
         let (attached, prepared) = tokio::join!(attach, prepare);
         // What was opened must stay open until the container runs.
         let ((sandbox, endpoints), (mut mounts, _opened, user)) = (attached?, prepared?);
-        let names = files::write_names(self, handle, record, &endpoints).await?;
+        let names = files::write_network_files(self, handle, record, &endpoints).await?;
         labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
-        let selinux = self.selinux.in_force(record.selinux.as_ref(), &record.spec.security.selinux);
+        let selinux = self.selinux.effective_labels(record.selinux.as_ref(), &record.spec.security.selinux);
         let record = &self.with_link_variables(record).await?;
         let edits = self.claim_devices(handle, record, &root).await?;
         let spec = &record.spec;
         let cgroup = self.cgroup_path(record);
         let namespaces = self.namespaces(spec, sandbox)?;
         let shm = self.shared_memory(handle, spec, &selinux.mount)?;
-        let oci = build(&Input {
+        let oci = build(&OciSpecInput {
             record,
             user: &user,
             mounts,
@@ -194,7 +199,7 @@ impl Inner {
         let logging = logging::settings(record, &handle.paths().log)?;
         // Not inside the literal, where the lock would be held until its end.
         let size = handle.cell().size;
-        let request = StartRequest {
+        let request = SupervisorStartRequest {
             id: handle.id.to_string(),
             run_dir: run_dir.clone(),
             bundle,
@@ -202,8 +207,8 @@ impl Inner {
                 lower: snapshot.lower,
                 upper: snapshot.upper,
                 work: snapshot.work,
-                // Otherwise the container's exit waits until everything that anyone has written to this disk is synced,
-                // for files that are removed next.
+                // Otherwise the container's exit would wait for a sync of the whole file system, although its files are
+                // removed right afterwards.
                 volatile: spec.auto_remove,
             },
             cgroup,
@@ -221,17 +226,21 @@ impl Inner {
         self.supervise(handle, request).await
     }
 
-    async fn supervise(&self, handle: &Handle, mut request: StartRequest) -> Result<Started> {
-        let (channel, theirs) = Channel::pair()?;
+    async fn supervise(
+        &self,
+        handle: &ContainerHandle,
+        mut request: SupervisorStartRequest,
+    ) -> Result<StartedContainer> {
+        let (channel, theirs) = SupervisorChannel::pair()?;
         let waiting = std::mem::take(&mut handle.cell().attached);
         request.attach = waiting.iter().map(|(_, wants)| *wants).collect();
         let fds: Vec<BorrowedFd<'_>> =
             std::iter::once(theirs.as_fd()).chain(waiting.iter().map(|(fd, _)| fd.as_fd())).collect();
         self.starter.start(&request, &fds).await?;
         drop((theirs, waiting));
-        match channel.hear().await?.map(|received| received.message) {
-            Some(Reply::Started { pid, at }) => Ok(Started { channel, pid, at }),
-            Some(Reply::Failed { message, exit_code }) => Err(EngineError::Start { message, exit_code }),
+        match channel.receive_reply().await?.map(|received| received.message) {
+            Some(SupervisorReply::Started { pid, at }) => Ok(StartedContainer { channel, pid, at }),
+            Some(SupervisorReply::Failed { message, exit_code }) => Err(EngineError::Start { message, exit_code }),
             _ => Err(EngineError::Start {
                 message: "the container's supervisor exited unexpectedly".into(),
                 exit_code: 125,
@@ -241,22 +250,27 @@ impl Inner {
 
     /// Releases the resources of a run; succeeds if there are none. Returns the events to publish after the end of the
     /// run.
-    pub(crate) async fn clean_up(&self, handle: &Handle, record: &Record) -> Vec<Told> {
+    pub(crate) async fn clean_up(&self, handle: &ContainerHandle, record: &ContainerRecord) -> Vec<PendingEvent> {
         self.clean_up_other(handle, record).await;
-        let (told, ()) = tokio::join!(self.leave(handle, record), self.sweep(handle, record));
+        let (told, ()) =
+            tokio::join!(self.release_shared_resources(handle, record), self.remove_run_state(handle, record));
         told
     }
 
     /// Releases what other containers may want next: addresses, ports and volumes. Returns the events to publish after
     /// the end of the run.
-    pub(super) async fn leave(&self, handle: &Handle, record: &Record) -> Vec<Told> {
+    pub(super) async fn release_shared_resources(
+        &self,
+        handle: &ContainerHandle,
+        record: &ContainerRecord,
+    ) -> Vec<PendingEvent> {
         let id = handle.id.as_str();
         if !matches!(record.spec.network_mode, NetworkMode::Container(_))
             && let Err(error) = self.options.networks.release(id).await
         {
             tracing::warn!(container = id, %error, "failed to release the container's network");
         }
-        if let Some(wide) = self.wide() {
+        if let Some(wide) = self.cluster_networks() {
             wide.leave(id, None);
         }
         let unmounted = mounts::unmount(self, record);
@@ -265,7 +279,7 @@ impl Inner {
     }
 
     /// Removes the run's cgroup and its directory in the run root.
-    pub(super) async fn sweep(&self, handle: &Handle, record: &Record) {
+    pub(super) async fn remove_run_state(&self, handle: &ContainerHandle, record: &ContainerRecord) {
         let cgroup = self.cgroup_path(record);
         let cgroup = tokio::task::spawn_blocking(move || remove_cgroup(&cgroup));
         let shm = handle.run_dir.join("shm");
@@ -279,41 +293,41 @@ impl Inner {
     }
 
     /// Returns the other OCI runtime that runs the container, if it names one.
-    pub(crate) fn other_runtime(&self, record: &Record) -> Result<Option<OtherRuntime>> {
+    pub(crate) fn other_runtime(&self, record: &ContainerRecord) -> Result<Option<ExternalOciRuntime>> {
         record.spec.runtime.as_deref().map_or(Ok(None), |name| self.runtimes().find(name))
     }
 
-    /// Removes what another runtime has left because it was not told that the container has ended.
-    async fn clean_up_other(&self, handle: &Handle, record: &Record) {
+    /// Removes the state that an external runtime leaves behind when it is not notified of the container's exit.
+    async fn clean_up_other(&self, handle: &ContainerHandle, record: &ContainerRecord) {
         let Ok(Some(runtime)) = self.other_runtime(record) else { return };
         let (id, run_dir) = (handle.id.to_string(), handle.run_dir.clone());
-        let cleaned = tokio::task::spawn_blocking(move || remove_remains(&runtime, &id, &run_dir));
+        let cleaned = tokio::task::spawn_blocking(move || remove_leftovers(&runtime, &id, &run_dir));
         let _ = cleaned.await;
     }
 
-    pub(crate) fn cgroup_path(&self, record: &Record) -> String {
+    pub(crate) fn cgroup_path(&self, record: &ContainerRecord) -> String {
         let parent = record.spec.resources.cgroup_parent.as_deref().filter(|parent| !parent.is_empty());
         format!("{}/{}", parent.unwrap_or(&self.options.cgroup_parent).trim_matches('/'), record.id)
     }
 
     fn namespaces(&self, spec: &ContainerSpec, sandbox: Option<PathBuf>) -> Result<NamespacePaths> {
         let network = match (&spec.network_mode, sandbox) {
-            (NetworkMode::Host, _) => Namespace::Host,
-            (NetworkMode::Container(name), _) => Namespace::Path(self.namespace_of(name, "net")?),
-            (_, Some(path)) => Namespace::Path(path),
-            (_, None) => Namespace::New,
+            (NetworkMode::Host, _) => NamespaceChoice::Host,
+            (NetworkMode::Container(name), _) => NamespaceChoice::Path(self.namespace_of(name, "net")?),
+            (_, Some(path)) => NamespaceChoice::Path(path),
+            (_, None) => NamespaceChoice::New,
         };
-        let of = |mode: &NamespaceMode, kind: &str| -> Result<Namespace> {
+        let of = |mode: &NamespaceMode, kind: &str| -> Result<NamespaceChoice> {
             Ok(match mode {
-                NamespaceMode::Host => Namespace::Host,
-                NamespaceMode::Container(name) => Namespace::Path(self.namespace_of(name, kind)?),
-                _ => Namespace::New,
+                NamespaceMode::Host => NamespaceChoice::Host,
+                NamespaceMode::Container(name) => NamespaceChoice::Path(self.namespace_of(name, kind)?),
+                _ => NamespaceChoice::New,
             })
         };
-        // As in Docker, the host's network implies the host's name, unless another one was requested.
+        // As in Docker, host networking implies the host's hostname, unless another one was requested.
         let mut uts = of(&spec.namespaces.uts, "uts")?;
         if spec.network_mode == NetworkMode::Host && spec.namespaces.uts == NamespaceMode::Default {
-            uts = Namespace::New;
+            uts = NamespaceChoice::New;
         }
         Ok(NamespacePaths {
             network,
@@ -332,7 +346,7 @@ impl Inner {
     }
 
     /// Returns the source of `/dev/shm` if the container shares it.
-    fn shared_memory(&self, handle: &Handle, spec: &ContainerSpec, label: &str) -> Result<Option<PathBuf>> {
+    fn shared_memory(&self, handle: &ContainerHandle, spec: &ContainerSpec, label: &str) -> Result<Option<PathBuf>> {
         match &spec.namespaces.ipc {
             NamespaceMode::Host => Ok(Some("/dev/shm".into())),
             NamespaceMode::Shareable => {
@@ -362,28 +376,30 @@ impl Inner {
 }
 
 /// Checks whether the container's state allows a start.
-fn startable(handle: &Handle) -> Result<()> {
+fn startable(handle: &ContainerHandle) -> Result<()> {
     let cell = handle.cell();
     match cell.state.status {
         _ if cell.removed => Err(EngineError::NoSuchContainer(handle.id.to_string())),
-        Status::Running => Err(EngineError::NotModified(cell.record.name.clone())),
-        Status::Paused => Err(EngineError::Conflict("cannot start a paused container, try unpause instead".into())),
-        Status::Removing | Status::Dead => {
+        ContainerStatus::Running => Err(EngineError::NotModified(cell.record.name.clone())),
+        ContainerStatus::Paused => {
+            Err(EngineError::Conflict("cannot start a paused container, try unpause instead".into()))
+        }
+        ContainerStatus::Removing | ContainerStatus::Dead => {
             Err(EngineError::Conflict("container is marked for removal and cannot be started".into()))
         }
-        Status::Created | Status::Restarting | Status::Exited => Ok(()),
+        ContainerStatus::Created | ContainerStatus::Restarting | ContainerStatus::Exited => Ok(()),
     }
 }
 
 /// Returns the user of the container's first process.
-fn first_user(root: &Union, record: &Record) -> Result<ResolvedUser> {
+fn first_user(root: &LayerUnion, record: &ContainerRecord) -> Result<ResolvedUser> {
     let effective = &record.effective;
     let user = resolve_user(root, &effective.user, &record.spec.group_add)?;
-    let later = if user.uid == 0 && Ids::is_one() { continues_as(root, effective) } else { None };
+    let later = if user.uid == 0 && AvailableIds::is_single_id() { reexec_user(root, effective) } else { None };
     Ok(later.and_then(|later| resolve_user(root, &later, &[]).ok()).unwrap_or(user))
 }
 
-fn devices(spec: &ContainerSpec) -> Result<Vec<crate::spec::Device>> {
+fn devices(spec: &ContainerSpec) -> Result<Vec<crate::spec::DeviceWithAccess>> {
     let mut devices = if spec.security.privileged { all_host_devices() } else { Vec::new() };
     for mapping in &spec.resources.devices {
         for device in find_devices(mapping)? {
@@ -397,7 +413,7 @@ fn devices(spec: &ContainerSpec) -> Result<Vec<crate::spec::Device>> {
 /// Removes a run's directory in `/run`. First unmounts a root file system that another runtime has left there, because
 /// its files belong to the container.
 pub(super) fn remove_run_dir(run_dir: &Path) {
-    let root = run_dir.join(ROOT);
+    let root = run_dir.join(ROOTFS_DIR);
     let _ = nix::mount::umount2(&root, nix::mount::MntFlags::MNT_DETACH);
     match std::fs::remove_dir(&root) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

@@ -4,29 +4,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hoist_runtime::cgroup::{Cgroup, CgroupError, CgroupPath};
-use hoist_runtime::supervisor::Request;
+use hoist_runtime::supervisor::SupervisorRequest;
 use hoist_toolbox::blocking;
 
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::io::supervisor;
-use crate::model::{Status, StopOptions, Timeout};
-use crate::record::{Record, signal_number, stop_signal};
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::io::request_supervisor;
+use crate::model::{ContainerStatus, StopOptions, StopTimeout};
+use crate::record::{ContainerRecord, signal_number, stop_signal};
 use crate::{EngineError, Result};
 
-const GRACE: Duration = Duration::from_secs(10);
-const KILL: i32 = 9;
+const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+const SIGKILL_NUMBER: i32 = 9;
 /// How long to wait for the exit after SIGKILL, as Docker does.
-const DEATH: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn stop(self: &Arc<Self>, name: &str, options: &StopOptions) -> Result<()> {
         let handle = self.registry.find(name)?;
         let _op = handle.op.lock().await;
-        if handle.status() == Status::Restarting {
+        if handle.status() == ContainerStatus::Restarting {
             handle.change(true, |cell| {
                 cell.care.cancel();
-                cell.state.status = Status::Exited;
+                cell.state.status = ContainerStatus::Exited;
                 cell.state.stopped_by_hand = true;
             });
             self.publish(&handle, "stop", &[]);
@@ -42,19 +42,23 @@ impl Inner {
     }
 
     /// Stops a running container and waits for its exit; the caller holds `op`.
-    pub(crate) async fn stop_locked(self: &Arc<Self>, handle: &Arc<Handle>, options: &StopOptions) -> Result<()> {
+    pub(crate) async fn stop_locked(
+        self: &Arc<Self>,
+        handle: &Arc<ContainerHandle>,
+        options: &StopOptions,
+    ) -> Result<()> {
         let record = handle.record();
         let signal = match options.signal.as_deref().filter(|signal| !signal.is_empty()) {
             Some(signal) => signal_number(signal)?,
             None => stop_signal(&record.effective)?,
         };
         let grace = match options.timeout {
-            Some(Timeout::Never) => None,
-            Some(Timeout::After(grace)) => Some(grace),
-            None => Some(record.effective.stop_timeout.unwrap_or(GRACE)),
+            Some(StopTimeout::Never) => None,
+            Some(StopTimeout::After(grace)) => Some(grace),
+            None => Some(record.effective.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT)),
         };
-        let Some(run) = self.begin_ending(handle) else { return Ok(()) };
-        if handle.status() == Status::Paused {
+        let Some(run) = self.mark_stopping(handle) else { return Ok(()) };
+        if handle.status() == ContainerStatus::Paused {
             // A frozen process cannot handle signals.
             self.set_frozen(handle, false).await?;
         }
@@ -64,13 +68,13 @@ impl Inner {
             tracing::warn!(container = %handle.id, error = %error.message(), "a pre_stop hook failed");
         }
         self.signal(handle, signal).await?;
-        let ended = handle.until(|cell| (cell.exits > run).then_some(()));
+        let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
         match grace {
             None => ended.await,
             Some(grace) => {
                 if tokio::time::timeout(grace, ended).await.is_err() {
-                    self.signal(handle, KILL).await?;
-                    handle.until(|cell| (cell.exits > run).then_some(())).await;
+                    self.signal(handle, SIGKILL_NUMBER).await?;
+                    handle.wait_until(|cell| (cell.exits > run).then_some(())).await;
                 }
             }
         }
@@ -79,23 +83,23 @@ impl Inner {
 
     /// Marks a running container as stopping and returns how many runs have ended before. Returns `None` if it has just
     /// exited by itself, and cancels a restart that was to follow.
-    pub(super) fn begin_ending(&self, handle: &Handle) -> Option<u64> {
+    pub(super) fn mark_stopping(&self, handle: &ContainerHandle) -> Option<u64> {
         handle.change(false, |cell| {
             if cell.state.status.is_up() {
                 cell.stopping = true;
                 return Some(cell.exits);
             }
-            if cell.state.status == Status::Restarting {
+            if cell.state.status == ContainerStatus::Restarting {
                 cell.care.cancel();
-                cell.state.status = Status::Exited;
+                cell.state.status = ContainerStatus::Exited;
             }
             None
         })
     }
 
     /// Sends a signal to the container's first process. It is not an error if that has just exited.
-    pub(crate) async fn signal(&self, handle: &Handle, signal: i32) -> Result<()> {
-        let sent = supervisor(&handle.run_dir, &Request::Signal { signal }, &[]).await;
+    pub(crate) async fn signal(&self, handle: &ContainerHandle, signal: i32) -> Result<()> {
+        let sent = request_supervisor(&handle.run_dir, &SupervisorRequest::Signal { signal }, &[]).await;
         self.publish(handle, "kill", &[("signal", signal.to_string())]);
         match sent {
             Ok(()) => Ok(()),
@@ -109,8 +113,8 @@ impl Inner {
 
     pub(crate) async fn kill(self: &Arc<Self>, name: &str, signal: Option<&str>) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let number = signal.filter(|signal| !signal.is_empty()).map_or(Ok(KILL), signal_number)?;
-        let ends = number == KILL || Some(number) == stop_signal(&handle.record().effective).ok();
+        let number = signal.filter(|signal| !signal.is_empty()).map_or(Ok(SIGKILL_NUMBER), signal_number)?;
+        let ends = number == SIGKILL_NUMBER || Some(number) == stop_signal(&handle.record().effective).ok();
         let (paused, run) = {
             // Under one lock, as the container may exit by itself, and there would be no further exit to wait for.
             let mut cell = handle.cell();
@@ -121,22 +125,22 @@ impl Inner {
                 cell.stopping = true;
                 cell.state.stopped_by_hand = true;
             }
-            (cell.state.status == Status::Paused, cell.exits)
+            (cell.state.status == ContainerStatus::Paused, cell.exits)
         };
         self.signal(&handle, number).await?;
-        if number != KILL {
+        if number != SIGKILL_NUMBER {
             return Ok(());
         }
         if paused {
             self.set_frozen(&handle, false).await?;
         }
         // No process survives this signal, so wait for the exit: the next request then finds the container stopped.
-        let ended = handle.until(|cell| (cell.exits > run).then_some(()));
-        tokio::time::timeout(DEATH, ended).await.map_err(|_| {
+        let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
+        tokio::time::timeout(KILL_TIMEOUT, ended).await.map_err(|_| {
             EngineError::Internal(format!(
                 "cannot kill container {name}: it was sent SIGKILL and has not ended after {} seconds; a process that \
                  waits for a device or a network file system ends when that answers",
-                DEATH.as_secs()
+                KILL_TIMEOUT.as_secs()
             ))
         })
     }
@@ -146,7 +150,7 @@ impl Inner {
         let _op = handle.op.lock().await;
         match handle.status() {
             status if status.is_up() => self.stop_locked(&handle, options).await?,
-            Status::Restarting => handle.cell().care.cancel(),
+            ContainerStatus::Restarting => handle.cell().care.cancel(),
             _ => {}
         }
         self.start_locked(&handle).await?;
@@ -158,8 +162,10 @@ impl Inner {
         let handle = self.registry.find(name)?;
         let _op = handle.op.lock().await;
         match handle.status() {
-            Status::Running => {}
-            Status::Paused => return Err(EngineError::Conflict(format!("container {name} is already paused"))),
+            ContainerStatus::Running => {}
+            ContainerStatus::Paused => {
+                return Err(EngineError::Conflict(format!("container {name} is already paused")));
+            }
             _ => return Err(EngineError::Conflict(format!("container {name} is not running"))),
         }
         self.set_frozen(&handle, true).await?;
@@ -170,7 +176,7 @@ impl Inner {
     pub(crate) async fn unpause(&self, name: &str) -> Result<()> {
         let handle = self.registry.find(name)?;
         let _op = handle.op.lock().await;
-        if handle.status() != Status::Paused {
+        if handle.status() != ContainerStatus::Paused {
             return Err(EngineError::Conflict(format!("container {name} is not paused")));
         }
         self.set_frozen(&handle, false).await?;
@@ -178,10 +184,10 @@ impl Inner {
         Ok(())
     }
 
-    pub(crate) async fn set_frozen(&self, handle: &Handle, frozen: bool) -> Result<()> {
-        let record: &Record = &handle.record();
+    pub(crate) async fn set_frozen(&self, handle: &ContainerHandle, frozen: bool) -> Result<()> {
+        let record: &ContainerRecord = &handle.record();
         if self.other_runtime(record)?.is_some() {
-            let asked = supervisor(&handle.run_dir, &Request::Freeze { frozen }, &[]).await;
+            let asked = request_supervisor(&handle.run_dir, &SupervisorRequest::Freeze { frozen }, &[]).await;
             asked.map_err(|error| EngineError::Conflict(format!("container {}: {error}", record.name)))?;
             note_frozen(handle, frozen);
             return Ok(());
@@ -203,10 +209,10 @@ impl Inner {
     }
 }
 
-fn note_frozen(handle: &Handle, frozen: bool) {
+fn note_frozen(handle: &ContainerHandle, frozen: bool) {
     handle.change(false, |cell| {
         if cell.state.status.is_up() {
-            cell.state.status = if frozen { Status::Paused } else { Status::Running };
+            cell.state.status = if frozen { ContainerStatus::Paused } else { ContainerStatus::Running };
         }
     });
 }

@@ -7,17 +7,17 @@ use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use hoist_toolbox::blocking;
 
 use super::network;
-use crate::container::Handle;
-use crate::inner::Inner;
-use crate::model::{Status, UpdateOptions};
-use crate::record::{DEFAULT_NETWORK, Record};
+use crate::container::ContainerHandle;
+use crate::inner::EngineInner;
+use crate::model::{ContainerStatus, UpdateOptions};
+use crate::record::{ContainerRecord, DEFAULT_NETWORK};
 use crate::spec::{find_blocks, limits};
 use crate::{EngineError, Result};
 
-impl Inner {
+impl EngineInner {
     pub(crate) async fn rename(&self, name: &str, new: &str) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let _op = handle.take().await?;
+        let _op = handle.lock_operation().await?;
         let old = handle.record().name.clone();
         let plain = new.strip_prefix('/').unwrap_or(new);
         if plain.is_empty() {
@@ -29,7 +29,7 @@ impl Inner {
             ));
         }
         let new = self.registry.reserve(plain, &handle.id)?;
-        let mut record = Record::clone(&handle.record());
+        let mut record = ContainerRecord::clone(&handle.record());
         record.name.clone_from(&new);
         record.spec.name.clone_from(&new);
         if let Err(error) = handle.rewrite(record) {
@@ -46,8 +46,8 @@ impl Inner {
 
     pub(crate) async fn update(&self, name: &str, options: UpdateOptions) -> Result<Vec<String>> {
         let handle = self.registry.find(name)?;
-        let _op = handle.take().await?;
-        let mut record = Record::clone(&handle.record());
+        let _op = handle.lock_operation().await?;
+        let mut record = ContainerRecord::clone(&handle.record());
         if let Some(policy) = options.restart {
             if record.spec.auto_remove && policy != RestartPolicy::No {
                 let why = "restart policy cannot be updated because AutoRemove is enabled for the container";
@@ -70,8 +70,8 @@ impl Inner {
 
     pub(crate) async fn connect_network(&self, name: &str, wish: NetworkAttachment) -> Result<()> {
         let handle = self.registry.find(name)?;
-        let _op = handle.take().await?;
-        let mut record = Record::clone(&handle.record());
+        let _op = handle.lock_operation().await?;
+        let mut record = ContainerRecord::clone(&handle.record());
         let network = self.find_network(&wish.network).await?;
         match record.spec.network_mode {
             NetworkMode::Networks if record.spec.networks.is_empty() => {
@@ -94,10 +94,10 @@ impl Inner {
         }
         if handle.status().is_up() {
             let mut requests = [network::connect_request(&record, &wish)?];
-            self.ask_wide(&handle, &record, &mut requests).await?;
+            self.request_cluster_addresses(&handle, &record, &mut requests).await?;
             let [request] = requests;
             if let Err(error) = self.options.networks.connect(handle.id.as_str(), request).await {
-                self.leave_wide(&handle, &network);
+                self.leave_cluster_network(&handle, &network);
                 return Err(error.into());
             }
         }
@@ -105,7 +105,7 @@ impl Inner {
         handle.rewrite(record)?;
         // A container that is not running is connected when it starts.
         if handle.status().is_up() {
-            self.tell_connected(&handle, std::slice::from_ref(&network));
+            self.publish_connected(&handle, std::slice::from_ref(&network));
         }
         Ok(())
     }
@@ -117,9 +117,9 @@ impl Inner {
             Err(_) if force => return Ok(self.options.networks.disconnect(name, network).await?),
             Err(error) => return Err(error),
         };
-        let _op = handle.take().await?;
+        let _op = handle.lock_operation().await?;
         let network = self.options.networks.inspect(network).await?;
-        let mut record = Record::clone(&handle.record());
+        let mut record = ContainerRecord::clone(&handle.record());
         if record.spec.networks.is_empty() && record.spec.network_mode == NetworkMode::Networks {
             record.spec.networks.push(NetworkAttachment { network: DEFAULT_NETWORK.into(), ..Default::default() });
         }
@@ -135,14 +135,14 @@ impl Inner {
         }
         if handle.status().is_up() {
             self.options.networks.disconnect(handle.id.as_str(), &network.id).await?;
-            self.leave_wide(&handle, &network);
+            self.leave_cluster_network(&handle, &network);
         }
         handle.rewrite(record)?;
-        self.tell_disconnected(&handle, &network);
+        self.publish_disconnected(&handle, &network);
         Ok(())
     }
 
-    fn find_attachment(&self, record: &Record, network: &hoist_network::Network) -> Option<usize> {
+    fn find_attachment(&self, record: &ContainerRecord, network: &hoist_network::Network) -> Option<usize> {
         record
             .spec
             .networks
@@ -151,8 +151,8 @@ impl Inner {
     }
 
     /// Tells the name service whether a container is healthy.
-    pub(crate) async fn tell_health(self: &Arc<Self>, handle: &Handle, healthy: bool) {
-        if handle.status() == Status::Running
+    pub(crate) async fn report_health_to_dns(self: &Arc<Self>, handle: &ContainerHandle, healthy: bool) {
+        if handle.status() == ContainerStatus::Running
             && let Err(error) = self.options.networks.set_healthy(handle.id.as_str(), healthy).await
         {
             tracing::debug!(container = %handle.id, %error, "cannot tell the name service about a container's health");

@@ -1,11 +1,11 @@
 //! Tags of log lines: text that contains fields such as `{{.Field}}`.
 
-use crate::record::Record;
+use crate::record::ContainerRecord;
 use crate::{EngineError, Result};
 
 /// The tag of containers that do not set one.
-const DEFAULT: &str = "{{.ID}}";
-const FIELDS: [&str; 10] =
+const DEFAULT_LOG_TAG: &str = "{{.ID}}";
+const LOG_TAG_FIELDS: [&str; 10] =
     ["ID", "FullID", "Name", "ImageID", "ImageFullID", "ImageName", "Command", "FullCommand", "Hostname", "DaemonName"];
 
 /// Checks whether a tag is valid.
@@ -14,11 +14,11 @@ pub(super) fn check(tag: &str) -> Result<()> {
 }
 
 /// Returns the tag of a container.
-pub(super) fn expand(tag: &str, record: &Record) -> Result<String> {
+pub(super) fn expand(tag: &str, record: &ContainerRecord) -> Result<String> {
     let command: Vec<&str> =
         record.effective.entrypoint.iter().chain(&record.effective.command).map(String::as_str).collect();
     let image = record.image_id.trim_start_matches("sha256:");
-    fill(if tag.is_empty() { DEFAULT } else { tag }, |field| match field {
+    fill(if tag.is_empty() { DEFAULT_LOG_TAG } else { tag }, |field| match field {
         "ID" => record.id.short().to_owned(),
         "FullID" => record.id.to_string(),
         "Name" => record.name.clone(),
@@ -36,7 +36,7 @@ fn fill(tag: &str, value: impl Fn(&str) -> String) -> Result<String> {
     let refuse = |what: &str| {
         EngineError::InvalidParameter(format!(
             "invalid log tag {tag:?}: {what} is not one of the fields {}",
-            FIELDS.map(|field| format!(".{field}")).join(", ")
+            LOG_TAG_FIELDS.map(|field| format!(".{field}")).join(", ")
         ))
     };
     let mut out = String::new();
@@ -45,7 +45,8 @@ fn fill(tag: &str, value: impl Fn(&str) -> String) -> Result<String> {
         let (inside, after) = after.split_once("}}").ok_or_else(|| refuse("an unclosed action"))?;
         out.push_str(before);
         let name = inside.trim_matches(|c: char| c == '-' || c.is_whitespace());
-        let field = name.strip_prefix('.').filter(|field| FIELDS.contains(field)).ok_or_else(|| refuse(name))?;
+        let field =
+            name.strip_prefix('.').filter(|field| LOG_TAG_FIELDS.contains(field)).ok_or_else(|| refuse(name))?;
         out.push_str(&value(field));
         rest = after;
     }
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_filled_in() {
+    fn tag_template_fields_are_expanded() {
         let value = |field: &str| field.to_lowercase();
         assert_eq!(fill("{{.Name}}/{{ .ID }}!", value).unwrap(), "name/id!");
         assert_eq!(fill("plain", value).unwrap(), "plain");

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use hoist_proto::id::ContainerId;
 
-use crate::{Result, container::Handle, inner::Inner};
+use crate::{Result, container::ContainerHandle, inner::EngineInner};
 
-/// An empty file that says that the container had a terminal.
-const TTY: &str = "tty";
+/// An empty marker file that exists if the container had a terminal.
+const TTY_MARKER_FILE: &str = "tty";
 
 /// The log of a removed container.
 pub(crate) struct KeptLog {
@@ -15,12 +15,12 @@ pub(crate) struct KeptLog {
     pub(crate) tty: bool,
 }
 
-impl Inner {
+impl EngineInner {
     fn kept_logs(&self) -> PathBuf {
         self.options.data_root.join("logs")
     }
 
-    pub(crate) fn keep_log(&self, handle: &Handle) -> Result<()> {
+    pub(crate) fn keep_log(&self, handle: &ContainerHandle) -> Result<()> {
         let log = handle.paths().log;
         let Some(log_name) = log.file_name().filter(|_| log.exists()) else { return Ok(()) };
         let dir = self.kept_logs().join(handle.id.as_str());
@@ -34,7 +34,7 @@ impl Inner {
             }
         }
         if handle.record().spec.tty {
-            fs_err::write(dir.join(TTY), "")?;
+            fs_err::write(dir.join(TTY_MARKER_FILE), "")?;
         }
         Ok(())
     }
@@ -42,7 +42,8 @@ impl Inner {
     pub(crate) fn kept_log(&self, id: &str) -> Option<KeptLog> {
         let id: ContainerId = id.parse().ok()?;
         let dir = self.kept_logs().join(id.as_str());
-        dir.exists().then(|| KeptLog { path: dir.join(format!("{id}-json.log")), tty: dir.join(TTY).exists() })
+        dir.exists()
+            .then(|| KeptLog { path: dir.join(format!("{id}-json.log")), tty: dir.join(TTY_MARKER_FILE).exists() })
     }
 
     pub(crate) fn retain_kept_logs(&self, keep: impl Fn(&str) -> bool) {

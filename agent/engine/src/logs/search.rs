@@ -14,12 +14,12 @@ use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::{Stored, parse};
+use super::{LogSegment, parse};
 use crate::streams::LogEntry;
 use crate::{Engine, EngineError, Result};
 
 /// How much of a file is searched at once. Lines in logs are shorter than that.
-const PIECE: u64 = 1 << 20;
+const SEARCH_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The lines to find.
 #[derive(Debug, Clone)]
@@ -77,7 +77,7 @@ impl LogSearch {
 }
 
 fn compile(pattern: &str, any_case: bool) -> Result<Regex> {
-    // The message of the library shows the place of the mistake over several lines.
+    // The library's message marks the position of the error over several lines.
     let invalid = |error: regex::Error| {
         let reason = error.to_string();
         let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
@@ -119,7 +119,7 @@ impl Engine {
     }
 }
 
-/// Returns the text of a stored line if it has no escapes but that of its end.
+/// Returns the text of a stored line if its only escape is the trailing newline.
 fn verbatim(line: &[u8]) -> Option<&[u8]> {
     let text = line.strip_prefix(b"{\"log\":\"")?;
     let text = &text[..memchr::memchr(b'"', text)?];
@@ -128,8 +128,8 @@ fn verbatim(line: &[u8]) -> Option<&[u8]> {
 }
 
 fn search_files(path: &Path, search: &LogSearch) -> io::Result<LogMatches> {
-    let mut scan = Scan { search, lines: VecDeque::new(), is_complete: true, bytes: 0 };
-    for mut file in Stored::list(path, |_| false)? {
+    let mut scan = ReverseLogScan { search, lines: VecDeque::new(), is_complete: true, bytes: 0 };
+    for mut file in LogSegment::list(path, |_| false)? {
         let written = file.file.metadata()?.modified()?;
         if search.since.is_some_and(|since| written < SystemTime::from(since)) || scan.is_over() {
             break;
@@ -141,7 +141,7 @@ fn search_files(path: &Path, search: &LogSearch) -> io::Result<LogMatches> {
 }
 
 /// A search from the newest line back. It ends once enough was found, so common words are found at once.
-struct Scan<'a> {
+struct ReverseLogScan<'a> {
     search: &'a LogSearch,
     /// In chronological order.
     lines: VecDeque<LogEntry>,
@@ -149,8 +149,8 @@ struct Scan<'a> {
     bytes: u64,
 }
 
-impl Scan<'_> {
-    /// Returns whether enough was found, or the time is over, though there is more to search.
+impl ReverseLogScan<'_> {
+    /// Returns whether the search must stop early because it reached the limit or the deadline.
     fn is_over(&mut self) -> bool {
         let is_over = self.lines.len() >= self.search.limit || Instant::now() > self.search.deadline;
         self.is_complete &= !is_over;
@@ -165,7 +165,7 @@ impl Scan<'_> {
         // still being written.
         let mut rest: Option<Vec<u8>> = None;
         while start > 0 && !self.is_over() {
-            let length = start.min(PIECE);
+            let length = start.min(SEARCH_CHUNK_BYTES);
             start -= length;
             piece.clear();
             let mut part = file;
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_patterns_are_found_in_all_files() {
+    fn text_and_regex_search_covers_rotated_files() {
         let (_dir, path) = log();
         let later = Instant::now() + Duration::from_secs(60);
         let all = ["7", "1007", "2007", "3007", "4007", "5007", "6007", "7007", "8007"];
@@ -271,7 +271,7 @@ mod tests {
             let search = LogSearch::text(text, 100, later).unwrap();
             assert_eq!(found(&path, &search), (all.map(str::to_owned).to_vec(), true), "{text}");
         }
-        // Words that only the file's form contains are not in any line.
+        // Text that appears only in the JSON encoding must not match.
         for text in ["stdout", "disk \"A\"", "\\"] {
             assert_eq!(found(&path, &LogSearch::text(text, 100, later).unwrap()).0, [] as [String; 0], "{text}");
         }
@@ -288,13 +288,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_whole_across_pieces() {
+    fn lines_spanning_chunks_are_returned_whole() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let mut file = File::create(&path).unwrap();
         // Three pieces, lines of all lengths, and one that is still being written.
         let mut number = 0_i64;
-        while file.metadata().unwrap().len() < 3 * PIECE {
+        while file.metadata().unwrap().len() < 3 * SEARCH_CHUNK_BYTES {
             let (time, fill) =
                 (Timestamp::from_second(number).unwrap(), "x".repeat(usize::try_from(number * 37 % 5000).unwrap()));
             writeln!(file, r#"{{"log":"{number}: {fill} word\n","stream":"stdout","time":"{time}"}}"#).unwrap();
@@ -308,10 +308,14 @@ mod tests {
             assert_eq!(found(&path, &search), (all.clone(), true));
         }
         let newest = search_files(&path, &LogSearch::text("word", 3, later).unwrap()).unwrap();
-        assert!(newest.lines.len() == 3 && !newest.is_complete && newest.bytes == PIECE, "{}", newest.bytes);
+        assert!(
+            newest.lines.len() == 3 && !newest.is_complete && newest.bytes == SEARCH_CHUNK_BYTES,
+            "{}",
+            newest.bytes
+        );
         let since = Some(Timestamp::from_second(number - 5).unwrap());
         let late = search_files(&path, &LogSearch { since, ..LogSearch::text("word", 99, later).unwrap() }).unwrap();
-        assert_eq!((late.lines.len(), late.is_complete, late.bytes), (5, true, PIECE));
+        assert_eq!((late.lines.len(), late.is_complete, late.bytes), (5, true, SEARCH_CHUNK_BYTES));
     }
 
     #[test]
@@ -323,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_ends_in_time_and_says_so() {
+    fn search_stops_at_deadline_and_reports_incomplete() {
         let (_dir, path) = log();
         let search = LogSearch::text("full", 100, Instant::now() - Duration::from_secs(1)).unwrap();
         assert_eq!(found(&path, &search), (Vec::new(), false));

@@ -7,18 +7,18 @@ use hoist_proto::clock::Timestamp;
 use hoist_runtime::cgroup::Cgroup;
 
 use crate::Result;
-use crate::model::{NetworkStats, Stats};
+use crate::model::{ContainerStats, NetworkStats};
 
 /// Takes one reading. `own_network` is false for a container in another's network namespace, whose traffic is not its
 /// own.
-pub(crate) fn stats(cgroup: &Cgroup, pid: i32, own_network: bool, now: Timestamp) -> Result<Stats> {
+pub(crate) fn stats(cgroup: &Cgroup, pid: i32, own_network: bool, now: Timestamp) -> Result<ContainerStats> {
     let networks = if own_network {
         // The process may have ended in the meantime.
         interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default())
     } else {
         BTreeMap::new()
     };
-    Ok(Stats {
+    Ok(ContainerStats {
         read: now,
         cgroup: cgroup.stats()?,
         system_cpu: machine_cpu(&fs::read_to_string("/proc/stat")?),
@@ -28,8 +28,7 @@ pub(crate) fn stats(cgroup: &Cgroup, pid: i32, own_network: bool, now: Timestamp
     })
 }
 
-/// Returns the time in nanoseconds that all processors have spent in any state. The kernel counts in hundredths of a
-/// second.
+/// Returns the time in nanoseconds that all CPUs have spent in any state. The kernel counts in hundredths of a second.
 fn machine_cpu(stat: &str) -> u64 {
     let line = stat.lines().find(|line| line.starts_with("cpu ")).unwrap_or_default();
     // user, nice, system, idle, iowait, irq, softirq; the remaining columns are already included in the first two.
@@ -73,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernels_tables() {
+    fn proc_cpu_memory_and_network_tables_are_parsed() {
         assert_eq!(machine_cpu("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1 1 1\n"), 280_000_000);
         assert_eq!(machine_memory("MemTotal:       24576 kB\nMemFree: 1 kB\n"), 24576 * 1024);
         let dev = "Inter-|   Receive  |  Transmit\n face |bytes packets\n    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n  eth0: 10 2 0 1 0 0 0 0 30 4 0 0 0 0 0 0\n";

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 
-use crate::model::Top;
+use crate::model::ProcessTable;
 use crate::{EngineError, Result};
 
 /// A process as described in `/proc`.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct Process {
+struct ProcEntry {
     pid: i32,
     ppid: i32,
     uid: u32,
@@ -25,7 +25,7 @@ struct Process {
     threads: i64,
     /// In hundredths of a second.
     cpu_ticks: u64,
-    /// In hundredths of a second since the machine's start.
+    /// In hundredths of a second since boot.
     started: u64,
     /// In bytes.
     virtual_size: u64,
@@ -35,17 +35,17 @@ struct Process {
 }
 
 /// Data that the columns need in addition to the process.
-struct Machine {
+struct PsHostInfo {
     users: BTreeMap<u32, String>,
     booted: i64,
     memory: u64,
     now: Timestamp,
 }
 
-type Render = fn(&Process, &Machine) -> String;
+type ColumnRenderer = fn(&ProcEntry, &PsHostInfo) -> String;
 
 /// The columns under their names in `ps -o`, with their titles.
-const COLUMNS: &[(&[&str], &str, Render)] = &[
+const PS_COLUMNS: &[(&[&str], &str, ColumnRenderer)] = &[
     (&["pid", "tgid"], "PID", |p, _| p.pid.to_string()),
     (&["ppid"], "PPID", |p, _| p.ppid.to_string()),
     (&["user", "euser", "uname"], "USER", user),
@@ -75,17 +75,17 @@ const COLUMNS: &[(&[&str], &str, Render)] = &[
 ///
 /// # Errors
 /// `InvalidParameter` for options other than `-ef`, `aux` and `-o COLUMN,…`, naming the unknown one.
-pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<Top> {
+pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<ProcessTable> {
     let columns = columns(options)?;
-    let machine = Machine {
+    let machine = PsHostInfo {
         users: users(&fs::read_to_string("/etc/passwd").unwrap_or_default()),
         booted: booted(&fs::read_to_string("/proc/stat")?),
         memory: memory(&fs::read_to_string("/proc/meminfo")?),
         now,
     };
-    // A process may end while the list is made.
-    let processes: Vec<Process> = pids.iter().filter_map(|pid| read(*pid)).collect();
-    Ok(Top {
+    // A process may exit while the list is being built.
+    let processes: Vec<ProcEntry> = pids.iter().filter_map(|pid| read(*pid)).collect();
+    Ok(ProcessTable {
         titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect(),
         processes: processes
             .iter()
@@ -94,9 +94,9 @@ pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<Top> {
     })
 }
 
-fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
+fn columns(options: &str) -> Result<Vec<(&'static str, ColumnRenderer)>> {
     let by_name = |name: &str| {
-        COLUMNS
+        PS_COLUMNS
             .iter()
             .find(|(names, ..)| names.contains(&name))
             .map(|(_, title, render)| (*title, *render))
@@ -153,14 +153,14 @@ fn columns(options: &str) -> Result<Vec<(&'static str, Render)>> {
     }
 }
 
-fn read(pid: i32) -> Option<Process> {
+fn read(pid: i32) -> Option<ProcEntry> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     parse(&stat, &status, &command)
 }
 
-fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
+fn parse(stat: &str, status: &str, command: &[u8]) -> Option<ProcEntry> {
     // The name in parentheses may contain anything, even parentheses.
     let (pid, rest) = stat.split_once(" (")?;
     let (name, rest) = rest.rsplit_once(") ")?;
@@ -180,7 +180,7 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
         .filter(|word| !word.is_empty())
         .map(|word| String::from_utf8_lossy(word).into_owned())
         .collect();
-    Some(Process {
+    Some(ProcEntry {
         pid: pid.parse().ok()?,
         ppid: number(1) as i32,
         uid: id("Uid:"),
@@ -202,25 +202,25 @@ fn parse(stat: &str, status: &str, command: &[u8]) -> Option<Process> {
     })
 }
 
-impl Machine {
+impl PsHostInfo {
     /// Returns a process's age in seconds.
-    fn age(&self, process: &Process) -> u64 {
+    fn age(&self, process: &ProcEntry) -> u64 {
         let started = self.booted + i64::try_from(process.started / 100).unwrap_or(i64::MAX);
         u64::try_from(self.now.as_second().saturating_sub(started)).unwrap_or(0)
     }
 }
 
-fn user(process: &Process, machine: &Machine) -> String {
+fn user(process: &ProcEntry, machine: &PsHostInfo) -> String {
     machine.users.get(&process.uid).cloned().unwrap_or_else(|| process.uid.to_string())
 }
 
-/// Returns the percentage of one processor that a process has used over its life.
-fn usage(process: &Process, machine: &Machine) -> f64 {
+/// Returns a process's average CPU usage over its lifetime, in percent of one CPU.
+fn usage(process: &ProcEntry, machine: &PsHostInfo) -> f64 {
     let age = machine.age(process);
     if age == 0 { 0.0 } else { process.cpu_ticks as f64 / age as f64 }
 }
 
-fn status(process: &Process, _: &Machine) -> String {
+fn status(process: &ProcEntry, _: &PsHostInfo) -> String {
     let mut text = process.state.to_string();
     match process.nice {
         nice if nice < 0 => text.push('<'),
@@ -239,7 +239,7 @@ fn status(process: &Process, _: &Machine) -> String {
     text
 }
 
-fn started(process: &Process, machine: &Machine) -> String {
+fn started(process: &ProcEntry, machine: &PsHostInfo) -> String {
     let age = Duration::from_secs(machine.age(process));
     let moment = machine.now.checked_sub(age).unwrap_or(machine.now);
     let local = moment.to_zoned(jiff::tz::TimeZone::system());
@@ -251,7 +251,7 @@ fn started(process: &Process, machine: &Machine) -> String {
 }
 
 /// Returns the controlling terminal's name from its device number.
-fn terminal(process: &Process, _: &Machine) -> String {
+fn terminal(process: &ProcEntry, _: &PsHostInfo) -> String {
     let device = process.terminal as u32;
     let (major, minor) = ((device >> 8) & 0xfff, (device & 0xff) | ((device >> 12) & 0xfff00));
     match major {
@@ -300,20 +300,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_parentheses_is_read_right() {
+    fn process_name_with_parentheses_is_parsed() {
         let stat = "42 (a) b) S 1 42 42 34817 42 4194304 5 0 0 0 250 50 0 0 20 0 3 0 1000 4096000 25 0";
         let process = parse(stat, "Uid:\t0\t33\t0\t0\nGid:\t0\t44\t0\t0\n", b"sh\0-c\0true\0").unwrap();
         assert_eq!((process.pid, process.ppid, process.name.as_str()), (42, 1, "a) b"));
         assert_eq!((process.uid, process.gid, process.cpu_ticks, process.threads), (33, 44, 300, 3));
         assert_eq!(process.command, "sh -c true");
-        let machine = Machine { users: users("www:x:33:33::/:"), booted: 0, memory: 0, now: Timestamp::UNIX_EPOCH };
+        let machine = PsHostInfo { users: users("www:x:33:33::/:"), booted: 0, memory: 0, now: Timestamp::UNIX_EPOCH };
         assert_eq!(user(&process, &machine), "www");
         assert_eq!(terminal(&process, &machine), "pts/1");
         assert_eq!(status(&process, &machine), "Ssl+");
     }
 
     #[test]
-    fn this_process_is_found_and_what_is_not_known_is_named() {
+    fn top_lists_own_process_and_rejects_unknown_options() {
         let own = std::process::id() as i32;
         let found = top(&[own], "", Timestamp::now()).unwrap();
         assert_eq!(found.titles, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);

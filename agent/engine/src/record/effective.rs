@@ -8,7 +8,7 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::signal::Signal;
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NamespaceMode, NetworkMode};
 
-use crate::model::Effective;
+use crate::model::EffectiveConfig;
 use crate::{EngineError, Result};
 
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -20,7 +20,7 @@ pub(crate) fn effective(
     image: &ContainerConfig,
     id: &ContainerId,
     host: &str,
-) -> Result<Effective> {
+) -> Result<EffectiveConfig> {
     let entrypoint = spec.entrypoint.clone().or_else(|| image.entrypoint.clone()).unwrap_or_default();
     let command = match (&spec.command, &spec.entrypoint) {
         (Some(command), _) => command.clone(),
@@ -62,7 +62,7 @@ pub(crate) fn effective(
         (number.parse::<u16>().unwrap_or(0), protocol.to_owned())
     });
     exposed_ports.dedup();
-    let mut effective = Effective {
+    let mut effective = EffectiveConfig {
         env: environment(spec, image, &hostname),
         own_env: Some(own(spec, image)),
         entrypoint,
@@ -167,7 +167,7 @@ fn healthcheck(spec: &ContainerSpec, image: &ContainerConfig) -> Result<Option<H
 }
 
 /// Returns the number of the signal that asks the container to stop.
-pub(crate) fn stop_signal(effective: &Effective) -> Result<i32> {
+pub(crate) fn stop_signal(effective: &EffectiveConfig) -> Result<i32> {
     if effective.stop_signal.is_empty() { Ok(15) } else { signal_number(&effective.stop_signal) }
 }
 
@@ -183,7 +183,7 @@ pub(crate) fn signal_number(text: &str) -> Result<i32> {
 mod tests {
     use super::*;
 
-    fn merge(spec: &ContainerSpec, image: &ContainerConfig) -> Effective {
+    fn merge(spec: &ContainerSpec, image: &ContainerConfig) -> EffectiveConfig {
         effective(spec, image, &ContainerId::random(), "machine").unwrap()
     }
 
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn the_image_gives_what_the_spec_does_not() {
+    fn image_config_supplies_defaults_for_the_spec() {
         let image = ContainerConfig {
             entrypoint: Some(words("/entry")),
             cmd: Some(words("arg")),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_have_many_names() {
+    fn signals_are_parsed_by_name_or_number() {
         for (text, number) in [("TERM", 15), ("sigkill", 9), ("15", 15), ("RTMIN+3", 37), ("SIGRTMAX", 64)] {
             assert_eq!(signal_number(text).unwrap(), number, "{text}");
         }

@@ -8,13 +8,13 @@ use hoist_proto::id::ContainerId;
 use hoist_proto::spec::{ContainerSpec, Mount};
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Effective, SelinuxLabels};
+use crate::model::{EffectiveConfig, SelinuxLabels};
 
 pub(crate) use effective::{effective, signal_number, stop_signal};
 pub(crate) use links::{DEFAULT_NETWORK, links};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct ContainerRecord {
     pub version: u32,
     pub id: ContainerId,
     pub name: String,
@@ -23,16 +23,16 @@ pub(crate) struct Record {
     pub spec: ContainerSpec,
     pub image_id: String,
     pub platform: String,
-    pub effective: Effective,
+    pub effective: EffectiveConfig,
     pub mounts: Vec<PlannedMount>,
     /// `None` if the daemon did not label containers when this one was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selinux: Option<SelinuxLabels>,
 }
 
-impl Record {
+impl ContainerRecord {
     /// The version of the file's format.
-    pub(crate) const VERSION: u32 = 1;
+    pub(crate) const FORMAT_VERSION: u32 = 1;
 }
 
 /// A mount with everything that was determined when the container was created.
@@ -45,9 +45,9 @@ pub(crate) struct PlannedMount {
     pub anonymous: bool,
 }
 
-impl Record {
+impl ContainerRecord {
     /// Returns whether the container runs a task, so that the node's agent decides when it starts.
-    pub(crate) fn is_of_task(&self) -> bool {
+    pub(crate) fn belongs_to_task(&self) -> bool {
         // Not the effective labels: an image that was committed from a task's container has this one too.
         self.spec.labels.contains_key(hoist_proto::label::TASK)
     }

@@ -1,15 +1,15 @@
-//! Finds out as which user an image's entrypoint continues.
+//! Detects the user that an image's entrypoint switches to.
 //!
-//! The entrypoints of many images begin as root, give the data directory to a user, and start themselves again as that
-//! user. Where only one id exists, such a change has no effect: the entrypoint would find itself to be root again, and go
-//! on for ever. So it is started as that user at once, which these entrypoints allow.
+//! The entrypoints of many images start as root, chown the data directory to a user, and re-execute themselves as that
+//! user. With only one mapped id, the switch has no effect: the entrypoint would still be root, and would loop forever.
+//! So it is started as that user directly, which these entrypoints support.
 
-use super::Union;
-use crate::model::Effective;
+use super::LayerUnion;
+use crate::model::EffectiveConfig;
 
 /// Programs that execute another one as a user, each with the option that names the user; without one, it is the first
 /// word.
-const TOOLS: [(&str, Option<&str>); 8] = [
+const USER_SWITCH_TOOLS: [(&str, Option<&str>); 8] = [
     ("gosu", None),
     ("su-exec", None),
     ("s6-setuidgid", None),
@@ -20,14 +20,14 @@ const TOOLS: [(&str, Option<&str>); 8] = [
     ("chpst", Some("-u")),
 ];
 /// If the command is one of these, entrypoints stay root.
-const SHELLS: [&str; 6] = ["ash", "bash", "busybox", "dash", "sh", "zsh"];
+const SHELL_COMMANDS: [&str; 6] = ["ash", "bash", "busybox", "dash", "sh", "zsh"];
 /// Entrypoints are short. The limit avoids reading large programs.
-const SCRIPT_MAX: u64 = 64 << 10;
+const MAX_SCRIPT_BYTES: u64 = 64 << 10;
 
-/// Returns the user, as `user[:group]`, as whom the entrypoint starts itself again if it is root.
-pub(crate) fn continues_as(root: &Union, effective: &Effective) -> Option<String> {
-    let Effective { entrypoint, command, env, .. } = effective;
-    if entrypoint.is_empty() || command.first().is_some_and(|word| SHELLS.contains(&base(word))) {
+/// Returns the user, as `user[:group]`, that the entrypoint re-executes itself as when started as root.
+pub(crate) fn reexec_user(root: &LayerUnion, effective: &EffectiveConfig) -> Option<String> {
+    let EffectiveConfig { entrypoint, command, env, .. } = effective;
+    if entrypoint.is_empty() || command.first().is_some_and(|word| SHELL_COMMANDS.contains(&base(word))) {
         return None;
     }
     let path = env.iter().find_map(|variable| variable.strip_prefix("PATH=")).unwrap_or_default();
@@ -39,7 +39,7 @@ pub(crate) fn continues_as(root: &Union, effective: &Effective) -> Option<String
             path.split(':').map(|dir| format!("{dir}/{word}")).collect()
         };
         let file = places.iter().find(|path| root.is_file(path))?;
-        let text = root.read_start(file, SCRIPT_MAX).ok()??;
+        let text = root.read_start(file, MAX_SCRIPT_BYTES).ok()??;
         text.starts_with(b"#!").then(|| find(&String::from_utf8_lossy(&text), base(word)))?
     })
 }
@@ -54,7 +54,7 @@ fn find(script: &str, name: &str) -> Option<String> {
         let mut words = line.split_whitespace().map(|word| word.trim_matches(['"', '\'', ';']));
         words.by_ref().find(|word| *word == "exec")?;
         let tool = words.next()?;
-        let (_, option) = TOOLS.iter().find(|(known, _)| *known == base(tool))?;
+        let (_, option) = USER_SWITCH_TOOLS.iter().find(|(known, _)| *known == base(tool))?;
         let user = match option {
             None => words.next()?,
             Some(option) => loop {
@@ -73,7 +73,7 @@ mod tests {
     use super::find;
 
     #[test]
-    fn entrypoints_that_start_themselves_again_are_recognised() {
+    fn reexecuting_entrypoints_are_detected() {
         for (line, user) in [
             ("\t\texec gosu postgres \"$BASH_SOURCE\" \"$@\"", Some("postgres")),
             ("  exec gosu mysql \"${BASH_SOURCE[0]}\" \"$@\"", Some("mysql")),

@@ -4,6 +4,6 @@ mod entrypoint;
 mod union;
 mod users;
 
-pub(crate) use entrypoint::continues_as;
-pub(crate) use union::Union;
-pub(crate) use users::{ResolvedUser, person, resolve_user};
+pub(crate) use entrypoint::reexec_user;
+pub(crate) use union::LayerUnion;
+pub(crate) use users::{ResolvedUser, resolve_run_as, resolve_user};

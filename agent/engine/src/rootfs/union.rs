@@ -9,16 +9,16 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
 /// The layers' directories, the topmost first.
-pub(crate) struct Union {
+pub(crate) struct LayerUnion {
     layers: Vec<PathBuf>,
 }
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
-const LINKS_MAX: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 /// Files such as `/etc/passwd` are small; a larger one is an attack.
-const FILE_MAX: u64 = 8 << 20;
+const MAX_FILE_BYTES: u64 = 8 << 20;
 
-enum Entry {
+enum UnionEntry {
     Directory,
     Link(PathBuf),
     /// A regular file in the layer with this index.
@@ -26,19 +26,19 @@ enum Entry {
     Other,
 }
 
-impl Union {
+impl LayerUnion {
     pub(crate) fn new(layers: Vec<PathBuf>) -> Self {
         Self { layers }
     }
 
     /// Returns the contents of the file at `path`, or `None` if there is no such file.
     pub(crate) fn read(&self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        self.read_start(path, FILE_MAX)
+        self.read_start(path, MAX_FILE_BYTES)
     }
 
     /// Returns at most `max` bytes of the file at `path`, or `None` if there is no such file.
     pub(crate) fn read_start(&self, path: &str, max: u64) -> io::Result<Option<Vec<u8>>> {
-        let Some((path, Entry::File(layer))) = self.resolve(Path::new(path)) else { return Ok(None) };
+        let Some((path, UnionEntry::File(layer))) = self.resolve(Path::new(path)) else { return Ok(None) };
         // All links are already resolved; one that appears now is an attempt to exploit a race.
         let root =
             rustix::fs::open(&self.layers[layer], OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -56,12 +56,12 @@ impl Union {
 
     /// Returns whether `path` exists and is not a directory.
     pub(crate) fn is_file(&self, path: &str) -> bool {
-        matches!(self.resolve(Path::new(path)), Some((_, Entry::File(_) | Entry::Other)))
+        matches!(self.resolve(Path::new(path)), Some((_, UnionEntry::File(_) | UnionEntry::Other)))
     }
 
     /// Returns whether `path` is a directory.
     pub(crate) fn is_dir(&self, path: &str) -> bool {
-        matches!(self.resolve(Path::new(path)), Some((_, Entry::Directory)))
+        matches!(self.resolve(Path::new(path)), Some((_, UnionEntry::Directory)))
     }
 
     /// Returns whether `path`, or a directory on the way to it, is a symbolic link.
@@ -69,19 +69,19 @@ impl Union {
         let mut walked = PathBuf::new();
         parts(Path::new(path)).into_iter().any(|name| {
             walked.push(name);
-            matches!(self.lookup(&walked), Some(Entry::Link(_)))
+            matches!(self.lookup(&walked), Some(UnionEntry::Link(_)))
         })
     }
 
     /// Returns the absolute path of an existing file without symbolic links.
-    pub(crate) fn real(&self, path: &str) -> Option<String> {
+    pub(crate) fn canonicalize(&self, path: &str) -> Option<String> {
         let (real, _) = self.resolve(Path::new(path))?;
         Some(Path::new("/").join(real).to_string_lossy().into_owned())
     }
 
     /// Returns the names in the directory at `path`; none if there is no such directory.
     pub(crate) fn names(&self, path: &str) -> Vec<String> {
-        let Some((dir, Entry::Directory)) = self.resolve(Path::new(path)) else { return Vec::new() };
+        let Some((dir, UnionEntry::Directory)) = self.resolve(Path::new(path)) else { return Vec::new() };
         let mut names = BTreeSet::new();
         for layer in &self.layers {
             let there = std::fs::read_dir(layer.join(&dir)).into_iter().flatten().flatten();
@@ -92,23 +92,23 @@ impl Union {
     }
 
     /// Returns the path without symbolic links, relative to the root, and the kind of file there.
-    fn resolve(&self, path: &Path) -> Option<(PathBuf, Entry)> {
+    fn resolve(&self, path: &Path) -> Option<(PathBuf, UnionEntry)> {
         let mut todo: VecDeque<OsString> = parts(path);
         let mut done = PathBuf::new();
-        let mut entry = Entry::Directory;
+        let mut entry = UnionEntry::Directory;
         let mut links = 0;
         while let Some(name) = todo.pop_front() {
             if name == ".." {
                 done.pop();
-                entry = Entry::Directory;
+                entry = UnionEntry::Directory;
                 continue;
             }
-            let Entry::Directory = entry else { return None };
+            let UnionEntry::Directory = entry else { return None };
             let next = done.join(&name);
             entry = self.lookup(&next)?;
-            if let Entry::Link(target) = &entry {
+            if let UnionEntry::Link(target) = &entry {
                 links += 1;
-                if links > LINKS_MAX {
+                if links > MAX_SYMLINKS {
                     return None;
                 }
                 if target.is_absolute() {
@@ -117,7 +117,7 @@ impl Union {
                 for part in parts(target).into_iter().rev() {
                     todo.push_front(part);
                 }
-                entry = Entry::Directory;
+                entry = UnionEntry::Directory;
             } else {
                 done = next;
             }
@@ -126,24 +126,24 @@ impl Union {
     }
 
     /// Returns the kind of file at `path`, whose parents are directories.
-    fn lookup(&self, path: &Path) -> Option<Entry> {
+    fn lookup(&self, path: &Path) -> Option<UnionEntry> {
         for (index, layer) in self.layers.iter().enumerate() {
             let full = layer.join(path);
             match std::fs::symlink_metadata(&full) {
                 Ok(meta) => {
                     let kind = meta.file_type();
                     if kind.is_dir() {
-                        return Some(Entry::Directory);
+                        return Some(UnionEntry::Directory);
                     }
                     if kind.is_symlink() {
-                        return std::fs::read_link(&full).ok().map(Entry::Link);
+                        return std::fs::read_link(&full).ok().map(UnionEntry::Link);
                     }
                     if kind.is_file() {
-                        return Some(Entry::File(index));
+                        return Some(UnionEntry::File(index));
                     }
                     use std::os::unix::fs::MetadataExt;
                     let whiteout = kind.is_char_device() && meta.rdev() == 0;
-                    return if whiteout { None } else { Some(Entry::Other) };
+                    return if whiteout { None } else { Some(UnionEntry::Other) };
                 }
                 Err(_) if self.hides_lower(layer, path) => return None,
                 Err(_) => {}
@@ -178,7 +178,7 @@ impl Union {
     }
 }
 
-impl hoist_device::cdi::Image for Union {
+impl hoist_device::cdi::ImageFileLookup for LayerUnion {
     fn is_dir(&self, path: &str) -> bool {
         Self::is_dir(self, path)
     }
@@ -204,7 +204,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    fn text(union: &Union, path: &str) -> Option<String> {
+    fn text(union: &LayerUnion, path: &str) -> Option<String> {
         union.read(path).unwrap().map(|bytes| String::from_utf8(bytes).unwrap())
     }
 
@@ -228,7 +228,7 @@ mod tests {
         symlink("/real", top.join("link")).unwrap();
         symlink("../../../../link/d", low.join("etc/far")).unwrap();
         symlink("/etc/loop", low.join("etc/loop")).unwrap();
-        let union = Union::new(vec![top, low]);
+        let union = LayerUnion::new(vec![top, low]);
         assert_eq!(text(&union, "/etc/a").as_deref(), Some("top a"));
         assert_eq!(text(&union, "/etc/b"), None);
         assert_eq!(text(&union, "/etc/opaque/c"), None);
@@ -241,6 +241,9 @@ mod tests {
         assert_eq!(union.names("/etc/opaque"), Vec::<String>::new());
         assert!(union.is_dir("/link") && union.is_dir("/") && !union.is_dir("/etc/a"));
         assert!(union.has_link("/link/new") && !union.has_link("/etc/opaque/new"));
-        assert_eq!((union.real("/link/d").as_deref(), union.real("/link/new")), (Some("/real/d"), None));
+        assert_eq!(
+            (union.canonicalize("/link/d").as_deref(), union.canonicalize("/link/new")),
+            (Some("/real/d"), None)
+        );
     }
 }

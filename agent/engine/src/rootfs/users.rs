@@ -1,9 +1,9 @@
 //! Converts `user[:group]` to numbers, using the container's own passwd and group files.
 
 use hoist_proto::spec::RunAs;
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 
-use super::Union;
+use super::LayerUnion;
 use crate::{EngineError, Result};
 
 /// The user and groups that a process runs as.
@@ -17,13 +17,13 @@ pub(crate) struct ResolvedUser {
 }
 
 /// Finds the user that `text` names (root if it is empty); `extra` contains additional groups by name or number.
-pub(crate) fn resolve_user(root: &Union, text: &str, extra: &[String]) -> Result<ResolvedUser> {
+pub(crate) fn resolve_user(root: &LayerUnion, text: &str, extra: &[String]) -> Result<ResolvedUser> {
     let read = |path| -> Result<String> {
         Ok(root.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default())
     };
     let found = lookup(&read("/etc/passwd")?, &read("/etc/group")?, text, extra);
     let mut found = found.map_err(EngineError::InvalidParameter)?;
-    if Ids::is_one() {
+    if AvailableIds::is_single_id() {
         // The process keeps the groups that its user has outside of the container; the image's do not exist here.
         if !extra.is_empty() {
             return Err(EngineError::InvalidParameter(
@@ -35,9 +35,9 @@ pub(crate) fn resolve_user(root: &Union, text: &str, extra: &[String]) -> Result
     Ok(found)
 }
 
-/// Returns the identity of a person without root. Of the image's files only the home directory counts: the image may be
-/// the person's own, and give the number another meaning.
-pub(crate) fn person(root: &Union, run_as: &RunAs) -> Result<ResolvedUser> {
+/// Returns the identity of an unprivileged host user. Only the home directory is taken from the image's files: the user
+/// may have built the image, and given the uid another meaning there.
+pub(crate) fn resolve_run_as(root: &LayerUnion, run_as: &RunAs) -> Result<ResolvedUser> {
     let passwd = root.read("/etc/passwd")?.unwrap_or_default();
     let passwd = String::from_utf8_lossy(&passwd);
     let mut lines = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>());
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_numbers() {
+    fn users_and_groups_resolve_by_name_or_id() {
         assert_eq!(look("", &[]), Ok((0, 0, vec![0, 4])));
         assert_eq!(look("web", &["root", "77"]), Ok((33, 34, vec![34, 0, 4, 77])));
         assert_eq!(look("33", &[]), Ok((33, 34, vec![34, 4])));

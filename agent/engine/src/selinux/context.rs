@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A label: `user:role:type`, and a level if the policy has levels.
-pub(super) struct Context<'a> {
+pub(super) struct SelinuxContext<'a> {
     pub user: &'a str,
     pub role: &'a str,
     pub kind: &'a str,
@@ -11,14 +11,14 @@ pub(super) struct Context<'a> {
     pub level: Option<&'a str>,
 }
 
-impl<'a> Context<'a> {
+impl<'a> SelinuxContext<'a> {
     pub(super) fn parse(label: &'a str) -> Option<Self> {
         let mut parts = label.splitn(4, ':');
         Some(Self { user: parts.next()?, role: parts.next()?, kind: parts.next()?, level: parts.next() })
     }
 }
 
-impl fmt::Display for Context<'_> {
+impl fmt::Display for SelinuxContext<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.user, self.role, self.kind)?;
         self.level.map_or(Ok(()), |level| write!(f, ":{level}"))

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Dir, FileType, Mode, OFlags, Stat, XattrFlags};
 use rustix::io::Errno;
 
-use super::context::Context;
+use super::context::SelinuxContext;
 
-const ATTRIBUTE: &str = "security.selinux";
+const SELINUX_XATTR: &str = "security.selinux";
 /// Marks a layer whose files all have their label. Attributes with this prefix never become part of an image.
-const DONE: &str = "user.hoist.selinux";
+const RELABELED_XATTR: &str = "user.hoist.selinux";
 
 /// Paths whose labels the machine needs in order to work. Directories below them may be relabelled.
-const SYSTEM: [&str; 24] = [
+const PROTECTED_SYSTEM_DIRS: [&str; 24] = [
     "/",
     "/bin",
     "/boot",
@@ -43,7 +43,7 @@ const SYSTEM: [&str; 24] = [
 
 /// Which containers may use relabelled files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Sharing {
+pub(crate) enum LabelSharing {
     /// Only those with the label's categories.
     Private,
     All,
@@ -57,7 +57,7 @@ pub(crate) fn is_system_directory(path: &Path, more: &[&Path]) -> bool {
 
 fn system(more: &[&Path]) -> Vec<Stat> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
-    let paths = SYSTEM.iter().map(Path::new).chain(home.as_deref()).chain(more.iter().copied());
+    let paths = PROTECTED_SYSTEM_DIRS.iter().map(Path::new).chain(home.as_deref()).chain(more.iter().copied());
     paths.filter_map(|path| rustix::fs::stat(path).ok()).collect()
 }
 
@@ -67,10 +67,10 @@ fn is_among(stat: &Stat, others: &[Stat]) -> bool {
 
 /// Gives a label to a file, or to a directory with everything in it. Leaves out the system's directories, those in
 /// `spared`, and file systems without labels.
-pub(crate) fn relabel(path: &Path, label: &str, sharing: Sharing, spared: &[&Path]) -> io::Result<()> {
-    let label = match Context::parse(label) {
-        Some(context) if sharing == Sharing::All => {
-            Context { level: context.level.and_then(|level| level.split(':').next()), ..context }.to_string()
+pub(crate) fn relabel(path: &Path, label: &str, sharing: LabelSharing, spared: &[&Path]) -> io::Result<()> {
+    let label = match SelinuxContext::parse(label) {
+        Some(context) if sharing == LabelSharing::All => {
+            SelinuxContext { level: context.level.and_then(|level| level.split(':').next()), ..context }.to_string()
         }
         _ => label.to_owned(),
     };
@@ -86,14 +86,15 @@ pub(crate) fn relabel(path: &Path, label: &str, sharing: Sharing, spared: &[&Pat
 /// glibc does, the kernel checks the label of the file in the layer.
 pub(crate) fn relabel_layer(path: &Path, label: &str) -> io::Result<()> {
     // The mark is no longer valid if it was copied to another directory, or if `restorecon` has reset the labels.
-    let mark =
-        || Some([rustix::fs::stat(path).ok()?.st_ino.to_string().into_bytes(), attribute(path, ATTRIBUTE)?].concat());
-    if attribute(path, DONE).is_some_and(|done| Some(done) == mark()) {
+    let mark = || {
+        Some([rustix::fs::stat(path).ok()?.st_ino.to_string().into_bytes(), attribute(path, SELINUX_XATTR)?].concat())
+    };
+    if attribute(path, RELABELED_XATTR).is_some_and(|done| Some(done) == mark()) {
         return Ok(());
     }
-    relabel(path, label, Sharing::All, &[])?;
+    relabel(path, label, LabelSharing::All, &[])?;
     // Without the mark, the next start only takes longer.
-    let _ = rustix::fs::setxattr(path, DONE, &mark().unwrap_or_default(), XattrFlags::empty());
+    let _ = rustix::fs::setxattr(path, RELABELED_XATTR, &mark().unwrap_or_default(), XattrFlags::empty());
     Ok(())
 }
 
@@ -145,10 +146,11 @@ fn set(file: BorrowedFd<'_>, label: &str) -> rustix::io::Result<bool> {
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     // Reading is much cheaper than writing, and at most starts nothing has to change.
     let value = format!("{label}\0");
-    if attribute(Path::new(&path), ATTRIBUTE).is_some_and(|old| old == value.as_bytes() || old == label.as_bytes()) {
+    if attribute(Path::new(&path), SELINUX_XATTR).is_some_and(|old| old == value.as_bytes() || old == label.as_bytes())
+    {
         return Ok(true);
     }
-    match rustix::fs::setxattr(&path, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
+    match rustix::fs::setxattr(&path, SELINUX_XATTR, value.as_bytes(), XattrFlags::empty()) {
         Err(Errno::OPNOTSUPP) => Ok(false),
         other => other.map(|()| true),
     }
@@ -156,13 +158,13 @@ fn set(file: BorrowedFd<'_>, label: &str) -> rustix::io::Result<bool> {
 
 /// Gives the sockets that `make` creates a container's process label, so that the container may connect to them.
 pub(crate) fn with_socket_label<T>(label: &str, make: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    const SETTING: &str = "/proc/thread-self/attr/sockcreate";
+    const SOCKCREATE_PATH: &str = "/proc/thread-self/attr/sockcreate";
     if label.is_empty() {
         return make();
     }
-    fs_err::write(SETTING, label)?;
+    fs_err::write(SOCKCREATE_PATH, label)?;
     let made = make();
-    fs_err::write(SETTING, "\n")?;
+    fs_err::write(SOCKCREATE_PATH, "\n")?;
     made
 }
 
@@ -171,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn system_directories_are_known_by_any_name() {
+    fn system_directories_are_detected_through_aliases() {
         let dir = tempfile::tempdir().unwrap();
         std::os::unix::fs::symlink("/etc", dir.path().join("link")).unwrap();
         for path in [Path::new("/usr/"), Path::new("/var/lib/.."), &dir.path().join("link")] {
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_follows_no_links_and_leaves_out_what_is_spared() {
+    fn walk_skips_symlinks_and_excluded_directories() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         for name in ["top/a/b", "top/spared/c", "outside/d"] {

@@ -1,7 +1,7 @@
 //! SELinux labels of containers, chosen as Docker does.
 //!
-//! The policy names one type for the processes of all containers, which keeps them away from the machine, and one for
-//! their files. A pair of categories that no other container has keeps them away from each other.
+//! The policy defines one type for all container processes, which isolates them from the host, and one for their files.
+//! A unique pair of categories isolates containers from each other.
 
 mod context;
 mod files;
@@ -16,19 +16,19 @@ use hoist_proto::id::ContainerId;
 
 use crate::model::SelinuxLabels;
 use crate::{EngineError, Result};
-use context::Context;
-pub(crate) use files::{Sharing, is_system_directory, relabel, relabel_layer, with_socket_label};
-use policy::Policy;
+use context::SelinuxContext;
+pub(crate) use files::{LabelSharing, is_system_directory, relabel, relabel_layer, with_socket_label};
+use policy::SelinuxPolicy;
 
-const CATEGORIES: u32 = 1024;
+const MCS_CATEGORY_COUNT: u32 = 1024;
 /// The categories for the files of containers without a process label; no confined container gets them.
-const UNCONFINED: &str = "c1022,c1023";
+const UNCONFINED_CATEGORIES: &str = "c1022,c1023";
 
-/// The machine's SELinux, and the levels that containers have.
+/// The host's SELinux state, and the levels reserved by containers.
 pub(crate) struct Selinux {
     /// Whether the kernel has SELinux and a policy.
     is_active: bool,
-    policy: Option<Policy>,
+    policy: Option<SelinuxPolicy>,
     is_wanted: bool,
     levels: Mutex<BTreeMap<ContainerId, String>>,
 }
@@ -38,8 +38,10 @@ impl Selinux {
     pub(crate) fn open(wanted: bool) -> Result<Self> {
         let is_active = policy::is_active();
         // Containers that have labels need the policy even if new ones get none.
-        let policy =
-            is_active.then(Policy::read).transpose().or_else(|error| if wanted { Err(error) } else { Ok(None) })?;
+        let policy = is_active
+            .then(SelinuxPolicy::read)
+            .transpose()
+            .or_else(|error| if wanted { Err(error) } else { Ok(None) })?;
         let selinux = Self { is_active, policy, is_wanted: wanted, levels: Mutex::default() };
         if let Some(warning) = selinux.warning() {
             tracing::warn!("{warning}");
@@ -91,17 +93,17 @@ impl Selinux {
 
     /// Returns the labels that a container runs with. Stored ones do not apply while SELinux is disabled, so that the
     /// container still starts. A container that was created without labels has those that its options spell out.
-    pub(crate) fn in_force(&self, stored: Option<&SelinuxLabels>, options: &[String]) -> SelinuxLabels {
+    pub(crate) fn effective_labels(&self, stored: Option<&SelinuxLabels>, options: &[String]) -> SelinuxLabels {
         match stored {
             Some(labels) if self.is_active => labels.clone(),
             Some(_) => SelinuxLabels::default(),
-            None => spelled_out(options),
+            None => explicit_labels(options),
         }
     }
 
     /// Returns the labels to show for a container: none on a machine without SELinux.
-    pub(crate) fn shown(&self, stored: Option<&SelinuxLabels>, options: &[String]) -> SelinuxLabels {
-        if self.is_active { self.in_force(stored, options) } else { SelinuxLabels::default() }
+    pub(crate) fn displayed_labels(&self, stored: Option<&SelinuxLabels>, options: &[String]) -> SelinuxLabels {
+        if self.is_active { self.effective_labels(stored, options) } else { SelinuxLabels::default() }
     }
 
     /// Returns the label that the engine gives to a container's files, if it chose the container's labels.
@@ -120,14 +122,16 @@ impl Selinux {
 }
 
 /// Returns the options that give another container the same process label; none if there is no such label.
-pub(crate) fn same_as(labels: &SelinuxLabels) -> Vec<String> {
-    let Some(Context { user, role, kind, level }) = Context::parse(&labels.process) else { return Vec::new() };
+pub(crate) fn options_for_same_label(labels: &SelinuxLabels) -> Vec<String> {
+    let Some(SelinuxContext { user, role, kind, level }) = SelinuxContext::parse(&labels.process) else {
+        return Vec::new();
+    };
     let parts = [("user", Some(user)), ("role", Some(role)), ("type", Some(kind)), ("level", level)];
     parts.into_iter().filter_map(|(name, value)| Some(format!("{name}:{}", value?))).collect()
 }
 
 fn reserve(levels: &mut BTreeMap<ContainerId, String>, id: &ContainerId, labels: &SelinuxLabels) {
-    let level = Context::parse(&labels.process).and_then(|context| context.level);
+    let level = SelinuxContext::parse(&labels.process).and_then(|context| context.level);
     if let Some((_, categories)) = level.and_then(|level| level.split_once(':')) {
         levels.insert(id.clone(), categories.to_owned());
     }
@@ -137,21 +141,23 @@ fn reserve(levels: &mut BTreeMap<ContainerId, String>, id: &ContainerId, labels:
 /// container is unlikely to get access to files that a removed one has left.
 fn free_categories(id: &ContainerId, taken: &BTreeMap<ContainerId, String>) -> String {
     let start = u32::from_str_radix(&id.as_str()[..5], 16).unwrap_or_default();
-    let pairs = (start..start + CATEGORIES * CATEGORIES).map(|at| (at / CATEGORIES % CATEGORIES, at % CATEGORIES));
+    let pairs = (start..start + MCS_CATEGORY_COUNT * MCS_CATEGORY_COUNT)
+        .map(|at| (at / MCS_CATEGORY_COUNT % MCS_CATEGORY_COUNT, at % MCS_CATEGORY_COUNT));
     pairs
         .filter(|(one, other)| one != other)
         .map(|(one, other)| format!("c{},c{}", one.min(other), one.max(other)))
-        .find(|pair| pair != UNCONFINED && !taken.values().any(|other| other == pair))
+        .find(|pair| pair != UNCONFINED_CATEGORIES && !taken.values().any(|other| other == pair))
         .expect("there are more pairs than a machine can have containers")
 }
 
-fn labels(policy: &Policy, options: &[String], categories: &str) -> Result<SelinuxLabels> {
-    let parse = |label| Context::parse(label).expect("the policy's labels were checked when they were read");
+fn labels(policy: &SelinuxPolicy, options: &[String], categories: &str) -> Result<SelinuxLabels> {
+    let parse = |label| SelinuxContext::parse(label).expect("the policy's labels were checked when they were read");
     let (mut process, mut file) = (parse(&policy.process), parse(&policy.file));
     let is_disabled = options.iter().any(|option| option == "disable");
     // A policy without levels has no categories either.
     let sensitivity = process.level.and_then(|level| level.split([':', '-']).next());
-    let level = sensitivity.map(|low| format!("{low}:{}", if is_disabled { UNCONFINED } else { categories }));
+    let level =
+        sensitivity.map(|low| format!("{low}:{}", if is_disabled { UNCONFINED_CATEGORIES } else { categories }));
     (process.level, file.level) = (level.as_deref(), level.as_deref());
     if is_disabled {
         return Ok(SelinuxLabels { process: String::new(), mount: file.to_string() });
@@ -175,13 +181,13 @@ fn labels(policy: &Policy, options: &[String], categories: &str) -> Result<Selin
 }
 
 /// Returns the labels for a daemon that does not label containers by itself: the usual ones, if any part is given.
-fn spelled_out(options: &[String]) -> SelinuxLabels {
+fn explicit_labels(options: &[String]) -> SelinuxLabels {
     let part = |name: &str| options.iter().find_map(|option| option.strip_prefix(name));
     let mount = part("level:").map(|level| format!("system_u:object_r:container_file_t:{level}")).unwrap_or_default();
     if options.is_empty() || options.iter().any(|option| option == "disable") {
         return SelinuxLabels { process: String::new(), mount };
     }
-    let process = Context {
+    let process = SelinuxContext {
         user: part("user:").unwrap_or("system_u"),
         role: part("role:").unwrap_or("system_r"),
         kind: part("type:").unwrap_or("container_t"),
@@ -200,12 +206,12 @@ mod tests {
 
     fn chosen(level: &str, options: &[&str]) -> Result<(String, String)> {
         let (process, file) = (format!("u:r:p_t{level}"), format!("u:object_r:f_t{level}"));
-        let policy = Policy { process, file, read_only: String::new() };
+        let policy = SelinuxPolicy { process, file, read_only: String::new() };
         labels(&policy, &strings(options), "c1,c2").map(|labels| (labels.process, labels.mount))
     }
 
     #[test]
-    fn options_change_parts_of_the_policy_s_labels() {
+    fn label_options_override_parts_of_policy_labels() {
         for (options, process, mount) in [
             (&[][..], "u:r:p_t:s0:c1,c2", "u:object_r:f_t:s0:c1,c2"),
             (&["level:s0:c7"], "u:r:p_t:s0:c7", "u:object_r:f_t:s0:c7"),
@@ -226,7 +232,7 @@ mod tests {
         let mut taken = BTreeMap::new();
         for id in ids.iter().cycle().take(20) {
             let pair = free_categories(id, &taken);
-            assert!(pair != UNCONFINED && !taken.values().any(|other| *other == pair), "{pair}");
+            assert!(pair != UNCONFINED_CATEGORIES && !taken.values().any(|other| *other == pair), "{pair}");
             let labels = SelinuxLabels { process: format!("u:r:t:s0:{pair}"), mount: String::new() };
             reserve(&mut taken, &ContainerId::random(), &labels);
         }
@@ -234,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn containers_without_stored_labels_have_what_their_options_say() {
+    fn labels_come_from_options_when_none_are_stored() {
         let selinux = Selinux { is_active: false, policy: None, is_wanted: false, levels: Mutex::default() };
-        let of = |options: &[&str]| selinux.in_force(None, &strings(options));
+        let of = |options: &[&str]| selinux.effective_labels(None, &strings(options));
         assert_eq!((of(&[]), of(&["disable"])), Default::default());
         assert_eq!(of(&["type:spc_t"]).process, "system_u:system_r:spc_t:s0");
         let labels = of(&["level:s0:c1,c2"]);
         assert_eq!(labels.mount, "system_u:object_r:container_file_t:s0:c1,c2");
-        assert_eq!(of(&same_as(&labels).iter().map(String::as_str).collect::<Vec<_>>()), labels);
-        assert_eq!(selinux.in_force(Some(&labels), &[]), SelinuxLabels::default());
+        assert_eq!(of(&options_for_same_label(&labels).iter().map(String::as_str).collect::<Vec<_>>()), labels);
+        assert_eq!(selinux.effective_labels(Some(&labels), &[]), SelinuxLabels::default());
     }
 }

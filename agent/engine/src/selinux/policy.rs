@@ -1,24 +1,24 @@
-//! Asks the kernel and the policy's files about SELinux.
+//! Reads the SELinux state from the kernel and the policy files.
 
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 
-use super::context::Context;
+use super::context::SelinuxContext;
 use crate::{EngineError, Result};
 
-const ENFORCE: &str = "/sys/fs/selinux/enforce";
+const ENFORCE_PATH: &str = "/sys/fs/selinux/enforce";
 /// The file of the package container-selinux, which is newer than the policy's own if it exists.
-const PACKAGED: &str = "/usr/share/containers/selinux/contexts";
+const PACKAGED_CONTEXTS_PATH: &str = "/usr/share/containers/selinux/contexts";
 
 /// The labels that the policy has for containers, without categories.
-pub(super) struct Policy {
+pub(super) struct SelinuxPolicy {
     pub process: String,
     pub file: String,
     /// For files that all containers may read and none may change.
     pub read_only: String,
 }
 
-impl Policy {
+impl SelinuxPolicy {
     /// Reads the labels. If the policy has none, the error keeps containers from running unconfined unnoticed.
     pub(super) fn read() -> Result<Self> {
         let refuse = |why: String| {
@@ -26,15 +26,15 @@ impl Policy {
                 "selinux-enabled: {why}; install a policy for containers, such as container-selinux, or remove the setting"
             ))
         };
-        let path = if Path::new(PACKAGED).exists() {
-            PACKAGED.to_owned()
+        let path = if Path::new(PACKAGED_CONTEXTS_PATH).exists() {
+            PACKAGED_CONTEXTS_PATH.to_owned()
         } else {
             let config = std::fs::read_to_string("/etc/selinux/config").unwrap_or_default();
             format!("/etc/selinux/{}/contexts/lxc_contexts", value(&config, "SELINUXTYPE").unwrap_or("targeted"))
         };
         let text = fs_err::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
         let label = |key: &str| match value(&text, key) {
-            Some(label) if Context::parse(label).is_some() && is_valid(label) => Ok(label.to_owned()),
+            Some(label) if SelinuxContext::parse(label).is_some() && is_valid(label) => Ok(label.to_owned()),
             Some(label) => Err(refuse(format!("the loaded policy does not know the label {label} of {path}"))),
             None => Err(refuse(format!("{path} has no {key} label"))),
         };
@@ -51,11 +51,12 @@ fn value<'a>(text: &'a str, key: &str) -> Option<&'a str> {
 
 /// Returns whether the kernel has SELinux and a policy. Until one is loaded, every process has the label `kernel`.
 pub(super) fn is_active() -> bool {
-    Path::new(ENFORCE).exists() && std::fs::read("/proc/self/attr/current").is_ok_and(|label| label.contains(&b':'))
+    Path::new(ENFORCE_PATH).exists()
+        && std::fs::read("/proc/self/attr/current").is_ok_and(|label| label.contains(&b':'))
 }
 
 pub(super) fn is_enforcing() -> bool {
-    std::fs::read(ENFORCE).is_ok_and(|text| text.starts_with(b"1"))
+    std::fs::read(ENFORCE_PATH).is_ok_and(|text| text.starts_with(b"1"))
 }
 
 /// Returns false if the kernel rejects a label. A daemon that is not allowed to ask finds out when it uses the label.
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_found_by_their_whole_key() {
+    fn value_lookup_matches_the_whole_key() {
         let text = "# file = \"old\"\nro_file = \"u:r:ro_t:s0\"\nfile = \"u:r:f_t:s0\"\nSELINUXTYPE=default\n";
         assert_eq!(value(text, "file"), Some("u:r:f_t:s0"));
         assert_eq!((value(text, "SELINUXTYPE"), value(text, "process")), (Some("default"), None));

@@ -6,7 +6,7 @@ use oci_spec::runtime::Capability;
 use crate::{EngineError, Result};
 
 /// Docker's default set.
-const DEFAULT: [Capability; 14] = [
+const DEFAULT_CAPABILITIES: [Capability; 14] = [
     Capability::Chown,
     Capability::DacOverride,
     Capability::Fsetid,
@@ -28,7 +28,7 @@ const DEFAULT: [Capability; 14] = [
 /// Docker's rules: with `ALL` added, the container gets all capabilities except the dropped ones; with `ALL` dropped,
 /// it gets only the added ones.
 pub(super) fn bounding(security: &Security) -> Result<Vec<Capability>> {
-    let (add, drop) = (Named::parse(&security.cap_add)?, Named::parse(&security.cap_drop)?);
+    let (add, drop) = (CapabilityList::parse(&security.cap_add)?, CapabilityList::parse(&security.cap_drop)?);
     let kept = |one: &Capability| {
         if security.privileged {
             true
@@ -37,20 +37,20 @@ pub(super) fn bounding(security: &Security) -> Result<Vec<Capability>> {
         } else if drop.all {
             add.some.contains(one)
         } else {
-            add.some.contains(one) || (DEFAULT.contains(one) && !drop.some.contains(one))
+            add.some.contains(one) || (DEFAULT_CAPABILITIES.contains(one) && !drop.some.contains(one))
         }
     };
     Ok(hoist_runtime::capabilities().filter(kept).collect())
 }
 
 /// The capabilities that a list names.
-struct Named {
+struct CapabilityList {
     /// Whether the list contains `ALL`.
     all: bool,
     some: Vec<Capability>,
 }
 
-impl Named {
+impl CapabilityList {
     /// Parses names in any case, with or without `CAP_`.
     fn parse(list: &[String]) -> Result<Self> {
         let mut named = Self { all: false, some: Vec::new() };
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_put_together() {
+    fn bounding_set_applies_added_and_dropped_capabilities() {
         assert_eq!(count(&[], &[]), 14);
         assert_eq!(count(&["NET_ADMIN", "cap_chown"], &["mknod"]), 14);
         assert_eq!(count(&[], &["ALL"]), 0);

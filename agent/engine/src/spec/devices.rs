@@ -10,13 +10,13 @@ use crate::{EngineError, Result};
 
 /// A device node and the access rule for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Device {
+pub(crate) struct DeviceWithAccess {
     pub node: LinuxDevice,
     /// Any of `r`, `w` and `m`.
     access: String,
 }
 
-impl Device {
+impl DeviceWithAccess {
     fn read(host: &Path, container: String, access: &str) -> std::io::Result<Option<Self>> {
         let meta = std::fs::metadata(host)?;
         let kind = match meta.file_type() {
@@ -37,7 +37,7 @@ impl Device {
 }
 
 /// Returns the devices of a mapping: a single one, or all those below a directory.
-pub(crate) fn find_devices(mapping: &DeviceMapping) -> Result<Vec<Device>> {
+pub(crate) fn find_devices(mapping: &DeviceMapping) -> Result<Vec<DeviceWithAccess>> {
     let access = if mapping.permissions.is_empty() { "rwm" } else { &mapping.permissions };
     if !access.bytes().all(|byte| b"rwm".contains(&byte)) {
         return Err(EngineError::InvalidParameter(format!("invalid device mode {access:?} of {}", mapping.host)));
@@ -61,11 +61,11 @@ pub(crate) fn find_devices(mapping: &DeviceMapping) -> Result<Vec<Device>> {
         }
         return Ok(found);
     }
-    let device = Device::read(host, container.clone(), access).map_err(gather)?;
+    let device = DeviceWithAccess::read(host, container.clone(), access).map_err(gather)?;
     device.map(|device| vec![device]).ok_or_else(|| gather(std::io::Error::other("not a device node")))
 }
 
-fn below(host: &Path, container: &str, access: &str, found: &mut Vec<Device>) -> std::io::Result<()> {
+fn below(host: &Path, container: &str, access: &str, found: &mut Vec<DeviceWithAccess>) -> std::io::Result<()> {
     for entry in fs_err::read_dir(host)? {
         let entry = entry?;
         let inside = format!("{container}/{}", entry.file_name().to_string_lossy());
@@ -73,7 +73,7 @@ fn below(host: &Path, container: &str, access: &str, found: &mut Vec<Device>) ->
         if kind.is_dir() {
             below(&entry.path(), &inside, access, found)?;
         } else if !kind.is_symlink() {
-            found.extend(Device::read(&entry.path(), inside, access)?);
+            found.extend(DeviceWithAccess::read(&entry.path(), inside, access)?);
         }
     }
     Ok(())
@@ -81,7 +81,7 @@ fn below(host: &Path, container: &str, access: &str, found: &mut Vec<Device>) ->
 
 /// Returns all of the host's devices, for privileged containers, except those that every container has its own version
 /// of.
-pub(crate) fn all_host_devices() -> Vec<Device> {
+pub(crate) fn all_host_devices() -> Vec<DeviceWithAccess> {
     let mut found = Vec::new();
     let Ok(entries) = std::fs::read_dir("/dev") else { return found };
     for entry in entries.flatten() {
@@ -94,7 +94,7 @@ pub(crate) fn all_host_devices() -> Vec<Device> {
         match entry.file_type() {
             Ok(kind) if kind.is_dir() => drop(below(&entry.path(), &inside, "rwm", &mut found)),
             Ok(kind) if !kind.is_symlink() => {
-                if let Ok(Some(device)) = Device::read(&entry.path(), inside, "rwm") {
+                if let Ok(Some(device)) = DeviceWithAccess::read(&entry.path(), inside, "rwm") {
                     found.push(device);
                 }
             }
@@ -105,7 +105,7 @@ pub(crate) fn all_host_devices() -> Vec<Device> {
 }
 
 /// Returns the access rules: deny everything, then allow the defaults, then the requested devices.
-pub(super) fn rules(spec: &ContainerSpec, devices: &[Device]) -> Result<Vec<LinuxDeviceCgroup>> {
+pub(super) fn rules(spec: &ContainerSpec, devices: &[DeviceWithAccess]) -> Result<Vec<LinuxDeviceCgroup>> {
     let everything = |allow| {
         let mut rule = LinuxDeviceCgroup::default();
         rule.set_allow(allow).set_access(Some("rwm".into()));
@@ -120,7 +120,7 @@ pub(super) fn rules(spec: &ContainerSpec, devices: &[Device]) -> Result<Vec<Linu
         rules.push(allow(c, Some(major), Some(minor), "rwm"));
     }
     rules.push(allow(c, Some(136), None, "rwm"));
-    for Device { node, access } in devices {
+    for DeviceWithAccess { node, access } in devices {
         rules.push(allow(node.typ(), Some(node.major()), Some(node.minor()), access));
     }
     for text in &spec.resources.device_cgroup_rules {

@@ -1,5 +1,5 @@
 //! Converts a container's settings to an OCI spec, without side effects. Everything that must be looked up on the host
-//! (users, device numbers, paths of namespaces) is passed as [`Input`].
+//! (users, device numbers, paths of namespaces) is passed as [`OciSpecInput`].
 
 mod caps;
 mod devices;
@@ -9,33 +9,33 @@ mod resources;
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use hoist_device::cdi::{self, Edits};
+use hoist_device::cdi::{self, ContainerEdits};
 use hoist_proto::spec::{NamespaceMode, SeccompChoice};
 use hoist_runtime::seccomp::{docker_default, from_docker, native_arch};
 use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, LinuxSeccomp, Root, Spec};
 
-pub(crate) use devices::{Device, all_host_devices, find_devices};
+pub(crate) use devices::{DeviceWithAccess, all_host_devices, find_devices};
 pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation, clean};
 pub(crate) use process::{ProcessInput, process};
 pub(crate) use resources::{BlockDevices, find_blocks, limits, resources};
 
 use crate::model::SelinuxLabels;
-use crate::record::Record;
+use crate::record::ContainerRecord;
 use crate::rootfs::ResolvedUser;
 use crate::{EngineError, Result};
 
 /// Everything that the OCI spec depends on.
-pub(crate) struct Input<'a> {
-    pub record: &'a Record,
+pub(crate) struct OciSpecInput<'a> {
+    pub record: &'a ContainerRecord,
     pub user: &'a ResolvedUser,
     /// The mounts, in mounting order.
     pub mounts: Vec<ReadyMount>,
     /// `/etc/hosts` and similar files; not mounted if the user mounts something else there.
     pub files: Vec<(&'static str, PathBuf)>,
     pub namespaces: NamespacePaths,
-    pub devices: Vec<Device>,
+    pub devices: Vec<DeviceWithAccess>,
     /// The changes for assigned devices.
-    pub edits: &'a Edits,
+    pub edits: &'a ContainerEdits,
     pub blocks: BlockDevices,
     pub cgroup: &'a str,
     /// The source of `/dev/shm`, unless the container gets its own tmpfs.
@@ -47,7 +47,7 @@ pub(crate) struct Input<'a> {
 
 /// The namespace that a container uses.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Namespace {
+pub(crate) enum NamespaceChoice {
     #[default]
     New,
     Host,
@@ -56,13 +56,13 @@ pub(crate) enum Namespace {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NamespacePaths {
-    pub network: Namespace,
-    pub pid: Namespace,
-    pub ipc: Namespace,
-    pub uts: Namespace,
+    pub network: NamespaceChoice,
+    pub pid: NamespaceChoice,
+    pub ipc: NamespaceChoice,
+    pub uts: NamespaceChoice,
 }
 
-const MASKED: [&str; 12] = [
+const MASKED_PATHS: [&str; 12] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -76,10 +76,10 @@ const MASKED: [&str; 12] = [
     "/sys/firmware",
     "/sys/devices/virtual/powercap",
 ];
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// Builds the OCI spec of a container that is about to start.
-pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
+pub(crate) fn build(input: &OciSpecInput<'_>) -> Result<Spec> {
     let record = input.record;
     let spec = &record.spec;
     let security = &spec.security;
@@ -104,14 +104,14 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
     };
     let mut sysctls = spec.sysctls.clone();
     check_sysctls(&sysctls, &input.namespaces)?;
-    if !matches!(input.namespaces.network, Namespace::Host | Namespace::Path(_)) || own_network(input) {
+    if !matches!(input.namespaces.network, NamespaceChoice::Host | NamespaceChoice::Path(_)) || own_network(input) {
         // In a separate network namespace, unprivileged users may ping and open low ports.
         let groups = format!("0 {}", hoist_toolbox::ids::highest_group().min(i32::MAX.unsigned_abs()));
         for (name, value) in [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", &groups)] {
             sysctls.entry(name.into()).or_insert_with(|| value.into());
         }
     }
-    let has_own_name = matches!(input.namespaces.uts, Namespace::New);
+    let has_own_name = matches!(input.namespaces.uts, NamespaceChoice::New);
     let mut root = Root::default();
     root.set_path("rootfs".into()).set_readonly(Some(spec.read_only));
     let mut linux = Linux::default();
@@ -121,8 +121,8 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
         .set_resources(Some(resources(spec, &input.blocks, &input.devices)?))
         .set_namespaces(Some(namespaces(input)))
         .set_devices(Some(input.devices.iter().map(|device| device.node.clone()).collect()))
-        .set_masked_paths(Some(paths(&security.masked_paths, &MASKED)))
-        .set_readonly_paths(Some(paths(&security.readonly_paths, &READ_ONLY)))
+        .set_masked_paths(Some(paths(&security.masked_paths, &MASKED_PATHS)))
+        .set_readonly_paths(Some(paths(&security.readonly_paths, &READ_ONLY_PATHS)))
         .set_rootfs_propagation(mounts::root_propagation(input).map(str::to_owned))
         .set_seccomp(seccomp(&security.seccomp, security.privileged, &caps)?)
         .set_mount_label(Some(input.selinux.mount.clone()).filter(|label| !label.is_empty()));
@@ -146,15 +146,15 @@ pub(crate) fn build(input: &Input<'_>) -> Result<Spec> {
 }
 
 /// Returns whether the network namespace was created for this container, and does not belong to another one.
-fn own_network(input: &Input<'_>) -> bool {
-    matches!(input.namespaces.network, Namespace::Path(_))
+fn own_network(input: &OciSpecInput<'_>) -> bool {
+    matches!(input.namespaces.network, NamespaceChoice::Path(_))
         && matches!(
             input.record.spec.network_mode,
             hoist_proto::spec::NetworkMode::Networks | hoist_proto::spec::NetworkMode::None
         )
 }
 
-fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
+fn namespaces(input: &OciSpecInput<'_>) -> Vec<LinuxNamespace> {
     let namespace = |kind, path: Option<&PathBuf>| {
         let mut namespace = LinuxNamespace::default();
         namespace.set_typ(kind).set_path(path.cloned());
@@ -169,9 +169,9 @@ fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
         (LinuxNamespaceType::Uts, &paths.uts),
     ] {
         match own {
-            Namespace::New => list.push(namespace(kind, None)),
-            Namespace::Host => {}
-            Namespace::Path(path) => list.push(namespace(kind, Some(path))),
+            NamespaceChoice::New => list.push(namespace(kind, None)),
+            NamespaceChoice::Host => {}
+            NamespaceChoice::Path(path) => list.push(namespace(kind, Some(path))),
         }
     }
     if input.record.spec.namespaces.cgroup != NamespaceMode::Host {
@@ -182,7 +182,7 @@ fn namespaces(input: &Input<'_>) -> Vec<LinuxNamespace> {
 
 /// Accepts only settings of the container's own namespaces; others would change the host.
 fn check_sysctls(sysctls: &BTreeMap<String, String>, namespaces: &NamespacePaths) -> Result<()> {
-    const IPC: [&str; 10] = [
+    const IPC_SYSCTLS: [&str; 10] = [
         "kernel.msgmax",
         "kernel.msgmnb",
         "kernel.msgmni",
@@ -196,14 +196,14 @@ fn check_sysctls(sysctls: &BTreeMap<String, String>, namespaces: &NamespacePaths
     ];
     for name in sysctls.keys() {
         let refuse = |why: &str| Err(EngineError::InvalidParameter(format!("sysctl {name:?} is not allowed: {why}")));
-        let host = |namespace: &Namespace| matches!(namespace, Namespace::Host);
+        let host = |namespace: &NamespaceChoice| matches!(namespace, NamespaceChoice::Host);
         if name.contains("..") || name.contains('/') {
-            return refuse("not a name of a setting");
+            return refuse("invalid sysctl name");
         } else if name.starts_with("net.") {
             if host(&namespaces.network) {
                 return refuse("the container shares the host's network");
             }
-        } else if IPC.contains(&name.as_str()) || name.starts_with("fs.mqueue.") {
+        } else if IPC_SYSCTLS.contains(&name.as_str()) || name.starts_with("fs.mqueue.") {
             if host(&namespaces.ipc) {
                 return refuse("the container shares the host's IPC namespace");
             }

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::{NamespaceMode, NetworkMode};
-use hoist_toolbox::ids::{Ids, highest_group};
+use hoist_toolbox::ids::{AvailableIds, highest_group};
 use oci_spec::runtime::Mount;
 
-use super::{Input, Namespace};
+use super::{NamespaceChoice, OciSpecInput};
 use crate::{EngineError, Result};
 
 /// A mount whose source is on the host.
@@ -39,7 +39,7 @@ pub(crate) struct BindOptions {
     pub propagation: String,
 }
 
-const DEFAULT_SHM: u64 = 64 << 20;
+const DEFAULT_SHM_BYTES: u64 = 64 << 20;
 
 /// Accepts the propagation modes of Docker.
 pub(crate) fn check_propagation(word: &str) -> Result<()> {
@@ -50,7 +50,7 @@ pub(crate) fn check_propagation(word: &str) -> Result<()> {
 }
 
 /// Returns all mounts: the kernel's file systems, then the user's ordered by depth, then Hoist's own files.
-pub(super) fn all(input: &Input<'_>) -> Vec<Mount> {
+pub(super) fn all(input: &OciSpecInput<'_>) -> Vec<Mount> {
     let mut list = kernel(input);
     // A user's mount at the same place replaces a default one.
     let targets: Vec<String> = input.mounts.iter().map(|mount| clean(target(mount))).collect();
@@ -81,8 +81,8 @@ fn mount(
     mount
 }
 
-/// Moves the mounts of files that were opened for a person to the end. All others, and the files that the runtime creates
-/// for them, then cannot end up in a directory of the host.
+/// Moves the mounts of files that were opened as an unprivileged user to the end, so that the other mounts, and the
+/// mount points that the runtime creates for them, cannot end up in a host directory.
 pub(super) fn put_opened_last(list: &mut [Mount]) {
     list.sort_by_key(|mount| mount.source().as_ref().is_some_and(|source| source.starts_with("/proc/")));
 }
@@ -122,7 +122,12 @@ fn ready(one: &ReadyMount) -> Mount {
         ReadyMount::Tmpfs { target, options } => {
             // With a single id, all files belong to it, and no other owner can be named.
             let is_owner = |option: &&String| option.starts_with("uid=") || option.starts_with("gid=");
-            mount(target, "tmpfs", "tmpfs", options.iter().filter(|option| !Ids::is_one() || !is_owner(option)))
+            mount(
+                target,
+                "tmpfs",
+                "tmpfs",
+                options.iter().filter(|option| !AvailableIds::is_single_id() || !is_owner(option)),
+            )
         }
         ReadyMount::Overlay { lower, target } => {
             let dirs: Vec<_> = lower.iter().map(|dir| dir.display().to_string()).collect();
@@ -132,11 +137,11 @@ fn ready(one: &ReadyMount) -> Mount {
 }
 
 /// Returns the kernel's file systems.
-fn kernel(input: &Input<'_>) -> Vec<Mount> {
-    const QUIET: [&str; 3] = ["nosuid", "noexec", "nodev"];
-    const SHARED: [&str; 5] = ["rbind", "rprivate", "nosuid", "noexec", "nodev"];
+fn kernel(input: &OciSpecInput<'_>) -> Vec<Mount> {
+    const RESTRICTED_MOUNT_OPTIONS: [&str; 3] = ["nosuid", "noexec", "nodev"];
+    const HOST_BIND_OPTIONS: [&str; 5] = ["rbind", "rprivate", "nosuid", "noexec", "nodev"];
     let spec = &input.record.spec;
-    let host_net = matches!(input.namespaces.network, Namespace::Host) || spec.network_mode == NetworkMode::Host;
+    let host_net = matches!(input.namespaces.network, NamespaceChoice::Host) || spec.network_mode == NetworkMode::Host;
     let access = if spec.security.privileged { "rw" } else { "ro" };
     let mut terminals = vec!["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"];
     // The group `tty`, where this process may use it.
@@ -144,42 +149,47 @@ fn kernel(input: &Input<'_>) -> Vec<Mount> {
         terminals.push("gid=5");
     }
     let mut list = vec![
-        if matches!(input.namespaces.pid, Namespace::Host) && Ids::are_mapped() {
+        if matches!(input.namespaces.pid, NamespaceChoice::Host) && AvailableIds::are_mapped() {
             // In a user namespace, proc can only be mounted for the namespace's own processes.
-            mount("/proc", "bind", "/proc", SHARED)
+            mount("/proc", "bind", "/proc", HOST_BIND_OPTIONS)
         } else {
-            mount("/proc", "proc", "proc", QUIET)
+            mount("/proc", "proc", "proc", RESTRICTED_MOUNT_OPTIONS)
         },
         mount("/dev", "tmpfs", "tmpfs", ["nosuid", "strictatime", "mode=755", "size=65536k"]),
         mount("/dev/pts", "devpts", "devpts", terminals),
         // With the host's network, a new sysfs would show the same as the host's.
         if host_net {
-            mount("/sys", "bind", "/sys", SHARED.into_iter().chain([access]))
+            mount("/sys", "bind", "/sys", HOST_BIND_OPTIONS.into_iter().chain([access]))
         } else {
-            mount("/sys", "sysfs", "sysfs", QUIET.into_iter().chain([access]))
+            mount("/sys", "sysfs", "sysfs", RESTRICTED_MOUNT_OPTIONS.into_iter().chain([access]))
         },
-        mount("/sys/fs/cgroup", "cgroup", "cgroup", [access].into_iter().chain(QUIET)),
+        mount("/sys/fs/cgroup", "cgroup", "cgroup", [access].into_iter().chain(RESTRICTED_MOUNT_OPTIONS)),
     ];
     // It shows the queues of the container's IPC namespace, even if that is the host's.
-    if !(matches!(spec.namespaces.ipc, NamespaceMode::Host) && Ids::are_mapped()) {
-        list.push(mount("/dev/mqueue", "mqueue", "mqueue", QUIET));
+    if !(matches!(spec.namespaces.ipc, NamespaceMode::Host) && AvailableIds::are_mapped()) {
+        list.push(mount("/dev/mqueue", "mqueue", "mqueue", RESTRICTED_MOUNT_OPTIONS));
     } else if Path::new("/dev/mqueue").is_dir() {
         // In a user namespace, it can only be mounted for the namespace's own queues.
-        list.push(mount("/dev/mqueue", "bind", "/dev/mqueue", SHARED));
+        list.push(mount("/dev/mqueue", "bind", "/dev/mqueue", HOST_BIND_OPTIONS));
     }
     match (&input.shm, &spec.namespaces.ipc) {
         (_, NamespaceMode::None) => {}
-        (Some(source), _) => list.push(mount("/dev/shm", "bind", source, SHARED)),
+        (Some(source), _) => list.push(mount("/dev/shm", "bind", source, HOST_BIND_OPTIONS)),
         (None, _) => {
-            let size = format!("size={}", spec.shm_size.unwrap_or(DEFAULT_SHM));
-            list.push(mount("/dev/shm", "tmpfs", "shm", QUIET.into_iter().chain(["mode=1777", &size])));
+            let size = format!("size={}", spec.shm_size.unwrap_or(DEFAULT_SHM_BYTES));
+            list.push(mount(
+                "/dev/shm",
+                "tmpfs",
+                "shm",
+                RESTRICTED_MOUNT_OPTIONS.into_iter().chain(["mode=1777", &size]),
+            ));
         }
     }
     list
 }
 
 /// Returns the propagation of the root, which must not be private if others are to see the container's mounts.
-pub(super) fn root_propagation(input: &Input<'_>) -> Option<&'static str> {
+pub(super) fn root_propagation(input: &OciSpecInput<'_>) -> Option<&'static str> {
     let any = |words: [&str; 2]| {
         input.mounts.iter().any(|mount| match mount {
             ReadyMount::Bind { options, .. } => words.contains(&options.propagation.as_str()),

@@ -8,19 +8,23 @@ use oci_spec::runtime::{
     LinuxWeightDeviceBuilder,
 };
 
-use super::{Device, devices};
+use super::{DeviceWithAccess, devices};
 use crate::{EngineError, Result};
 
 /// The device numbers of the block devices that limits name, by path.
 pub(crate) type BlockDevices = HashMap<String, (i64, i64)>;
 
 /// The enforcement period in microseconds, which is the kernel's default.
-const PERIOD: u64 = 100_000;
+const CPU_PERIOD_MICROS: u64 = 100_000;
 /// The minimum memory that a process needs to start.
-const MEMORY_MIN: u64 = 6 << 20;
+const MIN_MEMORY_BYTES: u64 = 6 << 20;
 
 /// Returns the limits and device rules for the OCI spec.
-pub(crate) fn resources(spec: &ContainerSpec, blocks: &BlockDevices, found: &[Device]) -> Result<LinuxResources> {
+pub(crate) fn resources(
+    spec: &ContainerSpec,
+    blocks: &BlockDevices,
+    found: &[DeviceWithAccess],
+) -> Result<LinuxResources> {
     let mut resources = limits(&spec.resources, spec.oom_kill_disable, blocks)?;
     resources.set_devices(Some(devices::rules(spec, found)?));
     Ok(resources)
@@ -54,7 +58,7 @@ fn check(r: &Resources) -> Result<()> {
     if r.nano_cpus.is_some_and(|nano| nano > cpus.saturating_mul(1_000_000_000)) {
         return refuse(format!("range of CPUs is from 0.01 to {cpus}.00, as there are only {cpus} CPUs available"));
     }
-    if r.memory.is_some_and(|bytes| bytes > 0 && bytes < MEMORY_MIN) {
+    if r.memory.is_some_and(|bytes| bytes > 0 && bytes < MIN_MEMORY_BYTES) {
         return refuse("minimum memory limit allowed is 6MB".into());
     }
     if let (Some(memory), Some(reservation)) = (r.memory, r.memory_reservation)
@@ -116,7 +120,10 @@ fn memory(r: &Resources, oom_kill_disable: bool) -> LinuxMemory {
 
 fn cpu(r: &Resources) -> LinuxCpu {
     let (quota, period) = match positive(r.nano_cpus) {
-        Some(nano) => (Some(i64::try_from(nano / (1_000_000_000 / PERIOD)).unwrap_or(i64::MAX)), Some(PERIOD)),
+        Some(nano) => (
+            Some(i64::try_from(nano / (1_000_000_000 / CPU_PERIOD_MICROS)).unwrap_or(i64::MAX)),
+            Some(CPU_PERIOD_MICROS),
+        ),
         None => (r.cpu_quota.filter(|quota| *quota != 0), positive(r.cpu_period)),
     };
     let text = |value: &Option<String>| value.clone().filter(|text| !text.is_empty());

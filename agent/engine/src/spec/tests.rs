@@ -5,10 +5,10 @@ use serde_json::{Value, json};
 use super::*;
 use crate::record::effective;
 
-fn record(spec: ContainerSpec) -> Record {
+fn record(spec: ContainerSpec) -> ContainerRecord {
     let id: ContainerId = "0123456789abcdef".repeat(4).parse().unwrap();
     let image = hoist_image::ContainerConfig { cmd: Some(vec!["sh".into()]), ..Default::default() };
-    Record {
+    ContainerRecord {
         version: 1,
         id: id.clone(),
         name: "web".into(),
@@ -22,8 +22,8 @@ fn record(spec: ContainerSpec) -> Record {
     }
 }
 
-fn input(record: &Record) -> Input<'_> {
-    static NO_EDITS: Edits = Edits {
+fn input(record: &ContainerRecord) -> OciSpecInput<'_> {
+    static NO_EDITS: ContainerEdits = ContainerEdits {
         env: Vec::new(),
         device_nodes: Vec::new(),
         net_devices: Vec::new(),
@@ -33,13 +33,16 @@ fn input(record: &Record) -> Input<'_> {
         additional_gids: Vec::new(),
     };
     static NO_LABELS: SelinuxLabels = SelinuxLabels { process: String::new(), mount: String::new() };
-    static USER: ResolvedUser = ResolvedUser { uid: 0, gid: 0, groups: Vec::new(), home: None };
-    Input {
+    static ROOT_USER: ResolvedUser = ResolvedUser { uid: 0, gid: 0, groups: Vec::new(), home: None };
+    OciSpecInput {
         record,
-        user: &USER,
+        user: &ROOT_USER,
         mounts: Vec::new(),
         files: vec![("/etc/hosts", "/data/hosts".into())],
-        namespaces: NamespacePaths { network: Namespace::Path("/run/netns/x".into()), ..NamespacePaths::default() },
+        namespaces: NamespacePaths {
+            network: NamespaceChoice::Path("/run/netns/x".into()),
+            ..NamespacePaths::default()
+        },
         devices: Vec::new(),
         edits: &NO_EDITS,
         blocks: BlockDevices::new(),
@@ -72,7 +75,7 @@ fn a_plain_container() {
 }
 
 #[test]
-fn what_was_asked_for_is_there() {
+fn requested_settings_appear_in_the_oci_spec() {
     let record = record(ContainerSpec {
         tty: true,
         read_only: true,
@@ -111,7 +114,7 @@ fn what_was_asked_for_is_there() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_name() {
+fn invalid_settings_are_named_in_errors() {
     let cases = [
         (
             ContainerSpec { ulimits: vec![Ulimit { name: "files".into(), soft: 1, hard: 1 }], ..Default::default() },

@@ -16,7 +16,7 @@ use crate::support::*;
 use crate::{build, context, request};
 
 /// Dockerfiles that both can build.
-const SAME: [&str; 10] = [
+const COMMON_DOCKERFILES: [&str; 10] = [
     // Variables, in every form and place.
     "ARG V=1\nFROM BASE\nARG V\nARG W=${V}x\nENV A=$W B=${NONE:-d} C=\"q $W\" D=${V:+set} F=${NONE:+no}\nENV E $A and more\n\
      COPY x.txt /${W}/\nCOPY y.txt /$A-$B\nWORKDIR /$W/deep\nLABEL w=$W \"a b\"=\"c $V\"\nUSER ${V}0:4\nEXPOSE 80$V\nVOLUME /v$W\n\
@@ -62,7 +62,7 @@ const SAME: [&str; 10] = [
 ];
 
 /// Dockerfiles that only Hoist can build, each with one for buildah that has the same effect.
-const ALIKE: [(&str, &str); 4] = [
+const EQUIVALENT_DOCKERFILES: [(&str, &str); 4] = [
     // Files and scripts inside the Dockerfile.
     (
         "FROM BASE\nARG W=who\nCOPY <<one <<\"two\" /docs/\nfor $W\none\nfor $W\ntwo\nCOPY --chmod=0750 --chown=1:2 <<-END /file\n\t\ttext\n\tEND\n\
@@ -207,12 +207,12 @@ pub fn buildah_makes_the_same_images() {
         let id = buildah(m.root(), &["pull", "-q", &format!("docker-archive:{}", archive.display())]);
         buildah(m.root(), &["tag", &id, "localhost/base"]);
         let mut wrong = Vec::new();
-        for (text, other) in SAME.iter().map(|text| (*text, *text)).chain(ALIKE) {
+        for (text, other) in COMMON_DOCKERFILES.iter().map(|text| (*text, *text)).chain(EQUIVALENT_DOCKERFILES) {
             let (their_files, their_config) = theirs(m.root(), other);
             let mut wanted = request(&text.replace("BASE", "busybox"), &dir);
-            wanted.secrets.insert("s".into(), Secret(b"12345".to_vec()));
+            wanted.secrets.insert("s".into(), BuildSecret(b"12345".to_vec()));
             let tar = m.root().join("ours.tar");
-            wanted.outputs = vec![Output::Tar(tar.clone()), Output::Image(ImageOutput::default())];
+            wanted.outputs = vec![BuildOutput::Tar(tar.clone()), BuildOutput::Image(ImageOutput::default())];
             let image = build(&engine, wanted).await.image();
             let our_files = tree(std::fs::File::open(tar).unwrap());
             // buildah's root directory has another mode, and its commands leave mount points behind.

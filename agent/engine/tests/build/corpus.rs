@@ -7,7 +7,7 @@ use hoist_build::*;
 use crate::support::*;
 use crate::{build, context, request, try_out};
 
-const EVERY_FLAG: &str = "\
+const ALL_FLAGS_DOCKERFILE: &str = "\
 FROM busybox AS base
 COPY app /exact
 COPY --chown=33:4 --chmod=go-rwx app/main.c app/main.h /owned/
@@ -54,7 +54,7 @@ COPY --from=busybox:latest /etc/passwd /passwd-of-image
 COPY --from=0 /owned /again/
 ";
 
-pub fn every_flag_does_what_it_says() {
+pub fn instruction_flags_take_effect() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(
@@ -78,7 +78,7 @@ pub fn every_flag_does_what_it_says() {
             tar.into_inner().unwrap()
         };
         std::fs::write(dir.join("a.tar"), &tar).unwrap();
-        let built = build(&engine, request(EVERY_FLAG, &dir)).await;
+        let built = build(&engine, request(ALL_FLAGS_DOCKERFILE, &dir)).await;
         let image = built.image();
         assert!(built.output().contains("#!/bin/cat\n#end\n"), "{}", built.output());
         for (command, want) in [
@@ -98,7 +98,7 @@ pub fn every_flag_does_what_it_says() {
         ] {
             assert_eq!(try_out(&engine, &image, command).await, want, "{command}");
         }
-        let again = build(&engine, request(EVERY_FLAG, &dir)).await;
+        let again = build(&engine, request(ALL_FLAGS_DOCKERFILE, &dir)).await;
         assert_eq!((again.image(), again.run()), (image, Vec::new()));
         engine.close().await;
     });
@@ -171,7 +171,7 @@ pub fn sources_are_found_as_documented() {
     });
 }
 
-const CONFIGURATION: &str = "\
+const CONFIG_DOCKERFILE: &str = "\
 # escape=`
 ARG TAG=latest NAME=busybox
 FROM ${NAME}:${TAG}
@@ -198,11 +198,11 @@ MAINTAINER somebody
 ONBUILD RUN true
 ";
 
-pub fn instructions_of_the_configuration() {
+pub fn instructions_set_the_image_configuration() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "")]);
-        let mut wanted = request(CONFIGURATION, &dir);
+        let mut wanted = request(CONFIG_DOCKERFILE, &dir);
         wanted.args = BTreeMap::from([("GIVEN".into(), "yes".into()), ("STRAY".into(), "x".into())]);
         wanted.labels.insert("from.request".into(), "1".into());
         wanted.tags = vec!["config".into()];
@@ -274,7 +274,7 @@ pub fn triggers_run_in_the_image_that_builds_on_them() {
         let mut wanted = request(file, &dir);
         wanted.contexts.insert(
             "files".into(),
-            NamedContext::Directory(Context { root: dir.clone(), ignore: Vec::new(), lasting: false }),
+            NamedContext::Directory(LocalContext { root: dir.clone(), ignore: Vec::new(), lasting: false }),
         );
         let built = build(&engine, wanted).await;
         assert_eq!(try_out(&engine, &built.image(), "cat /made").await, "deep\nappend\n");
@@ -284,7 +284,7 @@ pub fn triggers_run_in_the_image_that_builds_on_them() {
     });
 }
 
-const NAMED: &str = "\
+const NAMED_CONTEXTS_DOCKERFILE: &str = "\
 FROM alpine AS base
 COPY --from=files sub/y /y
 RUN --mount=from=files,source=sub,target=/m cat /m/y > /z
@@ -294,16 +294,16 @@ COPY --from=tree /sub/y /w
 COPY x /x
 ";
 
-pub fn named_contexts_stand_for_stages_and_images() {
+pub fn named_contexts_replace_stages_and_images() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "main")]);
         let other = m.root().join("other");
         std::fs::create_dir_all(other.join("sub")).unwrap();
         std::fs::write(other.join("sub/y"), "other").unwrap();
-        let mut wanted = request(NAMED, &dir);
+        let mut wanted = request(NAMED_CONTEXTS_DOCKERFILE, &dir);
         wanted.contexts.insert("alpine".into(), NamedContext::Image("busybox".into()));
-        let files = Context { root: other.clone(), ignore: Vec::new(), lasting: false };
+        let files = LocalContext { root: other.clone(), ignore: Vec::new(), lasting: false };
         wanted.contexts.insert("files".into(), NamedContext::Directory(files));
         let built = build(&engine, wanted.clone()).await;
         assert_eq!(try_out(&engine, &built.image(), "cat /y /z /w /x").await, "otherotherothermain");

@@ -20,28 +20,28 @@ fn main() -> std::process::ExitCode {
     run_tests(
         &[
             ("stages_become_an_image", stages_become_an_image),
-            ("what_is_known_is_not_done_again", what_is_known_is_not_done_again),
-            ("a_failing_command_says_where", a_failing_command_says_where),
-            ("secrets_stay_secret", secrets_stay_secret),
-            ("every_flag_does_what_it_says", corpus::every_flag_does_what_it_says),
+            ("cached_steps_do_not_run_again", cached_steps_do_not_run_again),
+            ("failing_command_reports_its_location", failing_command_reports_its_location),
+            ("build_secrets_do_not_reach_the_image", build_secrets_do_not_reach_the_image),
+            ("instruction_flags_take_effect", corpus::instruction_flags_take_effect),
             ("sources_are_found_as_documented", corpus::sources_are_found_as_documented),
-            ("instructions_of_the_configuration", corpus::instructions_of_the_configuration),
+            ("instructions_set_the_image_configuration", corpus::instructions_set_the_image_configuration),
             ("arguments_are_inherited", corpus::arguments_are_inherited),
             ("triggers_run_in_the_image_that_builds_on_them", corpus::triggers_run_in_the_image_that_builds_on_them),
-            ("named_contexts_stand_for_stages_and_images", corpus::named_contexts_stand_for_stages_and_images),
-            ("the_rules_of_the_reference_hold", reference::the_rules_of_the_reference_hold),
+            ("named_contexts_replace_stages_and_images", corpus::named_contexts_replace_stages_and_images),
+            ("builds_follow_the_dockerfile_reference", reference::builds_follow_the_dockerfile_reference),
             ("images_are_configured_as_the_reference_says", reference::images_are_configured_as_the_reference_says),
-            ("what_the_reference_forbids_is_refused", reference::what_the_reference_forbids_is_refused),
-            ("mounts_are_there_and_leave_no_trace", running::mounts_are_there_and_leave_no_trace),
+            ("invalid_dockerfiles_are_rejected", reference::invalid_dockerfiles_are_rejected),
+            ("run_mounts_do_not_reach_the_layer", running::run_mounts_do_not_reach_the_layer),
             ("cache_mounts_outlive_builds", running::cache_mounts_outlive_builds),
-            ("the_builder_has_settings_of_its_own", running::the_builder_has_settings_of_its_own),
+            ("build_steps_use_the_builders_settings", running::build_steps_use_the_builders_settings),
             ("a_canceled_build_leaves_nothing", running::a_canceled_build_leaves_nothing),
-            ("a_killed_daemons_build_is_swept_away", running::a_killed_daemons_build_is_swept_away),
+            ("build_of_a_killed_daemon_is_cleaned_up", running::build_of_a_killed_daemon_is_cleaned_up),
             ("the_same_step_of_two_builds_runs_once", running::the_same_step_of_two_builds_runs_once),
             ("the_cache_keeps_to_its_limit", running::the_cache_keeps_to_its_limit),
             ("a_closed_engine_unlocks_the_cache", running::a_closed_engine_unlocks_the_cache),
-            ("results_go_where_they_are_asked", outputs::results_go_where_they_are_asked),
-            ("the_same_sources_make_the_same_bytes", outputs::the_same_sources_make_the_same_bytes),
+            ("results_are_written_to_the_requested_outputs", outputs::results_are_written_to_the_requested_outputs),
+            ("builds_are_reproducible", outputs::builds_are_reproducible),
             ("buildah_makes_the_same_images", beside_buildah::buildah_makes_the_same_images),
         ],
         &[],
@@ -49,12 +49,12 @@ fn main() -> std::process::ExitCode {
 }
 
 /// A build's outcome and its events.
-struct Built {
+struct BuildRun {
     result: Result<BuildResult, String>,
     events: Vec<BuildEvent>,
 }
 
-impl Built {
+impl BuildRun {
     #[track_caller]
     fn image(&self) -> String {
         self.result.as_ref().unwrap_or_else(|error| panic!("{error}")).image.clone().unwrap()
@@ -85,28 +85,28 @@ impl Built {
     /// Returns what commands wrote to their standard output.
     fn output(&self) -> String {
         let line = |event: &BuildEvent| match event {
-            BuildEvent::Output { stream: Stream::Stdout, line, .. } => Some(format!("{line}\n")),
+            BuildEvent::Output { stream: StepOutputStream::Stdout, line, .. } => Some(format!("{line}\n")),
             _ => None,
         };
         self.events.iter().filter_map(line).collect()
     }
 }
 
-async fn build(engine: &Engine, request: BuildRequest) -> Built {
+async fn build(engine: &Engine, request: BuildRequest) -> BuildRun {
     let (events, mut heard) = tokio::sync::mpsc::unbounded_channel();
     let result = engine.build(request, events, CancellationToken::new()).await.map_err(|error| error.message());
     let mut all = Vec::new();
     while let Some(event) = heard.recv().await {
         all.push(event);
     }
-    Built { result, events: all }
+    BuildRun { result, events: all }
 }
 
 fn request(dockerfile: &str, context: &Path) -> BuildRequest {
     BuildRequest {
         dockerfile: dockerfile.to_owned(),
         dockerfile_name: "Dockerfile".into(),
-        context: Some(Context { root: context.to_owned(), ignore: Vec::new(), lasting: false }),
+        context: Some(LocalContext { root: context.to_owned(), ignore: Vec::new(), lasting: false }),
         network: NetworkChoice::None,
         ..BuildRequest::default()
     }
@@ -191,7 +191,7 @@ CMD [\"cat\", \"/result/out\"]
     });
 }
 
-fn what_is_known_is_not_done_again() {
+fn cached_steps_do_not_run_again() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("a", "1"), ("other", "x")]);
@@ -244,7 +244,7 @@ fn what_is_known_is_not_done_again() {
     });
 }
 
-fn a_failing_command_says_where() {
+fn failing_command_reports_its_location() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("file.txt", "")]);
@@ -275,7 +275,7 @@ fn a_failing_command_says_where() {
     });
 }
 
-fn secrets_stay_secret() {
+fn build_secrets_do_not_reach_the_image() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[]);
@@ -285,7 +285,7 @@ fn secrets_stay_secret() {
             "FROM busybox\nRUN --mount=type=secret,id=s --mount=type=secret,id=s,env=S \\\n  test \"$S\" = \"$(cat /run/secrets/s)\" && stat -c %a /run/secrets/s && wc -c < /run/secrets/s\nRUN ls /run || true\n",
             &dir,
         );
-        wanted.secrets.insert("s".into(), Secret(value.into()));
+        wanted.secrets.insert("s".into(), BuildSecret(value.into()));
         let built = build(&engine, wanted).await;
         built.image();
         assert!(built.output().contains("400\n33\n"), "{}", built.output());

@@ -7,7 +7,7 @@ use hoist_build::*;
 use crate::support::*;
 use crate::{build, context, request};
 
-const FILE: &str = "\
+const OUTPUTS_DOCKERFILE: &str = "\
 FROM busybox AS build
 RUN mkdir /out && echo built > /out/file && ln -s file /out/link && chmod 4750 /out/file
 FROM scratch
@@ -15,21 +15,21 @@ COPY --from=build /out/ /
 COPY x /sub/
 ";
 
-pub fn results_go_where_they_are_asked() {
+pub fn results_are_written_to_the_requested_outputs() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "context")]);
         let place = m.root().join("results");
         std::fs::create_dir(&place).unwrap();
-        let file = FILE.replace("chmod", "/bin/busybox chmod").replace("mkdir", "/bin/busybox mkdir");
+        let file = OUTPUTS_DOCKERFILE.replace("chmod", "/bin/busybox chmod").replace("mkdir", "/bin/busybox mkdir");
         let file = file.replace("ln -s", "/bin/busybox ln -s");
         let mut wanted = request(&file, &dir);
         wanted.tags = vec!["out:1".into()];
         wanted.outputs = vec![
-            Output::Local(place.join("files")),
-            Output::Tar(place.join("files.tar")),
-            Output::Docker(place.join("docker.tar"), ImageOutput::default()),
-            Output::Oci(place.join("oci.tar"), ImageOutput::default()),
+            BuildOutput::Local(place.join("files")),
+            BuildOutput::Tar(place.join("files.tar")),
+            BuildOutput::Docker(place.join("docker.tar"), ImageOutput::default()),
+            BuildOutput::Oci(place.join("oci.tar"), ImageOutput::default()),
         ];
         let built = build(&engine, wanted).await;
         assert_eq!(built.result.as_ref().map(|result| result.image.clone()), Ok(None));
@@ -60,7 +60,7 @@ pub fn results_go_where_they_are_asked() {
     });
 }
 
-pub fn the_same_sources_make_the_same_bytes() {
+pub fn builds_are_reproducible() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "context")]);

@@ -9,10 +9,10 @@ use crate::{build, context, request, try_out};
 
 /// A test case: the instructions after `FROM busybox` (or a whole file if it begins differently), a command to run in
 /// the image, and its expected output.
-type Shown = (&'static str, &'static str, &'static str);
+type ReferenceCase = (&'static str, &'static str, &'static str);
 
 /// Format and parser directives.
-const FORMAT: [Shown; 9] = [
+const FORMAT_CASES: [ReferenceCase; 9] = [
     ("RUN echo 'some # of cool things' > /a", "cat /a", "some # of cool things\n"),
     ("RUN echo hello \\\n# comment\nworld > /a", "cat /a", "hello world\n"),
     ("    # a comment\n    RUN echo hello > /a\n\tRUN echo world >> /a", "cat /a", "hello\nworld\n"),
@@ -27,7 +27,7 @@ const FORMAT: [Shown; 9] = [
 ];
 
 /// Environment replacement, and the shell and exec forms.
-const VARIABLES: [Shown; 9] = [
+const VARIABLE_CASES: [ReferenceCase; 9] = [
     (
         "ENV str=foobarbaz empty= q=a?b s=a*b x=fo\n\
          ENV A=${str#f*b} B=${str##f*b} C=${str%b*} D=${str%%b*} E=${str/ba/fo} F=${str//ba/fo} G=${str/$x/Y}\n\
@@ -59,7 +59,7 @@ const VARIABLES: [Shown; 9] = [
 ];
 
 /// FROM and ARG.
-const ARGUMENTS: [Shown; 7] = [
+const FROM_ARG_CASES: [ReferenceCase; 7] = [
     (
         "ARG  VERSION=latest\nFROM busybox:${VERSION}\nARG VERSION\nRUN echo v$VERSION > /v\nFROM busybox:$VERSION\n\
          COPY --from=0 /v /v\nRUN echo \"[$VERSION]\" >> /v",
@@ -84,7 +84,7 @@ const ARGUMENTS: [Shown; 7] = [
 ];
 
 /// USER, WORKDIR and VOLUME.
-const PLACES: [Shown; 5] = [
+const USER_WORKDIR_VOLUME_CASES: [ReferenceCase; 5] = [
     (
         "WORKDIR /a\nWORKDIR b\nWORKDIR c\nRUN pwd > /p\nENV D=/path\nWORKDIR $D/$NAME\nRUN pwd >> /p",
         "cat /p; pwd",
@@ -102,7 +102,7 @@ const PLACES: [Shown; 5] = [
 ];
 
 /// COPY and ADD.
-const COPIES: [Shown; 18] = [
+const COPY_ADD_CASES: [ReferenceCase; 18] = [
     (
         "COPY index.?s /dest/\nCOPY q[[]1].txt /dest/\nCOPY [\"a name\", \"/dest/\"]",
         "ls /dest",
@@ -199,7 +199,7 @@ const COPIES: [Shown; 18] = [
 ];
 
 /// RUN's mounts, heredocs and ONBUILD.
-const COMMANDS: [Shown; 13] = [
+const RUN_CASES: [ReferenceCase; 13] = [
     (
         "RUN --mount=target=/m ls /m | grep a.txt > /l; ! touch /m/new\nRUN --mount=type=bind,source=d,dst=/m,rw touch /m/new && ls /m >> /l\nWORKDIR /w\nRUN --mount=target=rel,src=d ls /w/rel >> /l",
         "cat /l; ls -A /w",
@@ -266,7 +266,7 @@ fn whole(text: &str) -> String {
     if complete { format!("{text}\n") } else { format!("FROM busybox\n{text}\n") }
 }
 
-pub fn the_rules_of_the_reference_hold() {
+pub fn builds_follow_the_dockerfile_reference() {
     machine(|m| async move {
         let engine = m.engine().await;
         let files = [
@@ -291,12 +291,13 @@ pub fn the_rules_of_the_reference_hold() {
         ];
         let dir = context(m.root(), &files);
         assert!(std::process::Command::new("gzip").arg(dir.join("text")).status().unwrap().success());
-        let sections: [&[Shown]; 6] = [&FORMAT, &VARIABLES, &ARGUMENTS, &PLACES, &COPIES, &COMMANDS];
+        let sections: [&[ReferenceCase]; 6] =
+            [&FORMAT_CASES, &VARIABLE_CASES, &FROM_ARG_CASES, &USER_WORKDIR_VOLUME_CASES, &COPY_ADD_CASES, &RUN_CASES];
         let mut wrong = Vec::new();
         for (text, command, want) in sections.into_iter().flatten() {
             let mut wanted = request(&whole(text), &dir);
             wanted.args.insert("b".into(), "given".into());
-            wanted.secrets.insert("s".into(), Secret(b"value".to_vec()));
+            wanted.secrets.insert("s".into(), BuildSecret(b"value".to_vec()));
             let built = build(&engine, wanted).await;
             match &built.result {
                 Ok(_) => {
@@ -377,7 +378,7 @@ pub fn images_are_configured_as_the_reference_says() {
 }
 
 /// Checks what is refused, at which position, and with which message.
-pub fn what_the_reference_forbids_is_refused() {
+pub fn invalid_dockerfiles_are_rejected() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("a.txt", ""), ("b.txt", ""), ("d/x", "")]);
@@ -394,9 +395,9 @@ pub fn what_the_reference_forbids_is_refused() {
             ("RUN touch /f\nCOPY d /f", "/f"),
             ("RUN mkdir -p /t/a.txt\nCOPY a.txt /t/", "/t/a.txt"),
             ("COPY --chown=nobodyx a.txt /", "nobodyx"),
-            ("COPY --from=$X a b", "--from, which expands none"),
+            ("COPY --from=$X a b", "--from, which does not expand variables"),
             ("ADD --checksum=md5:00 http://127.0.0.1:1/x /", "expected sha256:"),
-            ("ADD http://127.0.0.1:1 /d/", "does not say what the file is called"),
+            ("ADD http://127.0.0.1:1 /d/", "cannot determine a file name"),
             ("ADD https://127.0.0.1/x.git?brunch=a /", "did you mean branch?"),
             ("ONBUILD ONBUILD RUN true", "found ONBUILD in ONBUILD"),
             ("ONBUILD FROM x", "found FROM in ONBUILD"),

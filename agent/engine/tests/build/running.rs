@@ -7,9 +7,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::support::*;
-use crate::{Built, build, context, request, try_out};
+use crate::{BuildRun, build, context, request, try_out};
 
-const MOUNTS: &str = "\
+const MOUNTS_DOCKERFILE: &str = "\
 FROM busybox AS tools
 RUN mkdir -p /t/sub && echo tool > /t/sub/x
 FROM busybox
@@ -26,7 +26,7 @@ RUN --mount=type=bind,source=in,target=/mnt/in \\
 RUN ls / && ls /etc
 ";
 
-pub fn mounts_are_there_and_leave_no_trace() {
+pub fn run_mounts_do_not_reach_the_layer() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("in/file", "from the context")]);
@@ -37,8 +37,8 @@ pub fn mounts_are_there_and_leave_no_trace() {
             client.write_all(b"agent").await.unwrap();
             let _ = client.read(&mut [0; 16]).await;
         });
-        let mut wanted = request(MOUNTS, &dir);
-        wanted.secrets.insert("s".into(), Secret(b"x".to_vec()));
+        let mut wanted = request(MOUNTS_DOCKERFILE, &dir);
+        wanted.secrets.insert("s".into(), BuildSecret(b"x".to_vec()));
         wanted.ssh.insert("default".into(), agent);
         let built = build(&engine, wanted).await;
         let image = built.image();
@@ -95,7 +95,7 @@ pub fn cache_mounts_outlive_builds() {
 }
 
 /// Arguments for the builder itself, as in BuildKit.
-pub fn the_builder_has_settings_of_its_own() {
+pub fn build_steps_use_the_builders_settings() {
     machine(|m| async move {
         let engine = m.engine().await;
         let dir = context(m.root(), &[("x", "")]);
@@ -114,7 +114,7 @@ pub fn the_builder_has_settings_of_its_own() {
         assert_eq!(build(&engine, wanted(&settings)).await.output(), "mine\nmine\n");
         let archive = m.root().join("index.tar");
         let mut indexed = wanted(&[("BUILDKIT_MULTI_PLATFORM", "1")]);
-        indexed.outputs = vec![Output::Oci(archive.clone(), ImageOutput::default())];
+        indexed.outputs = vec![BuildOutput::Oci(archive.clone(), ImageOutput::default())];
         let (first, index) = (build(&engine, indexed.clone()).await, std::fs::read(&archive).unwrap());
         indexed.args.clear();
         let (second, plain) = (build(&engine, indexed).await, std::fs::read(&archive).unwrap());
@@ -136,7 +136,7 @@ pub fn the_builder_has_settings_of_its_own() {
 }
 
 /// Lists everything that a build may leave in the run root and among the layers.
-fn leftovers(m: &Machine) -> String {
+fn leftovers(m: &EngineTestHost) -> String {
     let list = |path: &str| {
         let mut names: Vec<String> = std::fs::read_dir(m.root().join(path))
             .into_iter()
@@ -151,7 +151,7 @@ fn leftovers(m: &Machine) -> String {
         .concat()
 }
 
-const SLOW: &str = "\
+const SLOW_DOCKERFILE: &str = "\
 FROM busybox AS a
 RUN echo started; sleep 20
 FROM busybox AS b
@@ -169,7 +169,7 @@ pub fn a_canceled_build_leaves_nothing() {
         let (events, mut heard) = tokio::sync::mpsc::unbounded_channel();
         let cancel = CancellationToken::new();
         let building = {
-            let (engine, cancel, request) = (engine.clone(), cancel.clone(), request(SLOW, &dir));
+            let (engine, cancel, request) = (engine.clone(), cancel.clone(), request(SLOW_DOCKERFILE, &dir));
             tokio::spawn(async move { engine.build(request, events, cancel).await })
         };
         let (mut started, mut canceled) = (0, 0);
@@ -187,7 +187,7 @@ pub fn a_canceled_build_leaves_nothing() {
         assert_eq!(building.await.unwrap().unwrap_err().message(), "the build was canceled");
         assert_eq!((m.traces(), leftovers(&m)), before);
         // The failure of one step stops the others.
-        let file = SLOW.replace("touch /b; echo started; sleep 20", "sleep 0.2; exit 3");
+        let file = SLOW_DOCKERFILE.replace("touch /b; echo started; sleep 20", "sleep 0.2; exit 3");
         let failed = build(&engine, request(&file, &dir)).await;
         assert!(failed.error().contains("exit code 3"), "{}", failed.error());
         assert_eq!((m.traces(), leftovers(&m)), before);
@@ -195,7 +195,7 @@ pub fn a_canceled_build_leaves_nothing() {
     });
 }
 
-pub fn a_killed_daemons_build_is_swept_away() {
+pub fn build_of_a_killed_daemon_is_cleaned_up() {
     machine(|m| async move {
         let dir = context(m.root(), &[("x", "")]);
         let engine = m.engine().await;
@@ -246,7 +246,7 @@ pub fn the_same_step_of_two_builds_runs_once() {
         let (one, two) = tokio::join!(build(&engine, request(file, &dir)), build(&engine, request(file, &dir)));
         assert_eq!(one.image(), two.image());
         assert_eq!(format!("{}{}", one.output(), two.output()), "once\n");
-        let steps = |built: &Built| built.run().len();
+        let steps = |built: &BuildRun| built.run().len();
         assert_eq!(steps(&one) + steps(&two), 2);
         engine.close().await;
     });
@@ -254,8 +254,8 @@ pub fn the_same_step_of_two_builds_runs_once() {
 
 pub fn the_cache_keeps_to_its_limit() {
     machine(|m| async move {
-        const LIMIT: u64 = 3 << 20;
-        let engine = m.engine_with(|options| options.build_cache_limit = LIMIT).await;
+        const CACHE_LIMIT_BYTES: u64 = 3 << 20;
+        let engine = m.engine_with(|options| options.build_cache_limit = CACHE_LIMIT_BYTES).await;
         let dir = context(m.root(), &[("x", "")]);
         for number in 0..6 {
             let line = format!("dd if=/dev/zero of=/big bs=1M count=1 2>/dev/null; echo {number} > /n");
@@ -265,17 +265,17 @@ pub fn the_cache_keeps_to_its_limit() {
         for _ in 0..100 {
             let total: u64 = engine.build_cache().await.unwrap().iter().map(|entry| entry.size).sum();
             sizes.push(total);
-            if total <= LIMIT && total > 0 {
+            if total <= CACHE_LIMIT_BYTES && total > 0 {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        assert!(sizes.last().is_some_and(|total| *total <= LIMIT), "{sizes:?}");
+        assert!(sizes.last().is_some_and(|total| *total <= CACHE_LIMIT_BYTES), "{sizes:?}");
         engine.close().await;
     });
 }
 
-/// Each build plans a trimming of the cache, which must not outlive the engine.
+/// Each build schedules a cache trim, which must not outlive the engine.
 pub fn a_closed_engine_unlocks_the_cache() {
     machine(|m| async move {
         let dir = context(m.root(), &[("x", "")]);

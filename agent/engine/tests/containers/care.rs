@@ -6,10 +6,10 @@ use hoist_engine::StopOptions;
 use hoist_engine::*;
 use hoist_proto::spec::*;
 
-use crate::EMPTY;
+use crate::NO_LEFTOVERS;
 use crate::support::*;
 
-pub(super) fn policies_restart_what_fails() {
+pub(super) fn restart_policies_restart_failed_containers() {
     machine(|m| async move {
         let engine = m.engine().await;
         let spec =
@@ -18,7 +18,7 @@ pub(super) fn policies_restart_what_fails() {
         engine.start(id.as_str()).await.unwrap();
         // The end of a run is reported, whether or not it is followed by a restart.
         assert_eq!(engine.wait(id.as_str(), WaitCondition::NotRunning).await.unwrap().exit_code, 4);
-        while engine.inspect(id.as_str()).await.unwrap().state.status != Status::Exited {
+        while engine.inspect(id.as_str()).await.unwrap().state.status != ContainerStatus::Exited {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.restart_count, 2);
@@ -29,15 +29,18 @@ pub(super) fn policies_restart_what_fails() {
         while engine.inspect(id.as_str()).await.unwrap().state.restart_count < 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert!(engine.remove(id.as_str(), RemoveOptions::default()).await.is_err(), "it restarts again and again");
+        assert!(
+            engine.remove(id.as_str(), ContainerRemoveOptions::default()).await.is_err(),
+            "it restarts again and again"
+        );
         while engine.stop(id.as_str(), StopOptions::default()).await.is_err() {}
-        assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.status, Status::Exited);
+        assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.status, ContainerStatus::Exited);
         engine.prune(PruneOptions::default()).await.unwrap();
         engine.close().await;
     });
 }
 
-pub(super) fn health_is_found_out() {
+pub(super) fn health_check_sets_the_health_status() {
     machine(|m| async move {
         let engine = m.engine().await;
         let mut events = engine.events().subscribe(None);
@@ -57,7 +60,7 @@ pub(super) fn health_is_found_out() {
         let health = engine.inspect(id.as_str()).await.unwrap().state.health.unwrap();
         assert_eq!((health.status, health.failing_streak), (HealthStatus::Healthy, 0));
         assert!(health.log.len() <= 5 && health.log.last().unwrap().output == "looked\n", "{health:?}");
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         let slow = Healthcheck {
             test: vec!["CMD".into(), "sleep".into(), "50".into()],
             interval: millis(20),
@@ -68,16 +71,17 @@ pub(super) fn health_is_found_out() {
         let id = engine.create(ContainerSpec { healthcheck: Some(slow), ..spec("sleep 100") }).await.unwrap().id;
         engine.start(id.as_str()).await.unwrap();
         until("health_status: unhealthy").await;
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.close().await;
     });
 }
 
-pub(super) fn hooks_run_at_their_moments() {
+pub(super) fn lifecycle_hooks_run_in_order() {
     machine(|m| async move {
         let engine = m.engine().await;
-        let hook =
-            |command: &str| vec![Hook { command: vec!["sh".into(), "-c".into(), command.into()], ..Hook::default() }];
+        let hook = |command: &str| {
+            vec![LifecycleHook { command: vec!["sh".into(), "-c".into(), command.into()], ..LifecycleHook::default() }]
+        };
         let volume = Mount { source: Some("marks".into()), target: "/marks".into(), ..Mount::default() };
         let spec = ContainerSpec {
             name: "hooked".into(),
@@ -98,13 +102,13 @@ pub(super) fn hooks_run_at_their_moments() {
     });
 }
 
-pub(super) fn pause_stops_everything() {
+pub(super) fn pause_freezes_all_processes() {
     machine(|m| async move {
         let engine = m.engine().await;
         let id = engine.create(spec("sleep 100")).await.unwrap().id;
         engine.start(id.as_str()).await.unwrap();
         engine.pause(id.as_str()).await.unwrap();
-        assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.status, Status::Paused);
+        assert_eq!(engine.inspect(id.as_str()).await.unwrap().state.status, ContainerStatus::Paused);
         assert_eq!(
             engine
                 .exec_create(id.as_str(), ExecSpec { command: vec!["true".into()], ..Default::default() })
@@ -116,13 +120,13 @@ pub(super) fn pause_stops_everything() {
         engine.unpause(id.as_str()).await.unwrap();
         assert_eq!(exec(&engine, id.as_str(), "true").await.0, 0);
         engine.pause(id.as_str()).await.unwrap();
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
-        assert!(m.traces().starts_with(EMPTY.split(" netns").next().unwrap()), "{}", m.traces());
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
+        assert!(m.traces().starts_with(NO_LEFTOVERS.split(" netns").next().unwrap()), "{}", m.traces());
         engine.close().await;
     });
 }
 
-pub(super) fn stop_asks_and_then_kills() {
+pub(super) fn stop_sends_the_signal_and_then_kills() {
     machine(|m| async move {
         let engine = m.engine().await;
         let polite = engine
@@ -147,14 +151,14 @@ pub(super) fn stop_asks_and_then_kills() {
             while exec(&engine, id.as_str(), "grep -q '^Sig\\(Cgt\\|Ign\\):.*[1-9a-f]' /proc/1/status").await.0 != 0 {}
             engine.stop(id.as_str(), StopOptions::default()).await.unwrap();
             let state = engine.inspect(id.as_str()).await.unwrap().state;
-            assert_eq!((state.status, state.exit_code), (Status::Exited, Some(code)));
+            assert_eq!((state.status, state.exit_code), (ContainerStatus::Exited, Some(code)));
             assert!(matches!(engine.stop(id.as_str(), StopOptions::default()).await, Err(EngineError::NotModified(_))));
         }
         engine.restart(polite.as_str(), StopOptions::default()).await.unwrap();
         engine.kill(polite.as_str(), None).await.unwrap();
         assert_eq!(engine.wait(polite.as_str(), WaitCondition::NotRunning).await.unwrap().exit_code, 137);
         assert_eq!(engine.prune(PruneOptions::default()).await.unwrap().removed.len(), 2);
-        assert!(m.traces().starts_with(EMPTY.split(" netns").next().unwrap()), "{}", m.traces());
+        assert!(m.traces().starts_with(NO_LEFTOVERS.split(" netns").next().unwrap()), "{}", m.traces());
         engine.close().await;
     });
 }

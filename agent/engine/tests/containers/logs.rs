@@ -79,7 +79,7 @@ pub(super) fn compressed_logs_are_read_and_followed() {
         let last = log(&engine, id, LogOptions { tail: Some(1000), ..LogOptions::default() }).await;
         assert_eq!((last.len(), last[0].as_str(), last[999].as_str()), (1000, "line 5001", "line 6000"));
         assert_eq!(log(&engine, id, LogOptions::default()).await.len(), 6000);
-        engine.remove(id, RemoveOptions::default()).await.unwrap();
+        engine.remove(id, ContainerRemoveOptions::default()).await.unwrap();
         engine.close().await;
     });
 }
@@ -127,7 +127,7 @@ pub(super) fn lines_go_to_the_journal() {
         let details = engine.log_details("web").unwrap();
         let details: Vec<String> = details.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(details, ["WANTED=1", "com.x=y", "tag=web!"]);
-        engine.remove("web", RemoveOptions { force: true, volumes: false }).await.unwrap();
+        engine.remove("web", ContainerRemoveOptions { force: true, volumes: false }).await.unwrap();
         engine.close().await;
     });
 }
@@ -143,7 +143,7 @@ pub(super) fn a_slow_reader_loses_nothing() {
         let expected: String = (1..=300_000).map(|i| format!("{i}\n")).collect();
         assert_eq!(read_all(&mut attached).await.0, expected);
         assert_eq!(log(&engine, id.as_str(), LogOptions::default()).await.len(), 300_000);
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.close().await;
     });
 }

@@ -13,38 +13,38 @@ use support::*;
 fn main() -> std::process::ExitCode {
     run_tests(
         &[
-            ("a_command_runs_and_leaves_nothing", a_command_runs_and_leaves_nothing),
-            ("what_cannot_start_says_why", what_cannot_start_says_why),
+            ("command_runs_and_leaves_no_resources", command_runs_and_leaves_no_resources),
+            ("start_failure_reports_the_cause", start_failure_reports_the_cause),
             ("input_reaches_the_command", input_reaches_the_command),
-            ("a_terminal_is_a_terminal", a_terminal_is_a_terminal),
+            ("tty_option_allocates_a_terminal", tty_option_allocates_a_terminal),
             ("execs_run_beside_the_command", execs_run_beside_the_command),
-            ("stop_asks_and_then_kills", care::stop_asks_and_then_kills),
-            ("users_and_names_are_the_containers_own", users_and_names_are_the_containers_own),
+            ("stop_sends_the_signal_and_then_kills", care::stop_sends_the_signal_and_then_kills),
+            ("users_and_host_names_are_resolved_in_the_container", users_and_host_names_are_resolved_in_the_container),
             ("volumes_are_filled_and_shared", volumes_are_filled_and_shared),
             ("secrets_and_configs_are_files", secrets_and_configs_are_files),
-            ("policies_restart_what_fails", care::policies_restart_what_fails),
-            ("health_is_found_out", care::health_is_found_out),
-            ("pause_stops_everything", care::pause_stops_everything),
+            ("restart_policies_restart_failed_containers", care::restart_policies_restart_failed_containers),
+            ("health_check_sets_the_health_status", care::health_check_sets_the_health_status),
+            ("pause_freezes_all_processes", care::pause_freezes_all_processes),
             ("logs_are_kept_and_followed", logs::logs_are_kept_and_followed),
             ("compressed_logs_are_read_and_followed", logs::compressed_logs_are_read_and_followed),
             ("lines_go_to_the_journal", logs::lines_go_to_the_journal),
             ("a_slow_reader_loses_nothing", logs::a_slow_reader_loses_nothing),
-            ("files_go_in_and_out", files_go_in_and_out),
-            ("limits_are_kept_and_changed", limits_are_kept_and_changed),
+            ("files_are_copied_in_and_out", files_are_copied_in_and_out),
+            ("resource_limits_are_enforced_and_updated", resource_limits_are_enforced_and_updated),
             ("size_limit_is_refused_without_project_quotas", size_limit_is_refused_without_project_quotas),
             ("networks_connect_by_name", networks_connect_by_name),
             ("apparmor_profile_is_loaded_only_if_enabled", apparmor_profile_is_loaded_only_if_enabled),
-            ("hooks_run_at_their_moments", care::hooks_run_at_their_moments),
+            ("lifecycle_hooks_run_in_order", care::lifecycle_hooks_run_in_order),
         ],
         &[
-            ("files_keep_to_a_limit_of_size", files_keep_to_a_limit_of_size),
+            ("storage_size_limit_is_enforced", storage_size_limit_is_enforced),
             ("apparmor_confines_containers", apparmor_confines_containers),
         ],
     )
 }
 
-const EMPTY: &str = "containers [] run [] snapshots [] volumes [] netns [] secrets [] mounts 0 cgroups 0";
-fn a_command_runs_and_leaves_nothing() {
+const NO_LEFTOVERS: &str = "containers [] run [] snapshots [] volumes [] netns [] secrets [] mounts 0 cgroups 0";
+fn command_runs_and_leaves_no_resources() {
     machine(|m| async move {
         let engine = m.engine().await;
         let before = m.traces();
@@ -71,12 +71,12 @@ fn a_command_runs_and_leaves_nothing() {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
         assert_eq!(m.traces(), before);
-        assert!(before.starts_with(EMPTY.split(" netns").next().unwrap()), "{before}");
+        assert!(before.starts_with(NO_LEFTOVERS.split(" netns").next().unwrap()), "{before}");
         engine.close().await;
     });
 }
 
-fn what_cannot_start_says_why() {
+fn start_failure_reports_the_cause() {
     machine(|m| async move {
         let engine = m.engine().await;
         let mut names = engine.events().subscribe(None);
@@ -87,9 +87,9 @@ fn what_cannot_start_says_why() {
             assert_eq!(error.exit_code(), code, "{command}: {}", error.message());
             assert!(error.message().contains(command), "{}", error.message());
             let state = engine.inspect(created.id.as_str()).await.unwrap().state;
-            assert_eq!((state.status, state.exit_code), (Status::Created, Some(code)));
+            assert_eq!((state.status, state.exit_code), (ContainerStatus::Created, Some(code)));
             assert!(!state.error.is_empty());
-            engine.remove(created.id.as_str(), RemoveOptions::default()).await.unwrap();
+            engine.remove(created.id.as_str(), ContainerRemoveOptions::default()).await.unwrap();
         }
         let bad = [
             ContainerSpec { image: "missing".into(), ..spec("") },
@@ -114,7 +114,10 @@ fn what_cannot_start_says_why() {
                 Err(error) => error,
                 Ok(created) => {
                     let error = engine.start(created.id.as_str()).await.unwrap_err();
-                    engine.remove(created.id.as_str(), RemoveOptions { volumes: true, force: false }).await.unwrap();
+                    engine
+                        .remove(created.id.as_str(), ContainerRemoveOptions { volumes: true, force: false })
+                        .await
+                        .unwrap();
                     error
                 }
             };
@@ -123,8 +126,8 @@ fn what_cannot_start_says_why() {
         let taken = engine.create(ContainerSpec { name: "one".into(), ..spec("") }).await.unwrap();
         let error = engine.create(ContainerSpec { name: "one".into(), ..spec("") }).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Conflict);
-        engine.remove(taken.id.short(), RemoveOptions::default()).await.unwrap();
-        assert!(m.traces().starts_with(EMPTY.split(" netns").next().unwrap()), "{}", m.traces());
+        engine.remove(taken.id.short(), ContainerRemoveOptions::default()).await.unwrap();
+        assert!(m.traces().starts_with(NO_LEFTOVERS.split(" netns").next().unwrap()), "{}", m.traces());
         let first = names.next().await.unwrap();
         assert_eq!((first.kind, first.action.as_str()), ("container", "create"));
         engine.close().await;
@@ -137,7 +140,7 @@ fn input_reaches_the_command() {
         let spec = ContainerSpec { open_stdin: true, stdin_once: true, ..spec("cat; echo end") };
         let id = engine.create(spec).await.unwrap().id;
         let wants = AttachOptions { stdin: true, stdout: true, stderr: true };
-        let Attached { mut output, mut input, .. } = engine.attach(id.as_str(), wants).await.unwrap();
+        let AttachedStreams { mut output, mut input, .. } = engine.attach(id.as_str(), wants).await.unwrap();
         engine.start(id.as_str()).await.unwrap();
         let text = "0123456789abcde\n".repeat(40_000);
         let sent = text.clone();
@@ -152,12 +155,12 @@ fn input_reaches_the_command() {
         }
         feed.await.unwrap();
         assert_eq!(String::from_utf8(got).unwrap(), text + "end\n");
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.close().await;
     });
 }
 
-fn a_terminal_is_a_terminal() {
+fn tty_option_allocates_a_terminal() {
     machine(|m| async move {
         let engine = m.engine().await;
         let spec = ContainerSpec {
@@ -166,7 +169,7 @@ fn a_terminal_is_a_terminal() {
             ..spec("test -t 0 && test -t 1 && stty size; read line; echo got $line; stty size")
         };
         let id = engine.create(spec).await.unwrap().id;
-        engine.set_first_size(id.as_str(), TerminalSize { rows: 30, columns: 100 }).unwrap();
+        engine.set_initial_terminal_size(id.as_str(), TerminalSize { rows: 30, columns: 100 }).unwrap();
         let wants = AttachOptions { stdin: true, stdout: true, stderr: true };
         let mut attached = engine.attach(id.as_str(), wants).await.unwrap();
         assert!(attached.tty);
@@ -188,7 +191,7 @@ fn a_terminal_is_a_terminal() {
         let exec = engine.exec_create(id.as_str(), exec).await.unwrap();
         let mut attached = engine.exec_start(exec.as_str(), Some(TerminalSize { rows: 7, columns: 9 })).await.unwrap();
         assert_eq!(read_all(&mut attached).await.0, "7 9\r\n");
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.close().await;
     });
 }
@@ -220,12 +223,12 @@ fn execs_run_beside_the_command() {
         assert_eq!(engine.exec_wait(long.as_str()).await.unwrap(), 143);
         let top = engine.top(id.as_str(), "").await.unwrap();
         assert_eq!(top.processes.len(), 1, "{top:?}");
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.close().await;
     });
 }
 
-fn users_and_names_are_the_containers_own() {
+fn users_and_host_names_are_resolved_in_the_container() {
     machine(|m| async move {
         let engine = m.engine().await;
         let mut spec = spec("id; hostname; cat /etc/hostname; env; cat /etc/hosts");
@@ -383,7 +386,7 @@ fn secrets_and_configs_are_files() {
     });
 }
 
-fn files_go_in_and_out() {
+fn files_are_copied_in_and_out() {
     use tokio::io::AsyncReadExt;
     machine(|m| async move {
         let engine = m.engine().await;
@@ -427,7 +430,7 @@ fn files_go_in_and_out() {
             )
             .await
             .unwrap();
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         let spec = ContainerSpec {
             image: image.id.to_string(),
             entrypoint: Some(vec!["cat".into(), "/tmp/newtrue".into()]),
@@ -440,7 +443,7 @@ fn files_go_in_and_out() {
     });
 }
 
-fn limits_are_kept_and_changed() {
+fn resource_limits_are_enforced_and_updated() {
     machine(|m| async move {
         let engine = m.engine().await;
         let resources = Resources { memory: Some(32 << 20), pids: Some(20), ..Resources::default() };
@@ -455,7 +458,7 @@ fn limits_are_kept_and_changed() {
         };
         engine.update(id.as_str(), update).await.unwrap();
         assert_eq!(engine.stats(id.as_str()).await.unwrap().unwrap().cgroup.memory.limit, Some(64 << 20));
-        engine.remove(id.as_str(), RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove(id.as_str(), ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         let mut events = engine.events().subscribe(None);
         let resources = Resources { memory: Some(16 << 20), memory_swap: Some(16 << 20), ..Resources::default() };
         let (code, ..) = run(
@@ -502,7 +505,7 @@ fn size_limit_is_refused_without_project_quotas() {
 }
 
 /// Needs a kernel with project quotas.
-fn files_keep_to_a_limit_of_size() {
+fn storage_size_limit_is_enforced() {
     machine(|m| async move {
         let disk = m.root().join("disk");
         std::fs::File::create(&disk).unwrap().set_len(128 << 20).unwrap();
@@ -559,7 +562,7 @@ fn networks_connect_by_name() {
         let shared = ContainerSpec { network_mode: NetworkMode::Container("server".into()), ..spec("cat /etc/hosts") };
         let (_, out, _) = run(&engine, shared).await;
         assert!(out.contains(&address), "{out}");
-        engine.remove("server", RemoveOptions { force: true, volumes: true }).await.unwrap();
+        engine.remove("server", ContainerRemoveOptions { force: true, volumes: true }).await.unwrap();
         engine.prune(PruneOptions::default()).await.unwrap();
         engine.networks().remove("net").await.unwrap();
         engine.close().await;

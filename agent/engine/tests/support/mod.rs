@@ -9,20 +9,22 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hoist_engine::{AttachOptions, Attached, Engine, EngineOptions, ExecSpec, LogOptions, StreamKind, WaitCondition};
-use hoist_image::{BuiltinImage, ContainerConfig, Images, Options};
+use hoist_engine::{
+    AttachOptions, AttachedStreams, Engine, EngineOptions, ExecSpec, LogOptions, StreamKind, WaitCondition,
+};
+use hoist_image::{BuiltinImage, ContainerConfig, ImageStore, ImageStoreOptions};
 use hoist_network::Networks;
 use hoist_proto::spec::ContainerSpec;
-use hoist_volume::Volumes;
+use hoist_volume::VolumeStore;
 use libtest_mimic::{Arguments, Failed, Trial};
 use nix::mount::{MntFlags, MsFlags};
 use nix::sched::{CloneFlags, unshare};
 
-pub struct Machine {
+pub struct EngineTestHost {
     dir: tempfile::TempDir,
 }
 
-impl Machine {
+impl EngineTestHost {
     pub fn root(&self) -> &Path {
         self.dir.path()
     }
@@ -42,10 +44,10 @@ impl Machine {
 
     /// Opens an engine with other options.
     pub async fn engine_with(&self, change: impl FnOnce(&mut EngineOptions)) -> Engine {
-        let images = Images::open(&self.data(), Options::default()).await.unwrap();
+        let images = ImageStore::open(&self.data(), ImageStoreOptions::default()).await.unwrap();
         images.ensure_builtin(&busybox()).await.unwrap();
-        let networks = Networks::open(hoist_network::Options::new(self.data(), self.run())).await.unwrap();
-        let volumes = Volumes::open(&self.data()).unwrap();
+        let networks = Networks::open(hoist_network::NetworksConfig::new(self.data(), self.run())).await.unwrap();
+        let volumes = VolumeStore::open(&self.data()).unwrap();
         let mut options = EngineOptions::new(self.data(), self.run(), images, networks, volumes);
         options.cgroup_parent = self.cgroup_parent();
         change(&mut options);
@@ -91,7 +93,7 @@ impl Machine {
     }
 }
 
-impl Machine {
+impl EngineTestHost {
     fn cgroups(&self) -> Vec<PathBuf> {
         let root = Path::new("/sys/fs/cgroup");
         let controllers = std::fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
@@ -121,7 +123,7 @@ impl Machine {
     }
 }
 
-impl Drop for Machine {
+impl Drop for EngineTestHost {
     fn drop(&mut self) {
         self.kill_all();
         for dir in self.cgroups() {
@@ -173,11 +175,11 @@ fn busybox() -> BuiltinImage {
 }
 
 /// Runs a test with its own machine in separate namespaces.
-pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(std::rc::Rc<Machine>) -> F) {
+pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(std::rc::Rc<EngineTestHost>) -> F) {
     unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS).expect("the test needs root; run it with tests/run");
     nix::mount::mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let machine = std::rc::Rc::new(Machine { dir: tempfile::tempdir().unwrap() });
+    let machine = std::rc::Rc::new(EngineTestHost { dir: tempfile::tempdir().unwrap() });
     runtime.block_on(test(machine.clone()));
     drop(runtime);
     drop(machine);
@@ -192,7 +194,7 @@ pub fn spec(command: &str) -> ContainerSpec {
     }
 }
 
-pub async fn read_all(attached: &mut Attached) -> (String, String) {
+pub async fn read_all(attached: &mut AttachedStreams) -> (String, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     while let Some(chunk) = attached.output.next().await.unwrap() {
         match chunk.stream {
@@ -237,14 +239,14 @@ pub async fn log(engine: &Engine, container: &str, options: LogOptions) -> Vec<S
 }
 
 /// A test: its name and function.
-pub type Test = (&'static str, fn());
+pub type NamedTest = (&'static str, fn());
 
 /// The `main` of a test program. It cannot have the standard harness, because it must begin with the guard.
 ///
 /// `vm_tests` need a kernel feature that not every machine has. They are ignored, and `tests/run --vm` runs them.
-pub fn run_tests(tests: &[Test], vm_tests: &[Test]) -> std::process::ExitCode {
+pub fn run_tests(tests: &[NamedTest], vm_tests: &[NamedTest]) -> std::process::ExitCode {
     hoist_runtime::guard();
-    let trial = |&(name, test): &Test| {
+    let trial = |&(name, test): &NamedTest| {
         // Each test runs in its own thread, which creates its own namespaces.
         Trial::test(name, move || std::thread::spawn(test).join().map_err(|_| Failed::without_message()))
     };

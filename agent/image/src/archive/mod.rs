@@ -45,7 +45,7 @@ pub enum ArchiveError {
     #[error("cannot write the archive")]
     Write(#[source] io::Error),
     /// Overlayfs was mounted with an option whose marks cannot be represented in layers.
-    #[error("{0:?} was moved by overlayfs itself (redirect_dir or metacopy), which a layer cannot express")]
+    #[error("{0:?} was moved by overlayfs itself (redirect_dir or metacopy), which cannot be stored in a layer")]
     Redirected(String),
 }
 
@@ -68,7 +68,7 @@ fn write(
     writer: &mut dyn Write,
 ) -> Result<(), ArchiveError> {
     let mut writer = TarWriter::new(writer);
-    walk::Walk::new(options, &mut writer).tree(root, path)?;
+    walk::ArchiveWalker::new(options, &mut writer).tree(root, path)?;
     writer.finish().map(drop).map_err(ArchiveError::Write)
 }
 

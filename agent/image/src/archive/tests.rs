@@ -12,36 +12,36 @@ fn run(script: &str, dir: &Path) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-const MAKE: &str = r#"
+const CREATE_TREE_SCRIPT: &str = r#"
     mkdir -p d/e empty; echo one > d/one; ln d/one d/e/two; ln -s ../one d/e/soft; mkfifo pipe; mknod dev c 1 5
     printf x > d/setuid; chmod 4711 d/setuid; chown 5:6 d/setuid; touch -d '2001-02-03 04:05:06.789' d/e/two; chmod 1777 empty
     name=$(printf 'n%.0s' $(seq 150)); echo long > "d/$name"
 "#;
 /// Lists everything that must be equal: all attributes except the inode numbers.
-const LOOK: &str = "find . -mindepth 1 -printf '%p %y %#m %U %G %s %T@ %n %l\\n' | grep -v ' d ' | sort; find . -mindepth 1 -type d -printf '%p %#m %U %T@\\n' | sort; cat d/one d/n*";
+const LIST_TREE_SCRIPT: &str = "find . -mindepth 1 -printf '%p %y %#m %U %G %s %T@ %n %l\\n' | grep -v ' d ' | sort; find . -mindepth 1 -type d -printf '%p %#m %U %T@\\n' | sort; cat d/one d/n*";
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn what_is_archived_is_unpacked_the_same() {
+fn archive_and_unpack_round_trip() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    run(MAKE, from.path());
+    run(CREATE_TREE_SCRIPT, from.path());
     rustix::fs::setxattr(from.path().join("d/one"), "user.k", b"v", rustix::fs::XattrFlags::empty()).unwrap();
     let root = fs_err::File::open(from.path()).unwrap();
     let bytes = archive(root.file().as_fd(), Path::new(""), &ArchiveOptions::default(), Vec::new()).unwrap();
     let target = fs_err::File::open(to.path()).unwrap();
     unpack(target.file().as_fd(), bytes.as_slice(), &UnpackOptions::default()).unwrap();
-    assert_eq!(run(LOOK, to.path()), run(LOOK, from.path()));
+    assert_eq!(run(LIST_TREE_SCRIPT, to.path()), run(LIST_TREE_SCRIPT, from.path()));
     let mut value = [0u8; 4];
     assert_eq!(rustix::fs::getxattr(to.path().join("d/one"), "user.k", &mut value[..]), Ok(1));
     // GNU tar extracts the same files.
     let other = tempfile::tempdir().unwrap();
     fs_err::write(other.path().join("a.tar"), &bytes).unwrap();
     run("mkdir x; tar -C x -xpf a.tar", other.path());
-    assert_eq!(run(LOOK, &other.path().join("x")), run(LOOK, from.path()));
+    assert_eq!(run(LIST_TREE_SCRIPT, &other.path().join("x")), run(LIST_TREE_SCRIPT, from.path()));
 }
 
 #[test]
-fn names_and_single_files() {
+fn root_name_and_single_files_are_archived() {
     let from = tempfile::tempdir().unwrap();
     run("mkdir d; echo x > d/f; ln -s d/f link", from.path());
     let root = fs_err::File::open(from.path()).unwrap();
@@ -66,7 +66,7 @@ fn names_and_single_files() {
 }
 
 #[test]
-fn sizes_count_links_once() {
+fn tree_size_counts_hard_links_once() {
     let from = tempfile::tempdir().unwrap();
     run("mkdir d; head -c 1000 /dev/zero > d/f; ln d/f g; ln -s f s", from.path());
     assert_eq!(tree_size(from.path()).unwrap(), 1000);

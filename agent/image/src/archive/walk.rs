@@ -7,54 +7,54 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use hoist_toolbox::ids::{Ids, NotedOwner, OWN_ATTRIBUTES, opaque_attribute};
+use hoist_toolbox::ids::{AvailableIds, HOIST_XATTR_PREFIX, RecordedOwner, opaque_attribute};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{ArchiveError, ArchiveOptions};
-use crate::tarball::{Entry, EntryKind, TarWriter, Time};
+use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
 use crate::unpack::{SafeRoot, lossy};
 
 /// Attributes that belong to the file system or the machine rather than to the file.
-const LEFT_OUT: [&[u8]; 6] = [
+const EXCLUDED_XATTRS: [&[u8]; 6] = [
     b"trusted.overlay.",
     b"user.overlay.",
     b"security.selinux",
     b"security.ima",
     b"security.evm",
-    OWN_ATTRIBUTES.as_bytes(),
+    HOIST_XATTR_PREFIX.as_bytes(),
 ];
 
 /// The names and values of extended attributes.
 type Xattrs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A directory that is being walked, and the names that are left in it.
-struct Level {
+struct WalkDirectory {
     dir: OwnedFd,
     name: Vec<u8>,
     left: Vec<CString>,
 }
 
 /// The maximum number of open directories; of those above, only the names are kept.
-const OPEN: usize = 64;
+const MAX_OPEN_DIRS: usize = 64;
 
 /// A closed directory: its device and inode, its name, and the names that are left in it.
-type Closed = ((u64, u64), Vec<u8>, Vec<CString>);
+type ClosedDirectory = ((u64, u64), Vec<u8>, Vec<CString>);
 
 /// The directories from the top to the current one. Descriptors do not run out, however deep the tree is.
-struct Way {
-    closed: Vec<Closed>,
-    open: VecDeque<Level>,
+struct DirectoryStack {
+    closed: Vec<ClosedDirectory>,
+    open: VecDeque<WalkDirectory>,
 }
 
-impl Way {
-    fn from(top: Level) -> Way {
-        Way { closed: Vec::new(), open: VecDeque::from([top]) }
+impl DirectoryStack {
+    fn from(top: WalkDirectory) -> DirectoryStack {
+        DirectoryStack { closed: Vec::new(), open: VecDeque::from([top]) }
     }
 
-    fn down(&mut self, level: Level) -> Result<(), Errno> {
+    fn down(&mut self, level: WalkDirectory) -> Result<(), Errno> {
         self.open.push_back(level);
-        if self.open.len() > OPEN
+        if self.open.len() > MAX_OPEN_DIRS
             && let Some(far) = self.open.pop_front()
         {
             let stat = rustix::fs::fstat(&far.dir)?;
@@ -74,20 +74,20 @@ impl Way {
         if (stat.st_dev, stat.st_ino) != which {
             return Err(Errno::STALE);
         }
-        self.open.push_back(Level { dir, name, left });
+        self.open.push_back(WalkDirectory { dir, name, left });
         Ok(())
     }
 }
 
-pub(super) struct Walk<'a, W> {
+pub(super) struct ArchiveWalker<'a, W> {
     options: &'a ArchiveOptions,
     writer: &'a mut TarWriter<W>,
     links: HashMap<(u64, u64), Vec<u8>>,
 }
 
-impl<'a, W: Write> Walk<'a, W> {
-    pub(super) fn new(options: &'a ArchiveOptions, writer: &'a mut TarWriter<W>) -> Walk<'a, W> {
-        Walk { options, writer, links: HashMap::new() }
+impl<'a, W: Write> ArchiveWalker<'a, W> {
+    pub(super) fn new(options: &'a ArchiveOptions, writer: &'a mut TarWriter<W>) -> ArchiveWalker<'a, W> {
+        ArchiveWalker { options, writer, links: HashMap::new() }
     }
 
     pub(super) fn tree(mut self, root: BorrowedFd<'_>, path: &Path) -> Result<(), ArchiveError> {
@@ -105,7 +105,7 @@ impl<'a, W: Write> Walk<'a, W> {
         let dir = rustix::fs::openat(&top, ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             .map_err(|e| fail("open")(e.into()))?;
         self.directory(&dir, &stat, &name)?;
-        let mut way = Way::from(level(dir, name)?);
+        let mut way = DirectoryStack::from(level(dir, name)?);
         while let Some(level) = way.open.back_mut() {
             let moved = if let Some(child) = level.left.pop() {
                 let name = join(&level.name, child.to_bytes());
@@ -122,7 +122,12 @@ impl<'a, W: Write> Walk<'a, W> {
     }
 
     /// Writes one child; returns a directory, which must then be walked.
-    fn child(&mut self, parent: BorrowedFd<'_>, child: &CStr, name: Vec<u8>) -> Result<Option<Level>, ArchiveError> {
+    fn child(
+        &mut self,
+        parent: BorrowedFd<'_>,
+        child: &CStr,
+        name: Vec<u8>,
+    ) -> Result<Option<WalkDirectory>, ArchiveError> {
         let fail = |action| {
             let path = lossy(&name);
             move |e: Errno| ArchiveError::Read { action, path, source: e.into() }
@@ -203,14 +208,14 @@ impl<'a, W: Write> Walk<'a, W> {
                     rustix::fs::open(by_proc, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(fail("open"))?;
                 return self.file(file, stat, name);
             }
-            FileType::Symlink => EntryKind::Symlink,
-            FileType::CharacterDevice => EntryKind::CharDevice,
-            FileType::BlockDevice => EntryKind::BlockDevice,
-            FileType::Fifo => EntryKind::Fifo,
+            FileType::Symlink => TarEntryKind::Symlink,
+            FileType::CharacterDevice => TarEntryKind::CharDevice,
+            FileType::BlockDevice => TarEntryKind::BlockDevice,
+            FileType::Fifo => TarEntryKind::Fifo,
             _ => return Ok(()),
         };
         let mut entry = describe(&name, kind, stat);
-        if kind == EntryKind::Symlink {
+        if kind == TarEntryKind::Symlink {
             entry.link = rustix::fs::readlinkat(node, "", Vec::new()).map_err(fail("read"))?.into_bytes();
         } else {
             entry.xattrs = xattrs_by_path(&by_proc).map_err(fail("read the attributes of"))?;
@@ -219,7 +224,7 @@ impl<'a, W: Write> Walk<'a, W> {
     }
 
     fn file(&mut self, file: OwnedFd, stat: &Stat, name: Vec<u8>) -> Result<(), ArchiveError> {
-        let mut entry = describe(&name, EntryKind::File, stat);
+        let mut entry = describe(&name, TarEntryKind::File, stat);
         own(&mut entry, &file);
         entry.size = u64::try_from(stat.st_size).unwrap_or(0);
         entry.xattrs = self.xattrs(&file, &name)?;
@@ -230,15 +235,15 @@ impl<'a, W: Write> Walk<'a, W> {
 
     fn directory(&mut self, dir: &OwnedFd, stat: &Stat, name: &[u8]) -> Result<(), ArchiveError> {
         let shown: &[u8] = if name.is_empty() { b"./" } else { name };
-        let mut entry = describe(shown, EntryKind::Directory, stat);
+        let mut entry = describe(shown, TarEntryKind::Directory, stat);
         own(&mut entry, dir);
         entry.xattrs = self.xattrs(dir, name)?;
         self.writer.append(&entry, &mut io::empty()).map_err(ArchiveError::Write)?;
         if self.options.whiteouts && is_opaque(dir) {
-            let mark = Entry {
+            let mark = TarEntry {
                 mode: 0o600,
                 mtime: entry.mtime,
-                ..Entry::new(join(name, b".wh..wh..opq"), EntryKind::File, 0o600)
+                ..TarEntry::new(join(name, b".wh..wh..opq"), TarEntryKind::File, 0o600)
             };
             self.writer.append(&mark, &mut io::empty()).map_err(ArchiveError::Write)?;
         }
@@ -248,8 +253,10 @@ impl<'a, W: Write> Walk<'a, W> {
     fn whiteout(&mut self, name: &[u8], child: &[u8], stat: &Stat) -> Result<(), ArchiveError> {
         let parent = &name[..name.len() - child.len()];
         let hidden = [parent, b".wh.", child].concat();
-        let entry =
-            Entry { mtime: describe(b"", EntryKind::File, stat).mtime, ..Entry::new(hidden, EntryKind::File, 0o600) };
+        let entry = TarEntry {
+            mtime: describe(b"", TarEntryKind::File, stat).mtime,
+            ..TarEntry::new(hidden, TarEntryKind::File, 0o600)
+        };
         self.writer.append(&entry, &mut io::empty()).map_err(ArchiveError::Write)
     }
 
@@ -260,7 +267,7 @@ impl<'a, W: Write> Walk<'a, W> {
             self.links.insert(file, name.to_vec());
             return Ok(false);
         };
-        let mut entry = describe(name, EntryKind::HardLink, stat);
+        let mut entry = describe(name, TarEntryKind::HardLink, stat);
         entry.link = first.clone();
         self.writer.append(&entry, &mut io::empty()).map_err(ArchiveError::Write)?;
         Ok(true)
@@ -283,11 +290,11 @@ pub(super) fn size(root: BorrowedFd<'_>) -> io::Result<u64> {
     let mut total = 0u64;
     let mut counted = HashSet::new();
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let mut enter = |dir: OwnedFd| -> io::Result<Level> {
+    let mut enter = |dir: OwnedFd| -> io::Result<WalkDirectory> {
         let left = measure(&dir, &mut counted, &mut total)?;
-        Ok(Level { dir, name: Vec::new(), left })
+        Ok(WalkDirectory { dir, name: Vec::new(), left })
     };
-    let mut way = Way::from(enter(rustix::fs::openat(root, ".", flags, Mode::empty())?)?);
+    let mut way = DirectoryStack::from(enter(rustix::fs::openat(root, ".", flags, Mode::empty())?)?);
     while let Some(level) = way.open.back_mut() {
         let Some(child) = level.left.pop() else {
             way.up()?;
@@ -321,7 +328,7 @@ fn measure(dir: &OwnedFd, counted: &mut HashSet<(u64, u64)>, total: &mut u64) ->
     Ok(dirs)
 }
 
-fn level(dir: OwnedFd, name: Vec<u8>) -> Result<Level, ArchiveError> {
+fn level(dir: OwnedFd, name: Vec<u8>) -> Result<WalkDirectory, ArchiveError> {
     let fail = |e: Errno| ArchiveError::Read { action: "list", path: lossy(&name), source: e.into() };
     let mut left = Vec::new();
     for entry in Dir::read_from(&dir).map_err(fail)? {
@@ -332,28 +339,28 @@ fn level(dir: OwnedFd, name: Vec<u8>) -> Result<Level, ArchiveError> {
     }
     // Names are taken from the end, so that the archive is sorted by name, whatever the file system's order is.
     left.sort_by(|a, b| b.cmp(a));
-    Ok(Level { dir, name, left })
+    Ok(WalkDirectory { dir, name, left })
 }
 
 fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
     if parent.is_empty() || parent.ends_with(b"/") { [parent, name].concat() } else { [parent, b"/", name].concat() }
 }
 
-fn describe(name: &[u8], kind: EntryKind, stat: &Stat) -> Entry {
-    let mut entry = Entry::new(name, kind, stat.st_mode & 0o7777);
+fn describe(name: &[u8], kind: TarEntryKind, stat: &Stat) -> TarEntry {
+    let mut entry = TarEntry::new(name, kind, stat.st_mode & 0o7777);
     (entry.uid, entry.gid) = (stat.st_uid.into(), stat.st_gid.into());
-    entry.mtime = Time { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 };
-    if matches!(kind, EntryKind::CharDevice | EntryKind::BlockDevice) {
+    entry.mtime = TarTimestamp { secs: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 };
+    if matches!(kind, TarEntryKind::CharDevice | TarEntryKind::BlockDevice) {
         (entry.major, entry.minor) = (rustix::fs::major(stat.st_rdev), rustix::fs::minor(stat.st_rdev));
     }
     entry
 }
 
-/// Gives an entry the owner that its image gives it, where all files belong to one user.
-fn own(entry: &mut Entry, file: &OwnedFd) {
-    let Some(noted) = Ids::is_one().then(|| NotedOwner::read(file)).flatten() else { return };
+/// Sets an entry's owner to the one recorded for the image, for hosts where all files belong to one user.
+fn own(entry: &mut TarEntry, file: &OwnedFd) {
+    let Some(noted) = AvailableIds::is_single_id().then(|| RecordedOwner::read(file)).flatten() else { return };
     (entry.uid, entry.gid) = (noted.uid.into(), noted.gid.into());
-    // A mode that was changed since then counts.
+    // A mode that was changed since then takes precedence.
     if let Some(mode) = noted.mode.filter(|mode| hoist_toolbox::ids::deletable(*mode) == entry.mode) {
         entry.mode = mode;
     }
@@ -382,7 +389,7 @@ fn list(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Err
 fn collect(names: &[u8], read: impl Fn(&[u8], &mut [u8]) -> Result<usize, Errno>) -> Result<Xattrs, Errno> {
     let mut found = Vec::new();
     for name in names.split(|b| *b == 0).filter(|n| !n.is_empty()) {
-        if LEFT_OUT.iter().any(|out| name.starts_with(out)) {
+        if EXCLUDED_XATTRS.iter().any(|out| name.starts_with(out)) {
             continue;
         }
         let mut value = vec![0u8; 256];

@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 
 use fs_err as fs;
 use hoist_oci::{AnyManifest, Compression, Descriptor, Digest, Index, Manifest, Platform, media_type};
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 
 use super::built::{BuildLayer, write_layer};
 use super::collect::blobs_of;
-use super::export::OUT;
+use super::export::WRITE_BUFFER_BYTES;
 use super::form::compress;
-use super::{Images, blocking};
+use super::{ImageStore, blocking};
 use crate::error::Error;
 use crate::pipeline::unpack_layer;
 use crate::reference::Reference;
-use crate::registry::{GrowingFile, Repository, Step, Uploaded, download};
-use crate::store::{MAX_DOCUMENT, Pin};
+use crate::registry::{DownloadProgress, GrowingFile, Repository, UploadOutcome, download};
+use crate::store::{DigestPin, MAX_DOCUMENT_BYTES};
 
 /// The location of a cache.
 #[derive(Debug, Clone)]
-pub enum CachePlace {
+pub enum CacheLocation {
     /// A name at a registry; the default tag applies if it has neither tag nor digest.
     Registry {
         reference: Reference,
-        /// Credentials; those of [`crate::Options::auth_file`] when `None`.
-        auth: Option<Credentials>,
+        /// Credentials; those of [`crate::ImageStoreOptions::auth_file`] when `None`.
+        auth: Option<RegistryCredentials>,
     },
     /// An OCI image layout.
     Directory(PathBuf),
@@ -44,13 +44,15 @@ pub struct CacheManifest {
     pub layers: Vec<Descriptor>,
 }
 
-impl Images {
+impl ImageStore {
     /// Reads the manifest and configuration of a cache or an image; `None` if it does not exist.
     #[hoist_toolbox::boxed]
-    pub async fn read_cache(&self, place: &CachePlace, platform: &Platform) -> Result<Option<CacheManifest>, Error> {
+    pub async fn read_cache(&self, place: &CacheLocation, platform: &Platform) -> Result<Option<CacheManifest>, Error> {
         match place {
-            CachePlace::Registry { reference, auth } => self.read_remote_cache(reference, auth.clone(), platform).await,
-            CachePlace::Directory(path) => {
+            CacheLocation::Registry { reference, auth } => {
+                self.read_remote_cache(reference, auth.clone(), platform).await
+            }
+            CacheLocation::Directory(path) => {
                 let (path, platform) = (path.clone(), platform.clone());
                 blocking(move || read_layout(&path, &platform)).await
             }
@@ -60,7 +62,7 @@ impl Images {
     async fn read_remote_cache(
         &self,
         reference: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
         platform: &Platform,
     ) -> Result<Option<CacheManifest>, Error> {
         let reference = reference.clone().with_default_tag();
@@ -90,7 +92,7 @@ impl Images {
     #[hoist_toolbox::boxed]
     pub async fn fetch_cache_layer(
         &self,
-        place: &CachePlace,
+        place: &CacheLocation,
         layer: &Descriptor,
         diff_id: &Digest,
         below: Vec<PathBuf>,
@@ -99,23 +101,23 @@ impl Images {
         let new = self.new_build_layer(below.first().cloned()).await?;
         let pin = self.inner.pins.pin(&layer.digest);
         let path = match place {
-            CachePlace::Registry { reference, auth } => {
+            CacheLocation::Registry { reference, auth } => {
                 let repository = self.inner.registries.repository(reference, auth.clone(), false).await?;
                 self.fetch_blob(&repository, layer, report).await?;
                 self.inner.blobs.path(&layer.digest)
             }
-            CachePlace::Directory(path) => in_layout(path, &layer.digest),
+            CacheLocation::Directory(path) => in_layout(path, &layer.digest),
         };
         let (dirs, what, expected) = (self.inner.dirs.clone(), layer.digest.clone(), diff_id.clone());
         let new = blocking(move || {
             let file = fs::File::open(&path).map_err(|e| Error::io("open blob", &path, e))?;
-            let reader = BufReader::with_capacity(OUT, file);
+            let reader = BufReader::with_capacity(WRITE_BUFFER_BYTES, file);
             let (actual, unpacked) =
                 unpack_layer(reader, &new.path()).map_err(|e| Error::unpack(what.short(), &new.path(), e))?;
             if actual != expected {
                 return Err(Error::Corrupt { what: format!("unpacked layer {}", what.short()), expected, actual });
             }
-            dirs.mend_implicit(&new.path(), &unpacked.implicit_dirs, &below)?;
+            dirs.fix_implicit_dirs(&new.path(), &unpacked.implicit_dirs, &below)?;
             Ok(new)
         })
         .await?;
@@ -130,18 +132,14 @@ impl Images {
         report: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(), Error> {
         let transfer = self.inner.transfers.pin(&blob.digest);
-        let _only_here = transfer.work().await;
+        let _only_here = transfer.lock_digest().await;
         if self.inner.blobs.size(&blob.digest).is_some() {
             return Ok(());
         }
-        let _permit = self
-            .inner
-            .downloads
-            .acquire()
-            .await
-            .map_err(|e| Error::invalid("the queue of downloads", e.to_string()))?;
-        let heard = |step: Step| {
-            if let Step::Bytes(n) = step {
+        let _permit =
+            self.inner.downloads.acquire().await.map_err(|e| Error::invalid("the download queue", e.to_string()))?;
+        let heard = |step: DownloadProgress| {
+            if let DownloadProgress::Bytes(n) = step {
                 report(n);
             }
         };
@@ -156,7 +154,7 @@ impl Images {
     #[hoist_toolbox::boxed]
     pub async fn put_cache_layer(
         &self,
-        place: &CachePlace,
+        place: &CacheLocation,
         name: &str,
         known: Option<&Descriptor>,
         (compression, level): (Compression, Option<i32>),
@@ -165,7 +163,7 @@ impl Images {
         let repository = self.cache_repository(place).await?;
         if let Some(known) = known {
             let there = match (place, &repository) {
-                (CachePlace::Directory(path), _) => {
+                (CacheLocation::Directory(path), _) => {
                     fs::metadata(in_layout(path, &known.digest)).is_ok_and(|m| m.len() == known.size)
                 }
                 (_, Some(repository)) => repository.has_blob(&known.digest).await?,
@@ -191,7 +189,7 @@ impl Images {
     /// # Errors
     /// Fails if the cache cannot be written.
     #[hoist_toolbox::boxed]
-    pub async fn put_cache(&self, place: &CachePlace, cache: &CacheManifest) -> Result<Digest, Error> {
+    pub async fn put_cache(&self, place: &CacheLocation, cache: &CacheManifest) -> Result<Digest, Error> {
         let repository = self.cache_repository(place).await?;
         let digest = Digest::of(&cache.config);
         let config = Descriptor::new(&cache.config_type, digest.clone(), cache.config.len() as u64);
@@ -208,14 +206,14 @@ impl Images {
             annotations: Default::default(),
         };
         let bytes = serde_json::to_vec(&manifest)
-            .map_err(|source| Error::Malformed { what: "the manifest of a cache".into(), source })?;
+            .map_err(|source| Error::Malformed { what: "the cache manifest".into(), source })?;
         let digest = Digest::of(&bytes);
         match (place, repository) {
-            (CachePlace::Directory(path), _) => {
+            (CacheLocation::Directory(path), _) => {
                 let (path, digest) = (path.clone(), digest.clone());
                 blocking(move || finish_layout(&path, &digest, &bytes)).await?;
             }
-            (CachePlace::Registry { reference, .. }, Some(repository)) => {
+            (CacheLocation::Registry { reference, .. }, Some(repository)) => {
                 let reference = reference.clone().with_default_tag();
                 let tag = reference.tag().unwrap_or(crate::reference::DEFAULT_TAG);
                 repository.upload_manifest(tag, media_type::OCI_MANIFEST, &bytes).await?;
@@ -225,25 +223,25 @@ impl Images {
         Ok(digest)
     }
 
-    async fn cache_repository(&self, place: &CachePlace) -> Result<Option<Repository>, Error> {
+    async fn cache_repository(&self, place: &CacheLocation) -> Result<Option<Repository>, Error> {
         match place {
-            CachePlace::Registry { reference, auth } => {
+            CacheLocation::Registry { reference, auth } => {
                 self.inner.registries.repository(reference, auth.clone(), true).await.map(Some)
             }
-            CachePlace::Directory(_) => Ok(None),
+            CacheLocation::Directory(_) => Ok(None),
         }
     }
 
     async fn put_cache_blob(
         &self,
-        place: &CachePlace,
+        place: &CacheLocation,
         repository: Option<&Repository>,
         blob: &Descriptor,
         sent: &(dyn Fn(u64) + Send + Sync),
     ) -> Result<(), Error> {
         let from = self.inner.blobs.path(&blob.digest);
         match (place, repository) {
-            (CachePlace::Directory(path), _) => {
+            (CacheLocation::Directory(path), _) => {
                 let to = in_layout(path, &blob.digest);
                 blocking(move || {
                     let dir = to.parent().unwrap_or(&to);
@@ -254,7 +252,7 @@ impl Images {
             }
             (_, Some(repository)) => {
                 let done = repository.upload_blob(&blob.digest, blob.size, &from, None, sent).await?;
-                if done != Uploaded::Sent {
+                if done != UploadOutcome::Sent {
                     sent(blob.size);
                 }
                 Ok(())
@@ -264,7 +262,7 @@ impl Images {
     }
 
     /// Removes a blob that was only stored for a transfer, unless it is now in use.
-    async fn drop_loose(&self, digest: &Digest, pin: Pin) {
+    async fn drop_loose(&self, digest: &Digest, pin: DigestPin) {
         drop(pin);
         let _nobody_records = self.inner.collecting.write().await;
         if !blobs_of(&self.inner.state.view()).contains(digest) && !self.inner.pins.is_pinned(digest) {
@@ -280,8 +278,11 @@ fn in_layout(layout: &Path, digest: &Digest) -> PathBuf {
 fn read_layout(layout: &Path, platform: &Platform) -> Result<Option<CacheManifest>, Error> {
     let small = |path: PathBuf| -> Result<Vec<u8>, Error> {
         let size = fs::metadata(&path).map_err(|e| Error::io("read", &path, e))?.len();
-        if size > MAX_DOCUMENT {
-            return Err(Error::invalid(path.display().to_string(), format!("is larger than {MAX_DOCUMENT} bytes")));
+        if size > MAX_DOCUMENT_BYTES {
+            return Err(Error::invalid(
+                path.display().to_string(),
+                format!("is larger than {MAX_DOCUMENT_BYTES} bytes"),
+            ));
         }
         fs::read(&path).map_err(|e| Error::io("read", &path, e))
     };
@@ -310,7 +311,7 @@ fn read_layout(layout: &Path, platform: &Platform) -> Result<Option<CacheManifes
             AnyManifest::Index(inner) => index = inner,
         }
     }
-    Err(Error::invalid(what, "is an index of indexes of indexes, which is not supported"))
+    Err(Error::invalid(what, "has indexes nested three deep, which is not supported"))
 }
 
 /// Turns a directory of blobs into an OCI image layout; the index is written last.

@@ -8,29 +8,29 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err as fs;
-use hoist_oci::{Algorithm, Descriptor, Digest, Hasher, ImageConfig, ImageId, Manifest, media_type};
+use hoist_oci::{Algorithm, Descriptor, Digest, DigestHasher, ImageConfig, ImageId, Manifest, media_type};
 use hoist_toolbox::json;
 
 use super::export::archive_error;
-use super::layers::Wanted;
-use super::{Image, Images, blocking};
+use super::layers::RequiredLayer;
+use super::{Image, ImageStore, blocking};
 use crate::archive::{ArchiveOptions, archive, tree_size};
 use crate::error::Error;
-use crate::overlay::{Merge, mount_detached};
+use crate::overlay::{OverlayDirs, mount_detached};
 use crate::reference::Reference;
-use crate::store::{LayerRecord, NewLayer, Pin, chain_ids, merge};
+use crate::store::{DigestPin, LayerRecord, NewLayer, chain_ids, merge};
 use crate::unpack::{UnpackOptions, remove_tree, unpack};
 
 /// The directory of a new layer. It is removed when this value is dropped, unless the layer is kept.
 pub struct BuildLayer {
     new: NewLayer,
-    _work: Work,
+    _work: OverlayWorkDir,
 }
 
 /// The scratch directory of overlayfs.
-struct Work(PathBuf);
+struct OverlayWorkDir(PathBuf);
 
-impl Drop for Work {
+impl Drop for OverlayWorkDir {
     fn drop(&mut self) {
         // overlayfs leaves a directory in it that nobody may enter.
         let removed = fs::File::open(self.0.parent().unwrap_or(&self.0)).and_then(|parent| {
@@ -60,7 +60,7 @@ impl BuildLayer {
     }
 }
 
-/// The properties of a layer's archive, as returned by [`Images::describe_layer`].
+/// The properties of a layer's archive, as returned by [`ImageStore::describe_layer`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LayerArchive {
     /// The digest of the uncompressed archive.
@@ -82,7 +82,7 @@ pub struct BuiltLayer {
 
 /// The parts of an image other than its configuration.
 #[derive(Debug, Clone, Default)]
-pub struct BuildOptions {
+pub struct BuiltImageOptions {
     /// The image whose layers come first.
     pub base: Option<ImageId>,
     /// The layers over them, oldest first.
@@ -96,11 +96,11 @@ pub struct BuildOptions {
 }
 
 /// A lock that prevents an image's layers from being removed while it exists.
-pub struct Hold {
-    _pins: Vec<Pin>,
+pub struct ImageLease {
+    _pins: Vec<DigestPin>,
 }
 
-impl Images {
+impl ImageStore {
     /// Creates an empty layer directory; its root has the same attributes as that of the topmost of `below`.
     #[hoist_toolbox::boxed]
     pub async fn new_build_layer(&self, below: Option<PathBuf>) -> Result<BuildLayer, Error> {
@@ -109,9 +109,9 @@ impl Images {
             let new = dirs.create()?;
             let work = dirs.work(new.name());
             fs::create_dir_all(&work).map_err(|e| Error::io("create", &work, e))?;
-            let layer = BuildLayer { new, _work: Work(work) };
+            let layer = BuildLayer { new, _work: OverlayWorkDir(work) };
             if let Some(below) = below {
-                dirs.mend_implicit(&layer.path(), &[Vec::new()], &[below])?;
+                dirs.fix_implicit_dirs(&layer.path(), &[Vec::new()], &[below])?;
             }
             Ok(layer)
         })
@@ -131,7 +131,7 @@ impl Images {
         .await
     }
 
-    /// Makes a layer permanent: it stays until [`Images::release_build_layers`], whether or not an image uses it.
+    /// Makes a layer permanent: it stays until [`ImageStore::release_build_layers`], whether or not an image uses it.
     #[hoist_toolbox::boxed]
     pub async fn keep_build_layer(&self, layer: BuildLayer) -> Result<String, Error> {
         let (dirs, epoch) = (Arc::clone(&self.inner.dirs), self.inner.epoch.clone());
@@ -177,11 +177,11 @@ impl Images {
 
     /// Prevents an image's layers from being removed while the returned value exists.
     #[hoist_toolbox::boxed]
-    pub async fn hold(&self, image: &ImageId) -> Result<Hold, Error> {
+    pub async fn hold(&self, image: &ImageId) -> Result<ImageLease, Error> {
         let _no_collection = self.inner.collecting.read().await;
         let state = self.inner.state.view();
         let record = state.images.get(image).ok_or_else(|| Error::NotFound(image.to_string()))?;
-        Ok(Hold { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect() })
+        Ok(ImageLease { _pins: record.chain.iter().map(|chain| self.inner.pins.pin(chain)).collect() })
     }
 
     /// Returns a detached mount of directories on top of each other, the topmost first. With `upper` (and a work
@@ -192,7 +192,7 @@ impl Images {
         let scratch = self.inner.dirs.root().join("trash");
         blocking(move || {
             let upper = upper.as_ref().map(|(upper, work)| (upper.as_path(), work.as_path()));
-            mount_detached(&Merge { lower: &lower, upper, volatile: true }, &scratch)
+            mount_detached(&OverlayDirs { lower: &lower, upper, volatile: true }, &scratch)
         })
         .await
     }
@@ -202,7 +202,7 @@ impl Images {
     pub async fn describe_layer(&self, name: &str) -> Result<LayerArchive, Error> {
         let path = self.inner.dirs.layer(name);
         blocking(move || {
-            let mut count = Counted { hasher: Hasher::new(Algorithm::Sha256), size: 0 };
+            let mut count = CountingHasher { hasher: DigestHasher::new(Algorithm::Sha256), size: 0 };
             write_layer(&path, &mut count)?;
             Ok(LayerArchive { diff_id: count.hasher.finish(), size: count.size, files: tree_size(&path)? })
         })
@@ -211,7 +211,7 @@ impl Images {
 
     /// Records an image whose layers exist as directories.
     #[hoist_toolbox::boxed]
-    pub async fn add_built(&self, config: &[u8], options: BuildOptions) -> Result<Image, Error> {
+    pub async fn add_built(&self, config: &[u8], options: BuiltImageOptions) -> Result<Image, Error> {
         let parsed: ImageConfig = json::from_slice(config)
             .map_err(|source| Error::Malformed { what: "the configuration of a new image".into(), source })?;
         let state = self.inner.state.view();
@@ -220,26 +220,26 @@ impl Images {
         } else {
             (media_type::DOCKER_LAYER, media_type::DOCKER_CONFIG, media_type::DOCKER_MANIFEST)
         };
-        let mut wanted: Vec<Wanted> = Vec::new();
+        let mut wanted: Vec<RequiredLayer> = Vec::new();
         if let Some(base) = &options.base {
             let record = state.images.get(base).ok_or_else(|| Error::NotFound(base.to_string()))?;
             for chain in &record.chain {
                 let layer = state.layers.get(chain).ok_or_else(|| Error::invalid(base.to_string(), "lacks a layer"))?;
                 let blob = super::save::of_family(layer.blob.clone(), options.oci);
-                wanted.push(Wanted { blob, diff_id: layer.diff_id.clone() });
+                wanted.push(RequiredLayer { blob, diff_id: layer.diff_id.clone() });
             }
         }
         let first = wanted.len();
-        wanted.extend(options.layers.iter().map(|layer| Wanted {
+        wanted.extend(options.layers.iter().map(|layer| RequiredLayer {
             blob: Descriptor::new(archive_type, layer.archive.diff_id.clone(), layer.archive.size),
             diff_id: layer.archive.diff_id.clone(),
         }));
         let diff_ids: Vec<Digest> = wanted.iter().map(|layer| layer.diff_id.clone()).collect();
         if parsed.rootfs.diff_ids != diff_ids {
-            return Err(Error::invalid("the configuration of a new image", "names other layers than the image has"));
+            return Err(Error::invalid("the configuration of a new image", "does not match the image's layers"));
         }
         let chain = chain_ids(&diff_ids);
-        let _pins: Vec<Pin> = {
+        let _pins: Vec<DigestPin> = {
             let _no_collection = self.inner.collecting.read().await;
             chain.iter().map(|id| self.inner.pins.pin(id)).collect()
         };
@@ -256,7 +256,7 @@ impl Images {
         };
         let mut names = options.names.iter();
         let image = self.add_image(&manifest, config, &wanted, names.next(), None).await?;
-        self.restate(&image, &manifest).await?;
+        self.update_manifest(&image, &manifest).await?;
         for name in names {
             self.tag(&image.id.to_string(), name).await?;
         }
@@ -264,7 +264,7 @@ impl Images {
     }
 
     /// Updates the manifest of a known image if its annotations or its family of media types differ.
-    async fn restate(&self, image: &Image, manifest: &Manifest) -> Result<(), Error> {
+    async fn update_manifest(&self, image: &Image, manifest: &Manifest) -> Result<(), Error> {
         let known = self.inner.blobs.read(&image.manifest.digest).ok();
         let known = known.and_then(|bytes| json::from_slice::<Manifest>(&bytes).ok());
         if known.is_some_and(|known| {
@@ -273,7 +273,7 @@ impl Images {
             return Ok(());
         }
         let oci = manifest.media_type.as_deref() == Some(media_type::OCI_MANIFEST);
-        let new = self.of_kind(manifest, manifest.layers.clone(), oci)?;
+        let new = self.with_media_types(manifest, manifest.layers.clone(), oci)?;
         let _pin = self.inner.pins.pin(&new.descriptor.digest);
         self.inner.blobs.put_as(&new.descriptor.digest, &new.bytes, false)?;
         self.inner
@@ -304,7 +304,7 @@ impl Images {
             return Ok(());
         }
         let taken = state.layers.values().any(|other| other.dir == layer.name);
-        let copy = if taken { Some(self.twin(&layer.name).await?) } else { None };
+        let copy = if taken { Some(self.duplicate_layer(&layer.name).await?) } else { None };
         let record = LayerRecord {
             dir: copy.as_ref().map_or(layer.name.as_str(), NewLayer::name).to_owned(),
             diff_id: layer.archive.diff_id.clone(),
@@ -321,7 +321,7 @@ impl Images {
     }
 
     /// Copies a layer to a new directory.
-    async fn twin(&self, name: &str) -> Result<NewLayer, Error> {
+    async fn duplicate_layer(&self, name: &str) -> Result<NewLayer, Error> {
         let dirs = Arc::clone(&self.inner.dirs);
         let from = dirs.layer(name);
         blocking(move || {
@@ -347,7 +347,7 @@ impl Images {
     }
 
     /// Makes sure that all layers of an image exist as blobs; writes those of built layers.
-    pub(super) async fn ensure_blobs(&self, id: &ImageId) -> Result<Vec<Pin>, Error> {
+    pub(super) async fn ensure_blobs(&self, id: &ImageId) -> Result<Vec<DigestPin>, Error> {
         let state = self.inner.state.view();
         let record = state.images.get(id).ok_or_else(|| Error::NotFound(id.to_string()))?;
         let mut pins = Vec::new();
@@ -377,17 +377,17 @@ pub(super) fn write_layer(path: &Path, out: &mut impl Write) -> Result<(), Error
     let root = fs::File::open(path).map_err(|e| Error::io("open", path, e))?;
     let options = ArchiveOptions { whiteouts: true, ..ArchiveOptions::default() };
     let what = format!("layer directory {}", path.display());
-    let out = io::BufWriter::with_capacity(super::export::OUT, out);
+    let out = io::BufWriter::with_capacity(super::export::WRITE_BUFFER_BYTES, out);
     let mut out = archive(root.file().as_fd(), Path::new(""), &options, out).map_err(|e| archive_error(&what, e))?;
     out.flush().map_err(|e| Error::io("write the archive of", path, e))
 }
 
-struct Counted {
-    hasher: Hasher,
+struct CountingHasher {
+    hasher: DigestHasher,
     size: u64,
 }
 
-impl Write for Counted {
+impl Write for CountingHasher {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.hasher.update(bytes);
         self.size += bytes.len() as u64;

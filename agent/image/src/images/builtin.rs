@@ -1,18 +1,18 @@
-//! The image that is compiled into the program. It is created again whenever it is needed and never requested from a
-//! registry: otherwise the owner of its name there could make users run anything.
+//! The image that is compiled into the binary. It is recreated whenever it is needed and never pulled from a registry:
+//! otherwise the owner of that repository name could make users run anything.
 
-use super::{Image, Images};
+use super::{Image, ImageStore};
 use crate::error::Error;
-use crate::options::Builtin;
+use crate::options::BuiltinImageSource;
 use crate::reference::Reference;
 use crate::store::ImageRecord;
 
 /// Returns whether an image is the built-in one, which a prune must keep.
-pub(super) fn is_builtin(builtin: &Builtin, image: &ImageRecord) -> bool {
+pub(super) fn is_builtin(builtin: &BuiltinImageSource, image: &ImageRecord) -> bool {
     builtin.name().is_some_and(|name| image.names.contains(&name.to_string()))
 }
 
-impl Images {
+impl ImageStore {
     /// Adds the built-in image to the store, unless it is already there.
     ///
     /// # Errors
@@ -39,7 +39,7 @@ impl Images {
     }
 
     /// Returns the built-in image if the reference belongs to its repository.
-    pub(super) fn builtin_of(&self, reference: &Reference) -> Option<(Builtin, Reference)> {
+    pub(super) fn builtin_of(&self, reference: &Reference) -> Option<(BuiltinImageSource, Reference)> {
         let builtin = self.inner.builtin?;
         let name = builtin.name()?;
         (name.repository() == reference.repository()).then_some((builtin, name))

@@ -8,15 +8,15 @@ use hoist_toolbox::ids::opaque_attribute;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use super::{Change, ChangeKind, Images, Snapshot, blocking};
+use super::{ChangeKind, FileChange, ImageStore, Snapshot, blocking};
 use crate::error::Error;
-use crate::overlay::{Merge, mount_detached};
+use crate::overlay::{OverlayDirs, mount_detached};
 use crate::unpack::lossy;
 
-impl Images {
+impl ImageStore {
     /// Returns the changes in a container's files compared to its image.
     #[hoist_toolbox::boxed]
-    pub async fn diff(&self, container_id: &str) -> Result<Vec<Change>, Error> {
+    pub async fn diff(&self, container_id: &str) -> Result<Vec<FileChange>, Error> {
         let snapshot = self.find_snapshot(container_id)?;
         let scratch = self.inner.dirs.root().join("trash");
         blocking(move || {
@@ -24,7 +24,7 @@ impl Images {
             let below = if lower.is_empty() {
                 None
             } else {
-                Some(mount_detached(&Merge { lower: &lower, upper: None, volatile: false }, &scratch)?)
+                Some(mount_detached(&OverlayDirs { lower: &lower, upper: None, volatile: false }, &scratch)?)
             };
             let own = rustix::fs::open(&upper, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
                 .map_err(|e| Error::io("open", &upper, e.into()))?;
@@ -38,28 +38,29 @@ impl Images {
 }
 
 /// A directory of the container, and the image's directory with the same path.
-struct Level {
+struct DiffDirectory {
     own: OwnedFd,
     below: Option<OwnedFd>,
     path: String,
     left: Vec<CString>,
 }
 
-const DIR: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const OPEN_DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// Compares two trees; uses a loop, because the directories of a container can be deeply nested.
-fn compare(own: OwnedFd, below: Option<OwnedFd>, changes: &mut Vec<Change>) -> Result<(), Errno> {
+fn compare(own: OwnedFd, below: Option<OwnedFd>, changes: &mut Vec<FileChange>) -> Result<(), Errno> {
     let mut levels = vec![enter(own, below, String::new(), changes)?];
     while let Some(level) = levels.last_mut() {
         let Some(child) = level.left.pop() else {
             levels.pop();
             continue;
         };
-        let dir = match rustix::fs::openat(&level.own, &child, DIR, Mode::empty()) {
+        let dir = match rustix::fs::openat(&level.own, &child, OPEN_DIR_FLAGS, Mode::empty()) {
             Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => continue,
             other => other?,
         };
-        let below = level.below.as_ref().and_then(|b| rustix::fs::openat(b, &child, DIR, Mode::empty()).ok());
+        let below =
+            level.below.as_ref().and_then(|b| rustix::fs::openat(b, &child, OPEN_DIR_FLAGS, Mode::empty()).ok());
         let path = format!("{}/{}", level.path, lossy(child.to_bytes()));
         levels.push(enter(dir, below, path, changes)?);
     }
@@ -67,7 +68,12 @@ fn compare(own: OwnedFd, below: Option<OwnedFd>, changes: &mut Vec<Change>) -> R
 }
 
 /// Compares the contents of one directory, and lists its subdirectories.
-fn enter(own: OwnedFd, below: Option<OwnedFd>, path: String, changes: &mut Vec<Change>) -> Result<Level, Errno> {
+fn enter(
+    own: OwnedFd,
+    below: Option<OwnedFd>,
+    path: String,
+    changes: &mut Vec<FileChange>,
+) -> Result<DiffDirectory, Errno> {
     let mut left = Vec::new();
     let mut here = HashSet::new();
     for entry in Dir::read_from(&own)? {
@@ -95,7 +101,7 @@ fn enter(own: OwnedFd, below: Option<OwnedFd>, path: String, changes: &mut Vec<C
             Some(was) if is_dir || differs(was, &stat) => ChangeKind::Modified,
             Some(_) => continue,
         };
-        changes.push(Change { path: shown, kind: change });
+        changes.push(FileChange { path: shown, kind: change });
     }
     // Everything that an opaque directory does not contain itself is deleted.
     if let Some(below) = &below
@@ -105,13 +111,13 @@ fn enter(own: OwnedFd, below: Option<OwnedFd>, path: String, changes: &mut Vec<C
             let entry = entry?;
             let name = entry.file_name().to_bytes();
             if !matches!(name, b"." | b"..") && !here.contains(name) {
-                changes.push(Change { path: format!("{path}/{}", lossy(name)), kind: ChangeKind::Deleted });
+                changes.push(FileChange { path: format!("{path}/{}", lossy(name)), kind: ChangeKind::Deleted });
             }
         }
         // Nothing of the image is visible below it either.
-        return Ok(Level { own, below: None, path, left });
+        return Ok(DiffDirectory { own, below: None, path, left });
     }
-    Ok(Level { own, below, path, left })
+    Ok(DiffDirectory { own, below, path, left })
 }
 
 /// Returns whether a file has changed. Overlayfs copies a file up before it is known whether it will change, so the

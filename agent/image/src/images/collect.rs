@@ -4,12 +4,12 @@ use std::collections::{BTreeSet, HashSet};
 
 use hoist_oci::Digest;
 
-use super::{Images, blocking};
+use super::{ImageStore, blocking};
 use crate::error::Error;
-use crate::store::State;
+use crate::store::StoreRecords;
 
 /// Returns the blobs that the records refer to.
-pub(super) fn blobs_of(state: &State) -> HashSet<Digest> {
+pub(super) fn blobs_of(state: &StoreRecords) -> HashSet<Digest> {
     let mut blobs = HashSet::new();
     for (id, image) in &state.images {
         blobs.insert(id.clone());
@@ -27,7 +27,7 @@ pub(super) fn blobs_of(state: &State) -> HashSet<Digest> {
     blobs
 }
 
-impl Images {
+impl ImageStore {
     /// Removes unused layers and blobs; returns their total size in bytes.
     pub(crate) async fn collect(&self) -> Result<u64, Error> {
         let inner = &self.inner;
@@ -40,7 +40,7 @@ impl Images {
         let (state, freed) = inner
             .state
             .update(|state| {
-                state.distrust(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
+                state.drop_untrusted(epoch, |dir| present.contains(dir), |digest| blobs.size(digest).is_some());
                 let mut needed: BTreeSet<Digest> =
                     state.images.values().flat_map(|i| i.chain.iter().cloned()).collect();
                 needed.extend(state.indexes.values().flat_map(|i| &i.members).flat_map(|m| m.chain.iter().cloned()));

@@ -13,18 +13,18 @@ use jiff::Timestamp;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::export::{OUT, archive_error};
-use super::layers::Wanted;
-use super::{CommitOptions, Image, Images, ImportOptions, blocking, instructions};
+use super::export::{WRITE_BUFFER_BYTES, archive_error};
+use super::layers::RequiredLayer;
+use super::{CommitOptions, Image, ImageStore, ImportOptions, blocking, instructions};
 use crate::archive::{ArchiveOptions, archive};
 use crate::error::Error;
 use crate::options::BuiltinImage;
 use crate::pipeline::decompress;
 use crate::progress::silent;
 use crate::reference::Reference;
-use crate::store::{BlobWriter, ImageRecord, Pin};
+use crate::store::{BlobWriter, DigestPin, ImageRecord};
 
-impl Images {
+impl ImageStore {
     /// Creates an image with a single layer from a tar archive of a file tree.
     pub async fn import(
         &self,
@@ -39,7 +39,8 @@ impl Images {
         let layer = self
             .new_layer(move |mut out| {
                 let fail = |source| Error::Archive { what: "the archive to import".into(), source };
-                let mut plain = decompress(std::io::BufReader::with_capacity(OUT, bridge)).map_err(fail)?;
+                let mut plain =
+                    decompress(std::io::BufReader::with_capacity(WRITE_BUFFER_BYTES, bridge)).map_err(fail)?;
                 std::io::copy(&mut plain, &mut out).map_err(fail)?;
                 Ok(out)
             })
@@ -72,10 +73,10 @@ impl Images {
         // The container's image is the one with exactly its layers.
         let base = top.as_ref().and_then(|top| state.images.iter().find(|(_, i)| i.chain.last() == Some(top)));
         let base_config = base.map(|(id, _)| self.config(id)).transpose()?;
-        let mut layers: Vec<Layer> = Vec::new();
+        let mut layers: Vec<NewImageLayer> = Vec::new();
         if let Some(top) = &top {
             let lineage = state.lineage(top).unwrap_or_default();
-            layers.extend(lineage.iter().rev().map(|(_, l)| Layer {
+            layers.extend(lineage.iter().rev().map(|(_, l)| NewImageLayer {
                 blob: l.blob.clone(),
                 diff_id: l.diff_id.clone(),
                 _pin: self.inner.pins.pin(&l.blob.digest),
@@ -157,24 +158,28 @@ impl Images {
     async fn new_layer(
         &self,
         fill: impl FnOnce(BufWriter<BlobWriter>) -> Result<BufWriter<BlobWriter>, Error> + Send + 'static,
-    ) -> Result<Layer, Error> {
+    ) -> Result<NewImageLayer, Error> {
         let writer = self.inner.blobs.writer()?;
         let pins = self.inner.pins.clone();
         let (digest, size, pin) = blocking(move || {
-            let done = fill(BufWriter::with_capacity(OUT, writer))?;
+            let done = fill(BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer))?;
             done.into_inner()
                 .map_err(|e| Error::io("write blob of", "a new layer", e.into_error()))?
                 .finish_pinned(&pins)
         })
         .await?;
-        Ok(Layer { blob: Descriptor::new(media_type::DOCKER_LAYER, digest.clone(), size), diff_id: digest, _pin: pin })
+        Ok(NewImageLayer {
+            blob: Descriptor::new(media_type::DOCKER_LAYER, digest.clone(), size),
+            diff_id: digest,
+            _pin: pin,
+        })
     }
 
     /// Unpacks layers whose blobs exist, and records an image with them and a new manifest.
     async fn add(
         &self,
         config: &ImageConfig,
-        layers: Vec<Layer>,
+        layers: Vec<NewImageLayer>,
         name: Option<&Reference>,
         parent: Option<ImageId>,
     ) -> Result<Image, Error> {
@@ -187,8 +192,8 @@ impl Images {
             layers: layers.iter().map(|l| l.blob.clone()).collect(),
             annotations: BTreeMap::new(),
         };
-        let wanted: Vec<Wanted> =
-            layers.iter().map(|l| Wanted { blob: l.blob.clone(), diff_id: l.diff_id.clone() }).collect();
+        let wanted: Vec<RequiredLayer> =
+            layers.iter().map(|l| RequiredLayer { blob: l.blob.clone(), diff_id: l.diff_id.clone() }).collect();
         self.add_image(&manifest, &config_bytes, &wanted, name, parent).await
     }
 
@@ -197,14 +202,14 @@ impl Images {
         &self,
         manifest: &Manifest,
         config: &[u8],
-        wanted: &[Wanted],
+        wanted: &[RequiredLayer],
         name: Option<&Reference>,
         parent: Option<ImageId>,
     ) -> Result<Image, Error> {
         let id = manifest.config.digest.clone();
         let bytes = document(manifest)?;
         let digest = Digest::of(&bytes);
-        let pins: [Pin; 2] = [self.inner.pins.pin(&id), self.inner.pins.pin(&digest)];
+        let pins: [DigestPin; 2] = [self.inner.pins.pin(&id), self.inner.pins.pin(&digest)];
         let held = self.ensure_layers(wanted, None, &silent()).await?;
         self.inner.blobs.put_as(&id, config, false)?;
         self.inner.blobs.put_as(&digest, &bytes, false)?;
@@ -227,10 +232,10 @@ impl Images {
 }
 
 /// A layer of an image that is being created.
-struct Layer {
+struct NewImageLayer {
     blob: Descriptor,
     diff_id: Digest,
-    _pin: Pin,
+    _pin: DigestPin,
 }
 
 fn document(value: &impl serde::Serialize) -> Result<Vec<u8>, Error> {

@@ -7,14 +7,14 @@ use std::path::Path;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
 
-use super::{Images, blocking};
+use super::{ImageStore, blocking};
 use crate::archive::{ArchiveError, ArchiveOptions, archive};
 use crate::error::Error;
 
 /// The size of the pieces in which data is written.
-pub(super) const OUT: usize = 256 * 1024;
+pub(super) const WRITE_BUFFER_BYTES: usize = 256 * 1024;
 
-impl Images {
+impl ImageStore {
     /// Writes everything that a container sees as a tar archive.
     pub async fn export(
         &self,
@@ -26,9 +26,13 @@ impl Images {
         let bridge = SyncIoBridge::new(writer);
         blocking(move || {
             let fail = |e| archive_error(&what, e);
-            let mut out =
-                archive(tree.as_fd(), Path::new(""), &ArchiveOptions::default(), BufWriter::with_capacity(OUT, bridge))
-                    .map_err(fail)?;
+            let mut out = archive(
+                tree.as_fd(),
+                Path::new(""),
+                &ArchiveOptions::default(),
+                BufWriter::with_capacity(WRITE_BUFFER_BYTES, bridge),
+            )
+            .map_err(fail)?;
             out.flush().and_then(|()| out.get_mut().shutdown()).map_err(|e| fail(ArchiveError::Write(e)))
         })
         .await

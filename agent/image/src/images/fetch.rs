@@ -7,11 +7,11 @@ use http::{StatusCode, header};
 use reqwest::{Response, Url};
 use tokio::io::AsyncWriteExt as _;
 
-use super::Images;
+use super::ImageStore;
 use crate::error::Error;
-use crate::registry::{Endpoint, retried, server_error, within};
+use crate::registry::{RegistryEndpoint, server_error, with_retries, with_timeout};
 
-impl Images {
+impl ImageStore {
     /// Downloads a file over HTTP or HTTPS with the same settings as for registries, but without their credentials:
     /// `auth` is a complete `Authorization` header, which is not sent to other hosts. Returns when the file was last
     /// modified (seconds since 1970), if the server says so. `report` receives the bytes so far, and the total if it is
@@ -41,14 +41,14 @@ impl Images {
             None => None,
         };
         let attempts = self.inner.registries.attempts();
-        retried(attempts, &|_| (), || async {
+        with_retries(attempts, &|_| (), || async {
             let mut request = server.client.get(parsed.clone());
             if let Some(auth) = &auth {
                 request = request.header(header::AUTHORIZATION, auth);
             }
-            let failed = |failure| server.failed(failure);
-            let answer = within(server.policy.layer_answer, request.send()).await.map_err(failed)?;
-            server.health.answered();
+            let failed = |failure| server.transport_error(failure);
+            let answer = with_timeout(server.policy.layer_answer, request.send()).await.map_err(failed)?;
+            server.health.record_response();
             save(&server, answer, url, to, report).await
         })
         .await
@@ -68,7 +68,7 @@ fn shown(status: u16) -> String {
 }
 
 async fn save(
-    server: &Endpoint,
+    server: &RegistryEndpoint,
     mut answer: Response,
     url: &str,
     to: &Path,
@@ -86,7 +86,9 @@ async fn save(
     let total = answer.content_length();
     let mut file = tokio::fs::File::create(to).await.map_err(|e| Error::io("create", to, e))?;
     let (mut done, limit): (u64, Duration) = (0, server.policy.stalled);
-    while let Some(part) = within(limit, answer.chunk()).await.map_err(|failure| server.failed(failure))? {
+    while let Some(part) =
+        with_timeout(limit, answer.chunk()).await.map_err(|failure| server.transport_error(failure))?
+    {
         file.write_all(&part).await.map_err(|e| Error::io("write", to, e))?;
         done += part.len() as u64;
         report(done, total);

@@ -2,13 +2,13 @@
 
 use std::io::{self, BufWriter, Write};
 
-use hoist_oci::{Compression, Descriptor, LayerForm};
+use hoist_oci::{Compression, Descriptor, LayerCompressionOptions};
 
-use super::export::OUT;
-use super::{Images, blocking};
+use super::export::WRITE_BUFFER_BYTES;
+use super::{ImageStore, blocking};
 use crate::error::Error;
 use crate::pipeline::decompress;
-use crate::store::Pin;
+use crate::store::DigestPin;
 
 /// Compresses what `fill` writes; returns the writer once everything has been passed to it.
 pub(super) fn compress<W: Write>(
@@ -18,7 +18,7 @@ pub(super) fn compress<W: Write>(
     fill: impl FnOnce(&mut dyn Write) -> Result<(), Error>,
 ) -> Result<W, Error> {
     let fail = |e: io::Error| Error::io("compress", "a layer", e);
-    let mut out = BufWriter::with_capacity(OUT, out);
+    let mut out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, out);
     let mut out = match compression {
         Compression::Uncompressed => {
             fill(&mut out)?;
@@ -41,25 +41,25 @@ pub(super) fn compress<W: Write>(
     out.into_inner().map_err(|e| fail(e.into_error()))
 }
 
-impl Images {
+impl ImageStore {
     /// Returns the layer's blob in the form to send. Only the pin keeps a blob that was created just for this.
-    pub(super) async fn sent_form(
+    pub(super) async fn blob_for_sending(
         &self,
         layer: &Descriptor,
-        form: LayerForm,
-    ) -> Result<(Descriptor, Option<Pin>), Error> {
+        form: LayerCompressionOptions,
+    ) -> Result<(Descriptor, Option<DigestPin>), Error> {
         match (form.compression, form.level) {
             (None, _) | (Some(Compression::Gzip), None) if !form.force => self.compressed(layer).await,
-            _ => self.in_form(layer, form).await,
+            _ => self.convert_layer(layer, form).await,
         }
     }
 
     /// Returns the layer's blob in the requested form, if one is requested.
-    pub(super) async fn in_form(
+    pub(super) async fn convert_layer(
         &self,
         layer: &Descriptor,
-        form: LayerForm,
-    ) -> Result<(Descriptor, Option<Pin>), Error> {
+        form: LayerCompressionOptions,
+    ) -> Result<(Descriptor, Option<DigestPin>), Error> {
         let as_it_is = || Ok((layer.clone(), None));
         let (Some(wanted), Some(is)) = (form.compression, Compression::of(&layer.media_type)) else {
             return as_it_is();
@@ -71,7 +71,7 @@ impl Images {
         let (writer, pins) = (self.inner.blobs.writer()?, self.inner.pins.clone());
         let (digest, size, pin) = blocking(move || {
             let fail = |e| Error::io("compress", "a layer", e);
-            let mut plain = decompress(io::BufReader::with_capacity(OUT, source)).map_err(fail)?;
+            let mut plain = decompress(io::BufReader::with_capacity(WRITE_BUFFER_BYTES, source)).map_err(fail)?;
             let fill = |out: &mut dyn Write| io::copy(&mut plain, out).map(drop).map_err(fail);
             compress(wanted, form.level, writer, fill)?.finish_pinned(&pins)
         })

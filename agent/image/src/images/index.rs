@@ -6,72 +6,70 @@
 
 use std::collections::BTreeMap;
 
-use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerForm, Platform, media_type};
+use hoist_oci::{Attestation, Descriptor, Digest, ImageId, Index, LayerCompressionOptions, Platform, media_type};
 use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
-use super::built::BuildOptions;
-use super::save::{Portable, of_family};
-use super::{Image, Images};
+use super::built::BuiltImageOptions;
+use super::save::{PortableManifest, of_family};
+use super::{Image, ImageStore};
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::store::{IndexMember, IndexRecord, Pin};
+use crate::store::{DigestPin, IndexMember, IndexRecord};
 
 /// The media type of an in-toto statement.
-const IN_TOTO: &str = "application/vnd.in-toto+json";
+const IN_TOTO_MEDIA_TYPE: &str = "application/vnd.in-toto+json";
 
 /// An image for a new index.
 #[derive(Debug, Clone)]
 pub struct IndexImage {
-    /// Its platform.
     pub platform: Platform,
     /// The configuration blob.
     pub config: Vec<u8>,
     /// Its layers; the names are given to the index instead.
-    pub options: BuildOptions,
-    /// The attestations about it.
+    pub options: BuiltImageOptions,
     pub attestations: Vec<Attestation>,
 }
 
-/// The form of an index.
+/// The media types, layer compression and annotations of an index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct IndexForm {
+pub struct IndexFormat {
     /// Whether to use OCI's media types instead of Docker's.
     pub oci: bool,
     /// The compression of its images' layers.
-    pub layers: LayerForm,
+    pub layers: LayerCompressionOptions,
     /// Annotations of the index itself.
     pub annotations: BTreeMap<String, String>,
 }
 
 /// An index of which all blobs exist here.
-pub(super) struct Prepared {
+pub(super) struct PreparedIndex {
     pub bytes: Vec<u8>,
     pub descriptor: Descriptor,
-    pub members: Vec<Member>,
+    pub members: Vec<PreparedMember>,
     /// Blobs that belong to no image: statements and their manifests.
     pub extra: Vec<(Descriptor, Vec<u8>)>,
     /// Layer blobs that were created for the index and may belong to no image.
     pub own_layers: Vec<Descriptor>,
-    pub pins: Vec<Pin>,
+    pub pins: Vec<DigestPin>,
 }
 
 /// An index of which all blobs exist here and all images are recorded.
-pub(super) struct FoundIndex {
+pub(super) struct LocalIndex {
     pub descriptor: Descriptor,
     pub members: Vec<IndexMember>,
     pub extra: Vec<Descriptor>,
 }
 
-pub(super) struct Member {
+pub(super) struct PreparedMember {
     pub id: ImageId,
     chain: Vec<Digest>,
-    pub portable: Portable,
+    pub portable: PortableManifest,
     /// Whether it was already recorded as an image.
     known: bool,
 }
 
-impl Images {
+impl ImageStore {
     /// Records an index under its names. Returns the image that the names refer to here, and the index's descriptor.
     ///
     /// # Errors
@@ -81,7 +79,7 @@ impl Images {
         &self,
         images: Vec<IndexImage>,
         names: &[Reference],
-        form: IndexForm,
+        form: IndexFormat,
     ) -> Result<(Image, Descriptor), Error> {
         let prepared = self.prepare_index(images, names, form).await?;
         let members = prepared.members.iter().map(|member| IndexMember {
@@ -91,7 +89,7 @@ impl Images {
         });
         let extra = prepared.extra.iter().map(|(descriptor, _)| descriptor).chain(&prepared.own_layers).cloned();
         let found =
-            FoundIndex { descriptor: prepared.descriptor.clone(), members: members.collect(), extra: extra.collect() };
+            LocalIndex { descriptor: prepared.descriptor.clone(), members: members.collect(), extra: extra.collect() };
         let id = self.record_index(found, names).await?;
         if names.is_empty() {
             // The others have no name under which they could be used.
@@ -105,8 +103,8 @@ impl Images {
     }
 
     /// Records an index under its names; its images are already recorded. Returns the image that the names refer to.
-    pub(super) async fn record_index(&self, found: FoundIndex, names: &[Reference]) -> Result<ImageId, Error> {
-        let FoundIndex { descriptor, members, extra } = found;
+    pub(super) async fn record_index(&self, found: LocalIndex, names: &[Reference]) -> Result<ImageId, Error> {
+        let LocalIndex { descriptor, members, extra } = found;
         // Among equals, choose the first: the order of an index expresses its publisher's preference.
         let best = members.iter().map(|member| self.rank(&member.id)).max();
         let primary = members.iter().find(|member| Some(self.rank(&member.id)) == best);
@@ -130,7 +128,7 @@ impl Images {
                 for name in names {
                     let name = name.clone().with_default_tag();
                     for name in [name.to_string(), name.with_digest(record.descriptor.digest.clone()).to_string()] {
-                        state.call(&primary, &name);
+                        state.move_name(&primary, &name);
                         state.indexes.insert(name, record.clone());
                     }
                 }
@@ -149,7 +147,7 @@ impl Images {
         &self,
         images: Vec<IndexImage>,
         names: &[Reference],
-        form: IndexForm,
+        form: IndexFormat,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(ImageId, Digest), Error> {
         let prepared = self.prepare_index(images, names, form).await?;
@@ -169,7 +167,7 @@ impl Images {
             .state
             .update(|state| {
                 // An image with a name, or one that belongs to another index, is in use.
-                let further: Vec<ImageId> = state.further().into_iter().cloned().collect();
+                let further: Vec<ImageId> = state.secondary_platform_images().into_iter().cloned().collect();
                 state.images.retain(|id, image| {
                     !unneeded.contains(id)
                         || !image.names.is_empty()
@@ -185,8 +183,8 @@ impl Images {
         &self,
         images: Vec<IndexImage>,
         names: &[Reference],
-        form: IndexForm,
-    ) -> Result<Prepared, Error> {
+        form: IndexFormat,
+    ) -> Result<PreparedIndex, Error> {
         // Docker's list can only contain images.
         let oci = form.oci || !form.annotations.is_empty() || images.iter().any(|image| !image.attestations.is_empty());
         let mut own_layers = Vec::new();
@@ -202,10 +200,10 @@ impl Images {
             self.add_built(&config, options).await?;
             pins.extend(self.ensure_blobs(&id).await?);
             let state = self.inner.state.view();
-            let Portable { mut manifest, .. } = self.portable(&state, &id)?;
+            let PortableManifest { mut manifest, .. } = self.portable_manifest(&state, &id)?;
             let mut layers = Vec::new();
             for layer in &manifest.layers {
-                let (sent, pin) = self.sent_form(layer, form.layers).await?;
+                let (sent, pin) = self.blob_for_sending(layer, form.layers).await?;
                 pins.extend(pin);
                 let sent = of_family(sent, oci);
                 if sent.digest != layer.digest {
@@ -214,7 +212,7 @@ impl Images {
                 layers.push(sent);
             }
             manifest.annotations = annotations;
-            let portable = self.of_kind(&manifest, layers, oci)?;
+            let portable = self.with_media_types(&manifest, layers, oci)?;
             let chain = state.images.get(&id).map(|record| record.chain.clone()).unwrap_or_default();
             pins.push(self.inner.pins.pin(&portable.descriptor.digest));
             self.inner.blobs.put_as(&portable.descriptor.digest, &portable.bytes, false)?;
@@ -224,7 +222,7 @@ impl Images {
             if !attestations.is_empty() {
                 notes.push(attest(&portable.descriptor.digest, &platform, names, &attestations, &mut extra)?);
             }
-            members.push(Member { id, chain, portable, known });
+            members.push(PreparedMember { id, chain, portable, known });
         }
         // The same order as in BuildKit: first the images, then their attestations.
         entries.extend(notes);
@@ -243,12 +241,12 @@ impl Images {
         let descriptor = Descriptor::new(kind, Digest::of(&bytes), bytes.len() as u64);
         pins.push(self.inner.pins.pin(&descriptor.digest));
         self.inner.blobs.put_as(&descriptor.digest, &bytes, false)?;
-        Ok(Prepared { bytes, descriptor, members, extra, own_layers, pins })
+        Ok(PreparedIndex { bytes, descriptor, members, extra, own_layers, pins })
     }
 }
 
 /// Returns the images that were recorded only because they are part of the index.
-fn loose(prepared: &Prepared) -> impl Iterator<Item = &ImageId> {
+fn loose(prepared: &PreparedIndex) -> impl Iterator<Item = &ImageId> {
     prepared.members.iter().filter(|member| !member.known).map(|member| &member.id)
 }
 
@@ -283,7 +281,7 @@ fn attest(
             "predicate": predicate,
         });
         let bytes = json_bytes(&statement)?;
-        let mut layer = Descriptor::new(IN_TOTO, Digest::of(&bytes), bytes.len() as u64);
+        let mut layer = Descriptor::new(IN_TOTO_MEDIA_TYPE, Digest::of(&bytes), bytes.len() as u64);
         layer.annotations.insert("in-toto.io/predicate-type".into(), predicate_type.clone());
         extra.push((layer.clone(), bytes));
         layers.push(layer);

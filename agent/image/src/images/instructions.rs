@@ -15,7 +15,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
     let fail = |message: &str| Error::Change { instruction: line.to_owned(), message: message.to_owned() };
     let (name, rest) = line.trim().split_once(char::is_whitespace).map_or((line.trim(), ""), |(n, r)| (n, r.trim()));
     if rest.is_empty() {
-        return Err(fail("it needs an argument"));
+        return Err(fail("missing argument"));
     }
     let name = name.to_ascii_uppercase();
     // As in a Dockerfile, variables are expanded in these instructions.
@@ -40,7 +40,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
         "EXPOSE" => {
             for port in rest.split_whitespace() {
                 let port = expose(port)
-                    .ok_or_else(|| fail("a port is a number, or two with a dash, and /tcp, /udp or /sctp"))?;
+                    .ok_or_else(|| fail("expected a port or port range, optionally with /tcp, /udp or /sctp"))?;
                 if !config.exposed_ports.contains(&port) {
                     config.exposed_ports.push(port);
                 }
@@ -68,7 +68,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
         "STOPSIGNAL" => {
             let good = rest.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-'));
             config.stop_signal = Some(rest.to_owned()).filter(|_| good);
-            config.stop_signal.as_ref().ok_or_else(|| fail("this is not a signal"))?;
+            config.stop_signal.as_ref().ok_or_else(|| fail("invalid signal"))?;
         }
         "ONBUILD" => {
             let first = rest.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
@@ -78,7 +78,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
             config.on_build.push(rest.to_owned());
         }
         "SHELL" => {
-            config.shell = json_list(rest).filter(|l| !l.is_empty()).ok_or_else(|| fail("it needs a JSON list"))?
+            config.shell = json_list(rest).filter(|l| !l.is_empty()).ok_or_else(|| fail("expected a JSON list"))?
         }
         "HEALTHCHECK" => config.healthcheck = Some(healthcheck(config, rest).map_err(|m| fail(&m))?),
         _ => {
@@ -121,7 +121,7 @@ fn pairs(text: &str, env: &[String]) -> Result<Vec<(String, String)>, String> {
     if !words.first().is_some_and(|w| w.contains('=')) {
         return match text.split_once(char::is_whitespace) {
             Some((key, value)) => Ok(vec![(key.to_owned(), variables(value.trim(), env))]),
-            None => Err("it needs key=value".to_owned()),
+            None => Err("expected key=value".to_owned()),
         };
     }
     words
@@ -186,7 +186,7 @@ fn words(text: &str, env: &[String]) -> Result<Vec<String>, String> {
         }
     }
     if let Some(quote) = quote {
-        return Err(format!("a {quote} is not closed"));
+        return Err(format!("unterminated quote {quote}"));
     }
     words.extend(word);
     Ok(words)
@@ -196,7 +196,7 @@ fn healthcheck(config: &ContainerConfig, text: &str) -> Result<Healthcheck, Stri
     let mut check = Healthcheck::default();
     let mut rest = text.trim();
     while let Some(option) = rest.strip_prefix("--") {
-        let (option, after) = option.split_once(char::is_whitespace).ok_or("it needs CMD or NONE")?;
+        let (option, after) = option.split_once(char::is_whitespace).ok_or("expected CMD or NONE")?;
         let (name, value) = option.split_once('=').ok_or_else(|| format!("--{option} needs a value"))?;
         match name {
             "interval" => check.interval = duration(value)?,
@@ -207,7 +207,7 @@ fn healthcheck(config: &ContainerConfig, text: &str) -> Result<Healthcheck, Stri
                 let retries: u32 = value.parse().map_err(|_| format!("{value:?} is not a number"))?;
                 check.retries = Some(retries).filter(|retries| *retries > 0);
             }
-            other => return Err(format!("there is no option --{other}")),
+            other => return Err(format!("unknown option --{other}")),
         }
         rest = after.trim_start();
     }
@@ -223,7 +223,7 @@ fn healthcheck(config: &ContainerConfig, text: &str) -> Result<Healthcheck, Stri
                 }
             };
         }
-        _ => return Err("it needs CMD and a command, or NONE".into()),
+        _ => return Err("expected CMD and a command, or NONE".into()),
     }
     Ok(check)
 }
@@ -243,7 +243,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn instructions_change_what_they_name() {
+    fn instructions_update_the_image_config() {
         let mut config = ContainerConfig { env: vec!["A=old".into(), "B=b".into()], ..Default::default() };
         for line in [
             r#"CMD ["a", "b"]"#,
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_have_their_values() {
+    fn variables_in_instructions_are_expanded() {
         let mut config = ContainerConfig { env: vec!["PATH=/bin".into(), "D=/d".into()], ..Default::default() };
         for line in
             [r#"ENV PATH=/usr/bin:$PATH E="${D}/e" F='$D' G=\$D H=${NONE:-n}${D:+d}"#, "WORKDIR $D/w", "LABEL at=$E"]
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_by_name() {
+    fn invalid_instructions_are_named_in_errors() {
         for line in [
             "",
             "CMD",
@@ -311,7 +311,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics(line in "(CMD|ENV|LABEL|EXPOSE|HEALTHCHECK|VOLUME|SHELL|STOPSIGNAL) \\PC{0,30}") {
+        fn arbitrary_instructions_never_panic(line in "(CMD|ENV|LABEL|EXPOSE|HEALTHCHECK|VOLUME|SHELL|STOPSIGNAL) \\PC{0,30}") {
             let _ = apply(&mut ContainerConfig::default(), &line);
         }
     }

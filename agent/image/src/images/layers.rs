@@ -9,49 +9,49 @@ use hoist_oci::{Descriptor, Digest};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Images, blocking};
+use super::{ImageStore, blocking};
 use crate::error::Error;
 use crate::pipeline::unpack_layer;
-use crate::progress::{Phase, Progress, PullEvent};
-use crate::registry::{GrowingFile, Repository, Step, download};
-use crate::store::{LayerRecord, NewLayer, Pin, chain_ids};
-use crate::unpack::Unpacked;
+use crate::progress::{LayerPhase, PullEvent, TransferProgress};
+use crate::registry::{DownloadProgress, GrowingFile, Repository, download};
+use crate::store::{DigestPin, LayerRecord, NewLayer, chain_ids};
+use crate::unpack::UnpackSummary;
 
 /// A layer that an image needs.
 #[derive(Clone)]
-pub(super) struct Wanted {
+pub(super) struct RequiredLayer {
     pub blob: Descriptor,
     /// The digest of its uncompressed archive.
     pub diff_id: Digest,
 }
 
 /// Everything that one layer's task needs.
-struct Task {
-    images: Images,
-    wanted: Wanted,
+struct LayerTask {
+    images: ImageStore,
+    wanted: RequiredLayer,
     chain: Digest,
     parent: Option<Digest>,
     repository: Option<Arc<Repository>>,
-    progress: Arc<dyn Progress>,
+    progress: Arc<dyn TransferProgress>,
     below: Option<watch::Receiver<bool>>,
     ready: watch::Sender<bool>,
 }
 
 /// Pins that keep layers and blobs from being collected until the image is recorded.
-pub(super) struct Held {
+pub(super) struct PinnedLayers {
     /// The layers' chain ids, oldest first.
     pub chain: Vec<Digest>,
-    pub pins: Vec<Pin>,
+    pub pins: Vec<DigestPin>,
 }
 
-impl Images {
+impl ImageStore {
     /// Ensures that all layers are unpacked; missing blobs are fetched from `repository`.
     pub(super) async fn ensure_layers(
         &self,
-        wanted: &[Wanted],
+        wanted: &[RequiredLayer],
         repository: Option<&Arc<Repository>>,
-        progress: &Arc<dyn Progress>,
-    ) -> Result<Held, Error> {
+        progress: &Arc<dyn TransferProgress>,
+    ) -> Result<PinnedLayers, Error> {
         let diff_ids: Vec<Digest> = wanted.iter().map(|w| w.diff_id.clone()).collect();
         let chain = chain_ids(&diff_ids);
         let pins = {
@@ -62,7 +62,7 @@ impl Images {
         let mut below: Option<watch::Receiver<bool>> = None;
         for (at, layer) in wanted.iter().enumerate() {
             let (ready, next) = watch::channel(false);
-            let task = Task {
+            let task = LayerTask {
                 images: self.clone(),
                 wanted: layer.clone(),
                 chain: chain[at].clone(),
@@ -81,18 +81,18 @@ impl Images {
             match result {
                 Ok(Ok(done)) => gave_up |= !done,
                 Ok(Err(error)) => return Err(error),
-                Err(e) => return Err(Error::invalid("a layer's task", e.to_string())),
+                Err(e) => return Err(Error::invalid("a layer task", e.to_string())),
             }
         }
         if gave_up {
-            return Err(Error::invalid("a layer's task", "ended without a result"));
+            return Err(Error::invalid("a layer task", "ended without a result"));
         }
-        Ok(Held { chain, pins })
+        Ok(PinnedLayers { chain, pins })
     }
 }
 
-impl Task {
-    fn report(&self, phase: Phase, current: u64) {
+impl LayerTask {
+    fn report(&self, phase: LayerPhase, current: u64) {
         let id = self.wanted.blob.digest.short().to_owned();
         self.progress.report(PullEvent::Layer { id, phase, current, total: self.wanted.blob.size });
     }
@@ -100,12 +100,12 @@ impl Task {
     /// Returns false if the layer below failed.
     async fn run(mut self) -> Result<bool, Error> {
         if self.repository.is_some() {
-            self.report(Phase::PullingFsLayer, 0);
+            self.report(LayerPhase::PullingFsLayer, 0);
         }
         let pin = self.images.inner.pins.pin(&self.chain);
-        let _only_here = pin.work().await;
+        let _only_here = pin.lock_digest().await;
         if self.images.inner.state.view().layers.contains_key(&self.chain) {
-            self.report(Phase::AlreadyExists, 0);
+            self.report(LayerPhase::AlreadyExists, 0);
         } else {
             let (layer, unpacked) = self.fetch().await?;
             if let Some(below) = &mut self.below
@@ -114,31 +114,31 @@ impl Task {
                 return Ok(false);
             }
             self.record(layer, unpacked).await?;
-            self.report(Phase::PullComplete, self.wanted.blob.size);
+            self.report(LayerPhase::PullComplete, self.wanted.blob.size);
         }
         self.ready.send_replace(true);
         Ok(true)
     }
 
     /// Fetches the blob and unpacks it at the same time.
-    async fn fetch(&self) -> Result<(NewLayer, Unpacked), Error> {
+    async fn fetch(&self) -> Result<(NewLayer, UnpackSummary), Error> {
         let inner = &self.images.inner;
         let blob = &self.wanted.blob;
         let pin = inner.transfers.pin(&blob.digest);
-        let only_here = pin.work().await;
+        let only_here = pin.lock_digest().await;
         if let Some(size) = inner.blobs.size(&blob.digest) {
             // Another layer with the same content, or an archive, has brought the blob.
             drop(only_here);
             return self.unpack(GrowingFile::whole(size), false).await;
         }
         let Some(repository) = &self.repository else {
-            return Err(Error::invalid(format!("blob {}", blob.digest), "is not here"));
+            return Err(Error::invalid(format!("blob {}", blob.digest), "is not in the local store"));
         };
         let permit = match inner.downloads.try_acquire() {
             Ok(permit) => permit,
             Err(_) => {
-                self.report(Phase::Waiting, 0);
-                inner.downloads.acquire().await.map_err(|e| Error::invalid("the queue of downloads", e.to_string()))?
+                self.report(LayerPhase::Waiting, 0);
+                inner.downloads.acquire().await.map_err(|e| Error::invalid("the download queue", e.to_string()))?
             }
         };
         let tail = GrowingFile::new();
@@ -146,17 +146,17 @@ impl Task {
         let partial = inner.blobs.partial(&blob.digest);
         let expected = blob.size;
         partial.create()?;
-        let report = |step: Step| match step {
-            Step::Bytes(n) => self.report(Phase::Downloading, n),
-            Step::Verifying => self.report(Phase::VerifyingChecksum, expected),
+        let report = |step: DownloadProgress| match step {
+            DownloadProgress::Bytes(n) => self.report(LayerPhase::Downloading, n),
+            DownloadProgress::Verifying => self.report(LayerPhase::VerifyingChecksum, expected),
         };
         let fetching = async {
             let result = download(repository, &inner.blobs, blob, &tail, &report).await;
             drop(permit);
             if result.is_ok() {
-                self.report(Phase::DownloadComplete, expected);
+                self.report(LayerPhase::DownloadComplete, expected);
                 // A small blob may already have been read completely, after which the reader reports nothing.
-                self.report(Phase::Extracting, 0);
+                self.report(LayerPhase::Extracting, 0);
             }
             result
         };
@@ -173,12 +173,12 @@ impl Task {
     }
 
     /// Unpacks the blob, either once it is complete or while it still arrives.
-    async fn unpack(&self, tail: GrowingFile, arriving: bool) -> Result<(NewLayer, Unpacked), Error> {
+    async fn unpack(&self, tail: GrowingFile, arriving: bool) -> Result<(NewLayer, UnpackSummary), Error> {
         let inner = &self.images.inner;
         let permit = Arc::clone(&inner.unpacks)
             .acquire_owned()
             .await
-            .map_err(|e| Error::invalid("the queue of layers", e.to_string()))?;
+            .map_err(|e| Error::invalid("the unpack queue", e.to_string()))?;
         let path = if arriving {
             inner.blobs.partial(&self.wanted.blob.digest).path().to_owned()
         } else {
@@ -216,7 +216,7 @@ impl Task {
     }
 
     /// Records the layer; the one below it must already be recorded.
-    async fn record(&self, layer: NewLayer, unpacked: Unpacked) -> Result<(), Error> {
+    async fn record(&self, layer: NewLayer, unpacked: UnpackSummary) -> Result<(), Error> {
         let inner = &self.images.inner;
         if !unpacked.implicit_dirs.is_empty()
             && let Some(parent) = &self.parent
@@ -229,7 +229,7 @@ impl Task {
                 .map(|(_, l)| inner.dirs.layer(&l.dir))
                 .collect::<Vec<_>>();
             let (dirs, path) = (Arc::clone(&inner.dirs), layer.path());
-            blocking(move || dirs.mend_implicit(&path, &unpacked.implicit_dirs, &below)).await?;
+            blocking(move || dirs.fix_implicit_dirs(&path, &unpacked.implicit_dirs, &below)).await?;
         }
         let record = LayerRecord {
             dir: layer.name().to_owned(),
@@ -247,7 +247,12 @@ impl Task {
 
 /// Reports the progress of unpacking, at most ten times a second. Nothing is reported while the blob still arrives: the
 /// download reports its own progress, and unpacking keeps up with it.
-fn report_reading(id: String, total: u64, progress: Arc<dyn Progress>, blob: GrowingFile) -> impl FnMut(u64) + Send {
+fn report_reading(
+    id: String,
+    total: u64,
+    progress: Arc<dyn TransferProgress>,
+    blob: GrowingFile,
+) -> impl FnMut(u64) + Send {
     let mut last: Option<Instant> = None;
     let told = AtomicU64::new(0);
     move |current| {
@@ -256,7 +261,7 @@ fn report_reading(id: String, total: u64, progress: Arc<dyn Progress>, blob: Gro
         if due && blob.is_complete() {
             last = Some(Instant::now());
             told.store(current, Ordering::Relaxed);
-            progress.report(PullEvent::Layer { id: id.clone(), phase: Phase::Extracting, current, total });
+            progress.report(PullEvent::Layer { id: id.clone(), phase: LayerPhase::Extracting, current, total });
         }
     }
 }

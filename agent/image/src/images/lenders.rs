@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use hoist_oci::{Digest, ImageId};
 
 use crate::reference::Reference;
-use crate::store::State;
+use crate::store::StoreRecords;
 
 /// Maximum number of repositories to mount from; each one makes the token longer.
-const MOST: usize = 4;
+const MAX_MOUNT_SOURCES: usize = 4;
 
 /// The path of a repository that has the blob, for each blob.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Lenders(BTreeMap<Digest, String>);
+pub(super) struct BlobMountSources(BTreeMap<Digest, String>);
 
-impl Lenders {
+impl BlobMountSources {
     /// Finds repositories at the target's registry that have configurations or layers of these images, according to the
     /// records: images with the same layers that were pulled from or pushed to that registry.
-    pub(super) fn find(state: &State, target: &Reference, images: &[ImageId]) -> Lenders {
+    pub(super) fn find(state: &StoreRecords, target: &Reference, images: &[ImageId]) -> BlobMountSources {
         let parts = |id: &ImageId, chain: &[Digest]| -> BTreeSet<Digest> {
             let layers = chain.iter().filter_map(|chain| state.layers.get(chain));
             layers.map(|layer| layer.blob.digest.clone()).chain([id.clone()]).collect()
@@ -39,7 +39,7 @@ impl Lenders {
             index.members.iter().for_each(|member| offer(name, parts(&member.id, &member.chain)));
         }
         let mut found = BTreeMap::new();
-        for _ in 0..MOST {
+        for _ in 0..MAX_MOUNT_SOURCES {
             // Take the repository with most of the blobs that are still missing.
             let lent = |blobs: &BTreeSet<Digest>| blobs.intersection(&wanted).count();
             let Some((path, blobs)) = offers.iter().rev().max_by_key(|(_, blobs)| lent(blobs)) else { break };
@@ -49,11 +49,11 @@ impl Lenders {
                 found.insert(blob, path.clone());
             }
         }
-        Lenders(found)
+        BlobMountSources(found)
     }
 
     /// Returns the repository that has a blob.
-    pub(super) fn of(&self, blob: &Digest) -> Option<&str> {
+    pub(super) fn repository_for(&self, blob: &Digest) -> Option<&str> {
         self.0.get(blob).map(String::as_str)
     }
 

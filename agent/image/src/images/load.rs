@@ -13,26 +13,26 @@ use serde::Deserialize;
 use tokio::io::AsyncRead;
 use tokio_util::io::SyncIoBridge;
 
-use super::export::OUT;
-use super::index::FoundIndex;
-use super::layers::Wanted;
+use super::export::WRITE_BUFFER_BYTES;
+use super::index::LocalIndex;
+use super::layers::RequiredLayer;
 use super::pull::wanted_layers;
-use super::{Images, LoadedImage, blocking};
+use super::{ImageStore, LoadedImage, blocking};
 use crate::error::Error;
 use crate::pipeline::{Compression, decompress};
-use crate::progress::{Phase, Progress, PullEvent};
+use crate::progress::{LayerPhase, PullEvent, TransferProgress};
 use crate::reference::Reference;
-use crate::store::{Blobs, IndexMember, MAX_DOCUMENT, Pin, Pins};
-use crate::tarball::{EntryKind, TarError, TarReader};
+use crate::store::{BlobStore, DigestPin, DigestPins, IndexMember, MAX_DOCUMENT_BYTES};
+use crate::tarball::{TarEntryKind, TarError, TarReader};
 
 /// The maximum number of files; an archive of images never has more.
-const MAX_FILES: usize = 100_000;
+const MAX_ARCHIVE_FILES: usize = 100_000;
 /// The maximum number of links to follow: links in old archives point directly to files.
-const MAX_HOPS: usize = 8;
+const MAX_LINK_HOPS: usize = 8;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerImage {
+struct LoadManifestEntry {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
@@ -41,38 +41,38 @@ struct DockerImage {
 }
 
 /// A file of the archive that is now a blob.
-struct Stored {
+struct StoredArchiveFile {
     digest: Digest,
     size: u64,
     start: Vec<u8>,
-    _pin: Pin,
+    _pin: DigestPin,
 }
 
 #[derive(Default)]
-struct Contents {
-    files: HashMap<String, Stored>,
+struct ArchiveContents {
+    files: HashMap<String, StoredArchiveFile>,
     links: HashMap<String, String>,
 }
 
 /// An image that was found but is not recorded yet.
-struct Candidate {
+struct CandidateImage {
     manifest: Manifest,
     /// The manifest in the archive.
     original: Option<Descriptor>,
     config: Vec<u8>,
     platform: Platform,
-    wanted: Vec<Wanted>,
+    wanted: Vec<RequiredLayer>,
 }
 
 /// The contents of the archive for some names: a single image, or several of an index.
-struct Group {
-    images: Vec<Candidate>,
+struct ImageGroup {
+    images: Vec<CandidateImage>,
     /// The index, and those of its blobs that belong to no image.
     index: Option<(Descriptor, Vec<Descriptor>)>,
     names: Vec<Reference>,
 }
 
-impl Images {
+impl ImageStore {
     /// Loads all images of an archive (Docker's or OCI's, plain, gzip or zstd), or only those for `platforms`.
     ///
     /// # Errors
@@ -81,11 +81,13 @@ impl Images {
         &self,
         reader: impl AsyncRead + Send + Unpin + 'static,
         platforms: Vec<Platform>,
-        progress: Arc<dyn Progress>,
+        progress: Arc<dyn TransferProgress>,
     ) -> Result<Vec<LoadedImage>, Error> {
         let bridge = SyncIoBridge::new(reader);
         let (blobs, pins) = (self.inner.blobs.clone(), self.inner.pins.clone());
-        let read = blocking(move || read(BufReader::with_capacity(OUT, bridge), &blobs, &pins, &*progress)).await;
+        let read =
+            blocking(move || read(BufReader::with_capacity(WRITE_BUFFER_BYTES, bridge), &blobs, &pins, &*progress))
+                .await;
         let result = match read {
             Ok(contents) => self.take(&contents, &platforms).await,
             Err(error) => Err(error),
@@ -97,7 +99,7 @@ impl Images {
         result
     }
 
-    async fn take(&self, contents: &Contents, platforms: &[Platform]) -> Result<Vec<LoadedImage>, Error> {
+    async fn take(&self, contents: &ArchiveContents, platforms: &[Platform]) -> Result<Vec<LoadedImage>, Error> {
         let layout = contents.get("index.json").map(|index| self.document::<Index>(index, "index.json")).transpose()?;
         let mut groups = match (contents.get("manifest.json"), layout) {
             // Docker's list contains only one platform for each name.
@@ -119,10 +121,10 @@ impl Images {
             }
         }
         let mut loaded = Vec::new();
-        for Group { images, index, names } in groups {
+        for ImageGroup { images, index, names } in groups {
             let mut members = Vec::new();
             let name = names.first().filter(|_| images.len() == 1);
-            for Candidate { manifest, original, config, wanted, .. } in &images {
+            for CandidateImage { manifest, original, config, wanted, .. } in &images {
                 let image = self.add_image(manifest, config, wanted, name, None).await?;
                 let chain = self.inner.state.view().images.get(&image.id).map(|i| i.chain.clone()).unwrap_or_default();
                 members.push(IndexMember { id: image.id, manifest: original.clone().unwrap_or(image.manifest), chain });
@@ -130,7 +132,7 @@ impl Images {
             let Some(first) = members.first() else { continue };
             let id = match index {
                 Some((descriptor, extra)) if members.len() > 1 || !extra.is_empty() => {
-                    self.record_index(FoundIndex { descriptor, members, extra }, &names).await?
+                    self.record_index(LocalIndex { descriptor, members, extra }, &names).await?
                 }
                 _ => {
                     for name in &names {
@@ -145,8 +147,12 @@ impl Images {
         Ok(loaded)
     }
 
-    fn docker_images(&self, contents: &Contents, manifest: &Stored) -> Result<Vec<Group>, Error> {
-        let images: Vec<DockerImage> = self.document(manifest, "manifest.json")?;
+    fn docker_images(
+        &self,
+        contents: &ArchiveContents,
+        manifest: &StoredArchiveFile,
+    ) -> Result<Vec<ImageGroup>, Error> {
+        let images: Vec<LoadManifestEntry> = self.document(manifest, "manifest.json")?;
         let mut groups = Vec::new();
         for image in images {
             let stored = contents.find(&image.config)?;
@@ -171,21 +177,21 @@ impl Images {
             let manifest = self.original(contents, &manifest).unwrap_or(manifest);
             let names =
                 image.repo_tags.unwrap_or_default().iter().map(|n| Reference::parse(n)).collect::<Result<_, _>>()?;
-            let candidate = Candidate {
+            let candidate = CandidateImage {
                 original: None,
                 platform: config.platform().normalised(),
                 config: config_bytes,
                 manifest,
                 wanted,
             };
-            groups.push(Group { images: vec![candidate], index: None, names });
+            groups.push(ImageGroup { images: vec![candidate], index: None, names });
         }
         Ok(groups)
     }
 
     /// Returns the image's original manifest if the archive contains it, as newer ones do, so that its digest stays the
     /// same.
-    fn original(&self, contents: &Contents, made: &Manifest) -> Option<Manifest> {
+    fn original(&self, contents: &ArchiveContents, made: &Manifest) -> Option<Manifest> {
         let index: Index = self.document(contents.get("index.json")?, "index.json").ok()?;
         index.manifests.iter().find_map(|entry| {
             let stored = contents.blob(&entry.digest)?;
@@ -201,8 +207,8 @@ impl Images {
         })
     }
 
-    fn oci_images(&self, contents: &Contents, index: &Index) -> Result<Vec<Group>, Error> {
-        let mut groups: Vec<(Digest, Group)> = Vec::new();
+    fn oci_images(&self, contents: &ArchiveContents, index: &Index) -> Result<Vec<ImageGroup>, Error> {
+        let mut groups: Vec<(Digest, ImageGroup)> = Vec::new();
         for entry in &index.manifests {
             let name = name_of(entry);
             if let Some((_, known)) = groups.iter_mut().find(|(digest, _)| *digest == entry.digest) {
@@ -219,9 +225,9 @@ impl Images {
     }
 
     /// Returns the images to which an entry of an index refers; none if it is not a container image.
-    fn oci_group(&self, contents: &Contents, entry: &Descriptor, depth: usize) -> Result<Group, Error> {
+    fn oci_group(&self, contents: &ArchiveContents, entry: &Descriptor, depth: usize) -> Result<ImageGroup, Error> {
         let what = || format!("manifest {}", entry.digest);
-        if entry.size > MAX_DOCUMENT || depth > 3 {
+        if entry.size > MAX_DOCUMENT_BYTES || depth > 3 {
             return Err(Error::invalid(what(), "is too large, or an index within indexes"));
         }
         let Some(stored) = contents.blob(&entry.digest) else {
@@ -230,7 +236,7 @@ impl Images {
         let bytes = self.inner.blobs.read(&stored.digest)?;
         let parsed = AnyManifest::parse(&bytes, Some(&entry.media_type))
             .map_err(|source| Error::Manifest { what: what(), source })?;
-        let mut group = Group { images: Vec::new(), index: None, names: Vec::new() };
+        let mut group = ImageGroup { images: Vec::new(), index: None, names: Vec::new() };
         let index = match parsed {
             AnyManifest::Image(manifest) => {
                 if !is_attestation(entry) && media_type::is_config(&manifest.config.media_type) {
@@ -280,8 +286,8 @@ impl Images {
         Ok(group)
     }
 
-    fn manifest_here(&self, contents: &Contents, entry: &Descriptor) -> Option<Manifest> {
-        let stored = contents.blob(&entry.digest).filter(|_| entry.size <= MAX_DOCUMENT)?;
+    fn manifest_here(&self, contents: &ArchiveContents, entry: &Descriptor) -> Option<Manifest> {
+        let stored = contents.blob(&entry.digest).filter(|_| entry.size <= MAX_DOCUMENT_BYTES)?;
         match AnyManifest::parse(&self.inner.blobs.read(&stored.digest).ok()?, Some(&entry.media_type)) {
             Ok(AnyManifest::Image(manifest)) => Some(*manifest),
             _ => None,
@@ -289,7 +295,12 @@ impl Images {
     }
 
     /// Returns an image, whose blobs must all be in the archive.
-    fn candidate(&self, contents: &Contents, entry: &Descriptor, manifest: Manifest) -> Result<Candidate, Error> {
+    fn candidate(
+        &self,
+        contents: &ArchiveContents,
+        entry: &Descriptor,
+        manifest: Manifest,
+    ) -> Result<CandidateImage, Error> {
         let what = format!("manifest {}", entry.digest);
         let missing = |digest: &Digest| Error::invalid(&what, format!("the archive lacks its blob {digest}"));
         let config = contents.blob(&manifest.config.digest).ok_or_else(|| missing(&manifest.config.digest))?;
@@ -306,7 +317,7 @@ impl Images {
             }
         }
         let wanted = wanted_layers(&manifest, &parsed, &what)?;
-        Ok(Candidate {
+        Ok(CandidateImage {
             original: Some(Descriptor::new(&entry.media_type, entry.digest.clone(), entry.size)),
             platform: parsed.platform().normalised(),
             config: config_bytes,
@@ -315,13 +326,13 @@ impl Images {
         })
     }
 
-    fn document<T: serde::de::DeserializeOwned>(&self, stored: &Stored, name: &str) -> Result<T, Error> {
+    fn document<T: serde::de::DeserializeOwned>(&self, stored: &StoredArchiveFile, name: &str) -> Result<T, Error> {
         let bytes = self.inner.blobs.read(&stored.digest)?;
         json::from_slice(&bytes).map_err(|source| Error::Malformed { what: format!("{name} in the archive"), source })
     }
 }
 
-impl Group {
+impl ImageGroup {
     /// Keeps only images for these platforms.
     fn only(&mut self, platforms: &[Platform]) -> Result<(), Error> {
         let offered: Vec<String> = self.images.iter().map(|image| image.platform.to_string()).collect();
@@ -345,10 +356,10 @@ fn is_attestation(entry: &Descriptor) -> bool {
         || entry.platform.as_ref().is_some_and(|platform| platform.os == "unknown")
 }
 
-impl Contents {
-    fn get(&self, name: &str) -> Option<&Stored> {
+impl ArchiveContents {
+    fn get(&self, name: &str) -> Option<&StoredArchiveFile> {
         let mut name = name.to_owned();
-        for _ in 0..MAX_HOPS {
+        for _ in 0..MAX_LINK_HOPS {
             if let Some(stored) = self.files.get(&name) {
                 return Some(stored);
             }
@@ -357,7 +368,7 @@ impl Contents {
         None
     }
 
-    fn find(&self, name: &str) -> Result<&Stored, Error> {
+    fn find(&self, name: &str) -> Result<&StoredArchiveFile, Error> {
         let clean = normal("", name);
         self.get(&clean).ok_or_else(|| {
             Error::invalid("the archive", format!("lacks the file {name:?} that its manifest.json names"))
@@ -365,7 +376,7 @@ impl Contents {
     }
 
     /// Returns a blob from the archive's layout, whose contents must match the digest in its name.
-    fn blob(&self, digest: &Digest) -> Option<&Stored> {
+    fn blob(&self, digest: &Digest) -> Option<&StoredArchiveFile> {
         self.get(&format!("blobs/{}/{}", digest.algorithm().name(), digest.hex())).filter(|s| s.digest == *digest)
     }
 }
@@ -373,40 +384,40 @@ impl Contents {
 /// Reads the whole archive into the store.
 fn read(
     reader: impl std::io::BufRead + Send,
-    blobs: &Blobs,
-    pins: &Pins,
-    progress: &dyn Progress,
-) -> Result<Contents, Error> {
-    let failed = |source: std::io::Error| Error::Archive { what: "the archive of images".into(), source };
+    blobs: &BlobStore,
+    pins: &DigestPins,
+    progress: &dyn TransferProgress,
+) -> Result<ArchiveContents, Error> {
+    let failed = |source: std::io::Error| Error::Archive { what: "the image archive".into(), source };
     let bad = |e: TarError| match e {
         TarError::Io(source) => failed(source),
         other => failed(std::io::Error::other(other)),
     };
     let plain = decompress(reader).map_err(failed)?;
-    let mut tar = TarReader::new(BufReader::with_capacity(OUT, plain));
-    let mut contents = Contents::default();
+    let mut tar = TarReader::new(BufReader::with_capacity(WRITE_BUFFER_BYTES, plain));
+    let mut contents = ArchiveContents::default();
     while let Some(entry) = tar.next_entry().map_err(bad)? {
         let name = normal("", &String::from_utf8_lossy(&entry.path));
-        if contents.files.len() + contents.links.len() > MAX_FILES {
-            return Err(Error::invalid("the archive", format!("has more than {MAX_FILES} files")));
+        if contents.files.len() + contents.links.len() > MAX_ARCHIVE_FILES {
+            return Err(Error::invalid("the archive", format!("has more than {MAX_ARCHIVE_FILES} files")));
         }
         match entry.kind {
-            EntryKind::Symlink | EntryKind::HardLink => {
+            TarEntryKind::Symlink | TarEntryKind::HardLink => {
                 let link = String::from_utf8_lossy(&entry.link).into_owned();
-                let base = if entry.kind == EntryKind::Symlink {
+                let base = if entry.kind == TarEntryKind::Symlink {
                     name.rsplit_once('/').map_or("", |(dir, _)| dir)
                 } else {
                     ""
                 };
                 contents.links.insert(name.clone(), normal(base, &link));
             }
-            EntryKind::File if entry.sparse.is_some() => {
+            TarEntryKind::File if entry.sparse.is_some() => {
                 return Err(Error::invalid(
                     "the archive",
                     format!("has {name:?} as a sparse file, which is not supported"),
                 ));
             }
-            EntryKind::File => {
+            TarEntryKind::File => {
                 let id: String = name
                     .split('/')
                     .rev()
@@ -430,17 +441,19 @@ fn read(
                     writer.write_all(part).map_err(|e| Error::io("write blob of", &name, e))?;
                     tar.consume(n);
                     done += n as u64;
-                    if entry.size > MAX_DOCUMENT {
+                    if entry.size > MAX_DOCUMENT_BYTES {
                         progress.report(PullEvent::Layer {
                             id: id.clone(),
-                            phase: Phase::LoadingLayer,
+                            phase: LayerPhase::LoadingLayer,
                             current: done,
                             total: entry.size,
                         });
                     }
                 }
                 let pinned = writer.finish_pinned(pins)?;
-                contents.files.insert(name, Stored { digest: pinned.0, size: pinned.1, start, _pin: pinned.2 });
+                contents
+                    .files
+                    .insert(name, StoredArchiveFile { digest: pinned.0, size: pinned.1, start, _pin: pinned.2 });
             }
             _ => {}
         }

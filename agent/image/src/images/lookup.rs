@@ -6,33 +6,33 @@ use std::sync::Arc;
 use hoist_oci::{Digest, ImageConfig, ImageId};
 use hoist_toolbox::path_match;
 
-use super::{HistoryEntry, Image, ImageSummary, Images, ListFilter};
+use super::{HistoryEntry, Image, ImageListFilter, ImageStore, ImageSummary};
 use crate::error::Error;
 use crate::reference::{Reference, ReferenceError};
-use crate::store::State;
+use crate::store::StoreRecords;
 
 /// The result of a search for an image.
-pub(super) enum Found {
+pub(super) enum ImageMatch {
     /// Found by name, which is in the normalised form of the record.
     Name(ImageId, String),
     /// Found by ID, or by the beginning of one.
     Id(ImageId),
 }
 
-impl Found {
+impl ImageMatch {
     pub(super) fn id(&self) -> &ImageId {
         match self {
-            Found::Name(id, _) | Found::Id(id) => id,
+            ImageMatch::Name(id, _) | ImageMatch::Id(id) => id,
         }
     }
 }
 
 /// Finds an image as Docker does: by a complete ID, then by name, then by the beginning of an ID.
-pub(super) fn find(state: &State, text: &str) -> Result<Found, Error> {
+pub(super) fn find(state: &StoreRecords, text: &str) -> Result<ImageMatch, Error> {
     if let Ok(id) = text.parse::<Digest>()
         && state.images.contains_key(&id)
     {
-        return Ok(Found::Id(id));
+        return Ok(ImageMatch::Id(id));
     }
     if let Ok(reference) = Reference::parse(text)
         && let Some(found) = find_name(state, &reference)
@@ -43,7 +43,7 @@ pub(super) fn find(state: &State, text: &str) -> Result<Found, Error> {
     if !prefix.is_empty() && prefix.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f')) {
         let fits: Vec<&ImageId> = state.images.keys().filter(|id| id.hex().starts_with(prefix)).collect();
         match fits[..] {
-            [id] => return Ok(Found::Id(id.clone())),
+            [id] => return Ok(ImageMatch::Id(id.clone())),
             [] => {}
             _ => return Err(Error::Ambiguous(text.to_owned(), fits.len())),
         }
@@ -58,7 +58,7 @@ pub(super) fn find(state: &State, text: &str) -> Result<Found, Error> {
 }
 
 /// Finds the image with this name.
-pub(super) fn find_name(state: &State, reference: &Reference) -> Option<Found> {
+pub(super) fn find_name(state: &StoreRecords, reference: &Reference) -> Option<ImageMatch> {
     let by_digest = reference.digest().map(|digest| reference.with_digest(digest.clone()).to_string());
     let by_tag = reference.clone().with_default_tag().to_string();
     state.images.iter().find_map(|(id, record)| {
@@ -66,7 +66,7 @@ pub(super) fn find_name(state: &State, reference: &Reference) -> Option<Found> {
             Some(name) => record.digests.get(name),
             None => record.names.get(&by_tag),
         };
-        name.map(|name| Found::Name(id.clone(), name.clone()))
+        name.map(|name| ImageMatch::Name(id.clone(), name.clone()))
     })
 }
 
@@ -74,7 +74,7 @@ pub(super) fn familiar(name: &str) -> String {
     Reference::parse(name).map_or_else(|_| name.to_owned(), |r| r.familiar())
 }
 
-impl Images {
+impl ImageStore {
     /// Finds an image by name, name and digest, id or the beginning of an id.
     #[hoist_toolbox::boxed]
     pub async fn get(&self, name_or_id: &str) -> Result<Image, Error> {
@@ -85,12 +85,12 @@ impl Images {
 
     /// Returns the local images of an image's names, one for each platform.
     #[hoist_toolbox::boxed]
-    pub async fn variants_of(&self, id: &ImageId) -> Result<Vec<super::Variant>, Error> {
+    pub async fn variants_of(&self, id: &ImageId) -> Result<Vec<super::PlatformVariant>, Error> {
         self.variants(&self.inner.state.view(), id)
     }
 
     /// Returns the image with that record.
-    pub(super) fn image(&self, state: &State, id: &ImageId) -> Result<Image, Error> {
+    pub(super) fn image(&self, state: &StoreRecords, id: &ImageId) -> Result<Image, Error> {
         let record = state.images.get(id).ok_or_else(|| Error::NotFound(id.to_string()))?;
         let config = ImageConfig::clone(&*self.config(id)?);
         let layers: Vec<_> = record.chain.iter().filter_map(|c| state.layers.get(c)).collect();
@@ -114,7 +114,7 @@ impl Images {
 
     /// Lists images, newest first.
     #[hoist_toolbox::boxed]
-    pub async fn list(&self, filter: &ListFilter) -> Result<Vec<ImageSummary>, Error> {
+    pub async fn list(&self, filter: &ImageListFilter) -> Result<Vec<ImageSummary>, Error> {
         let state = self.inner.state.view();
         let created = |text: &Option<String>| -> Result<Option<jiff::Timestamp>, Error> {
             let Some(text) = text else { return Ok(None) };
@@ -127,7 +127,7 @@ impl Images {
             *users.entry(chain).or_default() += 1;
         }
         let mut list = Vec::new();
-        let further = state.further();
+        let further = state.secondary_platform_images();
         for (id, record) in state.images.iter().filter(|(id, _)| !further.contains(id)) {
             let config = self.config(id)?;
             let made = config.created_at();

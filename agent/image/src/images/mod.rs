@@ -32,40 +32,40 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use fs_err as fs;
 use hoist_oci::{ImageConfig, ImageId};
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
 use crate::error::Error;
-use crate::options::{Builtin, Options};
-use crate::registry::{Found, Registries};
-use crate::store::{Blobs, Epoch, LayerDirs, Pins, StateFile, sync_file_system};
+use crate::options::{BuiltinImageSource, ImageStoreOptions};
+use crate::registry::{RegistryPool, RegistrySearchResult};
+use crate::store::{BlobStore, DigestPins, LayerDirs, MountEpoch, StateFile, sync_file_system};
 
-pub use artifact::{CacheManifest, CachePlace};
-pub use built::{BuildLayer, BuildOptions, BuiltLayer, Hold, LayerArchive};
-pub use index::{IndexForm, IndexImage};
+pub use artifact::{CacheLocation, CacheManifest};
+pub use built::{BuildLayer, BuiltImageOptions, BuiltLayer, ImageLease, LayerArchive};
+pub use index::{IndexFormat, IndexImage};
 pub use peers::{PeerBlob, PeerManifest};
 pub use types::*;
 
 /// The images of one data root. Cheap to clone.
 #[derive(Clone)]
-pub struct Images {
-    pub(crate) inner: Arc<Inner>,
+pub struct ImageStore {
+    pub(crate) inner: Arc<ImageStoreInner>,
 }
 
-pub(crate) struct Inner {
+pub(crate) struct ImageStoreInner {
     pub(crate) root: PathBuf,
-    pub(crate) blobs: Blobs,
+    pub(crate) blobs: BlobStore,
     pub(crate) state: StateFile,
     pub(crate) dirs: Arc<LayerDirs>,
-    pub(crate) pins: Pins,
+    pub(crate) pins: DigestPins,
     /// Blobs that are being fetched. Separate from the pins, as an uncompressed layer's blob and its chain can have the
     /// same digest.
-    pub(crate) transfers: Pins,
-    pub(crate) epoch: Epoch,
-    pub(crate) builtin: Option<Builtin>,
-    pub(crate) registries: Registries,
+    pub(crate) transfers: DigestPins,
+    pub(crate) epoch: MountEpoch,
+    pub(crate) builtin: Option<BuiltinImageSource>,
+    pub(crate) registries: RegistryPool,
     pub(crate) downloads: Semaphore,
     pub(crate) uploads: Semaphore,
     pub(crate) unpacks: Arc<Semaphore>,
@@ -76,12 +76,12 @@ pub(crate) struct Inner {
     syncing: tokio::sync::Mutex<()>,
 }
 
-impl Images {
+impl ImageStore {
     /// Opens the store below `root` (`blobs/`, `images/`, `snapshots/`), and removes the remains of interrupted pulls.
     #[hoist_toolbox::boxed]
-    pub async fn open(root: &Path, options: Options) -> Result<Images, Error> {
+    pub async fn open(root: &Path, options: ImageStoreOptions) -> Result<ImageStore, Error> {
         let root = root.to_owned();
-        let images = blocking(move || Images::open_now(root, options)).await?;
+        let images = blocking(move || ImageStore::open_now(root, options)).await?;
         images.drop_damaged().await?;
         images.collect().await?;
         if images.has_unsynced() {
@@ -90,38 +90,38 @@ impl Images {
         Ok(images)
     }
 
-    fn open_now(root: PathBuf, options: Options) -> Result<Images, Error> {
+    fn open_now(root: PathBuf, options: ImageStoreOptions) -> Result<ImageStore, Error> {
         let records = root.join("images");
         fs::create_dir_all(&records).map_err(|e| Error::io("create", &records, e))?;
-        let blobs = Blobs::open(root.join("blobs"))?;
+        let blobs = BlobStore::open(root.join("blobs"))?;
         let dirs = Arc::new(LayerDirs::open(root.join("snapshots"))?);
         let state = StateFile::open(records.join("state.json"))?;
-        dirs.avoid(state.view().layers.values().map(|layer| layer.dir.as_str()));
+        dirs.reserve_names(state.view().layers.values().map(|layer| layer.dir.as_str()));
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let unpacks = if options.max_unpacks == 0 { processors } else { options.max_unpacks };
         blobs.clean_partials();
-        let epoch = Epoch::now(&root)?;
-        dirs.distrust_held(&epoch)?;
-        Ok(Images {
-            inner: Arc::new(Inner {
+        let epoch = MountEpoch::now(&root)?;
+        dirs.release_stale_holds(&epoch)?;
+        Ok(ImageStore {
+            inner: Arc::new(ImageStoreInner {
                 epoch,
                 builtin: options.builtin,
                 blobs,
                 state,
                 dirs,
-                pins: Pins::default(),
-                transfers: Pins::default(),
+                pins: DigestPins::default(),
+                transfers: DigestPins::default(),
                 downloads: Semaphore::new(options.max_downloads.max(1)),
                 uploads: Semaphore::new(options.max_uploads.max(1)),
                 unpacks: Arc::new(Semaphore::new(unpacks)),
-                registries: Registries::new(options),
+                registries: RegistryPool::new(options),
                 collecting: tokio::sync::RwLock::new(()),
                 configs: Mutex::new(HashMap::new()),
                 syncing: tokio::sync::Mutex::new(()),
                 root,
             }),
         })
-        .and_then(|images| images.distrust().map(|()| images))
+        .and_then(|images| images.demote_unreferenced_blobs().map(|()| images))
     }
 
     /// Removes images whose configuration is damaged. Called after a start.
@@ -150,13 +150,13 @@ impl Images {
 
     /// Turns blobs that no record refers to back into partial ones, which are verified before use. Called after a
     /// start.
-    fn distrust(&self) -> Result<(), Error> {
+    fn demote_unreferenced_blobs(&self) -> Result<(), Error> {
         let inner = &self.inner;
         let state = inner.state.view();
         let referenced = collect::blobs_of(&state);
         for digest in inner.blobs.list()? {
             if !referenced.contains(&digest) {
-                inner.blobs.distrust(&digest);
+                inner.blobs.demote_to_partial(&digest);
             }
         }
         Ok(())
@@ -165,7 +165,7 @@ impl Images {
     /// Checks credentials against a registry, as `login` does. Returns a refresh token that can be stored instead of
     /// the password, if the registry issues one.
     #[hoist_toolbox::boxed]
-    pub async fn check_login(&self, domain: &str, auth: Credentials) -> Result<Option<String>, Error> {
+    pub async fn check_login(&self, domain: &str, auth: RegistryCredentials) -> Result<Option<String>, Error> {
         self.inner.registries.check(domain, auth).await
     }
 
@@ -180,7 +180,7 @@ impl Images {
     pub async fn remote_tags(
         &self,
         reference: &crate::Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
     ) -> Result<Vec<String>, Error> {
         self.inner.registries.repository(reference, auth, false).await?.tags().await
     }
@@ -192,8 +192,8 @@ impl Images {
         domain: &str,
         words: &str,
         limit: u32,
-        auth: Option<Credentials>,
-    ) -> Result<Vec<Found>, Error> {
+        auth: Option<RegistryCredentials>,
+    ) -> Result<Vec<RegistrySearchResult>, Error> {
         self.inner.registries.search(domain, words, limit, auth).await
     }
 
@@ -248,7 +248,7 @@ impl Images {
         blocking(move || {
             let held = dirs.held()?;
             sync_file_system(&root)?;
-            dirs.held_synced(&held)
+            dirs.mark_held_synced(&held)
         })
         .await?;
         inner
@@ -286,8 +286,8 @@ mod tests {
 
     /// Servers run these futures on any of their threads.
     #[allow(dead_code)]
-    fn futures_can_be_sent(images: &'static Images, name: &'static Reference) {
-        sent(Images::open(Path::new("/"), Options::default()));
+    fn futures_can_be_sent(images: &'static ImageStore, name: &'static Reference) {
+        sent(ImageStore::open(Path::new("/"), ImageStoreOptions::default()));
         sent(images.pull(name, PullOptions::default(), silent()));
         sent(images.push(name, PushOptions::default(), silent()));
         sent(images.load(tokio::io::empty(), Vec::new(), silent()));
@@ -295,8 +295,8 @@ mod tests {
         sent(images.import(tokio::io::empty(), ImportOptions::default()));
         sent(images.commit("", CommitOptions::default()));
         sent(images.export("", tokio::io::sink()));
-        sent(images.remove("", RemoveOptions::default()));
+        sent(images.remove("", ImageRemoveOptions::default()));
         sent(images.prune(PruneOptions::default()));
-        sent(images.remote(name, None));
+        sent(images.inspect_remote(name, None));
     }
 }

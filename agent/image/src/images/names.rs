@@ -5,18 +5,18 @@ use std::collections::BTreeSet;
 use hoist_oci::ImageId;
 
 use super::builtin::is_builtin;
-use super::lookup::{Found, familiar, find, has_label};
-use super::{ContainerUse, Images, PruneOptions, PruneReport, RemoveOptions, Removed};
+use super::lookup::{ImageMatch, familiar, find, has_label};
+use super::{ContainerUse, ImageRemoveOptions, ImageStore, PruneOptions, PruneReport, RemovedItem};
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::store::State;
+use crate::store::StoreRecords;
 
-impl Images {
+impl ImageStore {
     /// Gives an image another name, which may have belonged to another image.
     #[hoist_toolbox::boxed]
     pub async fn tag(&self, source: &str, target: &Reference) -> Result<(), Error> {
         if target.digest().is_some() {
-            return Err(Error::invalid(target.familiar(), "cannot be given as a name: it has a digest"));
+            return Err(Error::invalid(target.familiar(), "cannot be used as a tag: it has a digest"));
         }
         target.check_name()?;
         let name = target.clone().with_default_tag().to_string();
@@ -27,14 +27,14 @@ impl Images {
                 let id = found.id().clone();
                 // If the source name belongs to an index, the new name gets that index too.
                 let index = match &found {
-                    Found::Name(_, source) => state.index(source).cloned(),
-                    Found::Id(_) => None,
+                    ImageMatch::Name(_, source) => state.index(source).cloned(),
+                    ImageMatch::Id(_) => None,
                 };
                 match index {
                     Some(index) => drop(state.indexes.insert(name.clone(), index)),
                     None => drop(state.indexes.remove(&name)),
                 }
-                state.call(&id, &name);
+                state.move_name(&id, &name);
                 Ok(())
             })
             .await
@@ -42,14 +42,14 @@ impl Images {
 
     /// Removes a name, and with its last name the image. An id removes all names, if nothing prevents it.
     #[hoist_toolbox::boxed]
-    pub async fn remove(&self, name_or_id: &str, options: RemoveOptions) -> Result<Vec<Removed>, Error> {
+    pub async fn remove(&self, name_or_id: &str, options: ImageRemoveOptions) -> Result<Vec<RemovedItem>, Error> {
         let removed = self
             .inner
             .state
             .update(|state| {
                 let found = find(state, name_or_id)?;
-                let all = self.of_platforms(state, name_or_id, &found, &[])?;
-                let chosen = self.of_platforms(state, name_or_id, &found, &options.platforms)?;
+                let all = self.images_for_platforms(state, name_or_id, &found, &[])?;
+                let chosen = self.images_for_platforms(state, name_or_id, &found, &options.platforms)?;
                 if chosen.len() == all.len() {
                     remove(state, name_or_id, &options)
                 } else {
@@ -57,7 +57,7 @@ impl Images {
                 }
             })
             .await?;
-        if removed.iter().any(|r| matches!(r, Removed::Deleted(_))) {
+        if removed.iter().any(|r| matches!(r, RemovedItem::Deleted(_))) {
             self.collect().await?;
         }
         Ok(removed)
@@ -68,7 +68,7 @@ impl Images {
     pub async fn prune(&self, options: PruneOptions) -> Result<PruneReport, Error> {
         let state = self.inner.state.view();
         let mut doomed = Vec::new();
-        let further = state.further();
+        let further = state.secondary_platform_images();
         for (id, record) in state.images.iter().filter(|(id, _)| !further.contains(id)) {
             let config = self.config(id)?;
             let family = family(&state, &record.names);
@@ -114,7 +114,7 @@ impl Images {
 }
 
 /// Removes an image by Docker's rules. Checks everything that could prevent it before changing anything.
-fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<Removed>, Error> {
+fn remove(state: &mut StoreRecords, text: &str, options: &ImageRemoveOptions) -> Result<Vec<RemovedItem>, Error> {
     let found = find(state, text)?;
     let id = found.id().clone();
     let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == id).collect();
@@ -122,7 +122,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
     let mut removed = Vec::new();
     let mut gone: Vec<String> = Vec::new();
     match &found {
-        Found::Name(_, name) => {
+        ImageMatch::Name(_, name) => {
             let family = family(state, [name]);
             let last = if name.contains('@') {
                 record.names.is_empty() && record.digests.len() == 1
@@ -162,7 +162,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
                 return Ok(removed);
             }
         }
-        Found::Id(_) => {
+        ImageMatch::Id(_) => {
             let repositories: BTreeSet<&str> = record.names.iter().map(|n| repository_of(n)).collect();
             if repositories.len() > 1 && !options.force {
                 return Err(Error::InUse(format!(
@@ -204,7 +204,7 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
         return Ok(removed);
     }
     let parent = state.images.get(&id).and_then(|i| i.parent.clone());
-    if matches!(found, Found::Name(..)) && state.further().contains(&id) {
+    if matches!(found, ImageMatch::Name(..)) && state.secondary_platform_images().contains(&id) {
         // It is also one of the platforms of another name.
         drop_further(state, &gone, &options.used_by, &mut removed);
         return Ok(removed);
@@ -220,11 +220,11 @@ fn remove(state: &mut State, text: &str, options: &RemoveOptions) -> Result<Vec<
 
 /// Removes some of a name's platforms; a name that one of them had goes to the best remaining one.
 fn remove_platforms(
-    state: &mut State,
+    state: &mut StoreRecords,
     chosen: &[ImageId],
-    options: &RemoveOptions,
+    options: &ImageRemoveOptions,
     rank: impl Fn(&ImageId) -> u32,
-) -> Result<Vec<Removed>, Error> {
+) -> Result<Vec<RemovedItem>, Error> {
     for id in chosen {
         let users: Vec<&ContainerUse> = options.used_by.iter().filter(|u| u.image == *id).collect();
         let force = options.force && !users.iter().any(|user| user.running);
@@ -251,13 +251,13 @@ fn remove_platforms(
 }
 
 /// Returns the images that belong to the indexes with these names.
-fn family<'n>(state: &State, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
+fn family<'n>(state: &StoreRecords, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
     let indexes = names.into_iter().filter_map(|name| state.index(name));
     indexes.flat_map(|index| &index.members).map(|member| member.id.clone()).collect()
 }
 
 /// Removes images that only existed as additional platforms of removed names, unless a container needs them.
-fn drop_further(state: &mut State, gone: &[String], used_by: &[ContainerUse], removed: &mut Vec<Removed>) {
+fn drop_further(state: &mut StoreRecords, gone: &[String], used_by: &[ContainerUse], removed: &mut Vec<RemovedItem>) {
     for id in state.forget_indexes(gone) {
         let child = state.images.values().any(|i| i.parent.as_ref() == Some(&id));
         if !child && !used_by.iter().any(|user| user.image == id) {
@@ -273,24 +273,29 @@ fn refuse_in_use(users: &[&ContainerUse], force: bool, message: impl Fn(&Contain
     }
 }
 
-fn untagged(name: &str, image: &ImageId) -> Removed {
-    Removed::Untagged { name: familiar(name), image: image.clone() }
+fn untagged(name: &str, image: &ImageId) -> RemovedItem {
+    RemovedItem::Untagged { name: familiar(name), image: image.clone() }
 }
 
 /// Removes an image's record; returns the image and the layers that only it used.
-fn delete(state: &mut State, id: &ImageId) -> Vec<Removed> {
+fn delete(state: &mut StoreRecords, id: &ImageId) -> Vec<RemovedItem> {
     let Some(record) = state.images.remove(id) else { return Vec::new() };
-    let mut removed = vec![Removed::Deleted(id.to_string())];
+    let mut removed = vec![RemovedItem::Deleted(id.to_string())];
     for chain in record.chain.iter().rev() {
         if !state.images.values().any(|i| i.chain.contains(chain)) {
-            removed.push(Removed::Layer(chain.to_string()));
+            removed.push(RemovedItem::Layer(chain.to_string()));
         }
     }
     removed
 }
 
 /// Removes unnamed parent images that nothing else needs.
-fn prune_parents(state: &mut State, mut next: Option<ImageId>, used_by: &[ContainerUse], removed: &mut Vec<Removed>) {
+fn prune_parents(
+    state: &mut StoreRecords,
+    mut next: Option<ImageId>,
+    used_by: &[ContainerUse],
+    removed: &mut Vec<RemovedItem>,
+) {
     while let Some(id) = next {
         let Some(record) = state.images.get(&id) else { return };
         let needed = !record.names.is_empty()

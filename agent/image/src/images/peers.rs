@@ -5,13 +5,13 @@ use std::fs::File;
 
 use hoist_oci::{AnyManifest, Digest, ImageId};
 
-use super::{Image, Images};
+use super::{Image, ImageStore};
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::store::{MAX_DOCUMENT, Pin};
+use crate::store::{DigestPin, MAX_DOCUMENT_BYTES};
 
 /// The prefix of tags that request an image by its id.
-const BY_ID: &str = "id-";
+const ID_TAG_PREFIX: &str = "id-";
 
 /// A manifest for another machine.
 #[derive(Debug, Clone)]
@@ -26,15 +26,15 @@ pub struct PeerManifest {
 pub struct PeerBlob {
     pub file: File,
     pub size: u64,
-    _pin: Pin,
+    _pin: DigestPin,
 }
 
 /// Returns the tag that requests an image by its id.
 pub(crate) fn tag_of(id: &ImageId) -> String {
-    format!("{BY_ID}{}", id.hex())
+    format!("{ID_TAG_PREFIX}{}", id.hex())
 }
 
-impl Images {
+impl ImageStore {
     /// Returns a manifest by its digest, or an image's manifest by a tag that contains the image's id. Names are not
     /// accepted, because they may refer to other images on another machine.
     ///
@@ -43,16 +43,16 @@ impl Images {
     #[hoist_toolbox::boxed]
     pub async fn peer_manifest(&self, reference: &str) -> Result<PeerManifest, Error> {
         let missing = || Error::NotFound(reference.to_owned());
-        if let Some(hex) = reference.strip_prefix(BY_ID) {
+        if let Some(hex) = reference.strip_prefix(ID_TAG_PREFIX) {
             let id: ImageId = format!("sha256:{hex}").parse().map_err(|_| missing())?;
             let _whole = self.ensure_blobs(&id).await?;
-            let portable = self.portable(&self.inner.state.view(), &id)?;
+            let portable = self.portable_manifest(&self.inner.state.view(), &id)?;
             let descriptor = portable.descriptor;
             let (media_type, digest) = (descriptor.media_type, descriptor.digest);
             return Ok(PeerManifest { bytes: portable.bytes, media_type, digest });
         }
         let digest: Digest = reference.parse().map_err(|_| missing())?;
-        if self.inner.blobs.size(&digest).is_none_or(|size| size > MAX_DOCUMENT) {
+        if self.inner.blobs.size(&digest).is_none_or(|size| size > MAX_DOCUMENT_BYTES) {
             return Err(missing());
         }
         let bytes = self.inner.blobs.read(&digest)?;
@@ -78,7 +78,7 @@ impl Images {
     }
 
     /// Gives the image with this id a name and returns it, if it exists here.
-    pub(super) async fn have_id(&self, id: &ImageId, reference: &Reference) -> Result<Option<Image>, Error> {
+    pub(super) async fn tag_local_by_id(&self, id: &ImageId, reference: &Reference) -> Result<Option<Image>, Error> {
         if !self.inner.state.view().images.contains_key(id) {
             return Ok(None);
         }

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use hoist_oci::{AnyManifest, Digest, ImageId, Index, Manifest, Platform};
 use hoist_toolbox::json;
 
-use super::lookup::{Found, find};
-use super::{Image, Images, Variant};
+use super::lookup::{ImageMatch, find};
+use super::{Image, ImageStore, PlatformVariant};
 use crate::error::Error;
-use crate::store::{IndexRecord, State};
+use crate::store::{IndexRecord, StoreRecords};
 
-impl Images {
-    /// Finds an image as [`Images::get`] does; with a platform, the best match among the name's images.
+impl ImageStore {
+    /// Finds an image as [`ImageStore::get`] does; with a platform, the best match among the name's images.
     ///
     /// # Errors
     /// [`Error::NoPlatform`] if none matches.
@@ -23,7 +23,7 @@ impl Images {
         // An image that does not state its platform is assumed to match.
         let fit = |id: &ImageId| match self.platform(id)? {
             offered if offered.os.is_empty() || offered.architecture.is_empty() => Ok(Some(0)),
-            offered => Ok::<_, Error>(platform.suits(&offered)),
+            offered => Ok::<_, Error>(platform.match_score(&offered)),
         };
         let mut best: Option<(u32, ImageId)> = None;
         for id in here(&state, &found) {
@@ -39,7 +39,7 @@ impl Images {
         }
     }
 
-    /// Finds an image as [`Images::get`] does; with a platform, the image for exactly that platform.
+    /// Finds an image as [`ImageStore::get`] does; with a platform, the image for exactly that platform.
     ///
     /// # Errors
     /// [`Error::NoPlatform`] if there is none.
@@ -47,17 +47,21 @@ impl Images {
     pub async fn get_exactly(&self, name_or_id: &str, platform: Option<&Platform>) -> Result<Image, Error> {
         let state = self.inner.state.view();
         let found = find(&state, name_or_id)?;
-        let fits =
-            self.of_platforms(&state, name_or_id, &found, platform.map(std::slice::from_ref).unwrap_or_default())?;
+        let fits = self.images_for_platforms(
+            &state,
+            name_or_id,
+            &found,
+            platform.map(std::slice::from_ref).unwrap_or_default(),
+        )?;
         self.image(&state, fits.first().unwrap_or(found.id()))
     }
 
     /// Returns the local images of a name for exactly these platforms, or all of them if `platforms` is empty.
-    pub(super) fn of_platforms(
+    pub(super) fn images_for_platforms(
         &self,
-        state: &State,
+        state: &StoreRecords,
         text: &str,
-        found: &Found,
+        found: &ImageMatch,
         platforms: &[Platform],
     ) -> Result<Vec<ImageId>, Error> {
         let all = here(state, found);
@@ -75,7 +79,7 @@ impl Images {
         Ok(chosen)
     }
 
-    fn lacks(&self, state: &State, text: &str, found: &Found, wanted: &Platform) -> Error {
+    fn lacks(&self, state: &StoreRecords, text: &str, found: &ImageMatch, wanted: &Platform) -> Error {
         let offered =
             here(state, found).iter().filter_map(|id| self.platform(id).ok()).map(|p| p.to_string()).collect();
         Error::NoPlatform { reference: text.to_owned(), platform: wanted.to_string(), offered }
@@ -89,7 +93,7 @@ impl Images {
     /// Returns how well an image suits this machine; higher is better.
     pub(super) fn rank(&self, id: &ImageId) -> u32 {
         let host = Platform::host();
-        self.platform(id).ok().and_then(|offered| host.suits(&offered)).unwrap_or(0)
+        self.platform(id).ok().and_then(|offered| host.match_score(&offered)).unwrap_or(0)
     }
 
     /// Reads the document of an index.
@@ -98,13 +102,13 @@ impl Images {
         let bytes = self.inner.blobs.read(&index.descriptor.digest)?;
         match AnyManifest::parse(&bytes, Some(&index.descriptor.media_type)) {
             Ok(AnyManifest::Index(document)) => Ok(document),
-            Ok(AnyManifest::Image(_)) => Err(Error::invalid(what(), "is an image's manifest")),
+            Ok(AnyManifest::Image(_)) => Err(Error::invalid(what(), "is an image manifest")),
             Err(source) => Err(Error::Manifest { what: what(), source }),
         }
     }
 
     /// Returns the local images of an image's names, one for each platform.
-    pub(super) fn variants(&self, state: &State, id: &ImageId) -> Result<Vec<Variant>, Error> {
+    pub(super) fn variants(&self, state: &StoreRecords, id: &ImageId) -> Result<Vec<PlatformVariant>, Error> {
         let Some(record) = state.images.get(id) else { return Ok(Vec::new()) };
         let mut manifests: HashMap<&ImageId, _> = HashMap::from([(id, &record.manifest)]);
         let mut ids = vec![id];
@@ -122,7 +126,7 @@ impl Images {
             let parts = parsed.layers.iter().chain([&parsed.config]).map(|blob| &blob.digest);
             let content = |digest: &Digest| self.inner.blobs.size(digest).unwrap_or(0);
             let chain = state.images.get(id).map(|image| image.chain.as_slice()).unwrap_or_default();
-            variants.push(Variant {
+            variants.push(PlatformVariant {
                 id: id.clone(),
                 platform: self.platform(id)?,
                 manifest: manifest.clone(),
@@ -135,9 +139,9 @@ impl Images {
 }
 
 /// Returns the local images that a text can refer to, beginning with the one that has the name.
-fn here(state: &State, found: &Found) -> Vec<ImageId> {
+fn here(state: &StoreRecords, found: &ImageMatch) -> Vec<ImageId> {
     let mut ids = vec![found.id().clone()];
-    if let Found::Name(id, name) = found
+    if let ImageMatch::Name(id, name) = found
         && let Some(index) = state.index(name)
     {
         ids.extend(index.members.iter().map(|member| member.id.clone()).filter(|other| other != id));

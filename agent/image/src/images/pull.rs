@@ -3,38 +3,38 @@
 use std::sync::Arc;
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, ImageConfig, ImageId, Manifest, Platform, media_type};
-use hoist_proto::spec::{Credentials, PullPolicy};
+use hoist_proto::spec::{PullPolicy, RegistryCredentials};
 use hoist_toolbox::json;
 
-use super::layers::Wanted;
+use super::layers::RequiredLayer;
 use super::lookup::find_name;
-use super::resolve::{Resolved, parse};
-use super::{Image, Images, PullOptions};
+use super::resolve::{ResolvedManifest, parse};
+use super::{Image, ImageStore, PullOptions};
 use crate::error::Error;
-use crate::progress::{Progress, PullEvent};
+use crate::progress::{PullEvent, TransferProgress};
 use crate::reference::Reference;
-use crate::registry::{GrowingFile, Repository, Step, download};
-use crate::store::{ImageRecord, MAX_DOCUMENT, Origin, Pin};
+use crate::registry::{DownloadProgress, GrowingFile, Repository, download};
+use crate::store::{DigestPin, ImageRecord, IndexOrigin, MAX_DOCUMENT_BYTES};
 
-impl Images {
+impl ImageStore {
     /// Pulls an image, or returns the local one if the policy allows it.
     #[hoist_toolbox::boxed]
     pub async fn pull(
         &self,
         reference: &Reference,
         options: PullOptions,
-        progress: Arc<dyn Progress>,
+        progress: Arc<dyn TransferProgress>,
     ) -> Result<Image, Error> {
         let reference = reference.clone().with_default_tag();
         if options.policy != PullPolicy::Always
-            && let Some(image) = self.have(&reference, options.platform.as_ref()).await?
+            && let Some(image) = self.find_local(&reference, options.platform.as_ref()).await?
             && options.id.as_ref().is_none_or(|id| image.id == *id)
         {
             return Ok(image);
         }
 
         if let Some(id) = &options.id {
-            if let Some(image) = self.have_id(id, &reference).await? {
+            if let Some(image) = self.tag_local_by_id(id, &reference).await? {
                 return Ok(image);
             }
             match self.pull_from_peers(&reference, id, &options.peers, &progress).await {
@@ -88,7 +88,7 @@ impl Images {
         reference: &Reference,
         id: &ImageId,
         peers: &[crate::ImagePeer],
-        progress: &Arc<dyn Progress>,
+        progress: &Arc<dyn TransferProgress>,
     ) -> Result<Option<Image>, Error> {
         if peers.is_empty() {
             return Ok(None);
@@ -97,7 +97,7 @@ impl Images {
         let repository = Arc::new(repository.reporting_to(progress));
         let document = repository.manifest(&super::peers::tag_of(id)).await?;
         let AnyManifest::Image(manifest) = parse(&document, reference)? else {
-            return Err(Error::invalid(reference.familiar(), "is an index where an image was asked for"));
+            return Err(Error::invalid(reference.familiar(), "is an index, but an image was expected"));
         };
         if manifest.config.digest != *id {
             return Err(Error::Corrupt {
@@ -107,14 +107,14 @@ impl Images {
             });
         }
         progress.report(PullEvent::line(format!("Pulling {} from the cluster", reference.familiar())));
-        let resolved = Resolved::image(document, *manifest);
+        let resolved = ResolvedManifest::image(document, *manifest);
         let (id, _) = self.fetch_image(&repository, reference, resolved, None, progress).await?;
         self.sync_in_background();
         self.image(&self.inner.state.view(), &id).map(Some)
     }
 
     /// Returns the local image with that name, if there is one for the wanted platform.
-    async fn have(&self, reference: &Reference, platform: Option<&Platform>) -> Result<Option<Image>, Error> {
+    async fn find_local(&self, reference: &Reference, platform: Option<&Platform>) -> Result<Option<Image>, Error> {
         let state = self.inner.state.view();
         if find_name(&state, reference).is_none() {
             return Ok(None);
@@ -132,7 +132,7 @@ impl Images {
         let reference = reference.clone().with_default_tag();
         let repository = self.inner.registries.repository(&reference, None, false).await?;
         let tag = wanted_tag(&reference);
-        match repository.look(&tag).await? {
+        match repository.head_manifest(&tag).await? {
             Some((digest, _)) => Ok(digest),
             None => Ok(repository.manifest(&tag).await?.digest),
         }
@@ -140,10 +140,10 @@ impl Images {
 
     /// Returns the descriptor that a name has at its registry, and the platforms of its images.
     #[hoist_toolbox::boxed]
-    pub async fn remote(
+    pub async fn inspect_remote(
         &self,
         reference: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
     ) -> Result<(Descriptor, Vec<Platform>), Error> {
         let reference = reference.clone().with_default_tag();
         if let Some((_, name)) = self.builtin_of(&reference) {
@@ -172,12 +172,12 @@ impl Images {
         &self,
         repository: &Arc<Repository>,
         reference: &Reference,
-        resolved: Resolved,
+        resolved: ResolvedManifest,
         platform: Option<&Platform>,
-        progress: &Arc<dyn Progress>,
+        progress: &Arc<dyn TransferProgress>,
     ) -> Result<(ImageId, Digest), Error> {
-        let Resolved { top, manifest, document, listed } = resolved;
-        let documents: Vec<Pin> = {
+        let ResolvedManifest { top, manifest, document, listed } = resolved;
+        let documents: Vec<DigestPin> = {
             let _no_collection = self.inner.collecting.read().await;
             [&manifest.config.digest, &document.digest, &top.digest].map(|d| self.inner.pins.pin(d)).into()
         };
@@ -208,7 +208,10 @@ impl Images {
         let exact = reference.with_digest(top.digest.clone()).to_string();
         let origin = listed.then(|| {
             let kind = top.media_type.as_deref().unwrap_or(media_type::OCI_INDEX);
-            Origin { name: exact.clone(), index: Descriptor::new(kind, top.digest.clone(), top.bytes.len() as u64) }
+            IndexOrigin {
+                name: exact.clone(),
+                index: Descriptor::new(kind, top.digest.clone(), top.bytes.len() as u64),
+            }
         });
         self.record(id.clone(), record, name.into_iter().chain([exact]), origin.as_ref()).await?;
         drop((held.pins, documents));
@@ -221,14 +224,14 @@ impl Images {
         id: ImageId,
         record: ImageRecord,
         names: impl IntoIterator<Item = String>,
-        origin: Option<&Origin>,
+        origin: Option<&IndexOrigin>,
     ) -> Result<(), Error> {
         self.inner
             .state
             .update(|state| {
                 state.images.entry(id.clone()).or_insert(record);
                 for name in names {
-                    state.give(&id, &name, origin, |other| self.rank(other));
+                    state.assign_name(&id, &name, origin, |other| self.rank(other));
                 }
                 Ok(())
             })
@@ -242,10 +245,10 @@ impl Images {
         descriptor: &Descriptor,
         reference: &Reference,
     ) -> Result<ImageConfig, Error> {
-        if descriptor.size > MAX_DOCUMENT {
+        if descriptor.size > MAX_DOCUMENT_BYTES {
             return Err(Error::invalid(
                 reference.familiar(),
-                format!("has a configuration of {} bytes, more than {MAX_DOCUMENT}", descriptor.size),
+                format!("has a configuration of {} bytes, more than {MAX_DOCUMENT_BYTES}", descriptor.size),
             ));
         }
         if !media_type::is_config(&descriptor.media_type) {
@@ -255,9 +258,9 @@ impl Images {
             ));
         }
         let pin = self.inner.transfers.pin(&descriptor.digest);
-        let _only_here = pin.work().await;
+        let _only_here = pin.lock_digest().await;
         if self.inner.blobs.size(&descriptor.digest).is_none() {
-            download(repository, &self.inner.blobs, descriptor, &GrowingFile::new(), &|_: Step| ()).await?;
+            download(repository, &self.inner.blobs, descriptor, &GrowingFile::new(), &|_: DownloadProgress| ()).await?;
         }
         let bytes = self.inner.blobs.read(&descriptor.digest)?;
         json::from_slice(&bytes)
@@ -266,7 +269,11 @@ impl Images {
 }
 
 /// Pairs a manifest's blobs with the uncompressed digests in its configuration.
-pub(super) fn wanted_layers(manifest: &Manifest, config: &ImageConfig, what: &str) -> Result<Vec<Wanted>, Error> {
+pub(super) fn wanted_layers(
+    manifest: &Manifest,
+    config: &ImageConfig,
+    what: &str,
+) -> Result<Vec<RequiredLayer>, Error> {
     let diff_ids = &config.rootfs.diff_ids;
     if manifest.layers.len() != diff_ids.len() {
         let message =
@@ -280,7 +287,7 @@ pub(super) fn wanted_layers(manifest: &Manifest, config: &ImageConfig, what: &st
         .layers
         .iter()
         .zip(diff_ids)
-        .map(|(blob, diff_id)| Wanted { blob: blob.clone(), diff_id: diff_id.clone() })
+        .map(|(blob, diff_id)| RequiredLayer { blob: blob.clone(), diff_id: diff_id.clone() })
         .collect())
 }
 
@@ -290,7 +297,7 @@ fn check_platform(
     offered: &Platform,
     wanted: Option<&Platform>,
     reference: &Reference,
-    progress: &Arc<dyn Progress>,
+    progress: &Arc<dyn TransferProgress>,
 ) -> Result<(), Error> {
     let Some(warning) = wanted.unwrap_or(&Platform::host()).warning(offered) else { return Ok(()) };
     match wanted {

@@ -7,52 +7,52 @@ use std::sync::Arc;
 use futures_util::StreamExt as _;
 use hoist_oci::{Descriptor, Digest, Manifest, media_type};
 
-use super::export::OUT;
-use super::gather::{Gathered, Gathering};
-use super::lenders::Lenders;
+use super::export::WRITE_BUFFER_BYTES;
+use super::gather::{GatheredIndex, IndexCompleteness};
+use super::lenders::BlobMountSources;
 use super::lookup::{familiar, find_name};
-use super::save::Portable;
-use super::{Images, PushOptions, Pushed, blocking};
+use super::save::PortableManifest;
+use super::{ImageStore, PushOptions, PushedManifest, blocking};
 use crate::error::Error;
-use crate::progress::{Phase, Progress, PullEvent};
+use crate::progress::{LayerPhase, PullEvent, TransferProgress};
 use crate::reference::Reference;
-use crate::registry::{Repository, Uploaded};
-use crate::store::Pin;
+use crate::registry::{Repository, UploadOutcome};
+use crate::store::DigestPin;
 
-impl Images {
+impl ImageStore {
     /// Pushes the image with that name to its registry.
     #[hoist_toolbox::boxed]
     pub async fn push(
         &self,
         reference: &Reference,
         options: PushOptions,
-        progress: Arc<dyn Progress>,
-    ) -> Result<Pushed, Error> {
+        progress: Arc<dyn TransferProgress>,
+    ) -> Result<PushedManifest, Error> {
         let reference = reference.clone().with_default_tag();
         let Some(tag) = reference.tag().filter(|_| reference.digest().is_none()) else {
             return Err(Error::invalid(reference.familiar(), "cannot be pushed: a push needs a tag, not a digest"));
         };
         let state = self.inner.state.view();
         let found = find_name(&state, &reference).ok_or_else(|| Error::NotFound(reference.familiar()))?;
-        let wanted = self.of_platforms(&state, &reference.familiar(), &found, options.platform.as_slice())?;
+        let wanted = self.images_for_platforms(&state, &reference.familiar(), &found, options.platform.as_slice())?;
         let id = wanted.first().unwrap_or(found.id()).clone();
         // Other repositories at the same registry may already have some of the blobs.
-        let lenders = Lenders::find(&state, &reference, &wanted);
+        let lenders = BlobMountSources::find(&state, &reference, &wanted);
         let repository = self.inner.registries.repository(&reference, options.auth, true).await?;
         let repository = repository.reporting_to(&progress).mounting_from(lenders.paths());
         progress.report(PullEvent::line(format!("The push refers to repository [{}]", reference.name())));
         // If only one of an index's images is here, that image is pushed alone.
         if options.platform.is_none()
             && let Some(index) = state.index(&reference.to_string())
-            && (wanted.len() > 1 || self.is_whole(index)?)
+            && (wanted.len() > 1 || self.is_index_complete(index)?)
         {
             let tag = Some(tag).filter(|_| !options.by_digest);
-            let gathered = self.gather(index, &wanted, Gathering::Whole).await?;
+            let gathered = self.gather(index, &wanted, IndexCompleteness::Whole).await?;
             return self.push_index(&repository, gathered, tag, &lenders, &progress).await;
         }
         let _whole = self.ensure_blobs(&id).await?;
-        let original = self.portable(&state, &id)?;
-        let mut pins: Vec<Pin> = original
+        let original = self.portable_manifest(&state, &id)?;
+        let mut pins: Vec<DigestPin> = original
             .manifest
             .layers
             .iter()
@@ -61,7 +61,7 @@ impl Images {
             .collect();
         let mut layers = Vec::new();
         for layer in &original.manifest.layers {
-            let (layer, pin) = self.sent_form(layer, options.layers).await?;
+            let (layer, pin) = self.blob_for_sending(layer, options.layers).await?;
             pins.extend(pin);
             layers.push(layer);
         }
@@ -77,7 +77,7 @@ impl Images {
         self.inner
             .state
             .update(|state| {
-                let further = state.further().contains(&id);
+                let further = state.secondary_platform_images().contains(&id);
                 if let Some(record) = state.images.get_mut(&id).filter(|_| !further) {
                     record.digests.insert(name);
                     record.manifest = descriptor;
@@ -89,19 +89,19 @@ impl Images {
         let size = portable.bytes.len() as u64;
         progress.report(PullEvent::line(format!("{place}: digest: {digest} size: {size}")));
         tracing::debug!(name = %familiar(&reference.to_string()), "pushed");
-        Ok(Pushed { digest, size })
+        Ok(PushedManifest { digest, size })
     }
 
     /// Pushes all images of an index and their attestations, then the index.
     async fn push_index(
         &self,
         repository: &Repository,
-        gathered: Gathered,
+        gathered: GatheredIndex,
         tag: Option<&str>,
-        lenders: &Lenders,
-        progress: &Arc<dyn Progress>,
-    ) -> Result<Pushed, Error> {
-        for (_, Portable { manifest, bytes, descriptor }) in &gathered.images {
+        lenders: &BlobMountSources,
+        progress: &Arc<dyn TransferProgress>,
+    ) -> Result<PushedManifest, Error> {
+        for (_, PortableManifest { manifest, bytes, descriptor }) in &gathered.images {
             self.push_blobs(repository, manifest, lenders, progress).await?;
             repository.upload_manifest(&descriptor.digest.to_string(), &descriptor.media_type, bytes).await?;
         }
@@ -112,14 +112,16 @@ impl Images {
                     .await?;
             } else {
                 let path = self.inner.blobs.path(&blob.digest);
-                repository.upload_blob(&blob.digest, blob.size, &path, lenders.of(&blob.digest), &|_| ()).await?;
+                repository
+                    .upload_blob(&blob.digest, blob.size, &path, lenders.repository_for(&blob.digest), &|_| ())
+                    .await?;
             }
         }
         let Descriptor { media_type, digest, size, .. } = gathered.descriptor.clone();
         let place = tag.map_or_else(|| digest.to_string(), str::to_owned);
         repository.upload_manifest(&place, &media_type, &gathered.bytes).await?;
         progress.report(PullEvent::line(format!("{place}: digest: {digest} size: {size}")));
-        Ok(Pushed { digest, size })
+        Ok(PushedManifest { digest, size })
     }
 
     /// Pushes the layers that the registry lacks, and the configuration.
@@ -127,8 +129,8 @@ impl Images {
         &self,
         repository: &Repository,
         manifest: &Manifest,
-        lenders: &Lenders,
-        progress: &Arc<dyn Progress>,
+        lenders: &BlobMountSources,
+        progress: &Arc<dyn TransferProgress>,
     ) -> Result<(), Error> {
         // Equal layers are a single blob.
         let mut seen = HashSet::new();
@@ -139,15 +141,15 @@ impl Images {
                 let tell = |phase, current| {
                     progress.report(PullEvent::Layer { id: short.clone(), phase, current, total: layer.size })
                 };
-                tell(Phase::Preparing, 0);
+                tell(LayerPhase::Preparing, 0);
                 let _turn = turns.acquire().await.expect("the semaphore is never closed");
-                let sent = |n| tell(Phase::Pushing, n);
-                let (path, from) = (blobs.path(&layer.digest), lenders.of(&layer.digest));
+                let sent = |n| tell(LayerPhase::Pushing, n);
+                let (path, from) = (blobs.path(&layer.digest), lenders.repository_for(&layer.digest));
                 let done = repository.upload_blob(&layer.digest, layer.size, &path, from, &sent).await?;
                 let end = match done {
-                    Uploaded::Existed => Phase::LayerAlreadyExists,
-                    Uploaded::Mounted => Phase::Mounted,
-                    Uploaded::Sent => Phase::Pushed,
+                    UploadOutcome::Existed => LayerPhase::LayerAlreadyExists,
+                    UploadOutcome::Mounted => LayerPhase::Mounted,
+                    UploadOutcome::Sent => LayerPhase::Pushed,
                 };
                 tell(end, layer.size);
                 Ok::<_, Error>(())
@@ -159,13 +161,13 @@ impl Images {
         }
         drop(uploads);
         let config = &manifest.config;
-        let (path, from) = (self.inner.blobs.path(&config.digest), lenders.of(&config.digest));
+        let (path, from) = (self.inner.blobs.path(&config.digest), lenders.repository_for(&config.digest));
         repository.upload_blob(&config.digest, config.size, &path, from, &|_| ()).await.map(drop)
     }
 
     /// Returns the layer's blob in compressed form. If it was uncompressed, the new blob replaces the old one in the
     /// records.
-    pub(super) async fn compressed(&self, layer: &Descriptor) -> Result<(Descriptor, Option<Pin>), Error> {
+    pub(super) async fn compressed(&self, layer: &Descriptor) -> Result<(Descriptor, Option<DigestPin>), Error> {
         if !matches!(layer.media_type.as_str(), media_type::DOCKER_LAYER | media_type::OCI_LAYER) {
             return Ok((layer.clone(), None));
         }
@@ -177,10 +179,12 @@ impl Images {
         let mut source = self.inner.blobs.open_blob(&layer.digest)?;
         let writer = self.inner.blobs.writer()?;
         let pins = self.inner.pins.clone();
-        let (digest, size, pin): (Digest, u64, Pin) = blocking(move || {
+        let (digest, size, pin): (Digest, u64, DigestPin) = blocking(move || {
             let fail = |e| Error::io("compress", "a layer", e);
-            let mut encoder =
-                flate2::write::GzEncoder::new(BufWriter::with_capacity(OUT, writer), flate2::Compression::default());
+            let mut encoder = flate2::write::GzEncoder::new(
+                BufWriter::with_capacity(WRITE_BUFFER_BYTES, writer),
+                flate2::Compression::default(),
+            );
             std::io::copy(&mut source, &mut encoder).map_err(fail)?;
             let mut out = encoder.finish().map_err(fail)?;
             out.flush().map_err(fail)?;

@@ -2,37 +2,37 @@
 
 use hoist_oci::{AnyManifest, Digest, Index, Manifest, Platform};
 
-use super::Images;
+use super::ImageStore;
 use super::lookup::find_name;
 use super::pull::wanted_tag;
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::registry::{Document, Repository};
+use crate::registry::{RawManifest, Repository};
 
 /// Maximum depth of indexes within indexes.
-const DEPTH: usize = 4;
+const MAX_INDEX_DEPTH: usize = 4;
 /// Maximum number of documents that are read in search of an image.
-const DOCUMENTS: usize = 32;
+const MAX_INDEX_DOCUMENTS: usize = 32;
 
 /// The result of resolving a name at a registry for a platform.
-pub(super) struct Resolved {
+pub(super) struct ResolvedManifest {
     /// The document that the name refers to: the index if there is one.
-    pub top: Document,
+    pub top: RawManifest,
     /// The manifest of the chosen image.
     pub manifest: Manifest,
-    pub document: Document,
+    pub document: RawManifest,
     /// Whether `top` is an index that lists the image itself.
     pub listed: bool,
 }
 
-impl Resolved {
+impl ResolvedManifest {
     /// Returns the result for a name that refers to a single image.
-    pub(super) fn image(document: Document, manifest: Manifest) -> Resolved {
-        Resolved { top: document.clone(), manifest, document, listed: false }
+    pub(super) fn image(document: RawManifest, manifest: Manifest) -> ResolvedManifest {
+        ResolvedManifest { top: document.clone(), manifest, document, listed: false }
     }
 }
 
-impl Images {
+impl ImageStore {
     /// Resolves a name for `platform`, or for this machine's.
     ///
     /// # Errors
@@ -42,10 +42,10 @@ impl Images {
         repository: &Repository,
         reference: &Reference,
         platform: Option<&Platform>,
-    ) -> Result<Resolved, Error> {
+    ) -> Result<ResolvedManifest, Error> {
         let top = self.top(repository, reference).await?;
         let index = match parse(&top, reference)? {
-            AnyManifest::Image(manifest) => return Ok(Resolved::image(top, *manifest)),
+            AnyManifest::Image(manifest) => return Ok(ResolvedManifest::image(top, *manifest)),
             AnyManifest::Index(index) => index,
         };
         let host = Platform::host();
@@ -54,20 +54,20 @@ impl Images {
             Error::NoPlatform { reference: reference.familiar(), platform: platform.to_string(), offered }
         })?;
         let listed = index.manifests.iter().any(|entry| entry.digest == document.digest);
-        Ok(Resolved { top, manifest, document, listed })
+        Ok(ResolvedManifest { top, manifest, document, listed })
     }
 
     /// Returns the document that a name refers to. For a name that is known locally, only the digest is requested at
     /// first: registries that limit pulls do not count this, and only a new document is fetched.
-    async fn top(&self, repository: &Repository, reference: &Reference) -> Result<Document, Error> {
+    async fn top(&self, repository: &Repository, reference: &Reference) -> Result<RawManifest, Error> {
         let wanted = wanted_tag(reference);
         if find_name(&self.inner.state.view(), reference).is_some()
-            && let Some((digest, media_type)) = repository.look(&wanted).await?
+            && let Some((digest, media_type)) = repository.head_manifest(&wanted).await?
         {
             let exact = reference.with_digest(digest.clone()).to_string();
             let known = self.inner.state.view().images.values().any(|image| image.digests.contains(&exact));
             if let Some(bytes) = self.document_here(&digest).filter(|_| known) {
-                return Ok(Document { bytes, media_type, digest });
+                return Ok(RawManifest { bytes, media_type, digest });
             }
         }
         repository.manifest(&wanted).await
@@ -85,7 +85,7 @@ impl Images {
         repository: &Repository,
         index: &Index,
         platform: &Platform,
-    ) -> Result<Result<(Document, Manifest), Vec<String>>, Error> {
+    ) -> Result<Result<(RawManifest, Manifest), Vec<String>>, Error> {
         let mut offered = index.platforms();
         // Reversed, as the next entry is taken from the end.
         let inside = |index: &Index, depth: usize| {
@@ -93,11 +93,11 @@ impl Images {
             candidates.map(|entry| (depth, entry.clone())).collect::<Vec<_>>()
         };
         let mut waiting = inside(index, 1);
-        for _ in 0..DOCUMENTS {
+        for _ in 0..MAX_INDEX_DOCUMENTS {
             let Some((depth, entry)) = waiting.pop() else { return Ok(Err(offered)) };
             let document = match self.document_here(&entry.digest) {
                 Some(bytes) => {
-                    Document { bytes, media_type: Some(entry.media_type.clone()), digest: entry.digest.clone() }
+                    RawManifest { bytes, media_type: Some(entry.media_type.clone()), digest: entry.digest.clone() }
                 }
                 None => repository.manifest(&entry.digest.to_string()).await?,
             };
@@ -105,20 +105,26 @@ impl Images {
             let what = || repository.reference().familiar();
             match parsed.map_err(|source| Error::Manifest { what: what(), source })? {
                 AnyManifest::Image(manifest) => return Ok(Ok((document, *manifest))),
-                AnyManifest::Index(inner) if depth < DEPTH => {
+                AnyManifest::Index(inner) if depth < MAX_INDEX_DEPTH => {
                     offered.extend(inner.platforms());
                     waiting.extend(inside(&inner, depth + 1));
                 }
                 AnyManifest::Index(_) => {
-                    return Err(Error::invalid(what(), format!("has indexes within indexes, more than {DEPTH} deep")));
+                    return Err(Error::invalid(
+                        what(),
+                        format!("has indexes within indexes, more than {MAX_INDEX_DEPTH} deep"),
+                    ));
                 }
             }
         }
-        Err(Error::invalid(repository.reference().familiar(), format!("has no image in its first {DOCUMENTS} indexes")))
+        Err(Error::invalid(
+            repository.reference().familiar(),
+            format!("has no image in its first {MAX_INDEX_DOCUMENTS} indexes"),
+        ))
     }
 }
 
-pub(super) fn parse(document: &Document, reference: &Reference) -> Result<AnyManifest, Error> {
+pub(super) fn parse(document: &RawManifest, reference: &Reference) -> Result<AnyManifest, Error> {
     AnyManifest::parse(&document.bytes, document.media_type.as_deref())
         .map_err(|source| Error::Manifest { what: reference.familiar(), source })
 }

@@ -5,32 +5,34 @@ use std::{
     io::{BufWriter, Read, Write},
 };
 
-use hoist_oci::{AnyManifest, Descriptor, Digest, ImageId, Index, LayerForm, Manifest, Platform, media_type};
+use hoist_oci::{
+    AnyManifest, Descriptor, Digest, ImageId, Index, LayerCompressionOptions, Manifest, Platform, media_type,
+};
 use serde::Serialize;
 use tokio::io::AsyncWrite;
 use tokio_util::io::SyncIoBridge;
 
-use super::export::OUT;
-use super::gather::Gathering;
-use super::index::{Member, Prepared};
-use super::lookup::{Found, find};
-use super::{Images, SaveFormat, blocking};
+use super::export::WRITE_BUFFER_BYTES;
+use super::gather::IndexCompleteness;
+use super::index::{PreparedIndex, PreparedMember};
+use super::lookup::{ImageMatch, find};
+use super::{ImageStore, SaveFormat, blocking};
 use crate::error::Error;
 use crate::reference::Reference;
-use crate::store::{Blobs, IndexRecord, State};
-use crate::tarball::{Entry, EntryKind, TarWriter};
+use crate::store::{BlobStore, IndexRecord, StoreRecords};
+use crate::tarball::{TarEntry, TarEntryKind, TarWriter};
 
 /// An entry of Docker's `manifest.json`.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerImage {
+struct SaveManifestEntry {
     config: String,
     repo_tags: Option<Vec<String>>,
     layers: Vec<String>,
 }
 
 /// Images that are written under the same names.
-struct Wanted {
+struct SaveSelection {
     images: Vec<ImageId>,
     /// Their index, if it is also written.
     index: Option<IndexRecord>,
@@ -38,13 +40,13 @@ struct Wanted {
 }
 
 /// A manifest of which all blobs exist here.
-pub(super) struct Portable {
+pub(super) struct PortableManifest {
     pub manifest: Manifest,
     pub bytes: Vec<u8>,
     pub descriptor: Descriptor,
 }
 
-impl Images {
+impl ImageStore {
     /// Writes images to one archive. A name without a tag means all its tags. Only images for `platforms` are written,
     /// or all that exist here if that is empty.
     ///
@@ -58,23 +60,23 @@ impl Images {
         format: SaveFormat,
     ) -> Result<(), Error> {
         let state = self.inner.state.view();
-        let mut wanted: Vec<Wanted> = Vec::new();
+        let mut wanted: Vec<SaveSelection> = Vec::new();
         for text in names {
             for found in named(&state, text)? {
-                let images = self.of_platforms(&state, text, &found, platforms)?;
+                let images = self.images_for_platforms(&state, text, &found, platforms)?;
                 let (index, name) = match &found {
-                    Found::Name(_, name) => (state.index(name).cloned(), Some(name.clone())),
-                    Found::Id(_) => (None, None),
+                    ImageMatch::Name(_, name) => (state.index(name).cloned(), Some(name.clone())),
+                    ImageMatch::Id(_) => (None, None),
                 };
                 let index = index.filter(|index| images.len() > 1 || platforms.is_empty() && !index.extra.is_empty());
                 let names = name.filter(|name| !name.contains('@'));
                 match wanted.iter_mut().find(|known| known.images == images && known.index == index) {
                     Some(known) => known.names.extend(names),
-                    None => wanted.push(Wanted { images, index, names: names.into_iter().collect() }),
+                    None => wanted.push(SaveSelection { images, index, names: names.into_iter().collect() }),
                 }
             }
         }
-        self.write_archive(wanted, writer, format, LayerForm::default()).await
+        self.write_archive(wanted, writer, format, LayerCompressionOptions::default()).await
     }
 
     /// Checks before the first byte is written that everything a save needs exists.
@@ -86,7 +88,7 @@ impl Images {
         let state = self.inner.state.view();
         for text in names {
             for found in named(&state, text)? {
-                self.of_platforms(&state, text, &found, platforms)?;
+                self.images_for_platforms(&state, text, &found, platforms)?;
             }
         }
         Ok(())
@@ -98,19 +100,19 @@ impl Images {
         id: &ImageId,
         names: &[Reference],
         writer: impl AsyncWrite + Send + Unpin + 'static,
-        (format, layers): (SaveFormat, LayerForm),
+        (format, layers): (SaveFormat, LayerCompressionOptions),
     ) -> Result<(), Error> {
         let names = names.iter().map(|name| name.clone().with_default_tag().to_string()).collect::<BTreeSet<_>>();
-        let wanted = Wanted { images: vec![id.clone()], index: None, names };
+        let wanted = SaveSelection { images: vec![id.clone()], index: None, names };
         self.write_archive(vec![wanted], writer, format, layers).await
     }
 
     async fn write_archive(
         &self,
-        wanted: Vec<Wanted>,
+        wanted: Vec<SaveSelection>,
         writer: impl AsyncWrite + Send + Unpin + 'static,
         format: SaveFormat,
-        form: LayerForm,
+        form: LayerCompressionOptions,
     ) -> Result<(), Error> {
         let state = self.inner.state.view();
         let mut index = Index {
@@ -123,16 +125,16 @@ impl Images {
         let mut blobs: BTreeMap<Digest, u64> = BTreeMap::new();
         let mut documents: BTreeMap<Digest, Vec<u8>> = BTreeMap::new();
         let mut kept = Vec::new();
-        for Wanted { images, index: of, names } in &wanted {
+        for SaveSelection { images, index: of, names } in &wanted {
             let Some(first) = images.first() else { continue };
             let gathered = match of {
-                Some(of) => self.gather(of, images, Gathering::Partly).await?,
+                Some(of) => self.gather(of, images, IndexCompleteness::Partly).await?,
                 None => self.gather_image(&state, first, form).await?,
             };
             // The image for tools that support only one platform.
             let shown = gathered.images.iter().filter(|(id, _)| id == first);
             docker.extend(
-                shown.map(|(id, portable)| DockerImage {
+                shown.map(|(id, portable)| SaveManifestEntry {
                     config: place(id),
                     repo_tags: Some(names.iter().map(|n| super::lookup::familiar(n)).collect::<Vec<_>>())
                         .filter(|n| !n.is_empty()),
@@ -144,7 +146,7 @@ impl Images {
                 index.manifests.push(entry(None));
             }
             index.manifests.extend(names.iter().map(|n| entry(Some(n))));
-            for (_, Portable { manifest, bytes, descriptor }) in &gathered.images {
+            for (_, PortableManifest { manifest, bytes, descriptor }) in &gathered.images {
                 let parts = manifest.layers.iter().chain([&manifest.config]);
                 blobs.extend(parts.map(|blob| (blob.digest.clone(), blob.size)));
                 documents.insert(descriptor.digest.clone(), bytes.clone());
@@ -162,7 +164,7 @@ impl Images {
     /// Writes an index with everything that it refers to as an OCI layout that gives it these names.
     pub(super) async fn write_index(
         &self,
-        prepared: &Prepared,
+        prepared: &PreparedIndex,
         names: &[Reference],
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
@@ -172,7 +174,7 @@ impl Images {
         for (descriptor, bytes) in &prepared.extra {
             documents.insert(descriptor.digest.clone(), bytes.clone());
         }
-        for Member { portable, .. } in &prepared.members {
+        for PreparedMember { portable, .. } in &prepared.members {
             documents.insert(portable.descriptor.digest.clone(), portable.bytes.clone());
             let parts = portable.manifest.layers.iter().chain([&portable.manifest.config]);
             blobs.extend(parts.map(|blob| (blob.digest.clone(), blob.size)));
@@ -200,13 +202,14 @@ impl Images {
         index: Index,
         documents: BTreeMap<Digest, Vec<u8>>,
         blobs: BTreeMap<Digest, u64>,
-        docker: Option<Vec<DockerImage>>,
+        docker: Option<Vec<SaveManifestEntry>>,
         writer: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Result<(), Error> {
         let store = self.inner.blobs.clone();
         let bridge = SyncIoBridge::new(writer);
         blocking(move || {
-            let mut out = Out { tar: TarWriter::new(BufWriter::with_capacity(OUT, bridge)), store };
+            let mut out =
+                LayoutWriter { tar: TarWriter::new(BufWriter::with_capacity(WRITE_BUFFER_BYTES, bridge)), store };
             out.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
             for (digest, bytes) in &documents {
                 out.file(&place(digest), bytes)?;
@@ -225,13 +228,18 @@ impl Images {
     }
 
     /// Returns the image's own manifest if all its blobs exist, or else a new one for the existing blobs.
-    pub(super) fn portable(&self, state: &State, id: &ImageId) -> Result<Portable, Error> {
+    pub(super) fn portable_manifest(&self, state: &StoreRecords, id: &ImageId) -> Result<PortableManifest, Error> {
         let record = state.images.get(id).ok_or_else(|| Error::NotFound(id.to_string()))?;
-        self.portable_as(state, id, &record.manifest)
+        self.portable_manifest_from(state, id, &record.manifest)
     }
 
     /// Does the same for another manifest of the image.
-    pub(super) fn portable_as(&self, state: &State, id: &ImageId, descriptor: &Descriptor) -> Result<Portable, Error> {
+    pub(super) fn portable_manifest_from(
+        &self,
+        state: &StoreRecords,
+        id: &ImageId,
+        descriptor: &Descriptor,
+    ) -> Result<PortableManifest, Error> {
         let record = state.images.get(id).ok_or_else(|| Error::NotFound(id.to_string()))?;
         let bytes = self.inner.blobs.read(&descriptor.digest)?;
         let what = || format!("image {id}");
@@ -242,7 +250,7 @@ impl Images {
             AnyManifest::Index(_) => return Err(Error::invalid(what(), "has an index as its manifest")),
         };
         if manifest.layers.iter().all(|l| self.inner.blobs.size(&l.digest) == Some(l.size)) {
-            return Ok(Portable { manifest, bytes, descriptor: descriptor.clone() });
+            return Ok(PortableManifest { manifest, bytes, descriptor: descriptor.clone() });
         }
         let layers = record.chain.iter().map(|chain| state.layers.get(chain).map(|l| l.blob.clone()));
         let layers = layers.collect::<Option<Vec<_>>>().ok_or_else(|| Error::invalid(what(), "lacks a layer"))?;
@@ -250,13 +258,18 @@ impl Images {
     }
 
     /// Returns the same image with other blobs for its layers.
-    pub(super) fn with_layers(&self, manifest: &Manifest, layers: Vec<Descriptor>) -> Result<Portable, Error> {
+    pub(super) fn with_layers(&self, manifest: &Manifest, layers: Vec<Descriptor>) -> Result<PortableManifest, Error> {
         let oci = layers.iter().any(|l| l.media_type.starts_with("application/vnd.oci."));
-        self.of_kind(manifest, layers, oci)
+        self.with_media_types(manifest, layers, oci)
     }
 
     /// Returns the same image with OCI's or Docker's media types.
-    pub(super) fn of_kind(&self, manifest: &Manifest, layers: Vec<Descriptor>, oci: bool) -> Result<Portable, Error> {
+    pub(super) fn with_media_types(
+        &self,
+        manifest: &Manifest,
+        layers: Vec<Descriptor>,
+        oci: bool,
+    ) -> Result<PortableManifest, Error> {
         let kind = if oci { media_type::OCI_MANIFEST } else { media_type::DOCKER_MANIFEST };
         let mut config = manifest.config.clone();
         config.media_type = if oci { media_type::OCI_CONFIG } else { media_type::DOCKER_CONFIG }.into();
@@ -265,7 +278,7 @@ impl Images {
         let bytes = serde_json::to_vec(&manifest)
             .map_err(|source| Error::Malformed { what: "a new manifest".into(), source })?;
         let descriptor = Descriptor::new(kind, Digest::of(&bytes), bytes.len() as u64);
-        Ok(Portable { manifest, bytes, descriptor })
+        Ok(PortableManifest { manifest, bytes, descriptor })
     }
 }
 
@@ -280,7 +293,7 @@ pub(super) fn of_family(mut layer: Descriptor, oci: bool) -> Descriptor {
 }
 
 /// Returns the images that a text refers to, each with the names to save it under.
-fn named(state: &State, text: &str) -> Result<Vec<Found>, Error> {
+fn named(state: &StoreRecords, text: &str) -> Result<Vec<ImageMatch>, Error> {
     let bare = Reference::parse(text).ok().filter(|r| r.tag().is_none() && r.digest().is_none());
     if let Some(reference) = bare {
         let prefix = format!("{}:", reference.name());
@@ -289,7 +302,7 @@ fn named(state: &State, text: &str) -> Result<Vec<Found>, Error> {
                 .names
                 .iter()
                 .filter(|n| n.strip_prefix(&prefix).is_some_and(|tag| !tag.contains('/')))
-                .map(|n| Found::Name(id.clone(), n.clone()))
+                .map(|n| ImageMatch::Name(id.clone(), n.clone()))
         });
         let tags: Vec<_> = tags.collect();
         if !tags.is_empty() {
@@ -316,17 +329,17 @@ fn entry(descriptor: &Descriptor, name: Option<&str>) -> Descriptor {
 }
 
 fn write_error(source: std::io::Error) -> Error {
-    Error::io("write", "the archive of images", source)
+    Error::io("write", "the image archive", source)
 }
 
-struct Out<W: Write> {
+struct LayoutWriter<W: Write> {
     tar: TarWriter<W>,
-    store: Blobs,
+    store: BlobStore,
 }
 
-impl<W: Write> Out<W> {
+impl<W: Write> LayoutWriter<W> {
     fn entry(&mut self, name: &str, size: u64, data: &mut dyn Read) -> Result<(), Error> {
-        let entry = Entry { size, ..Entry::new(name, EntryKind::File, 0o644) };
+        let entry = TarEntry { size, ..TarEntry::new(name, TarEntryKind::File, 0o644) };
         self.tar.append(&entry, data).map_err(write_error)
     }
 

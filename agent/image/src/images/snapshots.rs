@@ -10,14 +10,14 @@ use fs_err as fs;
 use hoist_oci::{Digest, ImageId};
 
 use super::built::write_layer;
-use super::export::OUT;
-use super::{Images, Snapshot, blocking};
+use super::export::WRITE_BUFFER_BYTES;
+use super::{ImageStore, Snapshot, blocking};
 use crate::error::Error;
-use crate::overlay::{Merge, mount_detached};
+use crate::overlay::{OverlayDirs, mount_detached};
 use crate::quota;
 use crate::unpack::{UnpackOptions, unpack};
 
-impl Images {
+impl ImageStore {
     /// Creates the directories of a container on top of an image. Fast, because it copies nothing.
     #[hoist_toolbox::boxed]
     pub async fn prepare(&self, container_id: &str, image: &ImageId) -> Result<Snapshot, Error> {
@@ -70,7 +70,7 @@ impl Images {
         .await
     }
 
-    /// Adds the files that [`Images::pack_snapshot`] has written to a new container.
+    /// Adds the files that [`ImageStore::pack_snapshot`] has written to a new container.
     ///
     /// # Errors
     /// [`Error::NoSnapshot`]; if the file is not a layer, or the disk is full.
@@ -81,7 +81,7 @@ impl Images {
             let root = fs::File::open(&upper).map_err(|e| Error::io("open", &upper, e))?;
             let layer = fs::File::open(&file).map_err(|e| Error::io("open", &file, e))?;
             let options = UnpackOptions { whiteouts: true, ..UnpackOptions::default() };
-            unpack(root.file().as_fd(), BufReader::with_capacity(OUT, layer), &options)
+            unpack(root.file().as_fd(), BufReader::with_capacity(WRITE_BUFFER_BYTES, layer), &options)
                 .map(drop)
                 .map_err(|e| Error::unpack(file.display().to_string(), &upper, e))
         })
@@ -135,7 +135,7 @@ impl Images {
         let inner = &self.inner;
         let base = inner.dirs.base(container_id)?;
         let dir = inner.dirs.container(container_id);
-        quota::lift(&dir);
+        quota::remove_limit(&dir);
         inner.dirs.discard(&dir)?;
         let dirs = Arc::clone(&inner.dirs);
         // The name can be reused at once; the caller need not wait until all files are removed.
@@ -183,12 +183,12 @@ impl Images {
             let Snapshot { mut lower, upper, work } = snapshot;
             if writable {
                 return mount_detached(
-                    &Merge { lower: &lower, upper: Some((&upper, &work)), volatile: false },
+                    &OverlayDirs { lower: &lower, upper: Some((&upper, &work)), volatile: false },
                     &scratch,
                 );
             }
             lower.insert(0, upper);
-            mount_detached(&Merge { lower: &lower, upper: None, volatile: false }, &scratch)
+            mount_detached(&OverlayDirs { lower: &lower, upper: None, volatile: false }, &scratch)
         })
         .await
     }
@@ -200,8 +200,10 @@ impl Images {
         let record = state.images.get(image).ok_or_else(|| Error::NotFound(image.to_string()))?;
         let Some(top) = record.chain.last() else { return Ok(None) };
         let (lower, scratch) = (self.layer_paths(top)?, self.inner.dirs.root().join("trash"));
-        blocking(move || mount_detached(&Merge { lower: &lower, upper: None, volatile: false }, &scratch).map(Some))
-            .await
+        blocking(move || {
+            mount_detached(&OverlayDirs { lower: &lower, upper: None, volatile: false }, &scratch).map(Some)
+        })
+        .await
     }
 }
 
@@ -254,9 +256,5 @@ fn check_id(id: &str) -> Result<(), Error> {
         && id.len() <= 128
         && id.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
         && !id.starts_with('.');
-    if good {
-        Ok(())
-    } else {
-        Err(Error::invalid(format!("container id {id:?}"), "has characters that it cannot have"))
-    }
+    if good { Ok(()) } else { Err(Error::invalid(format!("container id {id:?}"), "contains invalid characters")) }
 }

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use hoist_oci::{ContainerConfig, Descriptor, Digest, ImageConfig, ImageId, LayerForm, Platform};
-use hoist_proto::spec::{Credentials, PullPolicy};
+use hoist_oci::{ContainerConfig, Descriptor, Digest, ImageConfig, ImageId, LayerCompressionOptions, Platform};
+use hoist_proto::spec::{PullPolicy, RegistryCredentials};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +15,8 @@ use crate::reference::Reference;
 pub struct PullOptions {
     /// The platform to choose from an index; this machine's if `None`.
     pub platform: Option<Platform>,
-    /// Credentials; those of [`Options::auth_file`](crate::Options::auth_file) if `None`.
-    pub auth: Option<Credentials>,
+    /// Credentials; those of [`ImageStoreOptions::auth_file`](crate::ImageStoreOptions::auth_file) if `None`.
+    pub auth: Option<RegistryCredentials>,
     /// When to contact the registry; by default always, as the tag may have moved.
     pub policy: PullPolicy,
     /// The only acceptable image, even if the registry has another one under this name.
@@ -34,10 +34,10 @@ impl Default for PullOptions {
 /// Options for pushing an image.
 #[derive(Debug, Clone, Default)]
 pub struct PushOptions {
-    /// Credentials; those of [`Options::auth_file`](crate::Options::auth_file) if `None`.
-    pub auth: Option<Credentials>,
+    /// Credentials; those of [`ImageStoreOptions::auth_file`](crate::ImageStoreOptions::auth_file) if `None`.
+    pub auth: Option<RegistryCredentials>,
     /// The form in which layers are sent; it does not apply to an index, whose layers are already in their final form.
-    pub layers: LayerForm,
+    pub layers: LayerCompressionOptions,
     /// Uploads the manifest under its digest, without a tag.
     pub by_digest: bool,
     /// Pushes only the image for this platform, without its index; `None` pushes all local ones.
@@ -46,7 +46,7 @@ pub struct PushOptions {
 
 /// The manifest that a push has uploaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pushed {
+pub struct PushedManifest {
     /// The manifest's digest.
     pub digest: Digest,
     /// The manifest's size in bytes.
@@ -98,12 +98,12 @@ pub struct ImageSummary {
     pub parent: Option<ImageId>,
     pub labels: BTreeMap<String, String>,
     /// The image itself, and the other platforms of its name.
-    pub variants: Vec<Variant>,
+    pub variants: Vec<PlatformVariant>,
 }
 
 /// The local image of a name for one platform.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Variant {
+pub struct PlatformVariant {
     /// The digest of the configuration.
     pub id: ImageId,
     pub platform: Platform,
@@ -116,7 +116,7 @@ pub struct Variant {
 
 /// Conditions for listing images; all of them must hold.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ListFilter {
+pub struct ImageListFilter {
     /// Only images without a tag (`Some(true)`), or only those with one.
     pub dangling: Option<bool>,
     /// Shell patterns for names, such as `busybox:1.*`; one of them must match.
@@ -133,7 +133,7 @@ pub struct ListFilter {
 
 /// Options for removing an image.
 #[derive(Debug, Clone, Default)]
-pub struct RemoveOptions {
+pub struct ImageRemoveOptions {
     /// Removes the image even if stopped containers use it or several names refer to it.
     pub force: bool,
     /// Keeps untagged parents.
@@ -157,7 +157,7 @@ pub struct ContainerUse {
 
 /// A change made by a removal, as Docker reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Removed {
+pub enum RemovedItem {
     /// A name was removed from an image.
     Untagged { name: String, image: ImageId },
     /// An image was deleted.
@@ -185,7 +185,7 @@ pub struct PruneOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneReport {
     /// The changes, in order.
-    pub removed: Vec<Removed>,
+    pub removed: Vec<RemovedItem>,
     /// Bytes that were freed.
     pub reclaimed: u64,
 }
@@ -276,7 +276,7 @@ pub enum ChangeKind {
 
 /// A path of a container that differs from its image.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Change {
+pub struct FileChange {
     /// An absolute path inside the container; bytes that are not valid UTF-8 are replaced.
     pub path: String,
     pub kind: ChangeKind,

@@ -1,17 +1,17 @@
 //! Parses errors and warnings in registries' responses, and checks digests.
 
-use hoist_oci::{Digest, Hasher};
+use hoist_oci::{Digest, DigestHasher};
 use hoist_toolbox::json;
 use http::{HeaderMap, StatusCode};
 
-use super::endpoint::Endpoint;
+use super::endpoint::RegistryEndpoint;
 use super::retry::retry_after;
 use crate::error::Error;
 
 /// Computes the digest of a document, and compares it with the expected one.
 pub(crate) fn verify(bytes: &[u8], wanted: Option<Digest>, what: &str) -> Result<Digest, Error> {
     let Some(wanted) = wanted else { return Ok(Digest::of(bytes)) };
-    let mut hasher = Hasher::new(wanted.algorithm());
+    let mut hasher = DigestHasher::new(wanted.algorithm());
     hasher.update(bytes);
     let actual = hasher.finish();
     if actual != wanted {
@@ -22,7 +22,7 @@ pub(crate) fn verify(bytes: &[u8], wanted: Option<Digest>, what: &str) -> Result
 
 /// Returns the error for a status that has no more specific one.
 pub(crate) fn server_error(
-    endpoint: &Endpoint,
+    endpoint: &RegistryEndpoint,
     status: StatusCode,
     headers: &HeaderMap,
     body: &[u8],
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warnings_for_people() {
+    fn warning_header_text_is_extracted() {
         assert_eq!(warning(r#"299 - "the \"old\" tags go in May""#).unwrap(), r#"the "old" tags go in May"#);
         for other in ["", "299 - x", r#"199 - "x""#, r#"299 - """#, r#"299 - "\""#] {
             assert_eq!(warning(other), None, "{other}");

@@ -3,20 +3,20 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 
 use super::answer::{error_text, server_error};
-use super::challenge::Challenge;
-use super::endpoint::{Endpoint, within};
+use super::challenge::AuthChallenge;
+use super::endpoint::{RegistryEndpoint, with_timeout};
 use super::scope;
 use crate::error::Error;
 
-const CLIENT_ID: &str = "hoist";
+const OAUTH_CLIENT_ID: &str = "hoist";
 /// Lifetime of tokens that do not state one, in seconds (distribution's token specification).
-const DEFAULT_LIFE: u64 = 60;
+const DEFAULT_TOKEN_TTL_SECS: u64 = 60;
 
 #[derive(Clone)]
 enum Authorization {
@@ -26,7 +26,7 @@ enum Authorization {
 
 /// The token server that a registry names.
 #[derive(Clone)]
-struct Realm {
+struct TokenRealm {
     address: String,
     service: Option<String>,
 }
@@ -34,8 +34,8 @@ struct Realm {
 /// The authentication to one endpoint with one set of credentials, for one operation: all its requests use the same
 /// token.
 pub(crate) struct Authenticator {
-    auth: Option<Credentials>,
-    state: Mutex<State>,
+    auth: Option<RegistryCredentials>,
+    state: Mutex<AuthenticatorState>,
     /// Held while a token is fetched, so that other requests wait for it instead of fetching their own.
     renewing: tokio::sync::Mutex<()>,
     /// Whether to request a refresh token, which can be stored instead of the password.
@@ -43,10 +43,10 @@ pub(crate) struct Authenticator {
 }
 
 #[derive(Default)]
-struct State {
+struct AuthenticatorState {
     /// The scope of the operation itself comes first.
     scopes: Vec<String>,
-    realm: Option<Realm>,
+    realm: Option<TokenRealm>,
     current: Option<Authorization>,
     /// Number of the current authorization; increases with each new one.
     turn: u64,
@@ -55,7 +55,7 @@ struct State {
 
 /// A token server's response.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct BearerToken {
     pub token: String,
     /// How long the token can be used.
     pub life: Duration,
@@ -64,7 +64,7 @@ pub(crate) struct Token {
 }
 
 #[derive(Deserialize)]
-struct TokenAnswer {
+struct TokenResponse {
     #[serde(default)]
     token: Option<String>,
     #[serde(default)]
@@ -76,17 +76,17 @@ struct TokenAnswer {
 }
 
 impl Authenticator {
-    pub(crate) fn new(auth: Option<Credentials>, scopes: Vec<String>) -> Authenticator {
-        let state = Mutex::new(State { scopes, ..State::default() });
+    pub(crate) fn new(auth: Option<RegistryCredentials>, scopes: Vec<String>) -> Authenticator {
+        let state = Mutex::new(AuthenticatorState { scopes, ..AuthenticatorState::default() });
         Authenticator { auth, state, renewing: tokio::sync::Mutex::default(), offline: false }
     }
 
     /// Returns an authenticator that also requests a refresh token.
-    pub(crate) fn for_login(auth: Credentials) -> Authenticator {
+    pub(crate) fn for_login(auth: RegistryCredentials) -> Authenticator {
         Authenticator { offline: true, ..Authenticator::new(Some(auth), Vec::new()) }
     }
 
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut AuthenticatorState) -> T) -> T {
         work(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -106,20 +106,20 @@ impl Authenticator {
     }
 
     /// Adds a scope that the operation also needs.
-    pub(crate) fn also(&self, scope: String) {
+    pub(crate) fn add_scope(&self, scope: String) {
         self.with(|state| state.scopes.push(scope));
     }
 
     /// Adds the current authorization to a request, and returns its number as well.
     pub(crate) async fn apply(
         &self,
-        endpoint: &Endpoint,
+        endpoint: &RegistryEndpoint,
         request: RequestBuilder,
     ) -> Result<(RequestBuilder, u64), Error> {
         if let Some(token) = self.auth.as_ref().and_then(|a| a.registry_token.as_ref()) {
             return Ok((request.bearer_auth(token), 0));
         }
-        let ended = |state: &mut State| match &state.current {
+        let ended = |state: &mut AuthenticatorState| match &state.current {
             Some(Authorization::Bearer { until, .. }) if *until <= Instant::now() => {
                 state.realm.clone().map(|realm| (realm, state.turn))
             }
@@ -140,15 +140,20 @@ impl Authenticator {
 
     /// Responds to the challenges for a request that was sent with the authorization `turn`. Returns `Ok(false)` if a
     /// further attempt would be pointless.
-    pub(crate) async fn answer(&self, endpoint: &Endpoint, turn: u64, challenges: &[Challenge]) -> Result<bool, Error> {
+    pub(crate) async fn handle_challenges(
+        &self,
+        endpoint: &RegistryEndpoint,
+        turn: u64,
+        challenges: &[AuthChallenge],
+    ) -> Result<bool, Error> {
         if self.auth.as_ref().is_some_and(|auth| auth.registry_token.is_some()) {
             return Ok(false);
         }
         for challenge in challenges {
             match challenge {
-                Challenge::Bearer { realm, service, scope, error } => {
+                AuthChallenge::Bearer { realm, service, scope, error } => {
                     let refused = self.with(|state| {
-                        let lacks = scope::lacking(&state.scopes, scope.as_deref().unwrap_or_default());
+                        let lacks = scope::missing_scopes(&state.scopes, scope.as_deref().unwrap_or_default());
                         let same = lacks.is_empty() && state.turn == turn;
                         state.scopes.extend(lacks);
                         same && state.current.is_some() && error.as_deref() == Some("insufficient_scope")
@@ -157,11 +162,11 @@ impl Authenticator {
                     if refused {
                         return Ok(false);
                     }
-                    let realm = Realm { address: realm.clone(), service: service.clone() };
+                    let realm = TokenRealm { address: realm.clone(), service: service.clone() };
                     self.renew(endpoint, &realm, turn).await?;
                     return Ok(true);
                 }
-                Challenge::Basic if self.auth.as_ref().is_some_and(|auth| !auth.username.is_empty()) => {
+                AuthChallenge::Basic if self.auth.as_ref().is_some_and(|auth| !auth.username.is_empty()) => {
                     return Ok(self.with(|state| {
                         // Credentials that were refused are not sent again.
                         let news = !matches!(state.current, Some(Authorization::Basic)) || state.turn != turn;
@@ -170,14 +175,14 @@ impl Authenticator {
                         news
                     }));
                 }
-                Challenge::Basic => {}
+                AuthChallenge::Basic => {}
             }
         }
         Ok(false)
     }
 
     /// Fetches a token, unless another request has done so since `turn`.
-    async fn renew(&self, endpoint: &Endpoint, realm: &Realm, turn: u64) -> Result<(), Error> {
+    async fn renew(&self, endpoint: &RegistryEndpoint, realm: &TokenRealm, turn: u64) -> Result<(), Error> {
         let _one_at_a_time = self.renewing.lock().await;
         let (scopes, now) = self.with(|state| (state.scopes.clone(), state.turn));
         if now != turn {
@@ -201,9 +206,14 @@ impl Authenticator {
     }
 
     /// Requests a token from the token server (distribution's "Token Authentication Specification" and "OAuth2").
-    async fn token(&self, endpoint: &Endpoint, realm: &Realm, scopes: &[String]) -> Result<Token, Error> {
+    async fn token(
+        &self,
+        endpoint: &RegistryEndpoint,
+        realm: &TokenRealm,
+        scopes: &[String],
+    ) -> Result<BearerToken, Error> {
         let protocol = |message: String| Error::Protocol { registry: endpoint.name.clone(), message };
-        let Realm { address, service } = realm;
+        let TokenRealm { address, service } = realm;
         let url =
             Url::parse(address).map_err(|e| protocol(format!("token server address {address:?} is invalid: {e}")))?;
         let secure = endpoint.base().await?.starts_with("https:");
@@ -218,7 +228,7 @@ impl Authenticator {
         let form = |grant: &[(&'static str, &str)]| {
             let mut form: Vec<(&str, &str)> = service.into_iter().collect();
             form.extend(Some(("scope", joined.as_str())).filter(|_| !joined.is_empty()));
-            form.push(("client_id", CLIENT_ID));
+            form.push(("client_id", OAUTH_CLIENT_ID));
             form.extend(grant);
             endpoint.client.post(url.clone()).form_body(&form)
         };
@@ -233,7 +243,7 @@ impl Authenticator {
                     let mut pairs = with_query.query_pairs_mut();
                     pairs.extend_pairs(scopes.iter().map(|scope| ("scope", scope)));
                     pairs.extend_pairs(service);
-                    pairs.append_pair("client_id", CLIENT_ID);
+                    pairs.append_pair("client_id", OAUTH_CLIENT_ID);
                     if let Some(auth) = &self.auth {
                         pairs.append_pair("account", &auth.username);
                     }
@@ -278,30 +288,34 @@ impl Authenticator {
         }
     }
 
-    async fn send(&self, endpoint: &Endpoint, request: RequestBuilder) -> Result<Response, Error> {
+    async fn send(&self, endpoint: &RegistryEndpoint, request: RequestBuilder) -> Result<Response, Error> {
         let request = request.header(http::header::ACCEPT, "application/json");
-        within(endpoint.policy.answer, request.send()).await.map_err(|failure| match endpoint.failed(failure) {
-            Error::Interrupted { registry, reason, silent } => {
-                Error::Interrupted { registry, reason: format!("its token server did not answer: {reason}"), silent }
+        with_timeout(endpoint.policy.answer, request.send()).await.map_err(|failure| {
+            match endpoint.transport_error(failure) {
+                Error::Interrupted { registry, reason, silent } => Error::Interrupted {
+                    registry,
+                    reason: format!("its token server did not answer: {reason}"),
+                    silent,
+                },
+                Error::Unreachable { registry, reason } => {
+                    Error::Unreachable { registry, reason: format!("its token server did not answer: {reason}") }
+                }
+                other => other,
             }
-            Error::Unreachable { registry, reason } => {
-                Error::Unreachable { registry, reason: format!("its token server did not answer: {reason}") }
-            }
-            other => other,
         })
     }
 }
 
 /// Parses a token server's response. The error describes the problem.
-pub(crate) fn read_token(body: &[u8]) -> Result<Token, String> {
-    let answer: TokenAnswer =
-        json::from_slice(body).map_err(|e| format!("the token server's answer is malformed: {e}"))?;
+pub(crate) fn read_token(body: &[u8]) -> Result<BearerToken, String> {
+    let answer: TokenResponse =
+        json::from_slice(body).map_err(|e| format!("the token server's response is malformed: {e}"))?;
     let text = |text: Option<String>| text.filter(|text| !text.is_empty());
     // Both names are valid, and the other field may be present but empty.
-    let token = text(answer.token).or(text(answer.access_token)).ok_or("the token server gave no token")?;
+    let token = text(answer.token).or(text(answer.access_token)).ok_or("the token server returned no token")?;
     // The token is renewed shortly before it expires.
-    let life = answer.expires_in.unwrap_or(DEFAULT_LIFE).clamp(20, 24 * 3600) - 10;
-    Ok(Token { token, life: Duration::from_secs(life), refresh_token: text(answer.refresh_token) })
+    let life = answer.expires_in.unwrap_or(DEFAULT_TOKEN_TTL_SECS).clamp(20, 24 * 3600) - 10;
+    Ok(BearerToken { token, life: Duration::from_secs(life), refresh_token: text(answer.refresh_token) })
 }
 
 trait FormBody {
@@ -323,7 +337,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn either_name_of_a_token_will_do() {
+    fn token_and_access_token_fields_are_accepted() {
         for body in [r#"{"token":"","access_token":"t"}"#, r#"{"token":"t","access_token":null}"#] {
             assert_eq!(read_token(body.as_bytes()).unwrap().token, "t", "{body}");
         }

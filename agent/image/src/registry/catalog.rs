@@ -1,23 +1,23 @@
 //! Lists the tags of a repository, and searches registries.
 
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
-use hoist_toolbox::{UNRESERVED, percent};
+use hoist_toolbox::{URL_UNRESERVED, percent_encode};
 use http::{Method, header};
 use reqwest::Url;
 use serde::Deserialize;
 
 use super::auth::Authenticator;
-use super::client::Registries;
-use super::endpoint::Endpoint;
+use super::client::RegistryPool;
+use super::endpoint::RegistryEndpoint;
 use super::repository::Repository;
-use super::site::{Purpose, Site};
+use super::site::{RegistrySession, RequestPurpose};
 use crate::error::Error;
 
 /// A result of a registry's search.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct Found {
+pub struct RegistrySearchResult {
     /// The repository's name.
     pub name: String,
     pub description: String,
@@ -28,18 +28,18 @@ pub struct Found {
 }
 
 /// Maximum number of pages to request, as a faulty registry may always name another one.
-const PAGES: usize = 1000;
+const MAX_TAG_PAGES: usize = 1000;
 
 impl Repository {
     /// Returns all tags (OCI distribution, "Listing Tags") in the registry's order.
     pub(crate) async fn tags(&self) -> Result<Vec<String>, Error> {
         let name = self.reference().familiar_name();
-        self.retried(&name, || async {
+        self.with_retries(&name, || async {
             let mut last = None;
             for site in self.sites() {
                 match self.tags_at(site, &name).await {
                     Ok(tags) => return Ok(tags),
-                    Err(error) => last = Some(self.passed(site, error)),
+                    Err(error) => last = Some(self.record_site_failure(site, error)),
                 }
             }
             Err(last.expect("a repository has at least one site"))
@@ -47,26 +47,28 @@ impl Repository {
         .await
     }
 
-    async fn tags_at(&self, site: &Site, name: &str) -> Result<Vec<String>, Error> {
+    async fn tags_at(&self, site: &RegistrySession, name: &str) -> Result<Vec<String>, Error> {
         #[derive(Deserialize)]
-        struct Page {
+        struct TagListPage {
             #[serde(default)]
             tags: Option<Vec<String>>,
         }
         let mut all = Vec::new();
         let mut next = Some(self.path("tags/list"));
-        for _ in 0..PAGES {
+        for _ in 0..MAX_TAG_PAGES {
             let Some(path) = next.take() else { break };
-            let answer = site.ask(&site.call(Method::GET, &path), (Purpose::Tags, name), self.progress()).await?;
+            let answer = site
+                .send_checked(&site.call(Method::GET, &path), (RequestPurpose::Tags, name), self.progress())
+                .await?;
             let links = answer.headers().get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
             if let Some(target) = links.filter_map(next_link).next() {
                 next = Some(next_page(answer.url(), target).ok_or_else(|| Error::Protocol {
                     registry: site.endpoint.name.clone(),
-                    message: format!("the next page of the tags of {name} is elsewhere: {target}"),
+                    message: format!("the next page of the tags of {name} is on another host: {target}"),
                 })?);
             }
             let bytes = site.endpoint.small_body(answer).await?;
-            let page: Page = json::from_slice(&bytes)
+            let page: TagListPage = json::from_slice(&bytes)
                 .map_err(|source| Error::Malformed { what: format!("list of tags of {name}"), source })?;
             all.extend(page.tags.unwrap_or_default());
         }
@@ -126,10 +128,10 @@ fn next_page(this: &Url, target: &str) -> Option<String> {
 
 /// Percent-encodes a text for a query.
 fn encoded(text: &str) -> String {
-    percent(text, UNRESERVED)
+    percent_encode(text, URL_UNRESERVED)
 }
 
-impl Registries {
+impl RegistryPool {
     /// Searches a registry. The search belongs to the protocol's first version, and few registries besides Docker Hub
     /// have it.
     pub(crate) async fn search(
@@ -137,24 +139,24 @@ impl Registries {
         domain: &str,
         words: &str,
         limit: u32,
-        auth: Option<Credentials>,
-    ) -> Result<Vec<Found>, Error> {
+        auth: Option<RegistryCredentials>,
+    ) -> Result<Vec<RegistrySearchResult>, Error> {
         #[derive(Deserialize)]
-        struct Answer {
+        struct SearchResponse {
             #[serde(default)]
-            results: Vec<Found>,
+            results: Vec<RegistrySearchResult>,
         }
-        let endpoint = self.endpoint(domain, || Endpoint::for_domain(domain, &self.options())).await?;
-        let site = Site::new(endpoint, Authenticator::new(auth, Vec::new()), false);
+        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &self.options())).await?;
+        let site = RegistrySession::new(endpoint, Authenticator::new(auth, Vec::new()), false);
         let path = format!("/v1/search?q={}&n={limit}", encoded(words));
         // A user is waiting for the result, so the request is not repeated.
         let answer = site.send(&site.call(Method::GET, &path), &()).await?;
         let bytes = match answer.status().as_u16() {
             200..=299 => site.endpoint.small_body(answer).await?,
             404 => return Err(Error::NoSearch { registry: domain.to_owned() }),
-            _ => return Err(site.refused(answer, Purpose::Search, words).await),
+            _ => return Err(site.response_error(answer, RequestPurpose::Search, words).await),
         };
-        let answer: Answer = json::from_slice(&bytes)
+        let answer: SearchResponse = json::from_slice(&bytes)
             .map_err(|source| Error::Malformed { what: format!("result of the search at {domain}"), source })?;
         Ok(answer.results)
     }
@@ -165,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_page_in_every_form() {
+    fn next_page_link_is_parsed_in_every_form() {
         let this: Url = "http://r.example:5000/v2/a/tags/list?n=2".parse().unwrap();
         let page = |link: &str| next_page(&this, next_link(link)?);
         let next = "http://r.example:5000/v2/a/tags/list?last=b&n=2";
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn words_do_not_leave_the_query() {
+    fn search_terms_are_percent_encoded() {
         assert_eq!(encoded("a b&n=1#\u{e9}"), "a%20b%26n%3D1%23%C3%A9");
     }
 }

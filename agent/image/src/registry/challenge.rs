@@ -2,7 +2,7 @@
 
 /// A way to authenticate.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Challenge {
+pub(crate) enum AuthChallenge {
     /// Name and password.
     Basic,
     /// A token from another server.
@@ -19,7 +19,7 @@ pub(crate) enum Challenge {
 }
 
 /// Parses the challenges of a header; ignores unknown schemes.
-pub(crate) fn parse(header: &str) -> Vec<Challenge> {
+pub(crate) fn parse(header: &str) -> Vec<AuthChallenge> {
     let mut challenges = Vec::new();
     let mut rest = header.trim_start();
     while !rest.is_empty() {
@@ -28,11 +28,11 @@ pub(crate) fn parse(header: &str) -> Vec<Challenge> {
         let (params, after) = parameters(after);
         let get = |name: &str| params.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map(|(_, v)| v.clone());
         if scheme.eq_ignore_ascii_case("basic") {
-            challenges.push(Challenge::Basic);
+            challenges.push(AuthChallenge::Basic);
         } else if scheme.eq_ignore_ascii_case("bearer")
             && let Some(realm) = get("realm")
         {
-            challenges.push(Challenge::Bearer {
+            challenges.push(AuthChallenge::Bearer {
                 realm,
                 service: get("service"),
                 scope: get("scope"),
@@ -89,20 +89,20 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn reads_what_registries_send() {
+    fn real_registry_challenges_are_parsed() {
         let bearer = parse(
             r#"Bearer realm="https://auth.docker.io/token",service="registry.docker.io",scope="repository:a/b:pull,push""#,
         );
         assert_eq!(
             bearer,
-            [Challenge::Bearer {
+            [AuthChallenge::Bearer {
                 realm: "https://auth.docker.io/token".into(),
                 service: Some("registry.docker.io".into()),
                 scope: Some("repository:a/b:pull,push".into()),
                 error: None
             }]
         );
-        assert_eq!(parse(r#"Basic realm="a \"b\"""#), [Challenge::Basic]);
+        assert_eq!(parse(r#"Basic realm="a \"b\"""#), [AuthChallenge::Basic]);
         assert_eq!(parse("Negotiate, Basic realm=x").len(), 1);
         assert_eq!(parse(r#"bearer realm = "r" , error="insufficient_scope", basic realm="x""#).len(), 2);
         assert_eq!(parse("Bearer service=x"), []);
@@ -111,12 +111,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn never_panics_and_ends(header in "\\PC{0,60}") {
+        fn parsing_arbitrary_headers_terminates_without_panic(header in "\\PC{0,60}") {
             parse(&header);
         }
 
         #[test]
-        fn never_panics_on_likely_text(header in "(Bearer|Basic|,| |=|\"|\\\\|realm|x){0,20}") {
+        fn parsing_header_like_text_never_panics(header in "(Bearer|Basic|,| |=|\"|\\\\|realm|x){0,20}") {
             parse(&header);
         }
     }

@@ -3,48 +3,48 @@
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use http::Method;
 use tokio::sync::Mutex;
 
 use super::auth::Authenticator;
 use super::credentials::stored_credentials;
-use super::endpoint::Endpoint;
+use super::endpoint::RegistryEndpoint;
 use super::repository::Repository;
-use super::retry::Attempts;
+use super::retry::RetryCounter;
 use super::scope;
-use super::site::{Purpose, Site};
+use super::site::{RegistrySession, RequestPurpose};
 use crate::error::Error;
-use crate::options::{ImagePeer, Options};
+use crate::options::{ImagePeer, ImageStoreOptions};
 use crate::reference::{DEFAULT_DOMAIN, Reference};
 
 /// All registries that were contacted; requests to the same one share its connections.
-pub(crate) struct Registries {
-    options: RwLock<Arc<Options>>,
-    endpoints: Mutex<HashMap<String, Arc<Endpoint>>>,
+pub(crate) struct RegistryPool {
+    options: RwLock<Arc<ImageStoreOptions>>,
+    endpoints: Mutex<HashMap<String, Arc<RegistryEndpoint>>>,
 }
 
-impl Registries {
-    pub(crate) fn new(options: Options) -> Registries {
-        Registries { options: RwLock::new(Arc::new(options)), endpoints: Mutex::new(HashMap::new()) }
+impl RegistryPool {
+    pub(crate) fn new(options: ImageStoreOptions) -> RegistryPool {
+        RegistryPool { options: RwLock::new(Arc::new(options)), endpoints: Mutex::new(HashMap::new()) }
     }
 
     /// Returns an endpoint for a host that is not a registry, with the settings for registries.
-    pub(crate) fn host(&self, host: &str) -> Result<Endpoint, Error> {
-        Endpoint::for_domain(host, &self.options())
+    pub(crate) fn host(&self, host: &str) -> Result<RegistryEndpoint, Error> {
+        RegistryEndpoint::for_domain(host, &self.options())
     }
 
     /// Returns a counter of attempts with the usual limits.
-    pub(crate) fn attempts(&self) -> Attempts {
+    pub(crate) fn attempts(&self) -> RetryCounter {
         let options = self.options();
-        Attempts::new(&options.retry, options.max_attempts.max(1))
+        RetryCounter::new(&options.retry, options.max_attempts.max(1))
     }
 
     /// Returns a repository to pull from or (with `push`) to push to.
     pub(crate) async fn repository(
         &self,
         reference: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
         push: bool,
     ) -> Result<Repository, Error> {
         let options = self.options();
@@ -58,13 +58,13 @@ impl Registries {
         let mut sites = Vec::new();
         if domain == DEFAULT_DOMAIN && !push {
             for mirror in &options.mirrors {
-                let endpoint = self.endpoint(mirror, || Endpoint::for_mirror(mirror, &options)).await?;
+                let endpoint = self.endpoint(mirror, || RegistryEndpoint::for_mirror(mirror, &options)).await?;
                 // Mirrors must not receive the hub's credentials.
-                sites.push(Site::new(endpoint, Authenticator::new(None, scopes()), true));
+                sites.push(RegistrySession::new(endpoint, Authenticator::new(None, scopes()), true));
             }
         }
-        let endpoint = self.endpoint(domain, || Endpoint::for_domain(domain, &options)).await?;
-        sites.push(Site::new(endpoint, Authenticator::new(auth, scopes()), false));
+        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &options)).await?;
+        sites.push(RegistrySession::new(endpoint, Authenticator::new(auth, scopes()), false));
         Ok(Repository::new(reference, sites, options.max_attempts))
     }
 
@@ -72,32 +72,32 @@ impl Registries {
     pub(crate) async fn repository_with_peers(
         &self,
         reference: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
         peers: &[ImagePeer],
         peers_only: bool,
     ) -> Result<Repository, Error> {
         let options = self.options();
         let mut sites = Vec::new();
         for peer in peers {
-            let endpoint = Arc::new(Endpoint::for_peer(peer, &options)?);
-            sites.push(Site::new(endpoint, Authenticator::new(None, Vec::new()), true));
+            let endpoint = Arc::new(RegistryEndpoint::for_peer(peer, &options)?);
+            sites.push(RegistrySession::new(endpoint, Authenticator::new(None, Vec::new()), true));
         }
         if peers_only {
             return Ok(Repository::new(reference, sites, options.max_attempts));
         }
         let mut repository = self.repository(reference, auth, false).await?;
-        repository.ask_first(sites);
+        repository.prepend_sites(sites);
         Ok(repository)
     }
 
-    pub(super) fn options(&self) -> Arc<Options> {
+    pub(super) fn options(&self) -> Arc<ImageStoreOptions> {
         self.options.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Replaces the mirrors and the insecure registries; operations that have begun are not affected.
     pub(crate) async fn set(&self, mirrors: Vec<String>, insecure: Vec<String>) {
         let mut endpoints = self.endpoints.lock().await;
-        let new = Options { mirrors, insecure_registries: insecure, ..(*self.options()).clone() };
+        let new = ImageStoreOptions { mirrors, insecure_registries: insecure, ..(*self.options()).clone() };
         *self.options.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         endpoints.clear();
     }
@@ -105,8 +105,8 @@ impl Registries {
     pub(super) async fn endpoint(
         &self,
         key: &str,
-        make: impl FnOnce() -> Result<Endpoint, Error>,
-    ) -> Result<Arc<Endpoint>, Error> {
+        make: impl FnOnce() -> Result<RegistryEndpoint, Error>,
+    ) -> Result<Arc<RegistryEndpoint>, Error> {
         let mut endpoints = self.endpoints.lock().await;
         if let Some(endpoint) = endpoints.get(key) {
             return Ok(Arc::clone(endpoint));
@@ -118,10 +118,10 @@ impl Registries {
 
     /// Checks credentials against a registry, as `login` does. Returns a refresh token that can be stored instead of
     /// the password, if the registry issues one.
-    pub(crate) async fn check(&self, domain: &str, auth: Credentials) -> Result<Option<String>, Error> {
-        let endpoint = self.endpoint(domain, || Endpoint::for_domain(domain, &self.options())).await?;
-        let site = Site::new(endpoint, Authenticator::for_login(auth), false);
-        site.ask(&site.call(Method::GET, "/v2/"), (Purpose::Login, domain), &()).await?;
+    pub(crate) async fn check(&self, domain: &str, auth: RegistryCredentials) -> Result<Option<String>, Error> {
+        let endpoint = self.endpoint(domain, || RegistryEndpoint::for_domain(domain, &self.options())).await?;
+        let site = RegistrySession::new(endpoint, Authenticator::for_login(auth), false);
+        site.send_checked(&site.call(Method::GET, "/v2/"), (RequestPurpose::Login, domain), &()).await?;
         Ok(site.authenticator.refresh_token())
     }
 }

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use hoist_oci::or_default;
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt as _;
@@ -15,13 +15,13 @@ use tokio::io::AsyncWriteExt as _;
 use crate::error::Error;
 
 /// The key under which all clients store credentials for docker.io.
-const HUB_KEY: &str = "https://index.docker.io/v1/";
+const DOCKER_HUB_AUTH_KEY: &str = "https://index.docker.io/v1/";
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct ConfigFile {
+struct DockerAuthFile {
     #[serde(deserialize_with = "or_default")]
-    auths: HashMap<String, Entry>,
+    auths: HashMap<String, AuthEntry>,
     #[serde(deserialize_with = "or_default")]
     cred_helpers: HashMap<String, String>,
     creds_store: Option<String>,
@@ -29,7 +29,7 @@ struct ConfigFile {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Entry {
+struct AuthEntry {
     auth: String,
     username: String,
     password: String,
@@ -38,7 +38,7 @@ struct Entry {
 }
 
 #[derive(Deserialize)]
-struct HelperAnswer {
+struct CredentialHelperOutput {
     #[serde(rename = "Username", default)]
     username: String,
     #[serde(rename = "Secret", default)]
@@ -48,7 +48,7 @@ struct HelperAnswer {
 /// Finds the credentials for a registry in a file such as `~/.docker/config.json`, and asks helper programs if the
 /// file names any. `Ok(None)` if there is no such file, or if it has no entry for this registry.
 #[hoist_toolbox::boxed]
-pub async fn stored_credentials(path: &Path, domain: &str) -> Result<Option<Credentials>, Error> {
+pub async fn stored_credentials(path: &Path, domain: &str) -> Result<Option<RegistryCredentials>, Error> {
     let bytes = match fs_err::tokio::read(path).await {
         Ok(bytes) => bytes,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -58,9 +58,9 @@ pub async fn stored_credentials(path: &Path, domain: &str) -> Result<Option<Cred
     if bytes.trim_ascii().is_empty() {
         return Ok(None);
     }
-    let config: ConfigFile =
+    let config: DockerAuthFile =
         json::from_slice(&bytes).map_err(|source| Error::Malformed { what: path.display().to_string(), source })?;
-    let server = if domain == crate::reference::DEFAULT_DOMAIN { HUB_KEY } else { domain };
+    let server = if domain == crate::reference::DEFAULT_DOMAIN { DOCKER_HUB_AUTH_KEY } else { domain };
     if let Some(helper) = config.cred_helpers.get(domain).or_else(|| config.cred_helpers.get(server)) {
         return ask_helper(helper, server).await;
     }
@@ -80,7 +80,7 @@ fn host_of(key: &str) -> &str {
     key.split('/').next().unwrap_or(key)
 }
 
-fn decode(entry: &Entry, path: &Path, domain: &str) -> Result<Option<Credentials>, Error> {
+fn decode(entry: &AuthEntry, path: &Path, domain: &str) -> Result<Option<RegistryCredentials>, Error> {
     let some = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let (mut username, mut password) = (entry.username.clone(), entry.password.clone());
     if !entry.auth.is_empty() {
@@ -96,21 +96,21 @@ fn decode(entry: &Entry, path: &Path, domain: &str) -> Result<Option<Credentials
         username = user.to_owned();
         password = pass.trim_end_matches('\0').to_owned();
     }
-    let auth = Credentials {
+    let auth = RegistryCredentials {
         username,
         password,
         identity_token: some(&entry.identitytoken),
         registry_token: some(&entry.registrytoken),
     };
     // `docker login` with a helper leaves empty entries behind.
-    Ok(Some(auth).filter(|a| *a != Credentials::default()))
+    Ok(Some(auth).filter(|a| *a != RegistryCredentials::default()))
 }
 
 /// Runs `docker-credential-<name> get`.
-async fn ask_helper(name: &str, server: &str) -> Result<Option<Credentials>, Error> {
+async fn ask_helper(name: &str, server: &str) -> Result<Option<RegistryCredentials>, Error> {
     let failed = |message: String| Error::CredentialHelper { helper: name.to_owned(), message };
     if name.is_empty() || !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')) {
-        return Err(failed("this is not a valid name of a helper".into()));
+        return Err(failed("invalid helper name".into()));
     }
     let mut child = tokio::process::Command::new(format!("docker-credential-{name}"))
         .arg("get")
@@ -133,11 +133,11 @@ async fn ask_helper(name: &str, server: &str) -> Result<Option<Credentials>, Err
         let text = if text.is_empty() { String::from_utf8_lossy(&output.stderr).trim().to_owned() } else { text };
         return Err(failed(text.chars().take(300).collect()));
     }
-    let answer: HelperAnswer =
-        json::from_slice(&output.stdout).map_err(|e| failed(format!("its answer is malformed: {e}")))?;
+    let answer: CredentialHelperOutput =
+        json::from_slice(&output.stdout).map_err(|e| failed(format!("its output is malformed: {e}")))?;
     Ok(Some(if answer.username == "<token>" {
-        Credentials { identity_token: Some(answer.secret), ..Credentials::default() }
+        RegistryCredentials { identity_token: Some(answer.secret), ..RegistryCredentials::default() }
     } else {
-        Credentials { username: answer.username, password: answer.secret, ..Credentials::default() }
+        RegistryCredentials { username: answer.username, password: answer.secret, ..RegistryCredentials::default() }
     }))
 }

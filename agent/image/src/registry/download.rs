@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use fs_err as fs;
-use hoist_oci::{Descriptor, Hasher};
+use hoist_oci::{Descriptor, DigestHasher};
 use http::{StatusCode, header};
 use tokio::sync::mpsc;
 
@@ -14,15 +14,15 @@ use super::repository::Repository;
 use super::retry::wait;
 use crate::blocking::blocking;
 use crate::error::Error;
-use crate::store::{Blobs, Partial};
+use crate::store::{BlobStore, PartialBlob};
 
 /// Maximum number of chunks that wait to be written to the disk.
-const QUEUE: usize = 64;
+const MAX_QUEUED_CHUNKS: usize = 64;
 /// Maximum number of interruptions, even if every attempt makes progress.
-const MAX_BREAKS: u32 = 100;
+const MAX_INTERRUPTIONS: u32 = 100;
 
 /// The progress of a download.
-pub(crate) enum Step {
+pub(crate) enum DownloadProgress {
     /// The number of bytes that have arrived so far.
     Bytes(u64),
     /// All bytes have arrived, and the digest is being checked.
@@ -30,9 +30,9 @@ pub(crate) enum Step {
 }
 
 /// The state of a transfer.
-struct Transfer {
+struct DownloadState {
     file: fs::File,
-    hasher: Hasher,
+    hasher: DigestHasher,
     written: u64,
 }
 
@@ -40,10 +40,10 @@ struct Transfer {
 /// The caller must ensure that the same blob is not downloaded twice at once.
 pub(crate) async fn download(
     repository: &Repository,
-    blobs: &Blobs,
+    blobs: &BlobStore,
     descriptor: &Descriptor,
     tail: &GrowingFile,
-    report: &(dyn Fn(Step) + Send + Sync),
+    report: &(dyn Fn(DownloadProgress) + Send + Sync),
 ) -> Result<(), Error> {
     // A reader must not wait forever if this future is dropped.
     let guard = FailOnDrop(tail);
@@ -53,7 +53,7 @@ pub(crate) async fn download(
         match transfer(repository, &partial, descriptor, tail, report).await {
             Ok(()) => break,
             // The corrupt part may come from an earlier transfer or from a mirror, so start again from the beginning.
-            Err(Error::Corrupt { .. } | Error::Size { .. }) if repository.leave_mirrors() || !fresh => {
+            Err(Error::Corrupt { .. } | Error::Size { .. }) if repository.disable_mirrors() || !fresh => {
                 partial.empty()?;
                 tail.restart();
                 fresh = true;
@@ -74,20 +74,20 @@ pub(crate) async fn download(
 
 async fn transfer(
     repository: &Repository,
-    partial: &Partial,
+    partial: &PartialBlob,
     descriptor: &Descriptor,
     tail: &GrowingFile,
-    report: &(dyn Fn(Step) + Send + Sync),
+    report: &(dyn Fn(DownloadProgress) + Send + Sync),
 ) -> Result<(), Error> {
     let (expected, digest) = (descriptor.size, &descriptor.digest);
     let resumed = {
         let partial = partial.clone();
         blocking(move || partial.resume(expected)).await?
     };
-    let mut state = Transfer { file: resumed.0, hasher: resumed.1, written: resumed.2 };
+    let mut state = DownloadState { file: resumed.0, hasher: resumed.1, written: resumed.2 };
     let (mut attempts, mut breaks) = (repository.attempts(), 0);
     while state.written < expected {
-        report(Step::Bytes(state.written));
+        report(DownloadProgress::Bytes(state.written));
         tail.grown_to(state.written);
         let before = state.written;
         let (next, result) = attempt(repository, partial, descriptor, state, expected, tail, report).await?;
@@ -97,14 +97,14 @@ async fn transfer(
         }
         breaks += 1;
         if state.written > before {
-            attempts.moved_on();
+            attempts.record_progress();
         }
         let truncated = || Error::Truncated { digest: digest.clone(), got: state.written, expected, attempts: breaks };
         let error = result.err().unwrap_or_else(truncated);
-        match attempts.pause_after(&error).filter(|_| breaks < MAX_BREAKS) {
+        match attempts.pause_after(&error).filter(|_| breaks < MAX_INTERRUPTIONS) {
             Some(pause) => {
-                tracing::info!(%digest, written = state.written, %error, "transfer broke off, going on");
-                wait(pause, &|seconds| repository.pausing(digest.short(), seconds)).await;
+                tracing::info!(%digest, written = state.written, %error, "download interrupted, resuming");
+                wait(pause, &|seconds| repository.report_retry_delay(digest.short(), seconds)).await;
             }
             // The number of bytes that arrived says more than the error of the last attempt.
             None if state.written > 0 && is_broken_off(&error) => return Err(truncated()),
@@ -112,7 +112,7 @@ async fn transfer(
         }
     }
     tail.grown_to(state.written);
-    report(Step::Verifying);
+    report(DownloadProgress::Verifying);
     let actual = state.hasher.finish();
     if actual != *digest {
         return Err(Error::Corrupt {
@@ -127,13 +127,13 @@ async fn transfer(
 /// Makes one request. The outer error is the disk's; the inner result is that of the transfer.
 async fn attempt(
     repository: &Repository,
-    partial: &Partial,
+    partial: &PartialBlob,
     descriptor: &Descriptor,
-    mut state: Transfer,
+    mut state: DownloadState,
     expected: u64,
     tail: &GrowingFile,
-    report: &(dyn Fn(Step) + Send + Sync),
-) -> Result<(Transfer, Result<(), Error>), Error> {
+    report: &(dyn Fn(DownloadProgress) + Send + Sync),
+) -> Result<(DownloadState, Result<(), Error>), Error> {
     let digest = &descriptor.digest;
     let mut arriving = match repository.blob(descriptor, state.written).await {
         Ok(arriving) => arriving,
@@ -147,13 +147,13 @@ async fn attempt(
         tail.restart();
         let path = partial.path().to_owned();
         state.file.set_len(0).and_then(|()| state.file.rewind()).map_err(|e| Error::io("empty", path, e))?;
-        state = Transfer { file: state.file, hasher: Hasher::new(digest.algorithm()), written: 0 };
+        state = DownloadState { file: state.file, hasher: DigestHasher::new(digest.algorithm()), written: 0 };
         if answer.status() != StatusCode::OK {
             return Ok((state, Ok(())));
         }
     }
     // Another thread hashes and writes the previous chunks while the next ones arrive.
-    let (chunks, queue) = mpsc::channel::<Bytes>(QUEUE);
+    let (chunks, queue) = mpsc::channel::<Bytes>(MAX_QUEUED_CHUNKS);
     let path = partial.path().to_owned();
     let writer = {
         let tail = tail.clone();
@@ -173,7 +173,7 @@ async fn attempt(
                 }
                 if reported.elapsed() >= Duration::from_millis(100) {
                     reported = Instant::now();
-                    report(Step::Bytes((base + received).min(expected)));
+                    report(DownloadProgress::Bytes((base + received).min(expected)));
                 }
             }
             Ok(None) => break Ok(()),
@@ -195,11 +195,11 @@ fn is_broken_off(error: &Error) -> bool {
 
 /// Writes and hashes chunks until there are no more, or until there are more bytes than expected.
 fn write(
-    mut state: Transfer,
+    mut state: DownloadState,
     mut queue: mpsc::Receiver<Bytes>,
     expected: u64,
     tail: &GrowingFile,
-) -> std::io::Result<Transfer> {
+) -> std::io::Result<DownloadState> {
     while let Some(chunk) = queue.blocking_recv() {
         state.written += chunk.len() as u64;
         if state.written > expected {

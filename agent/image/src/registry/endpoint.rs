@@ -9,14 +9,14 @@ use std::time::Duration;
 use reqwest::{Response, Url};
 use tokio::sync::Mutex;
 
-use super::retry::Health;
+use super::retry::EndpointHealth;
 use super::{proxy, tls};
 use crate::error::Error;
-use crate::options::{ImagePeer, Options, RetryPolicy};
-use crate::store::MAX_DOCUMENT;
+use crate::options::{ImagePeer, ImageStoreOptions, RetryPolicy};
+use crate::store::MAX_DOCUMENT_BYTES;
 
 /// A registry or mirror, with the client for it.
-pub(crate) struct Endpoint {
+pub(crate) struct RegistryEndpoint {
     /// The name that users know: `docker.io`, `localhost:5000`.
     pub name: String,
     /// `host[:port]` and, for mirrors, a path.
@@ -26,28 +26,28 @@ pub(crate) struct Endpoint {
     plain_allowed: bool,
     pub client: reqwest::Client,
     pub policy: RetryPolicy,
-    pub health: Health,
+    pub health: EndpointHealth,
     base: Mutex<Option<Arc<str>>>,
 }
 
 /// The reason why a response is missing or incomplete.
-pub(crate) enum Failure {
+pub(crate) enum TransportFailure {
     Http(reqwest::Error),
     /// No data arrived for this long.
     Silent(Duration),
 }
 
-impl From<reqwest::Error> for Failure {
-    fn from(error: reqwest::Error) -> Failure {
-        Failure::Http(error)
+impl From<reqwest::Error> for TransportFailure {
+    fn from(error: reqwest::Error) -> TransportFailure {
+        TransportFailure::Http(error)
     }
 }
 
-impl Failure {
+impl TransportFailure {
     /// Returns whether the cause may be that the server unexpectedly requires TLS, or does not support it. That is
     /// impossible if the connection was refused or timed out.
     pub(super) fn may_be_tls(&self) -> bool {
-        let Failure::Http(error) = self else { return false };
+        let TransportFailure::Http(error) = self else { return false };
         let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
         while let Some(at) = cause {
             if at.downcast_ref::<io::Error>().is_some_and(|e| e.kind() == io::ErrorKind::ConnectionRefused) {
@@ -60,22 +60,25 @@ impl Failure {
 }
 
 /// Waits for a part of a response, up to a time limit.
-pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
+pub(crate) async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = reqwest::Result<T>>,
+) -> Result<T, TransportFailure> {
     match tokio::time::timeout(limit, work).await {
         Ok(result) => Ok(result?),
-        Err(_) => Err(Failure::Silent(limit)),
+        Err(_) => Err(TransportFailure::Silent(limit)),
     }
 }
 
-impl Endpoint {
+impl RegistryEndpoint {
     /// Returns the endpoint for a reference's domain.
-    pub(crate) fn for_domain(domain: &str, options: &Options) -> Result<Endpoint, Error> {
+    pub(crate) fn for_domain(domain: &str, options: &ImageStoreOptions) -> Result<RegistryEndpoint, Error> {
         let address = if domain == crate::reference::DEFAULT_DOMAIN { "registry-1.docker.io" } else { domain };
-        Endpoint::new(domain, address, None, options)
+        RegistryEndpoint::new(domain, address, None, options)
     }
 
     /// Returns the endpoint for a mirror, whose address may lack a scheme.
-    pub(crate) fn for_mirror(mirror: &str, options: &Options) -> Result<Endpoint, Error> {
+    pub(crate) fn for_mirror(mirror: &str, options: &ImageStoreOptions) -> Result<RegistryEndpoint, Error> {
         let (scheme, address) = match (mirror.strip_prefix("https://"), mirror.strip_prefix("http://")) {
             (Some(rest), _) => (Some("https"), rest),
             (_, Some(rest)) => (Some("http"), rest),
@@ -83,36 +86,41 @@ impl Endpoint {
         };
         let address = address.trim_end_matches('/');
         let host = address.split('/').next().unwrap_or(address);
-        let mut endpoint = Endpoint::new(host, host, scheme, options)?;
+        let mut endpoint = RegistryEndpoint::new(host, host, scheme, options)?;
         endpoint.address = address.to_owned();
         Ok(endpoint)
     }
 
     /// Returns the endpoint for another node of the cluster.
-    pub(crate) fn for_peer(peer: &ImagePeer, options: &Options) -> Result<Endpoint, Error> {
+    pub(crate) fn for_peer(peer: &ImagePeer, options: &ImageStoreOptions) -> Result<RegistryEndpoint, Error> {
         let client = reqwest::Client::builder()
             .user_agent(&options.user_agent)
-            .tls_backend_preconfigured(tls::config(&tls::HostFiles::default(), false)?)
+            .tls_backend_preconfigured(tls::config(&tls::RegistryCertFiles::default(), false)?)
             .unix_socket(peer.socket.as_path())
             .no_proxy()
             .build()
             .map_err(|e| Error::invalid(format!("HTTP client for node {}", peer.name), describe(&e)))?;
-        Ok(Endpoint {
+        Ok(RegistryEndpoint {
             name: format!("node {}", peer.name),
             address: "peer".to_owned(),
             scheme: Some("http"),
             plain_allowed: true,
             client,
             policy: options.retry,
-            health: Health::default(),
+            health: EndpointHealth::default(),
             base: Mutex::default(),
         })
     }
 
-    fn new(name: &str, host: &str, scheme: Option<&'static str>, options: &Options) -> Result<Endpoint, Error> {
+    fn new(
+        name: &str,
+        host: &str,
+        scheme: Option<&'static str>,
+        options: &ImageStoreOptions,
+    ) -> Result<RegistryEndpoint, Error> {
         let loopback = is_loopback(host);
         let insecure = loopback || options.insecure_registries.iter().any(|entry| covers(entry, host));
-        let files = tls::HostFiles::find(&options.certs_dirs, name);
+        let files = tls::RegistryCertFiles::find(&options.certs_dirs, name);
         let builder = reqwest::Client::builder()
             .tls_backend_preconfigured(tls::config(&files, insecure)?)
             .user_agent(&options.user_agent)
@@ -124,14 +132,14 @@ impl Endpoint {
         // A proxy on another machine cannot reach this machine's loopback addresses.
         let builder = if loopback { builder.no_proxy() } else { proxy::apply(builder, &options.proxies)? };
         let client = builder.build().map_err(|e| Error::invalid(format!("HTTP client for {name}"), describe(&e)))?;
-        Ok(Endpoint {
+        Ok(RegistryEndpoint {
             name: name.to_owned(),
             address: host.to_owned(),
             scheme,
             plain_allowed: insecure,
             client,
             policy: options.retry,
-            health: Health::default(),
+            health: EndpointHealth::default(),
             base: Mutex::default(),
         })
     }
@@ -167,34 +175,34 @@ impl Endpoint {
             return Ok(url("https").into());
         }
         let ask = async |scheme: &str| {
-            within(self.policy.answer, self.client.get(format!("{}/v2/", url(scheme))).send()).await
+            with_timeout(self.policy.answer, self.client.get(format!("{}/v2/", url(scheme))).send()).await
         };
         match ask("https").await {
             Ok(_) => Ok(url("https").into()),
             Err(tls_error) => match ask("http").await {
                 // A TLS server responds to plain requests with 400, so the first request failed for another reason.
-                Ok(answer) if answer.status() == 400 => Err(self.failed(tls_error)),
+                Ok(answer) if answer.status() == 400 => Err(self.transport_error(tls_error)),
                 Ok(_) => Ok(url("http").into()),
-                Err(error) => Err(self.failed(error)),
+                Err(error) => Err(self.transport_error(error)),
             },
         }
     }
 
     /// Returns the error for a missing or incomplete response.
-    pub(crate) fn failed(&self, failure: Failure) -> Error {
+    pub(crate) fn transport_error(&self, failure: TransportFailure) -> Error {
         let registry = self.name.clone();
         match failure {
-            Failure::Silent(limit) => {
-                let reason = format!("nothing came for {} s", limit.as_secs());
+            TransportFailure::Silent(limit) => {
+                let reason = format!("no data received for {} s", limit.as_secs());
                 Error::Interrupted { registry, reason, silent: true }
             }
-            Failure::Http(error) if error.is_redirect() || error.is_builder() => {
+            TransportFailure::Http(error) if error.is_redirect() || error.is_builder() => {
                 Error::Protocol { registry, message: describe(&error) }
             }
-            Failure::Http(error) if error.is_connect() && !self.health.answered_recently() => {
+            TransportFailure::Http(error) if error.is_connect() && !self.health.answered_recently() => {
                 Error::Unreachable { registry, reason: describe(&error) }
             }
-            Failure::Http(error) => {
+            TransportFailure::Http(error) => {
                 Error::Interrupted { registry, reason: describe(&error), silent: error.is_timeout() }
             }
         }
@@ -204,11 +212,11 @@ impl Endpoint {
     pub(crate) async fn small_body(&self, mut answer: Response) -> Result<Vec<u8>, Error> {
         let mut body = Vec::new();
         while let Some(chunk) =
-            within(self.policy.stalled, answer.chunk()).await.map_err(|failure| self.failed(failure))?
+            with_timeout(self.policy.stalled, answer.chunk()).await.map_err(|failure| self.transport_error(failure))?
         {
             body.extend_from_slice(&chunk);
-            if body.len() as u64 > MAX_DOCUMENT {
-                let message = format!("a document of more than {MAX_DOCUMENT} bytes");
+            if body.len() as u64 > MAX_DOCUMENT_BYTES {
+                let message = format!("a document of more than {MAX_DOCUMENT_BYTES} bytes");
                 return Err(Error::Protocol { registry: self.name.clone(), message });
             }
         }
@@ -279,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_loopback_and_insecure_hosts() {
+    fn loopback_and_insecure_hosts_are_recognized() {
         for yes in ["localhost", "localhost:5000", "127.0.0.1:80", "127.9.9.9", "[::1]:5000", "a.localhost:1"] {
             assert!(is_loopback(yes), "{yes}");
         }

@@ -6,26 +6,26 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use fs_err as fs;
 
-const BUFFER: usize = 256 * 1024;
+const READ_BUFFER_BYTES: usize = 256 * 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum GrowthStage {
     Growing,
     Complete,
     Failed,
 }
 
 #[derive(Debug)]
-struct Growth {
+struct GrowingFileState {
     available: u64,
-    stage: Stage,
+    stage: GrowthStage,
     restarted: bool,
 }
 
 /// The state that the writer and the readers of a growing file share. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct GrowingFile {
-    shared: Arc<(Mutex<Growth>, Condvar)>,
+    shared: Arc<(Mutex<GrowingFileState>, Condvar)>,
 }
 
 impl GrowingFile {
@@ -33,7 +33,7 @@ impl GrowingFile {
     pub(crate) fn new() -> GrowingFile {
         GrowingFile {
             shared: Arc::new((
-                Mutex::new(Growth { available: 0, stage: Stage::Growing, restarted: false }),
+                Mutex::new(GrowingFileState { available: 0, stage: GrowthStage::Growing, restarted: false }),
                 Condvar::new(),
             )),
         }
@@ -47,7 +47,7 @@ impl GrowingFile {
         tail
     }
 
-    fn change(&self, change: impl FnOnce(&mut Growth)) {
+    fn change(&self, change: impl FnOnce(&mut GrowingFileState)) {
         let (growth, changed) = &*self.shared;
         change(&mut growth.lock().unwrap_or_else(PoisonError::into_inner));
         changed.notify_all();
@@ -71,14 +71,14 @@ impl GrowingFile {
 
     /// Returns whether the file is complete.
     pub(crate) fn is_complete(&self) -> bool {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).stage == Stage::Complete
+        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).stage == GrowthStage::Complete
     }
 
     /// Marks the file as complete.
     pub(crate) fn complete(&self) {
         self.change(|g| {
-            if g.stage == Stage::Growing {
-                g.stage = Stage::Complete;
+            if g.stage == GrowthStage::Growing {
+                g.stage = GrowthStage::Complete;
             }
         });
     }
@@ -86,8 +86,8 @@ impl GrowingFile {
     /// Marks the file as failed: the rest will never arrive.
     pub(crate) fn fail(&self) {
         self.change(|g| {
-            if g.stage == Stage::Growing {
-                g.stage = Stage::Failed;
+            if g.stage == GrowthStage::Growing {
+                g.stage = GrowthStage::Failed;
             }
         });
     }
@@ -97,13 +97,13 @@ impl GrowingFile {
         let (growth, changed) = &*self.shared;
         let mut growth = growth.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
-            if growth.stage == Stage::Failed {
+            if growth.stage == GrowthStage::Failed {
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the transfer has failed"));
             }
             if growth.available > offset {
                 return Ok(growth.available);
             }
-            if growth.stage == Stage::Complete {
+            if growth.stage == GrowthStage::Complete {
                 return Ok(offset);
             }
             growth = changed.wait(growth).unwrap_or_else(PoisonError::into_inner);
@@ -138,7 +138,7 @@ impl BufRead for GrowingFileReader {
         if self.start == self.buffer.len() {
             (self.seen)(self.offset);
             let available = self.tail.wait(self.offset)? - self.offset;
-            let want = BUFFER.min(usize::try_from(available).unwrap_or(BUFFER));
+            let want = READ_BUFFER_BYTES.min(usize::try_from(available).unwrap_or(READ_BUFFER_BYTES));
             self.buffer.resize(want, 0);
             self.start = 0;
             let n = self.file.read(&mut self.buffer)?;

@@ -1,7 +1,8 @@
 //! Registries: the OCI distribution specification's client side, with Docker's authentication.
 //!
-//! `client` finds the places that serve a repository, `site` sends requests to one of them, and `repository`,
-//! `download`, `upload` and `send` contain the operations. Only `retry` decides what happens after a failure.
+//! `client` finds the registry and mirrors that serve a repository, `site` sends requests to one of them, and
+//! `repository`, `download`, `upload` and `send` contain the operations. Only `retry` decides what happens after a
+//! failure.
 
 mod answer;
 mod auth;
@@ -24,14 +25,14 @@ mod upload;
 
 pub(crate) use answer::{error_text, server_error, verify};
 pub(crate) use auth::read_token;
-pub use catalog::Found;
+pub use catalog::RegistrySearchResult;
 pub(crate) use challenge::parse as parse_challenges;
-pub(crate) use client::Registries;
+pub(crate) use client::RegistryPool;
 pub use credentials::stored_credentials;
-pub(crate) use download::{Step, download};
-pub(crate) use endpoint::{Endpoint, within};
+pub(crate) use download::{DownloadProgress, download};
+pub(crate) use endpoint::{RegistryEndpoint, with_timeout};
 pub(crate) use growing_file::GrowingFile;
-pub use remote::{Remote, RemoteManifest};
-pub(crate) use repository::{Document, Repository};
-pub(crate) use retry::retried;
-pub(crate) use upload::Uploaded;
+pub use remote::{RemoteManifest, RemoteRegistryClient};
+pub(crate) use repository::{RawManifest, Repository};
+pub(crate) use retry::with_retries;
+pub(crate) use upload::UploadOutcome;

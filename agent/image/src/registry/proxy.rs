@@ -7,23 +7,23 @@ use reqwest::{ClientBuilder, Proxy, Url};
 
 use super::endpoint::{describe, in_network};
 use crate::error::Error;
-use crate::options::Proxies;
+use crate::options::RegistryProxies;
 
 /// Hosts that are reached without a proxy.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Direct {
-    entries: Vec<Entry>,
+struct NoProxyList {
+    entries: Vec<NoProxyEntry>,
 }
 
 /// A host, and the only port to which the entry applies, if it names one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
-    host: Host,
+struct NoProxyEntry {
+    host: NoProxyHost,
     port: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Host {
+enum NoProxyHost {
     All,
     Address(IpAddr),
     /// Such as `10.0.0.0/8`.
@@ -32,14 +32,14 @@ enum Host {
     Domain(String),
 }
 
-impl Direct {
-    fn parse(list: &str) -> Direct {
+impl NoProxyList {
+    fn parse(list: &str) -> NoProxyList {
         let entries = list.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(|entry| {
             if entry == "*" {
-                return Entry { host: Host::All, port: None };
+                return NoProxyEntry { host: NoProxyHost::All, port: None };
             }
             if entry.contains('/') {
-                return Entry { host: Host::Network(entry.to_owned()), port: None };
+                return NoProxyEntry { host: NoProxyHost::Network(entry.to_owned()), port: None };
             }
             // An IPv6 address contains colons that do not precede a port.
             let whole = entry.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -48,23 +48,23 @@ impl Direct {
                 _ => (entry, None),
             };
             let host = match host.trim_matches(['[', ']']).parse() {
-                Ok(address) => Host::Address(address),
-                Err(_) => Host::Domain(host.trim_start_matches('*').trim_matches('.').to_ascii_lowercase()),
+                Ok(address) => NoProxyHost::Address(address),
+                Err(_) => NoProxyHost::Domain(host.trim_start_matches('*').trim_matches('.').to_ascii_lowercase()),
             };
-            Entry { host, port }
+            NoProxyEntry { host, port }
         });
-        Direct { entries: entries.collect() }
+        NoProxyList { entries: entries.collect() }
     }
 
     fn covers(&self, url: &Url) -> bool {
         let name = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']).to_ascii_lowercase();
         let address = name.parse::<IpAddr>().ok();
-        self.entries.iter().any(|Entry { host, port }| {
+        self.entries.iter().any(|NoProxyEntry { host, port }| {
             let fits = match host {
-                Host::All => true,
-                Host::Address(entry) => address == Some(*entry),
-                Host::Network(network) => address.is_some_and(|address| in_network(network, address)),
-                Host::Domain(domain) => {
+                NoProxyHost::All => true,
+                NoProxyHost::Address(entry) => address == Some(*entry),
+                NoProxyHost::Network(network) => address.is_some_and(|address| in_network(network, address)),
+                NoProxyHost::Domain(domain) => {
                     let before = name.strip_suffix(domain.as_str());
                     !domain.is_empty() && before.is_some_and(|before| before.is_empty() || before.ends_with('.'))
                 }
@@ -75,9 +75,9 @@ impl Direct {
 }
 
 /// Configures a client's proxies.
-pub(super) fn apply(builder: ClientBuilder, settings: &Proxies) -> Result<ClientBuilder, Error> {
+pub(super) fn apply(builder: ClientBuilder, settings: &RegistryProxies) -> Result<ClientBuilder, Error> {
     let direct = settings.none_for.clone().or_else(|| variable(["NO_PROXY", "no_proxy"]));
-    let direct = Direct::parse(&direct.unwrap_or_default());
+    let direct = NoProxyList::parse(&direct.unwrap_or_default());
     let mut builder = builder.no_proxy();
     for (scheme, given, names) in [
         ("http", settings.http.as_deref(), ["HTTP_PROXY", "http_proxy"]),
@@ -88,7 +88,7 @@ pub(super) fn apply(builder: ClientBuilder, settings: &Proxies) -> Result<Client
             None => match variable(names).or_else(|| variable(["ALL_PROXY", "all_proxy"])).map(|text| address(&text)) {
                 Some(Ok(address)) => address,
                 Some(Err(error)) => {
-                    tracing::warn!(%error, "ignoring a proxy of the environment");
+                    tracing::warn!(%error, "ignoring a proxy set in the environment");
                     continue;
                 }
                 None => continue,
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_as_go_reads_them() {
+    fn no_proxy_entries_match_as_in_go() {
         for (list, direct, through) in [
             ("*", &["http://10.0.0.1/", "https://a.example/"][..], &[][..]),
             ("a.example:5000", &["http://a.example:5000/", "http://b.a.example:5000/"], &["http://a.example/"]),
@@ -130,7 +130,7 @@ mod tests {
             ("*.Example", &["http://a.example/"], &["http://a.test/"]),
             (" ,,", &[], &["http://a.example/"]),
         ] {
-            let covers = |url: &&str| Direct::parse(list).covers(&Url::parse(url).unwrap());
+            let covers = |url: &&str| NoProxyList::parse(list).covers(&Url::parse(url).unwrap());
             assert!(direct.iter().all(covers), "{list}");
             assert!(!through.iter().any(covers), "{list}");
         }

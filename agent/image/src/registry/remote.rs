@@ -3,21 +3,21 @@
 use std::path::{Path, PathBuf};
 
 use hoist_oci::{AnyManifest, Descriptor, Digest, media_type};
-use hoist_proto::spec::Credentials;
+use hoist_proto::spec::RegistryCredentials;
 use hoist_toolbox::json;
 use tokio::io::AsyncWriteExt as _;
 
-use super::client::Registries;
+use super::client::RegistryPool;
 use super::download::download;
 use super::growing_file::GrowingFile;
 use crate::error::Error;
-use crate::options::Options;
+use crate::options::ImageStoreOptions;
 use crate::reference::Reference;
-use crate::store::Blobs;
+use crate::store::BlobStore;
 
 /// A client for registries that has no local image store.
-pub struct Remote {
-    registries: Registries,
+pub struct RemoteRegistryClient {
+    registries: RegistryPool,
 }
 
 /// A manifest or index as a registry stores it.
@@ -31,16 +31,16 @@ pub struct RemoteManifest {
     pub content: AnyManifest,
 }
 
-impl std::fmt::Debug for Remote {
+impl std::fmt::Debug for RemoteRegistryClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Remote").finish_non_exhaustive()
     }
 }
 
-impl Remote {
+impl RemoteRegistryClient {
     /// Returns a client with these options; those for the local store are ignored.
-    pub fn new(options: Options) -> Remote {
-        Remote { registries: Registries::new(options) }
+    pub fn new(options: ImageStoreOptions) -> RemoteRegistryClient {
+        RemoteRegistryClient { registries: RegistryPool::new(options) }
     }
 
     /// Fetches the manifest of a tag or digest; an image's descriptor includes the platform.
@@ -48,7 +48,11 @@ impl Remote {
     /// # Errors
     /// [`Error::NotAtRegistry`], [`Error::Unauthorized`], or an error of the network.
     #[hoist_toolbox::boxed]
-    pub async fn manifest(&self, reference: &Reference, auth: Option<Credentials>) -> Result<RemoteManifest, Error> {
+    pub async fn manifest(
+        &self,
+        reference: &Reference,
+        auth: Option<RegistryCredentials>,
+    ) -> Result<RemoteManifest, Error> {
         let repository = self.registries.repository(reference, auth, false).await?;
         let wanted = match (reference.digest(), reference.tag()) {
             (Some(digest), _) => digest.to_string(),
@@ -70,7 +74,7 @@ impl Remote {
             match json::from_slice::<crate::ImageConfig>(&config) {
                 Ok(config) => descriptor.platform = Some(config.platform()),
                 // Other artifacts may have configurations with the same unspecific types as some old images.
-                Err(_) if !media_type::is_usual_config(&manifest.config.media_type) => {}
+                Err(_) if !media_type::is_standard_config(&manifest.config.media_type) => {}
                 Err(source) => {
                     let what = format!("configuration of {}", reference.familiar());
                     return Err(Error::Malformed { what, source });
@@ -88,7 +92,7 @@ impl Remote {
     pub async fn put(
         &self,
         reference: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
         media_type: &str,
         bytes: &[u8],
     ) -> Result<Digest, Error> {
@@ -104,7 +108,12 @@ impl Remote {
     /// # Errors
     /// Fails if the registry lacks the blob, or if it is too large or does not match its digest.
     #[hoist_toolbox::boxed]
-    pub async fn blob(&self, from: &Reference, auth: Option<Credentials>, blob: &Descriptor) -> Result<Vec<u8>, Error> {
+    pub async fn blob(
+        &self,
+        from: &Reference,
+        auth: Option<RegistryCredentials>,
+        blob: &Descriptor,
+    ) -> Result<Vec<u8>, Error> {
         self.registries.repository(from, auth, false).await?.document(blob).await
     }
 
@@ -117,11 +126,11 @@ impl Remote {
     pub async fn download(
         &self,
         from: &Reference,
-        auth: Option<Credentials>,
+        auth: Option<RegistryCredentials>,
         blob: &Descriptor,
         to: &Path,
     ) -> Result<PathBuf, Error> {
-        let blobs = Blobs::open(to.to_owned())?;
+        let blobs = BlobStore::open(to.to_owned())?;
         if blobs.size(&blob.digest) != Some(blob.size) {
             let repository = self.registries.repository(from, auth, false).await?;
             download(&repository, &blobs, blob, &GrowingFile::new(), &|_| {}).await?;
@@ -134,7 +143,12 @@ impl Remote {
     /// # Errors
     /// Fails if the registry refuses the blob.
     #[hoist_toolbox::boxed]
-    pub async fn put_blob(&self, to: &Reference, auth: Option<Credentials>, bytes: &[u8]) -> Result<Digest, Error> {
+    pub async fn put_blob(
+        &self,
+        to: &Reference,
+        auth: Option<RegistryCredentials>,
+        bytes: &[u8],
+    ) -> Result<Digest, Error> {
         let repository = self.registries.repository(to, auth, true).await?;
         let file = tempfile::NamedTempFile::new().map_err(|e| Error::io("create", std::env::temp_dir(), e))?;
         fs_err::tokio::write(file.path(), bytes).await.map_err(|e| Error::io("write", file.path(), e))?;
@@ -148,11 +162,11 @@ impl Remote {
     ///
     /// Fails if a registry refuses a request, or if the disk is full.
     #[hoist_toolbox::boxed]
-    pub async fn carry_blob(
+    pub async fn copy_blob(
         &self,
         from: &Reference,
         to: &Reference,
-        (there, here): (Option<Credentials>, Option<Credentials>),
+        (there, here): (Option<RegistryCredentials>, Option<RegistryCredentials>),
         blob: &Descriptor,
     ) -> Result<(), Error> {
         let target = self.registries.repository(to, here, true).await?;
@@ -166,7 +180,7 @@ impl Remote {
         let path = file.path();
         let failed = |e| Error::io("write", path, e);
         source
-            .retried(blob.digest.short(), || async {
+            .with_retries(blob.digest.short(), || async {
                 let mut arriving = source.blob(blob, 0).await?;
                 let mut copy = fs_err::tokio::File::create(path).await.map_err(failed)?;
                 while let Some(chunk) = arriving.chunk().await? {

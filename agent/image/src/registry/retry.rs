@@ -1,10 +1,10 @@
-//! Handles failures on the way to a registry, for pulls, pushes, caches and builds alike.
+//! The retry policy for registry requests, shared by pulls, pushes, caches and builds.
 //!
-//! - An attempt is repeated if its error may be temporary ([`may_pass`]), after a pause that doubles each time. With
+//! - An attempt is repeated if its error may be temporary ([`is_transient`]), after a pause that doubles each time. With
 //!   the usual five attempts this takes half a minute. `Retry-After` is respected up to [`RetryPolicy::longest_pause`].
 //! - A transfer may take any amount of time, but must not stall.
 //! - A mirror that fails is skipped for a while; the next one is asked instead, and finally the registry itself.
-//! - Every pause is reported as [`crate::Phase::Retrying`].
+//! - Every pause is reported as [`crate::LayerPhase::Retrying`].
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ use crate::error::Error;
 use crate::options::RetryPolicy;
 
 /// The pause after an interrupted transfer that had made progress: most interruptions are over immediately.
-const BRIEF_PAUSE: Duration = Duration::from_millis(200);
+const RESUME_DELAY: Duration = Duration::from_millis(200);
 /// Maximum number of requests without a response, as each one takes the whole time limit.
-const MOST_SILENT: u32 = 2;
+const MAX_TIMEOUTS: u32 = 2;
 /// A registry that responded this recently exists: if a connection to it fails now, it is probably being restarted.
-const RECENTLY: Duration = Duration::from_secs(60);
+const RECENT_RESPONSE_WINDOW: Duration = Duration::from_secs(60);
 
 /// Returns whether another attempt may succeed.
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     match error {
         Error::Interrupted { .. } | Error::Truncated { .. } => true,
         Error::Registry { status, .. } => matches!(status, 408 | 425 | 429 | 500 | 502..=599),
@@ -33,7 +33,7 @@ fn may_pass(error: &Error) -> bool {
 }
 
 /// Counts the attempts at one operation.
-pub(crate) struct Attempts {
+pub(crate) struct RetryCounter {
     policy: RetryPolicy,
     most: u32,
     failed: u32,
@@ -42,25 +42,25 @@ pub(crate) struct Attempts {
     moved: bool,
 }
 
-impl Attempts {
-    pub(crate) fn new(policy: &RetryPolicy, most: u32) -> Attempts {
-        Attempts { policy: *policy, most, failed: 0, silent: 0, pause: policy.first_pause, moved: false }
+impl RetryCounter {
+    pub(crate) fn new(policy: &RetryPolicy, most: u32) -> RetryCounter {
+        RetryCounter { policy: *policy, most, failed: 0, silent: 0, pause: policy.first_pause, moved: false }
     }
 
     /// Restarts the count after progress that is not lost, so that earlier failures no longer matter.
-    pub(crate) fn moved_on(&mut self) {
-        *self = Attempts { moved: true, ..Attempts::new(&self.policy, self.most) };
+    pub(crate) fn record_progress(&mut self) {
+        *self = RetryCounter { moved: true, ..RetryCounter::new(&self.policy, self.most) };
     }
 
     /// Returns the pause before the next attempt; `None` if the error is final.
     pub(crate) fn pause_after(&mut self, error: &Error) -> Option<Duration> {
         self.failed += 1;
         self.silent += u32::from(matches!(error, Error::Interrupted { silent: true, .. }));
-        if !may_pass(error) || self.failed >= self.most || self.silent >= MOST_SILENT {
+        if !is_transient(error) || self.failed >= self.most || self.silent >= MAX_TIMEOUTS {
             return None;
         }
         let own = if std::mem::take(&mut self.moved) {
-            BRIEF_PAUSE.min(self.pause)
+            RESUME_DELAY.min(self.pause)
         } else {
             let pause = self.pause.min(self.policy.longest_pause);
             self.pause = pause * 2;
@@ -81,8 +81,8 @@ pub(crate) async fn wait(pause: Duration, report: &(dyn Fn(u64) + Send + Sync)) 
 }
 
 /// Repeats an attempt until it succeeds or its error is final. `report` is called with each pause in seconds.
-pub(crate) async fn retried<T, F: Future<Output = Result<T, Error>>>(
-    mut attempts: Attempts,
+pub(crate) async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
+    mut attempts: RetryCounter,
     report: &(dyn Fn(u64) + Send + Sync),
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, Error> {
@@ -109,42 +109,43 @@ pub(crate) fn retry_after(headers: &HeaderMap, now: jiff::Timestamp) -> Option<D
 
 /// The condition of a registry or mirror, according to recent requests.
 #[derive(Debug, Default)]
-pub(crate) struct Health(Mutex<State>);
+pub(crate) struct EndpointHealth(Mutex<EndpointHealthState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct EndpointHealthState {
     answered: Option<Instant>,
     rests_until: Option<Instant>,
 }
 
-impl Health {
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+impl EndpointHealth {
+    fn with<T>(&self, work: impl FnOnce(&mut EndpointHealthState) -> T) -> T {
         work(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Records a response of any kind.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn record_response(&self) {
         self.with(|state| state.answered = Some(Instant::now()));
     }
 
     pub(crate) fn answered_recently(&self) -> bool {
-        self.with(|state| state.answered.is_some_and(|at| at.elapsed() < RECENTLY))
+        self.with(|state| state.answered.is_some_and(|at| at.elapsed() < RECENT_RESPONSE_WINDOW))
     }
 
     /// Skips the mirror from now on. Returns false if it was already skipped.
-    pub(crate) fn rest(&self, policy: &RetryPolicy) -> bool {
-        let rested = self.rests();
+    pub(crate) fn start_cooldown(&self, policy: &RetryPolicy) -> bool {
+        let rested = self.is_cooling_down();
         self.with(|state| state.rests_until = Some(Instant::now() + policy.mirror_rest));
         !rested
     }
 
-    pub(crate) fn rests(&self) -> bool {
+    pub(crate) fn is_cooling_down(&self) -> bool {
         self.with(|state| state.rests_until.is_some_and(|until| until > Instant::now()))
     }
 
     /// Returns whether an error means that a mirror does not work, and not only that it lacks something.
-    pub(crate) fn is_ill(error: &Error) -> bool {
-        may_pass(error) || matches!(error, Error::Unreachable { .. } | Error::Protocol { .. } | Error::Corrupt { .. })
+    pub(crate) fn is_mirror_failure(error: &Error) -> bool {
+        is_transient(error)
+            || matches!(error, Error::Unreachable { .. } | Error::Protocol { .. } | Error::Corrupt { .. })
     }
 }
 
@@ -163,12 +164,12 @@ mod tests {
     }
 
     fn pauses(most: u32, errors: impl IntoIterator<Item = Error>) -> Vec<u64> {
-        let mut attempts = Attempts::new(&RetryPolicy::default(), most);
+        let mut attempts = RetryCounter::new(&RetryPolicy::default(), most);
         errors.into_iter().map_while(|error| attempts.pause_after(&error)).map(|pause| pause.as_secs()).collect()
     }
 
     #[test]
-    fn half_a_minute_or_what_the_registry_asks_for() {
+    fn backoff_doubles_and_respects_retry_after() {
         assert_eq!(pauses(5, (0..9).map(|_| busy(None))), [2, 4, 8, 16]);
         assert_eq!(pauses(5, (0..9).map(|_| busy(Some(5)))), [5, 5, 8, 16]);
         assert_eq!(pauses(5, [busy(Some(3600))]), [0; 0]);
@@ -176,25 +177,25 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_borne_once_and_a_first_refusal_is_final() {
+    fn timeout_is_retried_once_and_unreachable_registry_never() {
         let silent = || Error::Interrupted { registry: "r".into(), reason: "x".into(), silent: true };
         assert_eq!(pauses(5, [silent(), silent(), silent()]), [2]);
         assert_eq!(pauses(5, [Error::Unreachable { registry: "r".into(), reason: "x".into() }]), [0; 0]);
     }
 
     #[test]
-    fn what_arrived_forgives_failures() {
-        let mut attempts = Attempts::new(&RetryPolicy::default(), 3);
+    fn progress_resets_the_attempt_count() {
+        let mut attempts = RetryCounter::new(&RetryPolicy::default(), 3);
         for _ in 0..10 {
-            attempts.moved_on();
-            assert_eq!(attempts.pause_after(&busy(None)), Some(BRIEF_PAUSE));
+            attempts.record_progress();
+            assert_eq!(attempts.pause_after(&busy(None)), Some(RESUME_DELAY));
         }
         assert_eq!(attempts.pause_after(&busy(None)), Some(Duration::from_secs(2)));
         assert_eq!(attempts.pause_after(&busy(None)), None);
     }
 
     #[test]
-    fn both_forms_of_retry_after() {
+    fn retry_after_is_parsed_as_seconds_or_date() {
         let now = "2015-10-21T07:27:00Z".parse().unwrap();
         for (text, seconds) in [
             ("120", Some(120)),

@@ -12,7 +12,7 @@ fn parts(scope: &str) -> Option<(&str, impl Iterator<Item = &str> + Clone)> {
 }
 
 /// Returns the scopes of a challenge that the requested ones do not cover.
-pub(super) fn lacking(asked: &[String], challenge: &str) -> Vec<String> {
+pub(super) fn missing_scopes(asked: &[String], challenge: &str) -> Vec<String> {
     let covered = |wanted: &str| match parts(wanted) {
         // Scopes in another format are requested as they are; empty ones are ignored.
         None => wanted.is_empty(),
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_lacking_is_added() {
+    fn only_missing_scopes_are_added() {
         let asked = [repository("a/b", "pull,push"), repository("c", "pull"), "registry:catalog:*".to_owned()];
         for (challenge, lacks) in [
             ("", &[][..]),
@@ -44,7 +44,7 @@ mod tests {
             ("repository:host:5000/x:pull", &["repository:host:5000/x:pull"]),
             ("aws", &["aws"]),
         ] {
-            assert_eq!(lacking(&asked, challenge), lacks, "{challenge}");
+            assert_eq!(missing_scopes(&asked, challenge), lacks, "{challenge}");
         }
     }
 }

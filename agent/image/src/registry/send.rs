@@ -15,24 +15,24 @@ use http::{Method, StatusCode, header};
 use reqwest::{RequestBuilder, Response, Url};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 
-use super::endpoint::Failure;
+use super::endpoint::TransportFailure;
 use super::repository::Repository;
 use super::retry::wait;
-use super::site::{Call, Purpose};
+use super::site::{RegistryRequest, RequestPurpose};
 use crate::error::Error;
 use crate::options::RetryPolicy;
 
-const CHUNK: usize = 64 * 1024;
+const READ_CHUNK_BYTES: usize = 64 * 1024;
 /// How often progress is reported and checked.
-const TICK: Duration = Duration::from_millis(100);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The size of the first parts that are tried, in bytes. If they are refused as well, smaller ones follow.
-const LARGEST_PART: u64 = 64 << 20;
+const MAX_PART_BYTES: u64 = 64 << 20;
 /// The smallest size of parts. The usual limit of proxies that have one is 1 MiB or more.
-const SMALLEST_PART: u64 = 64 << 10;
+const MIN_PART_BYTES: u64 = 64 << 10;
 
 /// An upload that a registry has begun.
 #[derive(Debug, Clone)]
-pub(super) struct Upload {
+pub(super) struct UploadSession {
     /// The address to which the blob is sent.
     pub place: Url,
     /// The smallest part that the registry accepts, except for the last one; 0 if it states none.
@@ -40,7 +40,7 @@ pub(super) struct Upload {
 }
 
 /// A blob to be sent.
-pub(super) struct Source<'a> {
+pub(super) struct UploadSource<'a> {
     pub path: &'a Path,
     pub size: u64,
     pub digest: &'a Digest,
@@ -50,7 +50,7 @@ pub(super) struct Source<'a> {
 
 impl Repository {
     /// Sends a blob.
-    pub(super) async fn send_blob(&self, mut upload: Upload, source: &Source<'_>) -> Result<(), Error> {
+    pub(super) async fn send_blob(&self, mut upload: UploadSession, source: &UploadSource<'_>) -> Result<(), Error> {
         let largest = &self.main_site().largest_body;
         loop {
             let body = source.size.min(largest.load(Ordering::Relaxed).max(upload.least_part));
@@ -70,19 +70,19 @@ impl Repository {
     }
 
     /// Sends a blob in parts. After an interruption, continues with the first part that the registry lacks.
-    async fn send_parts(&self, mut place: Url, source: &Source<'_>, part: u64) -> Result<(), Error> {
+    async fn send_parts(&self, mut place: Url, source: &UploadSource<'_>, part: u64) -> Result<(), Error> {
         let (mut at, mut attempts) = (0, self.attempts());
         while at < source.size {
             let end = source.size.min(at + part);
             match self.send_part(&place, source, at..end).await {
                 Ok((next, received)) => {
                     (place, at) = (next, received);
-                    attempts.moved_on();
+                    attempts.record_progress();
                 }
                 Err(error) => {
                     let Some(pause) = attempts.pause_after(&error) else { return Err(error) };
                     tracing::info!(%error, ?pause, "sending the part again");
-                    wait(pause, &|seconds| self.pausing(source.digest.short(), seconds)).await;
+                    wait(pause, &|seconds| self.report_retry_delay(source.digest.short(), seconds)).await;
                     (place, at) = self.received(&place).await?;
                 }
             }
@@ -91,7 +91,7 @@ impl Repository {
     }
 
     /// Sends a part; returns the address for the next one, and how many bytes the registry has in total.
-    async fn send_part(&self, place: &Url, source: &Source<'_>, part: Range<u64>) -> Result<(Url, u64), Error> {
+    async fn send_part(&self, place: &Url, source: &UploadSource<'_>, part: Range<u64>) -> Result<(Url, u64), Error> {
         let answer = self.send_range(Method::PATCH, place, source, part.clone()).await?;
         let received = received(&answer).unwrap_or(part.end);
         if received <= part.start || received > part.end {
@@ -106,12 +106,12 @@ impl Repository {
         let answer = site.send(&site.call(Method::GET, place.as_str()), self.progress()).await?;
         match received(&answer).filter(|_| answer.status().is_success()) {
             Some(received) => Ok((location(&answer, &site.endpoint.name).unwrap_or_else(|_| place.clone()), received)),
-            None => Err(self.lost("it does not know the upload any longer".into())),
+            None => Err(self.lost("the upload session no longer exists".into())),
         }
     }
 
     /// Sends the rest of a blob, and completes the upload.
-    async fn finish(&self, mut place: Url, source: &Source<'_>, from: u64) -> Result<(), Error> {
+    async fn finish(&self, mut place: Url, source: &UploadSource<'_>, from: u64) -> Result<(), Error> {
         place.query_pairs_mut().append_pair("digest", &source.digest.to_string());
         self.send_range(Method::PUT, &place, source, from..source.size).await?;
         (source.report)(source.size);
@@ -123,7 +123,7 @@ impl Repository {
         &self,
         method: Method,
         place: &Url,
-        source: &Source<'_>,
+        source: &UploadSource<'_>,
         range: Range<u64>,
     ) -> Result<Response, Error> {
         let site = self.main_site();
@@ -143,19 +143,19 @@ impl Repository {
                 _ => request.body(body(source.path, range.clone(), &sent)),
             }
         };
-        // `Stillness` enforces the time limits of a transfer instead.
-        let call = Call { method: method.clone(), to: place.as_str(), limit: Duration::MAX, with: &with };
+        // `StallDetector` enforces the transfer's time limits instead.
+        let call = RegistryRequest { method: method.clone(), to: place.as_str(), limit: Duration::MAX, with: &with };
         let sending = site.send(&call, self.progress());
         tokio::pin!(sending);
-        let mut tick = tokio::time::interval(TICK);
-        let mut stillness = Stillness::new(&site.endpoint.policy, size);
+        let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
+        let mut stillness = StallDetector::new(&site.endpoint.policy, size);
         let answer = loop {
             tokio::select! {
                 answer = &mut sending => break answer?,
                 _ = tick.tick() => {
                     let sent = sent.load(Ordering::Relaxed);
                     if let Some(limit) = stillness.exceeded(sent, Instant::now()) {
-                        return Err(site.endpoint.failed(Failure::Silent(limit)));
+                        return Err(site.endpoint.transport_error(TransportFailure::Silent(limit)));
                     }
                     (source.report)(range.start + sent);
                 }
@@ -164,9 +164,9 @@ impl Repository {
         match answer.status() {
             status if status.is_success() => Ok(answer),
             // Registries forget uploads when they restart, or when another replica responds.
-            StatusCode::NOT_FOUND => Err(self.lost("it does not know the upload any longer".into())),
+            StatusCode::NOT_FOUND => Err(self.lost("the upload session no longer exists".into())),
             StatusCode::RANGE_NOT_SATISFIABLE => Err(self.lost("it expects another part of the blob".into())),
-            _ => Err(site.refused(answer, Purpose::Push, &self.reference().familiar_name()).await),
+            _ => Err(site.response_error(answer, RequestPurpose::Push, &self.reference().familiar_name()).await),
         }
     }
 
@@ -179,7 +179,7 @@ impl Repository {
 /// Returns the size of the parts to try after a request with a body of this size was refused, unless smaller ones would
 /// be pointless.
 fn smaller(refused: u64, least: u64) -> Option<u64> {
-    let part = (refused / 4).clamp(SMALLEST_PART, LARGEST_PART).max(least);
+    let part = (refused / 4).clamp(MIN_PART_BYTES, MAX_PART_BYTES).max(least);
     (part < refused).then_some(part)
 }
 
@@ -213,7 +213,7 @@ fn body(path: &Path, range: Range<u64>, sent: &Arc<AtomicU64>) -> reqwest::Body 
                     file.take(range.end - range.start)
                 }
             };
-            let mut chunk = vec![0; CHUNK];
+            let mut chunk = vec![0; READ_CHUNK_BYTES];
             let n = file.read(&mut chunk).await?;
             if n == 0 {
                 return Ok::<_, std::io::Error>(None);
@@ -227,16 +227,16 @@ fn body(path: &Path, range: Range<u64>, sent: &Arc<AtomicU64>) -> reqwest::Body 
 }
 
 /// Detects a stalled upload.
-struct Stillness {
+struct StallDetector {
     policy: RetryPolicy,
     size: u64,
     sent: u64,
     since: Instant,
 }
 
-impl Stillness {
-    fn new(policy: &RetryPolicy, size: u64) -> Stillness {
-        Stillness { policy: *policy, size, sent: 0, since: Instant::now() }
+impl StallDetector {
+    fn new(policy: &RetryPolicy, size: u64) -> StallDetector {
+        StallDetector { policy: *policy, size, sent: 0, since: Instant::now() }
     }
 
     /// Returns the time limit if it is exceeded.
@@ -255,9 +255,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_standing_still_has_a_limit() {
+    fn only_a_stalled_upload_times_out() {
         let policy = RetryPolicy::default();
-        let mut stillness = Stillness::new(&policy, 100);
+        let mut stillness = StallDetector::new(&policy, 100);
         let start = Instant::now();
         let at = |minutes: u64| start + Duration::from_secs(minutes * 60);
         for minute in 0..60 {

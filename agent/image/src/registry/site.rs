@@ -10,17 +10,17 @@ use reqwest::{RequestBuilder, Response, Url};
 
 use super::answer::{self, server_error};
 use super::auth::Authenticator;
-use super::challenge::{self, Challenge};
-use super::endpoint::{Endpoint, same_origin, within};
+use super::challenge::{self, AuthChallenge};
+use super::endpoint::{RegistryEndpoint, same_origin, with_timeout};
 use crate::error::Error;
-use crate::progress::{Progress, PullEvent};
+use crate::progress::{PullEvent, TransferProgress};
 
 /// Maximum number of warnings from one registry that are shown during one operation.
-const MOST_WARNINGS: usize = 10;
+const MAX_WARNINGS: usize = 10;
 
 /// A registry or mirror, for one operation.
-pub(super) struct Site {
-    pub(super) endpoint: Arc<Endpoint>,
+pub(super) struct RegistrySession {
+    pub(super) endpoint: Arc<RegistryEndpoint>,
     pub(super) authenticator: Authenticator,
     pub(super) mirror: bool,
     /// The largest body that is sent in one request, in bytes; smaller once a larger one was refused.
@@ -30,7 +30,7 @@ pub(super) struct Site {
 
 /// The purpose of a request, on which the meaning of a refusal depends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum RequestPurpose {
     Manifest,
     Tags,
     Blob,
@@ -40,7 +40,7 @@ pub(super) enum Purpose {
 }
 
 /// A request, which may have to be sent more than once.
-pub(super) struct Call<'a> {
+pub(super) struct RegistryRequest<'a> {
     pub method: Method,
     /// A path at the registry, or a complete address.
     pub to: &'a str,
@@ -50,31 +50,41 @@ pub(super) struct Call<'a> {
     pub with: &'a (dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
 }
 
-impl Purpose {
+impl RequestPurpose {
     fn name(self) -> &'static str {
         match self {
-            Purpose::Manifest => "the request for the manifest",
-            Purpose::Tags => "the request for the tags",
-            Purpose::Blob => "the request for a blob",
-            Purpose::Push => "the upload",
-            Purpose::Login => "the login",
-            Purpose::Search => "the search",
+            RequestPurpose::Manifest => "the request for the manifest",
+            RequestPurpose::Tags => "the request for the tags",
+            RequestPurpose::Blob => "the request for a blob",
+            RequestPurpose::Push => "the upload",
+            RequestPurpose::Login => "the login",
+            RequestPurpose::Search => "the search",
         }
     }
 }
 
-impl Site {
-    pub(super) fn new(endpoint: Arc<Endpoint>, authenticator: Authenticator, mirror: bool) -> Site {
-        Site { endpoint, authenticator, mirror, largest_body: AtomicU64::new(u64::MAX), warnings: Mutex::default() }
+impl RegistrySession {
+    pub(super) fn new(endpoint: Arc<RegistryEndpoint>, authenticator: Authenticator, mirror: bool) -> RegistrySession {
+        RegistrySession {
+            endpoint,
+            authenticator,
+            mirror,
+            largest_body: AtomicU64::new(u64::MAX),
+            warnings: Mutex::default(),
+        }
     }
 
     /// Returns a small request without a body.
-    pub(super) fn call<'a>(&self, method: Method, to: &'a str) -> Call<'a> {
-        Call { method, to, limit: self.endpoint.policy.answer, with: &|request| request }
+    pub(super) fn call<'a>(&self, method: Method, to: &'a str) -> RegistryRequest<'a> {
+        RegistryRequest { method, to, limit: self.endpoint.policy.answer, with: &|request| request }
     }
 
     /// Sends a request with the authentication that the registry requires. The response may still be a refusal.
-    pub(super) async fn send(&self, call: &Call<'_>, progress: &dyn Progress) -> Result<Response, Error> {
+    pub(super) async fn send(
+        &self,
+        call: &RegistryRequest<'_>,
+        progress: &dyn TransferProgress,
+    ) -> Result<Response, Error> {
         let endpoint = &*self.endpoint;
         let (mut authenticated, mut moved) = (false, false);
         loop {
@@ -88,7 +98,7 @@ impl Site {
             if own {
                 (request, turn) = self.authenticator.apply(endpoint, request).await?;
             }
-            let answer = match within(call.limit, request.send()).await {
+            let answer = match with_timeout(call.limit, request.send()).await {
                 Ok(answer) => answer,
                 Err(failure) => {
                     let other_protocol = own && !moved && failure.may_be_tls();
@@ -96,13 +106,13 @@ impl Site {
                         moved = true;
                         continue;
                     }
-                    return Err(endpoint.failed(failure));
+                    return Err(endpoint.transport_error(failure));
                 }
             };
             if !own {
                 return Ok(answer);
             }
-            endpoint.health.answered();
+            endpoint.health.record_response();
             self.show_warnings(&answer, progress);
             match answer.status() {
                 // A server that now requires TLS responds like this.
@@ -115,7 +125,7 @@ impl Site {
                 StatusCode::UNAUTHORIZED if !authenticated => {
                     authenticated = true;
                     let challenges = challenges(&answer);
-                    if !self.authenticator.answer(endpoint, turn, &challenges).await? {
+                    if !self.authenticator.handle_challenges(endpoint, turn, &challenges).await? {
                         return Ok(answer);
                     }
                 }
@@ -125,31 +135,31 @@ impl Site {
     }
 
     /// Sends a request, and turns any response but a success into an error about `resource`.
-    pub(super) async fn ask(
+    pub(super) async fn send_checked(
         &self,
-        call: &Call<'_>,
-        (purpose, resource): (Purpose, &str),
-        progress: &dyn Progress,
+        call: &RegistryRequest<'_>,
+        (purpose, resource): (RequestPurpose, &str),
+        progress: &dyn TransferProgress,
     ) -> Result<Response, Error> {
         match self.send(call, progress).await {
             Ok(answer) if answer.status().is_success() => Ok(answer),
-            Ok(answer) => Err(self.refused(answer, purpose, resource).await),
-            Err(error) => Err(self.refused_token(error, purpose, resource)),
+            Ok(answer) => Err(self.response_error(answer, purpose, resource).await),
+            Err(error) => Err(self.map_token_error(error, purpose, resource)),
         }
     }
 
     /// Returns the error for an unsuccessful response.
-    pub(super) async fn refused(&self, answer: Response, purpose: Purpose, resource: &str) -> Error {
+    pub(super) async fn response_error(&self, answer: Response, purpose: RequestPurpose, resource: &str) -> Error {
         let registry = self.endpoint.name.clone();
         let (status, headers) = (answer.status(), answer.headers().clone());
-        let basic = challenges(&answer).iter().all(|challenge| *challenge == Challenge::Basic);
+        let basic = challenges(&answer).iter().all(|challenge| *challenge == AuthChallenge::Basic);
         let body = self.endpoint.small_body(answer).await.unwrap_or_default();
         let message = answer::error_text(&body);
         let logged_in = self.authenticator.has_credentials();
         let resource = resource.to_owned();
-        let reads = matches!(purpose, Purpose::Manifest | Purpose::Tags);
+        let reads = matches!(purpose, RequestPurpose::Manifest | RequestPurpose::Tags);
         match status.as_u16() {
-            401 if purpose == Purpose::Login || (basic && !self.authenticator.has_token()) => {
+            401 if purpose == RequestPurpose::Login || (basic && !self.authenticator.has_token()) => {
                 let why = if logged_in { "incorrect username or password" } else { "it requires a login" };
                 let message = message.map_or_else(|| why.to_owned(), |message| format!("{why} ({message})"));
                 Error::Unauthorized { registry, message }
@@ -171,9 +181,9 @@ impl Site {
 
     /// Returns the same error for a token server that refuses a token for reading as for a registry that refuses to be
     /// read.
-    fn refused_token(&self, error: Error, purpose: Purpose, resource: &str) -> Error {
+    fn map_token_error(&self, error: Error, purpose: RequestPurpose, resource: &str) -> Error {
         let logged_in = self.authenticator.has_credentials();
-        let reads = matches!(purpose, Purpose::Manifest | Purpose::Tags);
+        let reads = matches!(purpose, RequestPurpose::Manifest | RequestPurpose::Tags);
         match error {
             Error::Denied { registry, .. } if reads => {
                 Error::NotAtRegistry { reference: resource.to_owned(), registry, logged_in }
@@ -185,25 +195,25 @@ impl Site {
         }
     }
 
-    fn show_warnings(&self, answer: &Response, progress: &dyn Progress) {
+    fn show_warnings(&self, answer: &Response, progress: &dyn TransferProgress) {
         let texts = answer.headers().get_all(header::WARNING).iter().filter_map(|value| value.to_str().ok());
         for text in texts.filter_map(answer::warning) {
             let mut shown = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-            if shown.len() < MOST_WARNINGS && shown.insert(text.clone()) {
+            if shown.len() < MAX_WARNINGS && shown.insert(text.clone()) {
                 progress.report(PullEvent::line(format!("Warning from {}: {text}", self.endpoint.name)));
             }
         }
     }
 }
 
-fn parse(address: &str, endpoint: &Endpoint) -> Result<Url, Error> {
+fn parse(address: &str, endpoint: &RegistryEndpoint) -> Result<Url, Error> {
     Url::parse(address).map_err(|e| Error::Protocol {
         registry: endpoint.name.clone(),
         message: format!("the address {address:?} is invalid: {e}"),
     })
 }
 
-fn challenges(answer: &Response) -> Vec<Challenge> {
+fn challenges(answer: &Response) -> Vec<AuthChallenge> {
     let headers = answer.headers().get_all(header::WWW_AUTHENTICATE);
     headers.iter().filter_map(|value| value.to_str().ok()).flat_map(challenge::parse).collect()
 }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err as fs;
-use hoist_toolbox::tls::{AUTHORITIES, AnyCertificate};
+use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS};
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -13,16 +13,16 @@ use crate::error::Error;
 
 /// The files for a registry in a `certs.d` directory.
 #[derive(Debug, Default)]
-pub(crate) struct HostFiles {
+pub(crate) struct RegistryCertFiles {
     authorities: Vec<PathBuf>,
     clients: Vec<(PathBuf, PathBuf)>,
 }
 
-impl HostFiles {
+impl RegistryCertFiles {
     /// Finds the files in `<dir>/<host[:port]>/`: as in Docker, `*.crt` are authorities, and `*.cert` with `*.key` are
     /// client certificates.
-    pub(crate) fn find(dirs: &[PathBuf], host: &str) -> HostFiles {
-        let mut found = HostFiles::default();
+    pub(crate) fn find(dirs: &[PathBuf], host: &str) -> RegistryCertFiles {
+        let mut found = RegistryCertFiles::default();
         for dir in dirs {
             let Ok(entries) = fs::read_dir(dir.join(host)) else { continue };
             let mut paths: Vec<PathBuf> = entries.flatten().map(|e| e.path()).collect();
@@ -40,13 +40,13 @@ impl HostFiles {
 }
 
 /// Returns the TLS settings for a registry. With `unchecked`, any certificate is accepted.
-pub(crate) fn config(files: &HostFiles, unchecked: bool) -> Result<ClientConfig, Error> {
+pub(crate) fn config(files: &RegistryCertFiles, unchecked: bool) -> Result<ClientConfig, Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .map_err(|e| Error::invalid("TLS settings", e.to_string()))?;
     let builder = if unchecked {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
     } else {
         builder.with_root_certificates(authorities(files)?)
     };
@@ -63,11 +63,11 @@ pub(crate) fn config(files: &HostFiles, unchecked: bool) -> Result<ClientConfig,
     }
 }
 
-fn authorities(files: &HostFiles) -> Result<RootCertStore, Error> {
+fn authorities(files: &RegistryCertFiles) -> Result<RootCertStore, Error> {
     let mut store = RootCertStore::empty();
     let bundle = std::env::var_os("SSL_CERT_FILE")
         .map(PathBuf::from)
-        .or_else(|| AUTHORITIES.iter().map(PathBuf::from).find(|p| p.exists()));
+        .or_else(|| CA_BUNDLE_PATHS.iter().map(PathBuf::from).find(|p| p.exists()));
     if let Some(bundle) = bundle {
         // The system's bundle may contain some certificates that are not supported; the others are used.
         store.add_parsable_certificates(certificates(&bundle)?);

@@ -7,13 +7,13 @@ use http::{Method, StatusCode, header};
 use reqwest::{RequestBuilder, Response};
 
 use super::repository::Repository;
-use super::send::{Source, Upload, location};
-use super::site::{Call, Purpose};
+use super::send::{UploadSession, UploadSource, location};
+use super::site::{RegistryRequest, RequestPurpose};
 use crate::error::Error;
 
 /// The result of uploading a blob.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Uploaded {
+pub(crate) enum UploadOutcome {
     /// The registry already had the blob.
     Existed,
     /// The registry mounted the blob from another repository.
@@ -23,9 +23,9 @@ pub(crate) enum Uploaded {
 }
 
 /// The response to the start of an upload.
-enum Begun {
+enum UploadStart {
     Mounted,
-    Upload(Upload),
+    Upload(UploadSession),
 }
 
 impl Repository {
@@ -38,22 +38,22 @@ impl Repository {
         path: &Path,
         from: Option<&str>,
         sent: &(dyn Fn(u64) + Send + Sync),
-    ) -> Result<Uploaded, Error> {
-        self.retried(digest.short(), || async {
+    ) -> Result<UploadOutcome, Error> {
+        self.with_retries(digest.short(), || async {
             if self.try_has_blob(digest).await? {
-                return Ok(Uploaded::Existed);
+                return Ok(UploadOutcome::Existed);
             }
             let mounted = match from {
                 Some(from) => self.try_mount(digest, from).await?,
                 None => None,
             };
             let upload = match mounted {
-                Some(Begun::Mounted) => return Ok(Uploaded::Mounted),
-                Some(Begun::Upload(upload)) => upload,
+                Some(UploadStart::Mounted) => return Ok(UploadOutcome::Mounted),
+                Some(UploadStart::Upload(upload)) => upload,
                 None => self.begin().await?,
             };
-            let source = Source { path, size, digest, report: sent };
-            self.send_blob(upload, &source).await.map(|()| Uploaded::Sent)
+            let source = UploadSource { path, size, digest, report: sent };
+            self.send_blob(upload, &source).await.map(|()| UploadOutcome::Sent)
         })
         .await
     }
@@ -61,16 +61,16 @@ impl Repository {
     /// Asks the registry to mount a blob from another of its repositories; returns whether it did.
     pub(super) async fn mount(&self, digest: &Digest, from: &str) -> Result<bool, Error> {
         // If the registry has begun an upload instead, it discards that after a while without data.
-        let mounted = self.retried(digest.short(), || self.try_mount(digest, from)).await?;
-        Ok(matches!(mounted, Some(Begun::Mounted)))
+        let mounted = self.with_retries(digest.short(), || self.try_mount(digest, from)).await?;
+        Ok(matches!(mounted, Some(UploadStart::Mounted)))
     }
 
     /// Tries to mount a blob. Returns `None` if the registry refuses, for whatever reason; the blob is sent instead.
-    async fn try_mount(&self, digest: &Digest, from: &str) -> Result<Option<Begun>, Error> {
+    async fn try_mount(&self, digest: &Digest, from: &str) -> Result<Option<UploadStart>, Error> {
         let site = self.main_site();
         let path = self.path(&format!("blobs/uploads/?mount={digest}&from={from}"));
         let with = |request: RequestBuilder| request.header(header::CONTENT_LENGTH, 0);
-        let call = Call { with: &with, ..site.call(Method::POST, &path) };
+        let call = RegistryRequest { with: &with, ..site.call(Method::POST, &path) };
         let answer = match site.send(&call, self.progress()).await {
             Ok(answer) => answer,
             Err(error @ (Error::Interrupted { .. } | Error::Unreachable { .. })) => return Err(error),
@@ -80,8 +80,8 @@ impl Repository {
             }
         };
         match answer.status() {
-            StatusCode::CREATED => Ok(Some(Begun::Mounted)),
-            StatusCode::ACCEPTED => self.begun(&answer).map(|upload| Some(Begun::Upload(upload))),
+            StatusCode::CREATED => Ok(Some(UploadStart::Mounted)),
+            StatusCode::ACCEPTED => self.begun(&answer).map(|upload| Some(UploadStart::Upload(upload))),
             status => {
                 tracing::debug!(%digest, from, %status, "the blob cannot be mounted");
                 Ok(None)
@@ -90,19 +90,19 @@ impl Repository {
     }
 
     /// Begins an upload.
-    pub(super) async fn begin(&self) -> Result<Upload, Error> {
+    pub(super) async fn begin(&self) -> Result<UploadSession, Error> {
         let site = self.main_site();
         let path = self.path("blobs/uploads/");
         let with = |request: RequestBuilder| request.header(header::CONTENT_LENGTH, 0);
-        let call = Call { with: &with, ..site.call(Method::POST, &path) };
+        let call = RegistryRequest { with: &with, ..site.call(Method::POST, &path) };
         let name = self.reference().familiar_name();
-        let answer = site.ask(&call, (Purpose::Push, &name), self.progress()).await?;
+        let answer = site.send_checked(&call, (RequestPurpose::Push, &name), self.progress()).await?;
         self.begun(&answer)
     }
 
-    fn begun(&self, answer: &Response) -> Result<Upload, Error> {
+    fn begun(&self, answer: &Response) -> Result<UploadSession, Error> {
         let least = answer.headers().get("oci-chunk-min-length").and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok(Upload { place: location(answer, &self.main_site().endpoint.name)?, least_part: least.unwrap_or(0) })
+        Ok(UploadSession { place: location(answer, &self.main_site().endpoint.name)?, least_part: least.unwrap_or(0) })
     }
 
     /// Stores a manifest under a tag or its digest.
@@ -117,10 +117,10 @@ impl Repository {
         let with = |request: RequestBuilder| request.header(header::CONTENT_TYPE, media_type).body(bytes.to_vec());
         // Registries may copy or scan blobs before they respond.
         let limit = site.endpoint.policy.layer_answer;
-        let call = Call { method: Method::PUT, to: &path, limit, with: &with };
+        let call = RegistryRequest { method: Method::PUT, to: &path, limit, with: &with };
         let name = self.reference().familiar();
-        self.retried(tag_or_digest, || async {
-            site.ask(&call, (Purpose::Push, &name), self.progress()).await.map(drop)
+        self.with_retries(tag_or_digest, || async {
+            site.send_checked(&call, (RequestPurpose::Push, &name), self.progress()).await.map(drop)
         })
         .await
     }

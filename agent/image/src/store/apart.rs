@@ -9,7 +9,7 @@ use rustix::fs::{IFlags, Mode, OFlags};
 /// for `/home`. Otherwise layers and containers share a block group. As they are created and removed as a whole, each
 /// new file must then skip all inodes of the group that were freed in the last minutes. With a journal there is no such
 /// search, and spreading directories has a cost. Other file systems do not know the attribute, so failures are ignored.
-pub fn keep_apart(dir: &Path) {
+pub fn spread_subdirectories(dir: &Path) {
     if has_journal(dir) {
         return;
     }

@@ -4,28 +4,28 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use fs_err as fs;
-use hoist_oci::{Algorithm, Digest, Hasher};
+use hoist_oci::{Algorithm, Digest, DigestHasher};
 
-use super::pins::{Pin, Pins};
+use super::pins::{DigestPin, DigestPins};
 use crate::error::Error;
 
 /// The maximum size of manifests and configurations; registries refuse larger ones too.
-pub(crate) const MAX_DOCUMENT: u64 = 8 << 20;
+pub(crate) const MAX_DOCUMENT_BYTES: u64 = 8 << 20;
 
 /// The blobs of one data root. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Blobs {
+pub(crate) struct BlobStore {
     dir: PathBuf,
 }
 
-impl Blobs {
+impl BlobStore {
     /// Opens the store and creates its missing directories.
-    pub(crate) fn open(dir: PathBuf) -> Result<Blobs, Error> {
+    pub(crate) fn open(dir: PathBuf) -> Result<BlobStore, Error> {
         for sub in ["sha256", "sha512", "partial"] {
             let dir = dir.join(sub);
             fs::create_dir_all(&dir).map_err(|e| Error::io("create", &dir, e))?;
         }
-        Ok(Blobs { dir })
+        Ok(BlobStore { dir })
     }
 
     /// Returns the path of a blob, whether or not it exists.
@@ -49,8 +49,8 @@ impl Blobs {
         let path = self.path(digest);
         let file = self.open_blob(digest)?;
         let mut bytes = Vec::new();
-        file.take(MAX_DOCUMENT + 1).read_to_end(&mut bytes).map_err(|e| Error::io("read blob", &path, e))?;
-        let mut hasher = Hasher::new(digest.algorithm());
+        file.take(MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes).map_err(|e| Error::io("read blob", &path, e))?;
+        let mut hasher = DigestHasher::new(digest.algorithm());
         hasher.update(&bytes);
         let actual = hasher.finish();
         if actual != *digest {
@@ -64,11 +64,11 @@ impl Blobs {
     ///
     /// # Errors
     ///
-    /// If it is larger than [`MAX_DOCUMENT`], as it could not be read again, or cannot be written.
+    /// If it is larger than [`MAX_DOCUMENT_BYTES`], as it could not be read again, or cannot be written.
     pub(crate) fn put_as(&self, digest: &Digest, bytes: &[u8], durable: bool) -> Result<(), Error> {
-        if bytes.len() as u64 > MAX_DOCUMENT {
+        if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
             let message = format!(
-                "its steps, variables and labels take {} bytes, more than the {MAX_DOCUMENT} that an image may have",
+                "its steps, variables and labels take {} bytes, more than the {MAX_DOCUMENT_BYTES} that an image may have",
                 bytes.len()
             );
             return Err(Error::invalid("the image's configuration", message));
@@ -76,12 +76,12 @@ impl Blobs {
         if self.size(digest) == Some(bytes.len() as u64) {
             return Ok(());
         }
-        super::durable::write_at_once(&self.path(digest), bytes, durable)
+        super::durable::replace_file(&self.path(digest), bytes, durable)
     }
 
     /// Returns the partial file into which a blob is downloaded.
-    pub(crate) fn partial(&self, digest: &Digest) -> Partial {
-        Partial {
+    pub(crate) fn partial(&self, digest: &Digest) -> PartialBlob {
+        PartialBlob {
             path: self.dir.join("partial").join(format!("{}-{}", digest.algorithm().name(), digest.hex())),
             digest: digest.clone(),
         }
@@ -94,11 +94,11 @@ impl Blobs {
             .prefix(".new-")
             .tempfile_in(&dir)
             .map_err(|e| Error::io("write blob in", &dir, e))?;
-        Ok(BlobWriter { blobs: self.clone(), file, hasher: Hasher::new(Algorithm::Sha256), size: 0 })
+        Ok(BlobWriter { blobs: self.clone(), file, hasher: DigestHasher::new(Algorithm::Sha256), size: 0 })
     }
 
     /// Turns a complete, verified partial file into a blob.
-    pub(crate) fn commit(&self, partial: &Partial) -> Result<(), Error> {
+    pub(crate) fn commit(&self, partial: &PartialBlob) -> Result<(), Error> {
         let path = self.path(&partial.digest);
         fs::rename(&partial.path, &path).map_err(|e| Error::io("store blob", path, e))
     }
@@ -137,7 +137,7 @@ impl Blobs {
 
     /// Turns a blob that no record refers to back into a partial one. Called after a start; a later pull can use the
     /// blob after verifying it again.
-    pub(crate) fn distrust(&self, digest: &Digest) {
+    pub(crate) fn demote_to_partial(&self, digest: &Digest) {
         let partial = self.partial(digest);
         if let Err(e) = fs::rename(self.path(digest), &partial.path) {
             tracing::warn!(error = %e, "cannot mark a leftover blob as partial");
@@ -182,12 +182,12 @@ impl Blobs {
 
 /// A partially downloaded blob. It is kept if the transfer fails, so that another one can continue it.
 #[derive(Debug, Clone)]
-pub(crate) struct Partial {
+pub(crate) struct PartialBlob {
     path: PathBuf,
     digest: Digest,
 }
 
-impl Partial {
+impl PartialBlob {
     /// Returns the path of the file.
     pub(crate) fn path(&self) -> &Path {
         &self.path
@@ -201,7 +201,7 @@ impl Partial {
 
     /// Opens the file to continue writing, and hashes its contents. If it is longer than `limit` bytes, it cannot be
     /// the beginning of this blob.
-    pub(crate) fn resume(&self, limit: u64) -> Result<(fs::File, Hasher, u64), Error> {
+    pub(crate) fn resume(&self, limit: u64) -> Result<(fs::File, DigestHasher, u64), Error> {
         let mut file = fs::OpenOptions::new()
             .read(true)
             .write(true)
@@ -209,7 +209,7 @@ impl Partial {
             .truncate(false)
             .open(&self.path)
             .map_err(|e| Error::io("open partial blob", &self.path, e))?;
-        let mut hasher = Hasher::new(self.digest.algorithm());
+        let mut hasher = DigestHasher::new(self.digest.algorithm());
         let length = file.metadata().map_err(|e| Error::io("look at", &self.path, e))?.len();
         if length > limit {
             file.set_len(0).map_err(|e| Error::io("empty", &self.path, e))?;
@@ -237,15 +237,15 @@ impl Partial {
 
 /// A writer for a blob that computes its digest.
 pub(crate) struct BlobWriter {
-    blobs: Blobs,
+    blobs: BlobStore,
     file: tempfile::NamedTempFile,
-    hasher: Hasher,
+    hasher: DigestHasher,
     size: u64,
 }
 
 impl BlobWriter {
     /// Stores the blob; returns its digest and size, and a pin, because no record refers to it yet.
-    pub(crate) fn finish_pinned(self, pins: &Pins) -> Result<(Digest, u64, Pin), Error> {
+    pub(crate) fn finish_pinned(self, pins: &DigestPins) -> Result<(Digest, u64, DigestPin), Error> {
         let digest = self.hasher.finish();
         let pin = pins.pin(&digest);
         let path = self.blobs.path(&digest);
@@ -272,18 +272,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_can_be_read_again() {
+    fn stored_blob_can_be_read_back() {
         let dir = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(dir.path().to_owned()).unwrap();
+        let blobs = BlobStore::open(dir.path().to_owned()).unwrap();
         let put = |size: u64| {
             let bytes = vec![b' '; size as usize];
-            let mut hasher = Hasher::new(Algorithm::Sha256);
+            let mut hasher = DigestHasher::new(Algorithm::Sha256);
             hasher.update(&bytes);
             let digest = hasher.finish();
             blobs.put_as(&digest, &bytes, false)?;
             blobs.read(&digest).map(|read| read.len() as u64)
         };
-        assert_eq!(put(MAX_DOCUMENT).unwrap(), MAX_DOCUMENT);
-        assert!(put(MAX_DOCUMENT + 1).unwrap_err().to_string().contains("more than the 8388608"));
+        assert_eq!(put(MAX_DOCUMENT_BYTES).unwrap(), MAX_DOCUMENT_BYTES);
+        assert!(put(MAX_DOCUMENT_BYTES + 1).unwrap_err().to_string().contains("more than the 8388608"));
     }
 }

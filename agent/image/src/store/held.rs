@@ -1,11 +1,11 @@
-//! Layer directories that builds need. Each has a separate mark, so that keeping one only costs a small file.
+//! Layer directories that builds need. Each has its own marker file, so keeping one costs only a small file.
 
 use std::path::PathBuf;
 
 use fs_err as fs;
 use hoist_toolbox::json;
 
-use super::durable::Epoch;
+use super::durable::MountEpoch;
 use super::layers::{LayerDirs, names};
 use crate::error::Error;
 
@@ -15,11 +15,11 @@ impl LayerDirs {
     }
 
     /// Keeps a directory until it is released. Until it is synced to the disk, the mark is only valid in this epoch.
-    pub(crate) fn hold(&self, name: &str, epoch: &Epoch) -> Result<(), Error> {
+    pub(crate) fn hold(&self, name: &str, epoch: &MountEpoch) -> Result<(), Error> {
         let path = self.mark(name);
         let text = serde_json::to_vec(epoch)
             .map_err(|source| Error::Malformed { what: path.display().to_string(), source })?;
-        super::durable::write_at_once(&path, &text, false)
+        super::durable::replace_file(&path, &text, false)
     }
 
     /// Stops keeping a directory.
@@ -39,11 +39,11 @@ impl LayerDirs {
     }
 
     /// Releases directories that may never have reached the disk or no longer exist. Called after a start.
-    pub(crate) fn distrust_held(&self, epoch: &Epoch) -> Result<(), Error> {
+    pub(crate) fn release_stale_holds(&self, epoch: &MountEpoch) -> Result<(), Error> {
         hoist_toolbox::remove_temporaries(&self.root().join("held"));
         for name in self.held()? {
             let text = fs::read(self.mark(&name)).map_err(|e| Error::io("read", self.mark(&name), e))?;
-            let trusted = text.is_empty() || json::from_slice::<Epoch>(&text).is_ok_and(|then| then == *epoch);
+            let trusted = text.is_empty() || json::from_slice::<MountEpoch>(&text).is_ok_and(|then| then == *epoch);
             if !trusted || !self.layer(&name).is_dir() {
                 self.release(&name)?;
             }
@@ -58,11 +58,11 @@ impl LayerDirs {
     }
 
     /// Records that these directories are on the disk.
-    pub(crate) fn held_synced(&self, names: &[String]) -> Result<(), Error> {
+    pub(crate) fn mark_held_synced(&self, names: &[String]) -> Result<(), Error> {
         for name in names {
             let path = self.mark(name);
             if fs::metadata(&path).is_ok_and(|mark| mark.len() > 0) {
-                super::durable::write_at_once(&path, b"", false)?;
+                super::durable::replace_file(&path, b"", false)?;
             }
         }
         Ok(())

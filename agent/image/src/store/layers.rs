@@ -10,11 +10,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use fs_err as fs;
 use hoist_oci::Digest;
-use hoist_toolbox::ids::NotedOwner;
+use hoist_toolbox::ids::RecordedOwner;
 use rustix::fs::{AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
-use super::keep_apart;
+use super::spread_subdirectories;
 use crate::error::Error;
 use crate::unpack::{SafeRoot, remove_tree};
 
@@ -55,14 +55,14 @@ impl LayerDirs {
             remove_tree(dir.file().as_fd(), name.as_bytes()).map_err(|e| Error::io("remove", work.join(&name), e))?;
         }
         for sub in ["l", "c"] {
-            keep_apart(&root.join(sub));
+            spread_subdirectories(&root.join(sub));
         }
         let highest = names(&root.join("l"))?.iter().filter_map(|n| u64::from_str_radix(n, 36).ok()).max().unwrap_or(0);
         Ok(LayerDirs { root, next: AtomicU64::new(highest + 1), filling: Mutex::default() })
     }
 
     /// Makes sure that new directories do not get a name from the records, even if the files for that name are gone.
-    pub(crate) fn avoid<'n>(&self, recorded: impl Iterator<Item = &'n str>) {
+    pub(crate) fn reserve_names<'n>(&self, recorded: impl Iterator<Item = &'n str>) {
         let highest = recorded.filter_map(|name| u64::from_str_radix(name, 36).ok()).max().unwrap_or(0);
         self.next.fetch_max(highest + 1, Ordering::Relaxed);
     }
@@ -154,7 +154,7 @@ impl LayerDirs {
     }
 
     /// Gives directories that a layer's archive does not describe the attributes that they have in the layers below.
-    pub(crate) fn mend_implicit(&self, layer: &Path, implicit: &[Vec<u8>], below: &[PathBuf]) -> Result<(), Error> {
+    pub(crate) fn fix_implicit_dirs(&self, layer: &Path, implicit: &[Vec<u8>], below: &[PathBuf]) -> Result<(), Error> {
         if implicit.is_empty() || below.is_empty() {
             return Ok(());
         }
@@ -168,7 +168,7 @@ impl LayerDirs {
         for path in implicit {
             let Ok(to) = SafeRoot::new(target.as_fd()).open(path, flags) else { continue };
             if let Some(from) = sources.iter().find_map(|s| SafeRoot::new(s.as_fd()).open(path, flags).ok()) {
-                copy_look(&from, &to).map_err(|e| Error::io("set the owner and mode of", layer, e.into()))?;
+                copy_dir_metadata(&from, &to).map_err(|e| Error::io("set the owner and mode of", layer, e.into()))?;
             }
         }
         Ok(())
@@ -176,7 +176,7 @@ impl LayerDirs {
 }
 
 /// Copies owner, mode, times and security attributes of a directory.
-pub(super) fn copy_look(from: &OwnedFd, to: &OwnedFd) -> rustix::io::Result<()> {
+pub(super) fn copy_dir_metadata(from: &OwnedFd, to: &OwnedFd) -> rustix::io::Result<()> {
     let stat = rustix::fs::fstat(from)?;
     rustix::fs::fchown(to, Some(Uid::from_raw(stat.st_uid)), Some(Gid::from_raw(stat.st_gid)))?;
     rustix::fs::fchmod(to, Mode::from_raw_mode(stat.st_mode & 0o7777))?;
@@ -186,8 +186,8 @@ pub(super) fn copy_look(from: &OwnedFd, to: &OwnedFd) -> rustix::io::Result<()> 
             rustix::fs::fsetxattr(to, name, &value[..n], XattrFlags::empty())?;
         }
     }
-    if let Some(noted) = NotedOwner::read(from) {
-        noted.note(to).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
+    if let Some(noted) = RecordedOwner::read(from) {
+        noted.record(to).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
     }
     let times = Timestamps {
         last_access: Timespec { tv_sec: stat.st_atime as _, tv_nsec: stat.st_atime_nsec as _ },

@@ -11,7 +11,7 @@ use hoist_toolbox::ids::opaque_attribute;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
-use super::layers::copy_look;
+use super::layers::copy_dir_metadata;
 use crate::error::Error;
 use crate::unpack::remove_tree;
 
@@ -41,7 +41,7 @@ fn lay(layer: &Path, into: &Path) -> io::Result<()> {
     }
     // Set the times last, from the deepest directory up, because adding files has changed them.
     for path in done.iter().rev() {
-        copy_look(&open(&from, path)?, &open(&to, path)?)?;
+        copy_dir_metadata(&open(&from, path)?, &open(&to, path)?)?;
     }
     Ok(())
 }
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     #[ignore = "needs root; tests/run runs it"]
-    fn the_kernel_shows_the_same() {
+    fn merged_layers_match_an_overlay_mount() {
         let dir = tempfile::tempdir().unwrap();
         run(
             "mkdir -p base/d base/e base/gone 1/d 1/f 2/d 2/e 3/gone 3/f all

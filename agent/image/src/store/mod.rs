@@ -15,11 +15,11 @@ mod pins;
 mod platforms;
 mod state;
 
-pub use apart::keep_apart;
-pub(crate) use blobs::{BlobWriter, Blobs, MAX_DOCUMENT, Partial};
-pub(crate) use durable::{Epoch, sync_file_system};
+pub use apart::spread_subdirectories;
+pub(crate) use blobs::{BlobStore, BlobWriter, MAX_DOCUMENT_BYTES, PartialBlob};
+pub(crate) use durable::{MountEpoch, sync_file_system};
 pub(crate) use layers::{LayerDirs, NewLayer, chain_ids};
 pub(crate) use merge::merge;
-pub(crate) use pins::{Pin, Pins};
-pub(crate) use platforms::Origin;
-pub(crate) use state::{ImageRecord, IndexMember, IndexRecord, LayerRecord, State, StateFile};
+pub(crate) use pins::{DigestPin, DigestPins};
+pub(crate) use platforms::IndexOrigin;
+pub(crate) use state::{ImageRecord, IndexMember, IndexRecord, LayerRecord, StateFile, StoreRecords};

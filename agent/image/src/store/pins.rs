@@ -7,29 +7,29 @@ use hoist_oci::Digest;
 use tokio::sync::OwnedMutexGuard;
 
 #[derive(Default)]
-struct Slot {
+struct PinSlot {
     users: usize,
     work: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// All pins of a store. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Pins {
-    slots: Arc<Mutex<HashMap<Digest, Slot>>>,
+pub(crate) struct DigestPins {
+    slots: Arc<Mutex<HashMap<Digest, PinSlot>>>,
 }
 
 /// A pin that protects one digest from collection while it exists.
-pub(crate) struct Pin {
-    pins: Pins,
+pub(crate) struct DigestPin {
+    pins: DigestPins,
     digest: Digest,
 }
 
-impl Pins {
+impl DigestPins {
     /// Pins a digest.
-    pub(crate) fn pin(&self, digest: &Digest) -> Pin {
+    pub(crate) fn pin(&self, digest: &Digest) -> DigestPin {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
         slots.entry(digest.clone()).or_default().users += 1;
-        Pin { pins: self.clone(), digest: digest.clone() }
+        DigestPin { pins: self.clone(), digest: digest.clone() }
     }
 
     /// Returns whether the digest is in use.
@@ -38,9 +38,9 @@ impl Pins {
     }
 }
 
-impl Pin {
+impl DigestPin {
     /// Waits until no other task works on this digest.
-    pub(crate) async fn work(&self) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock_digest(&self) -> OwnedMutexGuard<()> {
         let work = {
             let mut slots = self.pins.slots.lock().unwrap_or_else(PoisonError::into_inner);
             Arc::clone(&slots.entry(self.digest.clone()).or_default().work)
@@ -49,7 +49,7 @@ impl Pin {
     }
 }
 
-impl Drop for Pin {
+impl Drop for DigestPin {
     fn drop(&mut self) {
         let mut slots = self.pins.slots.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(slot) = slots.get_mut(&self.digest) {

@@ -6,11 +6,11 @@ use std::collections::{BTreeSet, HashSet};
 use hoist_oci::{Descriptor, ImageId};
 use jiff::Timestamp;
 
-use super::state::{ImageRecord, IndexMember, IndexRecord, State};
+use super::state::{ImageRecord, IndexMember, IndexRecord, StoreRecords};
 
 /// The index that an image was chosen from, and its name.
 #[derive(Debug, Clone)]
-pub(crate) struct Origin {
+pub(crate) struct IndexOrigin {
     /// The name with the index's digest.
     pub name: String,
     pub index: Descriptor,
@@ -26,7 +26,7 @@ impl ImageRecord {
     }
 }
 
-impl State {
+impl StoreRecords {
     /// Returns the index that a name (with tag or digest) also refers to, if there is one.
     pub(crate) fn index(&self, name: &str) -> Option<&IndexRecord> {
         let index = self.indexes.get(name)?;
@@ -34,7 +34,7 @@ impl State {
     }
 
     /// Returns the images that exist only as additional platforms of a name: they have no names, but are not leftovers.
-    pub(crate) fn further(&self) -> HashSet<&ImageId> {
+    pub(crate) fn secondary_platform_images(&self) -> HashSet<&ImageId> {
         self.indexes
             .keys()
             .filter_map(|name| self.index(name))
@@ -51,7 +51,13 @@ impl State {
 
     /// Gives an image a name, which may have belonged to another one. If the name already refers to the same index, the
     /// image is added to the existing ones of that index, and the one with the highest `rank` gets the name.
-    pub(crate) fn give(&mut self, id: &ImageId, name: &str, origin: Option<&Origin>, rank: impl Fn(&ImageId) -> u32) {
+    pub(crate) fn assign_name(
+        &mut self,
+        id: &ImageId,
+        name: &str,
+        origin: Option<&IndexOrigin>,
+        rank: impl Fn(&ImageId) -> u32,
+    ) {
         let holder = self.images.iter().find(|(_, record)| record.is_called(name)).map(|(holder, _)| holder.clone());
         let same = holder.as_ref().zip(origin).is_some_and(|(holder, origin)| match self.index(name) {
             Some(known) => known.descriptor.digest == origin.index.digest,
@@ -70,7 +76,7 @@ impl State {
         let best = members.iter().map(|member| rank(&member.id)).max();
         let primary = members.iter().find(|member| Some(rank(&member.id)) == best).map_or(id, |member| &member.id);
         let primary = primary.clone();
-        self.call(&primary, name);
+        self.move_name(&primary, name);
         match (known, origin) {
             (Some(known), _) => drop(self.indexes.insert(name.to_owned(), IndexRecord { primary, members, ..known })),
             (None, Some(origin)) if members.len() > 1 => {
@@ -83,7 +89,7 @@ impl State {
     }
 
     /// Gives an image this name and removes the name from all others.
-    pub(crate) fn call(&mut self, id: &ImageId, name: &str) {
+    pub(crate) fn move_name(&mut self, id: &ImageId, name: &str) {
         for (_, other) in self.images.iter_mut().filter(|(other, _)| *other != id) {
             other.names.remove(name);
             other.digests.remove(name);
@@ -100,7 +106,7 @@ impl State {
     /// else needs.
     pub(crate) fn forget_indexes<'n>(&mut self, names: impl IntoIterator<Item = &'n String>) -> BTreeSet<ImageId> {
         let gone: Vec<IndexRecord> = names.into_iter().filter_map(|name| self.indexes.remove(name)).collect();
-        let further = self.further();
+        let further = self.secondary_platform_images();
         gone.into_iter()
             .flat_map(|index| index.members)
             .map(|member| member.id)
@@ -121,14 +127,14 @@ impl State {
             }
         }
         for (name, id) in moved {
-            self.call(&id, &name);
+            self.move_name(&id, &name);
         }
         self.indexes.retain(|_, index| index.members.len() > 1 || !index.extra.is_empty() && !index.members.is_empty());
     }
 
     /// Adds records for additional platforms, which earlier versions stored only in the index.
     pub(super) fn record_members(&mut self) {
-        let State { images, indexes, .. } = self;
+        let StoreRecords { images, indexes, .. } = self;
         for index in indexes.values() {
             for member in &index.members {
                 images.entry(member.id.clone()).or_insert_with(|| ImageRecord {
@@ -150,8 +156,8 @@ mod tests {
     use super::*;
     use hoist_oci::Digest;
 
-    fn state(images: &[&str]) -> State {
-        let mut state = State::default();
+    fn state(images: &[&str]) -> StoreRecords {
+        let mut state = StoreRecords::default();
         for image in images {
             let manifest = Descriptor::new("m", Digest::of(format!("manifest of {image}").as_bytes()), 1);
             let record = ImageRecord {
@@ -172,9 +178,9 @@ mod tests {
         Digest::of(image.as_bytes())
     }
 
-    fn origin(text: &str) -> Origin {
+    fn origin(text: &str) -> IndexOrigin {
         let digest = Digest::of(text.as_bytes());
-        Origin { name: format!("r/a@{digest}"), index: Descriptor::new("index", digest, 1) }
+        IndexOrigin { name: format!("r/a@{digest}"), index: Descriptor::new("index", digest, 1) }
     }
 
     /// Prefers `b`, which is for the host.
@@ -182,9 +188,9 @@ mod tests {
         u32::from(*image == id("b"))
     }
 
-    fn pull(state: &mut State, image: &str, origin: &Origin) {
+    fn pull(state: &mut StoreRecords, image: &str, origin: &IndexOrigin) {
         for name in ["r/a:1", &origin.name] {
-            state.give(&id(image), name, Some(origin), rank);
+            state.assign_name(&id(image), name, Some(origin), rank);
         }
     }
 
@@ -201,17 +207,17 @@ mod tests {
             let index = state.index(name).unwrap();
             assert_eq!((index.members.len(), &index.primary), (3, &id("b")), "{name}");
         }
-        assert_eq!(state.further(), [&id("a"), &id("c")].into());
+        assert_eq!(state.secondary_platform_images(), [&id("a"), &id("c")].into());
         // After the removal of the image with the names, another one gets them.
         state.images.remove(&id("b"));
         state.leave_indexes(&[id("b")], rank);
         let primary = state.index("r/a:1").unwrap().primary.clone();
         assert!(state.images[&primary].digests.contains(&first.name));
-        assert_eq!(state.further().len(), 1);
+        assert_eq!(state.secondary_platform_images().len(), 1);
     }
 
     #[test]
-    fn what_another_index_brought_is_a_leftover() {
+    fn images_of_a_replaced_index_become_unreferenced() {
         let mut state = state(&["a", "b", "c"]);
         let (first, second) = (origin("first"), origin("second"));
         pull(&mut state, "a", &first);
@@ -219,8 +225,8 @@ mod tests {
         pull(&mut state, "c", &second);
         assert!(state.index("r/a:1").is_none() && state.images[&id("c")].names.contains("r/a:1"));
         // The first index still exists under its digest.
-        assert_eq!(state.further(), [&id("a")].into());
+        assert_eq!(state.secondary_platform_images(), [&id("a")].into());
         assert_eq!(state.forget_indexes([&first.name]), BTreeSet::from([id("a")]));
-        assert!(state.further().is_empty());
+        assert!(state.secondary_platform_images().is_empty());
     }
 }

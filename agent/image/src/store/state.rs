@@ -10,14 +10,14 @@ use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::durable::{Epoch, write_atomically};
+use super::durable::{MountEpoch, write_atomically};
 use crate::error::Error;
 
-const VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 
 /// All records.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct State {
+pub(crate) struct StoreRecords {
     version: u32,
     /// Images by id.
     pub images: BTreeMap<ImageId, ImageRecord>,
@@ -44,7 +44,7 @@ pub(crate) struct IndexRecord {
     pub extra: Vec<Descriptor>,
     /// Set if this was recorded before all of it was on the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsynced: Option<Epoch>,
+    pub unsynced: Option<MountEpoch>,
 }
 
 /// An image that belongs to an index.
@@ -77,7 +77,7 @@ pub(crate) struct ImageRecord {
     pub last_tagged: Option<Timestamp>,
     /// Set if this was recorded before all of it was on the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsynced: Option<Epoch>,
+    pub unsynced: Option<MountEpoch>,
 }
 
 /// The record of an unpacked layer.
@@ -96,12 +96,12 @@ pub(crate) struct LayerRecord {
     pub blob: Descriptor,
     /// Set if this was recorded before all of it was on the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unsynced: Option<Epoch>,
+    pub unsynced: Option<MountEpoch>,
 }
 
-impl State {
+impl StoreRecords {
     /// Returns whether `before` already has all of this, so that the change only removed something.
-    fn is_part_of(&self, before: &State) -> bool {
+    fn is_part_of(&self, before: &StoreRecords) -> bool {
         self.images.iter().all(|(id, image)| {
             before.images.get(id).is_some_and(|had| {
                 image.names.is_subset(&had.names) && image.digests.is_subset(&had.digests) && image.chain == had.chain
@@ -125,14 +125,14 @@ impl State {
 
     /// Removes records that cannot be trusted: unsynced ones of another epoch, and those that lack a layer or a blob.
     /// Returns whether any image or layer was removed.
-    pub(crate) fn distrust(
+    pub(crate) fn drop_untrusted(
         &mut self,
-        epoch: &Epoch,
+        epoch: &MountEpoch,
         dir_exists: impl Fn(&str) -> bool,
         has_blob: impl Fn(&Digest) -> bool,
     ) -> bool {
         let before = (self.images.len(), self.layers.len());
-        let current = |unsynced: &Option<Epoch>| unsynced.as_ref().is_none_or(|e| e == epoch);
+        let current = |unsynced: &Option<MountEpoch>| unsynced.as_ref().is_none_or(|e| e == epoch);
         self.layers.retain(|_, layer| current(&layer.unsynced) && dir_exists(&layer.dir));
         loop {
             let known: BTreeSet<Digest> = self.layers.keys().cloned().collect();
@@ -167,7 +167,7 @@ impl State {
 /// The file with the records, through which all changes are made.
 pub(crate) struct StateFile {
     path: PathBuf,
-    current: RwLock<Arc<State>>,
+    current: RwLock<Arc<StoreRecords>>,
     writer: tokio::sync::Mutex<()>,
     /// Whether the file lacks recent changes.
     behind: AtomicBool,
@@ -180,18 +180,20 @@ impl StateFile {
         let state = match fs_err::read(&path) {
             Ok(bytes) => {
                 let what = || path.display().to_string();
-                let mut state: State =
+                let mut state: StoreRecords =
                     json::from_slice(&bytes).map_err(|source| Error::Malformed { what: what(), source })?;
                 state.record_members();
-                if state.version != VERSION {
+                if state.version != FORMAT_VERSION {
                     return Err(Error::invalid(
                         what(),
-                        format!("has format version {}, this program knows {VERSION}", state.version),
+                        format!("has format version {}, but this binary supports {FORMAT_VERSION}", state.version),
                     ));
                 }
                 state
             }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => State { version: VERSION, ..State::default() },
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
+                StoreRecords { version: FORMAT_VERSION, ..StoreRecords::default() }
+            }
             Err(e) => return Err(Error::io("read", path, e)),
         };
         Ok(StateFile {
@@ -203,7 +205,7 @@ impl StateFile {
     }
 
     /// Returns the current records.
-    pub(crate) fn view(&self) -> Arc<State> {
+    pub(crate) fn view(&self) -> Arc<StoreRecords> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -211,9 +213,12 @@ impl StateFile {
     ///
     /// A change that only removes something also works on a full disk, as it makes room: the file then lacks the change
     /// until [`StateFile::catch_up`]. After a crash in between, records whose files are gone are not trusted.
-    pub(crate) async fn update<T>(&self, change: impl FnOnce(&mut State) -> Result<T, Error>) -> Result<T, Error> {
+    pub(crate) async fn update<T>(
+        &self,
+        change: impl FnOnce(&mut StoreRecords) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         let _one_at_a_time = self.writer.lock().await;
-        let mut state = State::clone(&self.view());
+        let mut state = StoreRecords::clone(&self.view());
         let value = change(&mut state)?;
         self.save(state).await?;
         Ok(value)
@@ -221,7 +226,7 @@ impl StateFile {
 
     /// Writes a new state and makes it the current one. The caller holds the lock.
     #[hoist_toolbox::boxed]
-    async fn save(&self, state: State) -> Result<(), Error> {
+    async fn save(&self, state: StoreRecords) -> Result<(), Error> {
         if state != *self.view() || self.behind.load(Ordering::Acquire) {
             let path = self.path.clone();
             let bytes = serde_json::to_vec(&state)
@@ -249,9 +254,9 @@ impl StateFile {
 
     /// Changes the records without writing them; the next [`StateFile::update`] does that. For records that are useless
     /// until more is recorded, such as a layer without its image.
-    pub(crate) async fn update_later(&self, change: impl FnOnce(&mut State)) {
+    pub(crate) async fn update_later(&self, change: impl FnOnce(&mut StoreRecords)) {
         let _one_at_a_time = self.writer.lock().await;
-        let mut state = State::clone(&self.view());
+        let mut state = StoreRecords::clone(&self.view());
         change(&mut state);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
         self.behind.store(true, Ordering::Release);

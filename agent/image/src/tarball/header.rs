@@ -1,22 +1,22 @@
 //! The fields of a 512-byte header: their positions, and numbers in octal or base 256.
 
-use super::{BLOCK, TarError};
+use super::{TAR_BLOCK_BYTES, TarError};
 
-pub(super) type Block = [u8; BLOCK];
+pub(super) type HeaderBlock = [u8; TAR_BLOCK_BYTES];
 
-pub(super) const NAME: std::ops::Range<usize> = 0..100;
-pub(super) const MODE: std::ops::Range<usize> = 100..108;
-pub(super) const UID: std::ops::Range<usize> = 108..116;
-pub(super) const GID: std::ops::Range<usize> = 116..124;
-pub(super) const SIZE: std::ops::Range<usize> = 124..136;
-pub(super) const MTIME: std::ops::Range<usize> = 136..148;
-pub(super) const CHECKSUM: std::ops::Range<usize> = 148..156;
-pub(super) const TYPE: usize = 156;
-pub(super) const LINK: std::ops::Range<usize> = 157..257;
-pub(super) const MAGIC: std::ops::Range<usize> = 257..265;
-pub(super) const MAJOR: std::ops::Range<usize> = 329..337;
-pub(super) const MINOR: std::ops::Range<usize> = 337..345;
-pub(super) const PREFIX: std::ops::Range<usize> = 345..500;
+pub(super) const NAME_FIELD: std::ops::Range<usize> = 0..100;
+pub(super) const MODE_FIELD: std::ops::Range<usize> = 100..108;
+pub(super) const UID_FIELD: std::ops::Range<usize> = 108..116;
+pub(super) const GID_FIELD: std::ops::Range<usize> = 116..124;
+pub(super) const SIZE_FIELD: std::ops::Range<usize> = 124..136;
+pub(super) const MTIME_FIELD: std::ops::Range<usize> = 136..148;
+pub(super) const CHECKSUM_FIELD: std::ops::Range<usize> = 148..156;
+pub(super) const TYPEFLAG_OFFSET: usize = 156;
+pub(super) const LINKNAME_FIELD: std::ops::Range<usize> = 157..257;
+pub(super) const MAGIC_FIELD: std::ops::Range<usize> = 257..265;
+pub(super) const DEVMAJOR_FIELD: std::ops::Range<usize> = 329..337;
+pub(super) const DEVMINOR_FIELD: std::ops::Range<usize> = 337..345;
+pub(super) const PREFIX_FIELD: std::ops::Range<usize> = 345..500;
 
 pub(super) const USTAR_MAGIC: &[u8; 8] = b"ustar\x0000";
 
@@ -61,10 +61,10 @@ pub(super) fn unsigned(field: &[u8], what: &'static str) -> Result<u64, TarError
 
 /// Returns the sums of the header's bytes with blanks in place of the checksum, once with unsigned and once with signed
 /// bytes, as old programs did.
-pub(super) fn checksums(block: &Block) -> (i64, i64) {
+pub(super) fn checksums(block: &HeaderBlock) -> (i64, i64) {
     let (mut unsigned, mut signed) = (0i64, 0i64);
     for (i, byte) in block.iter().enumerate() {
-        let byte = if CHECKSUM.contains(&i) { b' ' } else { *byte };
+        let byte = if CHECKSUM_FIELD.contains(&i) { b' ' } else { *byte };
         unsigned += i64::from(byte);
         signed += i64::from(byte as i8);
     }
@@ -89,7 +89,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn numbers_in_all_forms() {
+    fn octal_and_base256_numbers_are_parsed() {
         assert_eq!(number(b"0000644\0", "x").unwrap(), 0o644);
         assert_eq!(number(b"   644 \0", "x").unwrap(), 0o644);
         assert_eq!(number(b"\0\0\0\0", "x").unwrap(), 0);
@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_field_is_read_or_refused(field in proptest::collection::vec(any::<u8>(), 0..16)) {
+        fn arbitrary_number_fields_never_panic(field in proptest::collection::vec(any::<u8>(), 0..16)) {
             let _ = number(&field, "x");
         }
     }

@@ -12,14 +12,14 @@ pub use reader::{TarError, TarReader};
 pub use writer::TarWriter;
 
 /// The size of tar's records: a header is one record, and data is padded to whole ones.
-pub const BLOCK: usize = 512;
+pub const TAR_BLOCK_BYTES: usize = 512;
 
 /// The type of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EntryKind {
+pub enum TarEntryKind {
     /// A regular file.
     File,
-    /// Another name of a file; [`Entry::link`] is the other name.
+    /// Another name of a file; [`TarEntry::link`] is the other name.
     HardLink,
     /// A symbolic link.
     Symlink,
@@ -35,7 +35,7 @@ pub enum EntryKind {
 
 /// A point in time: seconds since 1970 and nanoseconds after them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct Time {
+pub struct TarTimestamp {
     /// Seconds, negative before 1970.
     pub secs: i64,
     /// Nanoseconds after these seconds.
@@ -44,11 +44,11 @@ pub struct Time {
 
 /// The description of one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub struct TarEntry {
     /// Its name, as written in the archive.
     pub path: Vec<u8>,
     /// Its type.
-    pub kind: EntryKind,
+    pub kind: TarEntryKind,
     /// The permissions with the setuid, setgid and sticky bits, without the file type.
     pub mode: u32,
     /// Owner.
@@ -58,9 +58,9 @@ pub struct Entry {
     /// The file's size (including holes); 0 for everything that is not a file.
     pub size: u64,
     /// The modification time.
-    pub mtime: Time,
+    pub mtime: TarTimestamp,
     /// The access time, if it is given.
-    pub atime: Option<Time>,
+    pub atime: Option<TarTimestamp>,
     /// Target of links.
     pub link: Vec<u8>,
     /// Major number of devices.
@@ -73,17 +73,17 @@ pub struct Entry {
     pub sparse: Option<Vec<(u64, u64)>>,
 }
 
-impl Entry {
+impl TarEntry {
     /// Creates an entry with this name and type, owned by root, without data.
-    pub fn new(path: impl Into<Vec<u8>>, kind: EntryKind, mode: u32) -> Entry {
-        Entry {
+    pub fn new(path: impl Into<Vec<u8>>, kind: TarEntryKind, mode: u32) -> TarEntry {
+        TarEntry {
             path: path.into(),
             kind,
             mode,
             uid: 0,
             gid: 0,
             size: 0,
-            mtime: Time::default(),
+            mtime: TarTimestamp::default(),
             atime: None,
             link: Vec::new(),
             major: 0,

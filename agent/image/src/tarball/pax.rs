@@ -1,19 +1,19 @@
 //! PAX records (POSIX pax, "pax Header Block"): `length key=value\n`.
 
-use super::{TarError, Time};
+use super::{TarError, TarTimestamp};
 
-const XATTR: &[u8] = b"SCHILY.xattr.";
+const PAX_XATTR_PREFIX: &[u8] = b"SCHILY.xattr.";
 
 /// The contents of PAX records, which describe the following entry.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Pax {
+pub(super) struct PaxHeader {
     pub path: Option<Vec<u8>>,
     pub link: Option<Vec<u8>>,
     pub size: Option<u64>,
     pub uid: Option<u64>,
     pub gid: Option<u64>,
-    pub mtime: Option<Time>,
-    pub atime: Option<Time>,
+    pub mtime: Option<TarTimestamp>,
+    pub atime: Option<TarTimestamp>,
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
     pub sparse: PaxSparse,
 }
@@ -29,7 +29,7 @@ pub(super) struct PaxSparse {
     pub present: bool,
 }
 
-impl Pax {
+impl PaxHeader {
     /// Adds the records of a PAX header; later ones win.
     pub(super) fn read(&mut self, mut records: &[u8]) -> Result<(), TarError> {
         let bad = || TarError::Header("extended header");
@@ -81,7 +81,7 @@ impl Pax {
                 self.sparse.map = parts.map(|p| ascii(p).ok_or(TarError::Sparse)).collect::<Result<_, _>>()?;
             }
             _ => {
-                if let Some(name) = key.strip_prefix(XATTR) {
+                if let Some(name) = key.strip_prefix(PAX_XATTR_PREFIX) {
                     if name.is_empty() || name.contains(&0) {
                         return Err(TarError::Header("extended attribute name"));
                     }
@@ -94,7 +94,7 @@ impl Pax {
     }
 
     /// Merges this header's records over those of the global header.
-    pub(super) fn over(&self, global: &Pax) -> Pax {
+    pub(super) fn merged_over(&self, global: &PaxHeader) -> PaxHeader {
         let mut merged = self.clone();
         merged.path = merged.path.or_else(|| global.path.clone());
         merged.link = merged.link.or_else(|| global.link.clone());
@@ -129,11 +129,11 @@ pub(super) fn put(records: &mut Vec<u8>, key: &[u8], value: &[u8]) {
 
 /// Returns the record key for an extended attribute.
 pub(super) fn xattr_key(name: &[u8]) -> Vec<u8> {
-    [XATTR, name].concat()
+    [PAX_XATTR_PREFIX, name].concat()
 }
 
 /// Formats a time for PAX.
-pub(super) fn put_time(time: Time) -> String {
+pub(super) fn put_time(time: TarTimestamp) -> String {
     let nanos = time.nanos.min(999_999_999);
     if nanos == 0 {
         return time.secs.to_string();
@@ -161,14 +161,14 @@ fn text(value: &[u8]) -> Result<Option<Vec<u8>>, TarError> {
     Ok((!value.is_empty()).then(|| value.to_vec()))
 }
 
-fn time(value: &[u8]) -> Result<Option<Time>, TarError> {
+fn time(value: &[u8]) -> Result<Option<TarTimestamp>, TarError> {
     if value.is_empty() {
         return Ok(None);
     }
     parse_time(value).map(Some).ok_or(TarError::Header("time in extended header"))
 }
 
-fn parse_time(value: &[u8]) -> Option<Time> {
+fn parse_time(value: &[u8]) -> Option<TarTimestamp> {
     let (negative, digits) = match value.strip_prefix(b"-") {
         Some(rest) => (true, rest),
         None => (false, value),
@@ -181,9 +181,9 @@ fn parse_time(value: &[u8]) -> Option<Time> {
     }
     let nanos = (0..9).fold(0u32, |n, i| n * 10 + fraction.get(i).map_or(0, |d| u32::from(d - b'0')));
     Some(match (negative, nanos) {
-        (false, _) => Time { secs: whole, nanos },
-        (true, 0) => Time { secs: -whole, nanos: 0 },
-        (true, _) => Time { secs: -whole - 1, nanos: 1_000_000_000 - nanos },
+        (false, _) => TarTimestamp { secs: whole, nanos },
+        (true, 0) => TarTimestamp { secs: -whole, nanos: 0 },
+        (true, _) => TarTimestamp { secs: -whole - 1, nanos: 1_000_000_000 - nanos },
     })
 }
 
@@ -198,33 +198,33 @@ mod tests {
             let mut records = Vec::new();
             let value = vec![b'v'; n];
             put(&mut records, b"path", &value);
-            let mut pax = Pax::default();
+            let mut pax = PaxHeader::default();
             pax.read(&records).unwrap();
             assert_eq!(pax.path.unwrap().len(), n);
         }
     }
 
     #[test]
-    fn times_before_and_after_the_epoch() {
+    fn pax_times_handle_both_sides_of_the_epoch() {
         for (secs, nanos) in [(0, 0), (5, 0), (5, 120), (-1, 0), (-1, 500_000_000), (-2, 1), (1 << 40, 999_999_999)] {
-            let time = Time { secs, nanos };
+            let time = TarTimestamp { secs, nanos };
             assert_eq!(parse_time(put_time(time).as_bytes()), Some(time));
         }
     }
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = Pax::default().read(&bytes);
+        fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+            let _ = PaxHeader::default().read(&bytes);
         }
 
         #[test]
-        fn any_records_are_read_or_refused(records in proptest::collection::vec(("(path|size|mtime|uid|GNU.sparse.(map|size|offset)|SCHILY.xattr.a)", "[0-9a-z.,\\-]{0,12}"), 0..5)) {
+        fn arbitrary_records_never_panic(records in proptest::collection::vec(("(path|size|mtime|uid|GNU.sparse.(map|size|offset)|SCHILY.xattr.a)", "[0-9a-z.,\\-]{0,12}"), 0..5)) {
             let mut bytes = Vec::new();
             for (key, value) in &records {
                 put(&mut bytes, key.as_bytes(), value.as_bytes());
             }
-            let _ = Pax::default().read(&bytes);
+            let _ = PaxHeader::default().read(&bytes);
         }
     }
 }

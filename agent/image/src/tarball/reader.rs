@@ -2,12 +2,12 @@
 
 use std::io::{self, BufRead};
 
-use super::header::{self, Block};
-use super::pax::Pax;
-use super::{BLOCK, Entry, EntryKind, Time, sparse};
+use super::header::{self, HeaderBlock};
+use super::pax::PaxHeader;
+use super::{TAR_BLOCK_BYTES, TarEntry, TarEntryKind, TarTimestamp, sparse};
 
 /// The maximum size of extended headers and long names, the same as in Go's reader.
-const MAX_EXTRA: u64 = 1 << 20;
+const MAX_EXTENDED_HEADER_BYTES: u64 = 1 << 20;
 
 /// Why an archive cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -38,14 +38,14 @@ pub struct TarReader<R> {
     reader: R,
     remaining: u64,
     padding: u64,
-    global: Pax,
+    global: PaxHeader,
     ended: bool,
 }
 
 impl<R: BufRead> TarReader<R> {
     /// Creates a reader at the start of an archive.
     pub fn new(reader: R) -> TarReader<R> {
-        TarReader { reader, remaining: 0, padding: 0, global: Pax::default(), ended: false }
+        TarReader { reader, remaining: 0, padding: 0, global: PaxHeader::default(), ended: false }
     }
 
     /// Returns the stream at its current position.
@@ -85,17 +85,17 @@ impl<R: BufRead> TarReader<R> {
     }
 
     /// Returns the next entry, or `None` at the end of the archive.
-    pub fn next_entry(&mut self) -> Result<Option<Entry>, TarError> {
+    pub fn next_entry(&mut self) -> Result<Option<TarEntry>, TarError> {
         self.skip(self.remaining)?;
         self.remaining = 0;
         // Docker's command line does not pad an archive with a single file, but ends it with the file's last byte.
         self.ended |= !self.pass(self.padding)?;
         self.padding = 0;
-        let mut local = Pax::default();
+        let mut local = PaxHeader::default();
         let (mut long_name, mut long_link) = (None, None);
         loop {
             let Some(block) = self.header()? else { return Ok(None) };
-            match block[header::TYPE] {
+            match block[header::TYPEFLAG_OFFSET] {
                 b'x' | b'X' => {
                     let records = self.extra(&block)?;
                     local.read(&records)?;
@@ -110,18 +110,18 @@ impl<R: BufRead> TarReader<R> {
                 b'V' => {
                     self.extra(&block)?;
                 }
-                _ => return self.entry(&block, local.over(&self.global), long_name, long_link).map(Some),
+                _ => return self.entry(&block, local.merged_over(&self.global), long_name, long_link).map(Some),
             }
         }
     }
 
     /// Returns the next header block, or `None` at the end. Some programs end an archive with a single zero block,
     /// others with two.
-    fn header(&mut self) -> Result<Option<Block>, TarError> {
+    fn header(&mut self) -> Result<Option<HeaderBlock>, TarError> {
         if self.ended {
             return Ok(None);
         }
-        let mut block: Block = [0; BLOCK];
+        let mut block: HeaderBlock = [0; TAR_BLOCK_BYTES];
         loop {
             match self.reader.fill_buf() {
                 Ok([]) => {
@@ -138,7 +138,7 @@ impl<R: BufRead> TarReader<R> {
             self.ended = true;
             return Ok(None);
         }
-        let stored = header::number(&block[header::CHECKSUM], "checksum").map_err(|_| TarError::Checksum)?;
+        let stored = header::number(&block[header::CHECKSUM_FIELD], "checksum").map_err(|_| TarError::Checksum)?;
         let (unsigned, signed) = header::checksums(&block);
         if stored != unsigned && stored != signed {
             return Err(TarError::Checksum);
@@ -147,9 +147,9 @@ impl<R: BufRead> TarReader<R> {
     }
 
     /// Returns the data of a header that describes another one.
-    fn extra(&mut self, block: &Block) -> Result<Vec<u8>, TarError> {
-        let size = header::unsigned(&block[header::SIZE], "size")?;
-        if size > MAX_EXTRA {
+    fn extra(&mut self, block: &HeaderBlock) -> Result<Vec<u8>, TarError> {
+        let size = header::unsigned(&block[header::SIZE_FIELD], "size")?;
+        if size > MAX_EXTENDED_HEADER_BYTES {
             return Err(TarError::TooLarge(size));
         }
         let mut data = vec![0; size as usize];
@@ -160,41 +160,42 @@ impl<R: BufRead> TarReader<R> {
 
     fn entry(
         &mut self,
-        block: &Block,
-        pax: Pax,
+        block: &HeaderBlock,
+        pax: PaxHeader,
         long_name: Option<Vec<u8>>,
         long_link: Option<Vec<u8>>,
-    ) -> Result<Entry, TarError> {
+    ) -> Result<TarEntry, TarError> {
         let path = pax.sparse.name.clone().or(pax.path.clone()).or(long_name).unwrap_or_else(|| short_name(block));
-        let link = pax.link.clone().or(long_link).unwrap_or_else(|| header::text(&block[header::LINK]).to_vec());
-        let kind = match block[header::TYPE] {
+        let link =
+            pax.link.clone().or(long_link).unwrap_or_else(|| header::text(&block[header::LINKNAME_FIELD]).to_vec());
+        let kind = match block[header::TYPEFLAG_OFFSET] {
             // Before directories had their own type, they were marked by a trailing slash.
-            0 | b'0' if path.ends_with(b"/") => EntryKind::Directory,
-            0 | b'0' | b'7' | b'S' => EntryKind::File,
-            b'1' => EntryKind::HardLink,
-            b'2' => EntryKind::Symlink,
-            b'3' => EntryKind::CharDevice,
-            b'4' => EntryKind::BlockDevice,
-            b'5' => EntryKind::Directory,
-            b'6' => EntryKind::Fifo,
+            0 | b'0' if path.ends_with(b"/") => TarEntryKind::Directory,
+            0 | b'0' | b'7' | b'S' => TarEntryKind::File,
+            b'1' => TarEntryKind::HardLink,
+            b'2' => TarEntryKind::Symlink,
+            b'3' => TarEntryKind::CharDevice,
+            b'4' => TarEntryKind::BlockDevice,
+            b'5' => TarEntryKind::Directory,
+            b'6' => TarEntryKind::Fifo,
             other => return Err(TarError::Kind(other.into())),
         };
         // According to POSIX only files have data, but other entries may still state a size.
         let mut stored = match (kind, pax.size) {
-            (EntryKind::File, Some(size)) => size,
-            (EntryKind::File, None) => header::unsigned(&block[header::SIZE], "size")?,
+            (TarEntryKind::File, Some(size)) => size,
+            (TarEntryKind::File, None) => header::unsigned(&block[header::SIZE_FIELD], "size")?,
             _ => 0,
         };
         self.padding = padding(stored);
         let (mut size, mut map) = (stored, None);
-        if block[header::TYPE] == b'S' {
+        if block[header::TYPEFLAG_OFFSET] == b'S' {
             let (pieces, real) = sparse::old_gnu(block, &mut self.reader)?;
             (size, map) = (real, Some(pieces));
-        } else if kind == EntryKind::File && (pax.sparse.present || pax.sparse.major.is_some()) {
+        } else if kind == TarEntryKind::File && (pax.sparse.present || pax.sparse.major.is_some()) {
             let real = pax.sparse.real_size.ok_or(TarError::Sparse)?;
             let pieces = match (pax.sparse.major, pax.sparse.minor) {
                 (Some(1), Some(0)) => {
-                    let (pieces, used) = sparse::in_data(&mut self.reader, stored)?;
+                    let (pieces, used) = sparse::read_inline_map(&mut self.reader, stored)?;
                     stored = stored.checked_sub(used).ok_or(TarError::Sparse)?;
                     pieces
                 }
@@ -210,26 +211,26 @@ impl<R: BufRead> TarReader<R> {
             sparse::check(map, size, stored)?;
         }
         self.remaining = stored;
-        let device = matches!(kind, EntryKind::CharDevice | EntryKind::BlockDevice);
+        let device = matches!(kind, TarEntryKind::CharDevice | TarEntryKind::BlockDevice);
         let device_number = |field| -> Result<u32, TarError> {
             if !device {
                 return Ok(0);
             }
             u32::try_from(header::unsigned(field, "device number")?).map_err(|_| TarError::Header("device number"))
         };
-        Ok(Entry {
+        Ok(TarEntry {
             kind,
-            mode: (header::number(&block[header::MODE], "mode")? & 0o7777) as u32,
-            uid: pax.uid.map_or_else(|| header::unsigned(&block[header::UID], "uid"), Ok)?,
-            gid: pax.gid.map_or_else(|| header::unsigned(&block[header::GID], "gid"), Ok)?,
+            mode: (header::number(&block[header::MODE_FIELD], "mode")? & 0o7777) as u32,
+            uid: pax.uid.map_or_else(|| header::unsigned(&block[header::UID_FIELD], "uid"), Ok)?,
+            gid: pax.gid.map_or_else(|| header::unsigned(&block[header::GID_FIELD], "gid"), Ok)?,
             size,
             mtime: match pax.mtime {
                 Some(time) => time,
-                None => Time { secs: header::number(&block[header::MTIME], "mtime")?, nanos: 0 },
+                None => TarTimestamp { secs: header::number(&block[header::MTIME_FIELD], "mtime")?, nanos: 0 },
             },
             atime: pax.atime,
-            major: device_number(&block[header::MAJOR])?,
-            minor: device_number(&block[header::MINOR])?,
+            major: device_number(&block[header::DEVMAJOR_FIELD])?,
+            minor: device_number(&block[header::DEVMINOR_FIELD])?,
             xattrs: pax.xattrs,
             sparse: map,
             path,
@@ -259,12 +260,12 @@ impl<R: BufRead> TarReader<R> {
 }
 
 /// Returns the name, preceded by the prefix in ustar's and star's headers.
-fn short_name(block: &Block) -> Vec<u8> {
-    let name = header::text(&block[header::NAME]);
-    let magic = &block[header::MAGIC];
+fn short_name(block: &HeaderBlock) -> Vec<u8> {
+    let name = header::text(&block[header::NAME_FIELD]);
+    let magic = &block[header::MAGIC_FIELD];
     let prefix: &[u8] = if magic.starts_with(b"ustar\0") {
         let star = &block[508..512] == b"tar\0";
-        header::text(&block[if star { 345..476 } else { header::PREFIX }])
+        header::text(&block[if star { 345..476 } else { header::PREFIX_FIELD }])
     } else {
         b""
     };
@@ -272,10 +273,10 @@ fn short_name(block: &Block) -> Vec<u8> {
 }
 
 fn padding(size: u64) -> u64 {
-    (BLOCK as u64 - size % BLOCK as u64) % BLOCK as u64
+    (TAR_BLOCK_BYTES as u64 - size % TAR_BLOCK_BYTES as u64) % TAR_BLOCK_BYTES as u64
 }
 
-pub(super) fn read_block(reader: &mut impl BufRead, block: &mut Block) -> Result<(), TarError> {
+pub(super) fn read_block(reader: &mut impl BufRead, block: &mut HeaderBlock) -> Result<(), TarError> {
     reader.read_exact(block).map_err(TarError::Io)
 }
 
@@ -284,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_archive_may_end_with_its_last_byte_of_data_and_no_earlier() {
+    fn missing_padding_is_accepted_but_truncated_data_is_not() {
         let mut writer = tar::Builder::new(Vec::new());
         for name in ["one", "two"] {
             let mut header = tar::Header::new_gnu();

@@ -2,23 +2,23 @@
 
 use std::io::BufRead;
 
-use super::header::{self, Block};
+use super::header::{self, HeaderBlock};
 use super::reader::{TarError, read_block};
 
 /// The maximum number of pieces; no legitimate file has more.
-const MAX_PIECES: usize = 1 << 20;
+const MAX_SPARSE_SEGMENTS: usize = 1 << 20;
 
-pub(super) type Map = Vec<(u64, u64)>;
+pub(super) type SparseMap = Vec<(u64, u64)>;
 
 /// Reads the old GNU format: four pieces in the header, and more in the following blocks. Returns the map and the real
 /// size.
-pub(super) fn old_gnu(block: &Block, reader: &mut impl BufRead) -> Result<(Map, u64), TarError> {
+pub(super) fn old_gnu(block: &HeaderBlock, reader: &mut impl BufRead) -> Result<(SparseMap, u64), TarError> {
     let size = header::unsigned(&block[483..495], "sparse size")?;
     let mut map = Vec::new();
     pieces(&block[386..482], &mut map)?;
     let mut more = block[482] != 0;
     while more {
-        let mut extension: Block = [0; super::BLOCK];
+        let mut extension: HeaderBlock = [0; super::TAR_BLOCK_BYTES];
         read_block(reader, &mut extension)?;
         pieces(&extension[..504], &mut map)?;
         more = extension[504] != 0;
@@ -26,9 +26,9 @@ pub(super) fn old_gnu(block: &Block, reader: &mut impl BufRead) -> Result<(Map, 
     Ok((map, size))
 }
 
-fn pieces(field: &[u8], map: &mut Map) -> Result<(), TarError> {
+fn pieces(field: &[u8], map: &mut SparseMap) -> Result<(), TarError> {
     for piece in field.chunks_exact(24) {
-        if piece[0] == 0 || map.len() >= MAX_PIECES {
+        if piece[0] == 0 || map.len() >= MAX_SPARSE_SEGMENTS {
             break;
         }
         map.push((header::unsigned(&piece[..12], "sparse offset")?, header::unsigned(&piece[12..], "sparse length")?));
@@ -37,8 +37,8 @@ fn pieces(field: &[u8], map: &mut Map) -> Result<(), TarError> {
 }
 
 /// Reads PAX formats 0.0 and 0.1: a flat list of offsets and lengths.
-pub(super) fn pairs(list: &[u64]) -> Result<Map, TarError> {
-    if !list.len().is_multiple_of(2) || list.len() / 2 > MAX_PIECES {
+pub(super) fn pairs(list: &[u64]) -> Result<SparseMap, TarError> {
+    if !list.len().is_multiple_of(2) || list.len() / 2 > MAX_SPARSE_SEGMENTS {
         return Err(TarError::Sparse);
     }
     Ok(list.chunks_exact(2).map(|p| (p[0], p[1])).collect())
@@ -46,12 +46,12 @@ pub(super) fn pairs(list: &[u64]) -> Result<Map, TarError> {
 
 /// Reads PAX format 1.0: the map is text at the start of the data, padded to a block. Returns the map and its size in
 /// bytes.
-pub(super) fn in_data(reader: &mut impl BufRead, stored: u64) -> Result<(Map, u64), TarError> {
+pub(super) fn read_inline_map(reader: &mut impl BufRead, stored: u64) -> Result<(SparseMap, u64), TarError> {
     let mut used = 0u64;
     let mut numbers: Vec<u64> = Vec::new();
     let mut wanted: Option<usize> = None;
     let mut current: Option<u64> = None;
-    let mut block: Block = [0; super::BLOCK];
+    let mut block: HeaderBlock = [0; super::TAR_BLOCK_BYTES];
     loop {
         if wanted == Some(numbers.len()) {
             return Ok((pairs(&numbers)?, used));
@@ -60,7 +60,7 @@ pub(super) fn in_data(reader: &mut impl BufRead, stored: u64) -> Result<(Map, u6
             return Err(TarError::Sparse);
         }
         read_block(reader, &mut block)?;
-        used += super::BLOCK as u64;
+        used += super::TAR_BLOCK_BYTES as u64;
         for byte in block {
             match byte {
                 b'0'..=b'9' => {
@@ -71,7 +71,7 @@ pub(super) fn in_data(reader: &mut impl BufRead, stored: u64) -> Result<(Map, u6
                 b'\n' => {
                     let value = current.take().ok_or(TarError::Sparse)?;
                     match wanted {
-                        None if value as usize > MAX_PIECES => return Err(TarError::Sparse),
+                        None if value as usize > MAX_SPARSE_SEGMENTS => return Err(TarError::Sparse),
                         None => wanted = Some(value as usize * 2),
                         Some(_) => numbers.push(value),
                     }
@@ -86,7 +86,7 @@ pub(super) fn in_data(reader: &mut impl BufRead, stored: u64) -> Result<(Map, u6
 }
 
 /// Checks that the pieces ascend without overlap, lie inside the file, and match the size of the stored data.
-pub(super) fn check(map: &Map, size: u64, stored: u64) -> Result<(), TarError> {
+pub(super) fn check(map: &SparseMap, size: u64, stored: u64) -> Result<(), TarError> {
     let (mut end, mut sum) = (0u64, 0u64);
     for (offset, length) in map {
         if *offset < end {

@@ -2,8 +2,8 @@
 
 use std::io::{self, Read, Write};
 
-use super::header::{self, Block};
-use super::{BLOCK, Entry, EntryKind, pax};
+use super::header::{self, HeaderBlock};
+use super::{TAR_BLOCK_BYTES, TarEntry, TarEntryKind, pax};
 
 /// A writer of archives. [`TarWriter::finish`] must be called to write the end.
 pub struct TarWriter<W> {
@@ -16,23 +16,23 @@ impl<W: Write> TarWriter<W> {
         TarWriter { writer }
     }
 
-    /// Writes one entry. For a file, `data` must contain at least [`Entry::size`] bytes; for other types, it is not
+    /// Writes one entry. For a file, `data` must contain at least [`TarEntry::size`] bytes; for other types, it is not
     /// read.
-    pub fn append(&mut self, entry: &Entry, data: &mut dyn Read) -> io::Result<()> {
-        let size = if entry.kind == EntryKind::File { entry.size } else { 0 };
-        let mut block: Block = [0; BLOCK];
+    pub fn append(&mut self, entry: &TarEntry, data: &mut dyn Read) -> io::Result<()> {
+        let size = if entry.kind == TarEntryKind::File { entry.size } else { 0 };
+        let mut block: HeaderBlock = [0; TAR_BLOCK_BYTES];
         let mut records = Vec::new();
         fill(&mut block, entry, size, &mut records);
         if !records.is_empty() {
-            let mut extended: Block = [0; BLOCK];
+            let mut extended: HeaderBlock = [0; TAR_BLOCK_BYTES];
             let name = [b"PaxHeaders/".as_slice(), base_name(&entry.path)].concat();
-            let header = Entry {
+            let header = TarEntry {
                 mode: 0o644,
-                mtime: super::Time::default(),
-                ..Entry::new(&name[..name.len().min(100)], EntryKind::File, 0o644)
+                mtime: super::TarTimestamp::default(),
+                ..TarEntry::new(&name[..name.len().min(100)], TarEntryKind::File, 0o644)
             };
             fill(&mut extended, &header, records.len() as u64, &mut Vec::new());
-            extended[header::TYPE] = b'x';
+            extended[header::TYPEFLAG_OFFSET] = b'x';
             seal(&mut extended);
             self.writer.write_all(&extended)?;
             self.writer.write_all(&records)?;
@@ -53,24 +53,24 @@ impl<W: Write> TarWriter<W> {
 
     /// Writes the end of the archive and returns the stream.
     pub fn finish(mut self) -> io::Result<W> {
-        self.writer.write_all(&[0; 2 * BLOCK])?;
+        self.writer.write_all(&[0; 2 * TAR_BLOCK_BYTES])?;
         self.writer.flush()?;
         Ok(self.writer)
     }
 
     fn pad(&mut self, size: u64) -> io::Result<()> {
-        let rest = (size % BLOCK as u64) as usize;
+        let rest = (size % TAR_BLOCK_BYTES as u64) as usize;
         if rest > 0 {
-            self.writer.write_all(&[0; BLOCK][rest..])?;
+            self.writer.write_all(&[0; TAR_BLOCK_BYTES][rest..])?;
         }
         Ok(())
     }
 }
 
 /// Fills in a header; values that do not fit into its fields become PAX records.
-fn fill(block: &mut Block, entry: &Entry, size: u64, records: &mut Vec<u8>) {
+fn fill(block: &mut HeaderBlock, entry: &TarEntry, size: u64, records: &mut Vec<u8>) {
     let mut path = entry.path.clone();
-    if entry.kind == EntryKind::Directory && !path.ends_with(b"/") {
+    if entry.kind == TarEntryKind::Directory && !path.ends_with(b"/") {
         path.push(b'/');
     }
     if path.len() <= 100 && path.is_ascii() {
@@ -83,7 +83,7 @@ fn fill(block: &mut Block, entry: &Entry, size: u64, records: &mut Vec<u8>) {
         }
     }
     if entry.link.len() <= 100 && entry.link.is_ascii() {
-        block[header::LINK.start..][..entry.link.len()].copy_from_slice(&entry.link);
+        block[header::LINKNAME_FIELD.start..][..entry.link.len()].copy_from_slice(&entry.link);
     } else {
         pax::put(records, b"linkpath", &entry.link);
     }
@@ -93,42 +93,42 @@ fn fill(block: &mut Block, entry: &Entry, size: u64, records: &mut Vec<u8>) {
             pax::put(records, key, value.to_string().as_bytes());
         }
     };
-    number(header::MODE, u64::from(entry.mode & 0o7777), b"mode");
-    number(header::UID, entry.uid, b"uid");
-    number(header::GID, entry.gid, b"gid");
-    number(header::SIZE, size, b"size");
+    number(header::MODE_FIELD, u64::from(entry.mode & 0o7777), b"mode");
+    number(header::UID_FIELD, entry.uid, b"uid");
+    number(header::GID_FIELD, entry.gid, b"gid");
+    number(header::SIZE_FIELD, size, b"size");
     match u64::try_from(entry.mtime.secs) {
-        Ok(secs) if entry.mtime.nanos == 0 => number(header::MTIME, secs, b"mtime"),
+        Ok(secs) if entry.mtime.nanos == 0 => number(header::MTIME_FIELD, secs, b"mtime"),
         secs => {
-            header::put_octal(&mut block[header::MTIME], secs.ok().filter(|s| *s < 1 << 33).unwrap_or(0));
+            header::put_octal(&mut block[header::MTIME_FIELD], secs.ok().filter(|s| *s < 1 << 33).unwrap_or(0));
             pax::put(records, b"mtime", pax::put_time(entry.mtime).as_bytes());
         }
     }
-    block[header::TYPE] = match entry.kind {
-        EntryKind::File => b'0',
-        EntryKind::HardLink => b'1',
-        EntryKind::Symlink => b'2',
-        EntryKind::CharDevice => b'3',
-        EntryKind::BlockDevice => b'4',
-        EntryKind::Directory => b'5',
-        EntryKind::Fifo => b'6',
+    block[header::TYPEFLAG_OFFSET] = match entry.kind {
+        TarEntryKind::File => b'0',
+        TarEntryKind::HardLink => b'1',
+        TarEntryKind::Symlink => b'2',
+        TarEntryKind::CharDevice => b'3',
+        TarEntryKind::BlockDevice => b'4',
+        TarEntryKind::Directory => b'5',
+        TarEntryKind::Fifo => b'6',
     };
-    if matches!(entry.kind, EntryKind::CharDevice | EntryKind::BlockDevice) {
+    if matches!(entry.kind, TarEntryKind::CharDevice | TarEntryKind::BlockDevice) {
         // Linux device numbers have at most 20 bits for the minor number, which fit into seven octal digits.
-        header::put_octal(&mut block[header::MAJOR], u64::from(entry.major));
-        header::put_octal(&mut block[header::MINOR], u64::from(entry.minor));
+        header::put_octal(&mut block[header::DEVMAJOR_FIELD], u64::from(entry.major));
+        header::put_octal(&mut block[header::DEVMINOR_FIELD], u64::from(entry.minor));
     }
     for (name, value) in &entry.xattrs {
         pax::put(records, &pax::xattr_key(name), value);
     }
-    block[header::MAGIC].copy_from_slice(header::USTAR_MAGIC);
+    block[header::MAGIC_FIELD].copy_from_slice(header::USTAR_MAGIC);
 }
 
 /// Writes the checksum in the form that all readers accept: six digits, NUL, blank.
-fn seal(block: &mut Block) {
+fn seal(block: &mut HeaderBlock) {
     let (sum, _) = header::checksums(block);
     let text = format!("{sum:06o}\0 ");
-    block[header::CHECKSUM].copy_from_slice(text.as_bytes());
+    block[header::CHECKSUM_FIELD].copy_from_slice(text.as_bytes());
 }
 
 fn base_name(path: &[u8]) -> &[u8] {
@@ -138,11 +138,11 @@ fn base_name(path: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tarball::{TarReader, Time};
+    use crate::tarball::{TarReader, TarTimestamp};
     use proptest::prelude::*;
 
-    fn kinds() -> impl Strategy<Value = EntryKind> {
-        use EntryKind::*;
+    fn kinds() -> impl Strategy<Value = TarEntryKind> {
+        use TarEntryKind::*;
         proptest::sample::select(vec![File, HardLink, Symlink, CharDevice, BlockDevice, Directory, Fifo])
     }
 
@@ -152,21 +152,21 @@ mod tests {
             secs in -5_000_000_000i64..90_000_000_000, nanos in 0u32..1_000_000_000, link in "[a-z/]{1,140}",
             data in proptest::collection::vec(any::<u8>(), 0..1500),
             xattrs in proptest::collection::vec(("user\\.[a-z]{1,5}", proptest::collection::vec(any::<u8>(), 0..20)), 0..3),
-        ) -> (Entry, Vec<u8>) {
-            let mut e = Entry::new(path, kind, mode);
-            (e.uid, e.gid, e.mtime) = (uid.into(), gid.into(), Time { secs, nanos });
-            if matches!(kind, EntryKind::HardLink | EntryKind::Symlink) { e.link = link.into_bytes(); }
-            if matches!(kind, EntryKind::CharDevice | EntryKind::BlockDevice) { (e.major, e.minor) = (mode, uid % 1_000_000); }
+        ) -> (TarEntry, Vec<u8>) {
+            let mut e = TarEntry::new(path, kind, mode);
+            (e.uid, e.gid, e.mtime) = (uid.into(), gid.into(), TarTimestamp { secs, nanos });
+            if matches!(kind, TarEntryKind::HardLink | TarEntryKind::Symlink) { e.link = link.into_bytes(); }
+            if matches!(kind, TarEntryKind::CharDevice | TarEntryKind::BlockDevice) { (e.major, e.minor) = (mode, uid % 1_000_000); }
             for (name, value) in xattrs {
                 if !e.xattrs.iter().any(|(n, _)| n == name.as_bytes()) { e.xattrs.push((name.into_bytes(), value)); }
             }
-            if kind == EntryKind::File {
+            if kind == TarEntryKind::File {
                 while e.path.ends_with(b"/") { e.path.pop(); }
                 if e.path.is_empty() { e.path.push(b'f'); }
                 e.size = data.len() as u64;
                 (e, data)
             } else {
-                if kind == EntryKind::Directory && !e.path.ends_with(b"/") { e.path.push(b'/'); }
+                if kind == TarEntryKind::Directory && !e.path.ends_with(b"/") { e.path.push(b'/'); }
                 (e, Vec::new())
             }
         }
@@ -174,7 +174,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(list in proptest::collection::vec(entries(), 0..6)) {
+        fn written_entries_round_trip(list in proptest::collection::vec(entries(), 0..6)) {
             let mut writer = TarWriter::new(Vec::new());
             for (entry, data) in &list {
                 writer.append(entry, &mut data.as_slice()).unwrap();
@@ -196,7 +196,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_archives_are_read_or_refused(list in proptest::collection::vec(entries(), 1..4), at in any::<proptest::sample::Index>(), value in any::<u8>(), cut in any::<proptest::sample::Index>()) {
+        fn damaged_archives_never_panic(list in proptest::collection::vec(entries(), 1..4), at in any::<proptest::sample::Index>(), value in any::<u8>(), cut in any::<proptest::sample::Index>()) {
             let mut writer = TarWriter::new(Vec::new());
             for (entry, data) in &list {
                 writer.append(entry, &mut data.as_slice()).unwrap();
@@ -205,10 +205,10 @@ mod tests {
             let at = at.index(bytes.len());
             bytes[at] = value;
             // Correct the first checksum, so that the damage is not detected there.
-            if at < BLOCK {
-                let mut block: Block = bytes[..BLOCK].try_into().unwrap();
+            if at < TAR_BLOCK_BYTES {
+                let mut block: HeaderBlock = bytes[..TAR_BLOCK_BYTES].try_into().unwrap();
                 seal(&mut block);
-                bytes[..BLOCK].copy_from_slice(&block);
+                bytes[..TAR_BLOCK_BYTES].copy_from_slice(&block);
             }
             bytes.truncate(cut.index(bytes.len()) + 1);
             let mut reader = TarReader::new(bytes.as_slice());

@@ -19,7 +19,7 @@ use crate::tarball::{TarError, TarReader};
 
 pub use remove::remove_tree;
 pub use root::SafeRoot;
-use write::Writer;
+use write::EntryWriter;
 
 /// Options for unpacking.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +36,7 @@ pub struct UnpackOptions {
 
 /// A summary of what was unpacked.
 #[derive(Debug, Clone, Default)]
-pub struct Unpacked {
+pub struct UnpackSummary {
     /// The total size of the files in bytes.
     pub size: u64,
     /// The number of entries in the archive.
@@ -117,7 +117,7 @@ pub fn unpack(
     root: BorrowedFd<'_>,
     reader: impl BufRead + Send,
     options: &UnpackOptions,
-) -> Result<Unpacked, UnpackError> {
+) -> Result<UnpackSummary, UnpackError> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().name("unpack".into());
         let work = thread.spawn_scoped(scope, || {
@@ -131,9 +131,9 @@ pub fn unpack(
     })
 }
 
-fn run(root: BorrowedFd<'_>, reader: impl BufRead, options: &UnpackOptions) -> Result<Unpacked, UnpackError> {
+fn run(root: BorrowedFd<'_>, reader: impl BufRead, options: &UnpackOptions) -> Result<UnpackSummary, UnpackError> {
     let mut tar = TarReader::new(reader);
-    let mut writer = Writer::new(SafeRoot::new(root), options);
+    let mut writer = EntryWriter::new(SafeRoot::new(root), options);
     while let Some(entry) = tar.next_entry()? {
         writer.entry(entry, &mut tar)?;
     }

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 /// out.
 const MAX_DEPTH: usize = 100;
 
-struct Level {
+struct RemovalFrame {
     dir: OwnedFd,
     name: CString,
     children: Vec<CString>,
@@ -60,7 +60,7 @@ pub fn remove_tree(parent: BorrowedFd<'_>, name: &[u8]) -> io::Result<()> {
 }
 
 /// Opens a directory, removes everything in it except subdirectories, and lists those.
-fn enter(parent: BorrowedFd<'_>, name: CString) -> io::Result<Level> {
+fn enter(parent: BorrowedFd<'_>, name: CString) -> io::Result<RemovalFrame> {
     let dir =
         openat(parent, &name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
     let mut children = Vec::new();
@@ -80,5 +80,5 @@ fn enter(parent: BorrowedFd<'_>, name: CString) -> io::Result<Level> {
             Err(e) => return Err(e.into()),
         }
     }
-    Ok(Level { dir, name, children })
+    Ok(RemovalFrame { dir, name, children })
 }

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 /// The number of directories to keep open. Archives are sorted by directory, so nearly every entry finds its parent
 /// here.
-const KEPT_OPEN: usize = 64;
+const MAX_CACHED_DIRS: usize = 64;
 
 /// A root that paths cannot lead out of: they are relative to it, and symbolic links are resolved inside it.
 pub struct SafeRoot<'a> {
@@ -44,7 +44,7 @@ impl<'a> SafeRoot<'a> {
             return Ok(Rc::clone(fd));
         }
         let fd = Rc::new(self.open(path, OFlags::RDONLY | OFlags::DIRECTORY)?);
-        if self.open.len() >= KEPT_OPEN {
+        if self.open.len() >= MAX_CACHED_DIRS {
             self.open.clear();
         }
         self.open.insert(path.to_vec(), Rc::clone(&fd));
@@ -79,7 +79,7 @@ impl<'a> SafeRoot<'a> {
     }
 
     /// Closes the directories that are kept open, because one of them may have been replaced.
-    pub fn forget(&mut self) {
+    pub fn clear_dir_cache(&mut self) {
         self.open.clear();
     }
 }

@@ -5,25 +5,25 @@ use std::path::Path;
 use proptest::prelude::*;
 
 use super::*;
-use crate::tarball::{Entry, EntryKind, TarWriter, Time};
+use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
 
-fn entry(path: &str, kind: EntryKind) -> Entry {
-    Entry { mtime: Time { secs: 1_000_000_000, nanos: 123_456_789 }, ..Entry::new(path, kind, 0o644) }
+fn entry(path: &str, kind: TarEntryKind) -> TarEntry {
+    TarEntry { mtime: TarTimestamp { secs: 1_000_000_000, nanos: 123_456_789 }, ..TarEntry::new(path, kind, 0o644) }
 }
 
-fn link(path: &str, kind: EntryKind, target: &str) -> Entry {
-    Entry { link: target.into(), ..entry(path, kind) }
+fn link(path: &str, kind: TarEntryKind, target: &str) -> TarEntry {
+    TarEntry { link: target.into(), ..entry(path, kind) }
 }
 
-fn file(path: &str, data: &str) -> (Entry, Vec<u8>) {
-    (Entry { size: data.len() as u64, ..entry(path, EntryKind::File) }, data.into())
+fn file(path: &str, data: &str) -> (TarEntry, Vec<u8>) {
+    (TarEntry { size: data.len() as u64, ..entry(path, TarEntryKind::File) }, data.into())
 }
 
-fn bare(entry: Entry) -> (Entry, Vec<u8>) {
+fn bare(entry: TarEntry) -> (TarEntry, Vec<u8>) {
     (entry, Vec::new())
 }
 
-fn tar(entries: &[(Entry, Vec<u8>)]) -> Vec<u8> {
+fn tar(entries: &[(TarEntry, Vec<u8>)]) -> Vec<u8> {
     let mut writer = TarWriter::new(Vec::new());
     for (entry, data) in entries {
         writer.append(entry, &mut data.as_slice()).unwrap();
@@ -32,28 +32,28 @@ fn tar(entries: &[(Entry, Vec<u8>)]) -> Vec<u8> {
 }
 
 /// A root inside a directory whose other contents must never change.
-struct Place {
+struct UnpackSandbox {
     outer: tempfile::TempDir,
 }
 
-impl Place {
-    fn new() -> Place {
+impl UnpackSandbox {
+    fn new() -> UnpackSandbox {
         let outer = tempfile::tempdir().unwrap();
         fs_err::create_dir(outer.path().join("root")).unwrap();
         fs_err::write(outer.path().join("victim"), "untouched").unwrap();
-        Place { outer }
+        UnpackSandbox { outer }
     }
 
     fn root(&self) -> std::path::PathBuf {
         self.outer.path().join("root")
     }
 
-    fn unpack(&self, bytes: &[u8], options: &UnpackOptions) -> Result<Unpacked, UnpackError> {
+    fn unpack(&self, bytes: &[u8], options: &UnpackOptions) -> Result<UnpackSummary, UnpackError> {
         let root = fs_err::File::open(self.root()).unwrap();
         unpack(root.file().as_fd(), bytes, options)
     }
 
-    fn layer(&self, entries: &[(Entry, Vec<u8>)]) -> Result<Unpacked, UnpackError> {
+    fn layer(&self, entries: &[(TarEntry, Vec<u8>)]) -> Result<UnpackSummary, UnpackError> {
         self.unpack(&tar(entries), &UnpackOptions { whiteouts: true, ..Default::default() })
     }
 
@@ -74,30 +74,30 @@ fn read(path: &Path) -> String {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn everything_is_kept() {
-    let place = Place::new();
+fn unpack_preserves_file_types_and_metadata() {
+    let place = UnpackSandbox::new();
     let mut setuid = file("bin/su", "#!");
     (setuid.0.mode, setuid.0.uid, setuid.0.gid) = (0o4755, 12, 34);
     setuid.0.xattrs = vec![
         (b"user.note".to_vec(), b"x\0y".to_vec()),
         (b"security.capability".to_vec(), [1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into()),
     ];
-    let mut dir = entry("bin", EntryKind::Directory);
+    let mut dir = entry("bin", TarEntryKind::Directory);
     (dir.mode, dir.gid) = (0o2775, 50);
-    let mut device = entry("dev/null", EntryKind::CharDevice);
+    let mut device = entry("dev/null", TarEntryKind::CharDevice);
     (device.major, device.minor, device.mode) = (1, 3, 0o666);
-    let mut block = entry("dev/loop", EntryKind::BlockDevice);
+    let mut block = entry("dev/loop", TarEntryKind::BlockDevice);
     (block.major, block.minor) = (7, 300);
     let long = format!("{}/{}", "d".repeat(200), "f".repeat(200));
     let unpacked = place
         .layer(&[
             bare(dir),
             setuid,
-            bare(link("bin/link", EntryKind::HardLink, "bin/su")),
-            bare(link("bin/soft", EntryKind::Symlink, "/etc/passwd")),
+            bare(link("bin/link", TarEntryKind::HardLink, "bin/su")),
+            bare(link("bin/soft", TarEntryKind::Symlink, "/etc/passwd")),
             bare(device),
             bare(block),
-            bare(Entry { mode: 0o1622, ..entry("dev/pipe", EntryKind::Fifo) }),
+            bare(TarEntry { mode: 0o1622, ..entry("dev/pipe", TarEntryKind::Fifo) }),
             file(&long, "long"),
         ])
         .unwrap();
@@ -126,20 +126,20 @@ fn everything_is_kept() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn whiteouts_become_overlays_own() {
-    let place = Place::new();
+fn whiteouts_are_converted_to_overlayfs_format() {
+    let place = UnpackSandbox::new();
     place
         .layer(&[
-            bare(entry("a/.wh.gone", EntryKind::File)),
-            bare(entry("b/.wh..wh..opq", EntryKind::File)),
+            bare(entry("a/.wh.gone", TarEntryKind::File)),
+            bare(entry("b/.wh..wh..opq", TarEntryKind::File)),
             // Removed and created again: the contents from the layers below must stay hidden.
-            bare(entry(".wh.c", EntryKind::File)),
-            bare(entry("c", EntryKind::Directory)),
-            bare(entry("d", EntryKind::Directory)),
-            bare(entry(".wh.d", EntryKind::File)),
+            bare(entry(".wh.c", TarEntryKind::File)),
+            bare(entry("c", TarEntryKind::Directory)),
+            bare(entry("d", TarEntryKind::Directory)),
+            bare(entry(".wh.d", TarEntryKind::File)),
             file("e", "stays"),
-            bare(entry(".wh.e", EntryKind::File)),
-            bare(entry(".wh..wh.plnk", EntryKind::Directory)),
+            bare(entry(".wh.e", TarEntryKind::File)),
+            bare(entry(".wh..wh.plnk", TarEntryKind::Directory)),
         ])
         .unwrap();
     let root = place.root();
@@ -159,22 +159,22 @@ fn whiteouts_become_overlays_own() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn plain_trees_keep_names_with_wh() {
-    let place = Place::new();
+fn wh_names_are_ordinary_files_outside_layers() {
+    let place = UnpackSandbox::new();
     place.unpack(&tar(&[file(".wh.x", "1")]), &UnpackOptions::default()).unwrap();
     assert_eq!(read(&place.root().join(".wh.x")), "1");
 }
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn names_that_lead_out_are_refused() {
+fn paths_escaping_the_root_are_rejected() {
     for path in ["../victim", "a/../../victim", "/../victim", "..", "./../victim", "a/b/../../../victim"] {
-        let place = Place::new();
+        let place = UnpackSandbox::new();
         assert!(matches!(place.layer(&[file(path, "hacked")]), Err(UnpackError::Outside(_))), "{path}");
         place.check_outside();
     }
-    let place = Place::new();
-    assert!(matches!(place.layer(&[bare(entry("../x", EntryKind::Directory))]), Err(UnpackError::Outside(_))));
+    let place = UnpackSandbox::new();
+    assert!(matches!(place.layer(&[bare(entry("../x", TarEntryKind::Directory))]), Err(UnpackError::Outside(_))));
     // Absolute names are relative to the root, as is a `..` that does not leave it.
     place.layer(&[file("/abs", "1"), file("x/../in", "2")]).unwrap();
     assert_eq!(read(&place.root().join("abs")) + &read(&place.root().join("in")), "12");
@@ -183,21 +183,23 @@ fn names_that_lead_out_are_refused() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn links_never_lead_out() {
-    let place = Place::new();
+fn hard_links_cannot_escape_the_root() {
+    let place = UnpackSandbox::new();
     let outside = place.outer.path().join("victim");
     let outside = outside.to_str().unwrap();
     for target in ["../victim", "a/../../victim", "..", ""] {
-        let result = place.layer(&[bare(link("hard", EntryKind::HardLink, target))]);
+        let result = place.layer(&[bare(link("hard", TarEntryKind::HardLink, target))]);
         assert!(matches!(result, Err(UnpackError::LinkOutside { .. })), "{target:?}: {result:?}");
     }
     // An absolute target is looked up inside the root, where it does not exist.
-    assert!(place.layer(&[bare(link("hard", EntryKind::HardLink, outside))]).is_err());
+    assert!(place.layer(&[bare(link("hard", TarEntryKind::HardLink, outside))]).is_err());
     // A hard link to a symbolic link refers to the symbolic link itself.
-    place.layer(&[bare(link("s", EntryKind::Symlink, outside)), bare(link("h", EntryKind::HardLink, "s"))]).unwrap();
+    place
+        .layer(&[bare(link("s", TarEntryKind::Symlink, outside)), bare(link("h", TarEntryKind::HardLink, "s"))])
+        .unwrap();
     assert!(fs_err::symlink_metadata(place.root().join("h")).unwrap().is_symlink());
     // A hard link through a symbolic link to a directory outside.
-    let up = [bare(link("up", EntryKind::Symlink, "..")), bare(link("h2", EntryKind::HardLink, "up/victim"))];
+    let up = [bare(link("up", TarEntryKind::Symlink, "..")), bare(link("h2", TarEntryKind::HardLink, "up/victim"))];
     assert!(place.layer(&up).is_err());
     place.check_outside();
 }
@@ -205,30 +207,33 @@ fn links_never_lead_out() {
 #[test]
 #[ignore = "needs root; tests/run runs it"]
 fn writing_through_symbolic_links_stays_inside() {
-    let place = Place::new();
+    let place = UnpackSandbox::new();
     let outer = place.outer.path().to_str().unwrap().to_owned();
     for target in ["..", "../..", "/..", &outer, "/proc/self/cwd", "/proc/self/root"] {
-        let entries =
-            [bare(link("link", EntryKind::Symlink, target)), file("link/victim", "hacked"), file("link/new/file", "x")];
+        let entries = [
+            bare(link("link", TarEntryKind::Symlink, target)),
+            file("link/victim", "hacked"),
+            file("link/new/file", "x"),
+        ];
         let _ = place.layer(&entries);
         place.check_outside();
     }
     // The link itself is replaced; nothing is written through it.
-    place.layer(&[bare(link("l", EntryKind::Symlink, &format!("{outer}/victim"))), file("l", "mine")]).unwrap();
+    place.layer(&[bare(link("l", TarEntryKind::Symlink, &format!("{outer}/victim"))), file("l", "mine")]).unwrap();
     assert_eq!(read(&place.root().join("l")), "mine");
     // Two links that lead outside in combination.
     let chain = [
-        bare(link("a", EntryKind::Symlink, ".")),
-        bare(link("a/b", EntryKind::Symlink, "../..")),
+        bare(link("a", TarEntryKind::Symlink, ".")),
+        bare(link("a/b", TarEntryKind::Symlink, "../..")),
         file("a/b/victim", "x"),
-        bare(entry("a/b/.wh.victim", EntryKind::File)),
+        bare(entry("a/b/.wh.victim", TarEntryKind::File)),
     ];
     let _ = place.layer(&chain);
     // The mode and times of a directory are set at the end, when it may have been replaced by a link.
     let before = fs_err::metadata(place.outer.path()).unwrap().mode();
     let swap = [
-        bare(Entry { mode: 0o777, ..entry("dir", EntryKind::Directory) }),
-        bare(link("dir", EntryKind::Symlink, "../")),
+        bare(TarEntry { mode: 0o777, ..entry("dir", TarEntryKind::Directory) }),
+        bare(link("dir", TarEntryKind::Symlink, "../")),
     ];
     place.layer(&swap).unwrap();
     assert_eq!(fs_err::metadata(place.outer.path()).unwrap().mode(), before);
@@ -237,12 +242,12 @@ fn writing_through_symbolic_links_stays_inside() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn links_inside_are_followed_inside() {
-    let place = Place::new();
+fn symlinks_are_resolved_within_the_root() {
+    let place = UnpackSandbox::new();
     place
         .layer(&[
-            bare(entry("usr/lib", EntryKind::Directory)),
-            bare(link("lib", EntryKind::Symlink, "/usr/lib")),
+            bare(entry("usr/lib", TarEntryKind::Directory)),
+            bare(link("lib", TarEntryKind::Symlink, "/usr/lib")),
             file("lib/so", "1"),
         ])
         .unwrap();
@@ -250,24 +255,24 @@ fn links_inside_are_followed_inside() {
 }
 
 #[test]
-fn whiteouts_of_nothing_or_parents_are_refused() {
+fn whiteouts_with_empty_or_parent_names_are_rejected() {
     for path in [".wh.", ".wh..", ".wh...", "a/.wh..", "a/.wh..."] {
-        let place = Place::new();
-        let result = place.layer(&[bare(entry(path, EntryKind::File))]);
+        let place = UnpackSandbox::new();
+        let result = place.layer(&[bare(entry(path, TarEntryKind::File))]);
         assert!(matches!(result, Err(UnpackError::Whiteout(_))), "{path}: {result:?}");
         place.check_outside();
     }
-    let place = Place::new();
-    assert!(matches!(place.layer(&[bare(entry("../.wh.victim", EntryKind::File))]), Err(UnpackError::Outside(_))));
-    assert!(matches!(place.layer(&[bare(entry("x", EntryKind::CharDevice))]), Err(UnpackError::ZeroDevice(_))));
+    let place = UnpackSandbox::new();
+    assert!(matches!(place.layer(&[bare(entry("../.wh.victim", TarEntryKind::File))]), Err(UnpackError::Outside(_))));
+    assert!(matches!(place.layer(&[bare(entry("x", TarEntryKind::CharDevice))]), Err(UnpackError::ZeroDevice(_))));
     place.check_outside();
 }
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn overlays_own_attributes_are_not_taken_from_archives() {
-    let place = Place::new();
-    let mut dir = entry("d", EntryKind::Directory);
+fn overlayfs_xattrs_in_archives_are_ignored() {
+    let place = UnpackSandbox::new();
+    let mut dir = entry("d", TarEntryKind::Directory);
     dir.xattrs = vec![(b"trusted.overlay.redirect".to_vec(), b"/etc".to_vec()), (b"user.ok".to_vec(), b"1".to_vec())];
     place.layer(&[bare(dir)]).unwrap();
     let mut value = [0u8; 8];
@@ -278,20 +283,22 @@ fn overlays_own_attributes_are_not_taken_from_archives() {
 #[test]
 #[ignore = "needs root; tests/run runs it"]
 fn later_entries_replace_earlier_ones() {
-    let place = Place::new();
-    place.layer(&[file("x", "1"), bare(entry("x", EntryKind::Directory)), file("x/y", "2"), file("x", "3")]).unwrap();
+    let place = UnpackSandbox::new();
+    place
+        .layer(&[file("x", "1"), bare(entry("x", TarEntryKind::Directory)), file("x/y", "2"), file("x", "3")])
+        .unwrap();
     assert_eq!(read(&place.root().join("x")), "3");
     let strict = UnpackOptions { no_overwrite_dir_non_dir: true, ..Default::default() };
-    let over = place.unpack(&tar(&[bare(entry("x", EntryKind::Directory))]), &strict);
+    let over = place.unpack(&tar(&[bare(entry("x", TarEntryKind::Directory))]), &strict);
     assert!(matches!(over, Err(UnpackError::OverNonDirectory(_))), "{over:?}");
-    place.unpack(&tar(&[bare(entry("d", EntryKind::Directory))]), &strict).unwrap();
+    place.unpack(&tar(&[bare(entry("d", TarEntryKind::Directory))]), &strict).unwrap();
     assert!(matches!(place.unpack(&tar(&[file("d", "x")]), &strict), Err(UnpackError::OverDirectory(_))));
 }
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn a_base_below_the_root() {
-    let place = Place::new();
+fn entries_are_unpacked_below_the_base_directory() {
+    let place = UnpackSandbox::new();
     fs_err::create_dir_all(place.root().join("etc/real")).unwrap();
     fs_err::os::unix::fs::symlink("/etc/real", place.root().join("conf")).unwrap();
     let options = UnpackOptions { base: "/conf".into(), owner: Some((7, 8)), ..Default::default() };
@@ -303,7 +310,7 @@ fn a_base_below_the_root() {
 
 #[test]
 fn sparse_files_have_holes() {
-    let place = Place::new();
+    let place = UnpackSandbox::new();
     let source = place.outer.path().join("sparse");
     let file = fs_err::File::create(&source).unwrap();
     file.set_len(8 << 20).unwrap();
@@ -324,10 +331,10 @@ fn sparse_files_have_holes() {
 #[test]
 #[ignore = "needs root; tests/run runs it"]
 fn deep_trees_are_removed() {
-    let place = Place::new();
+    let place = UnpackSandbox::new();
     let root = fs_err::File::open(place.root()).unwrap();
     let entries: Vec<_> =
-        (0..3).map(|n| bare(entry(&format!("{}{n}", "d/".repeat(700)), EntryKind::Directory))).collect();
+        (0..3).map(|n| bare(entry(&format!("{}{n}", "d/".repeat(700)), TarEntryKind::Directory))).collect();
     place.layer(&entries).unwrap();
     remove_tree(root.file().as_fd(), b"d").unwrap();
     assert!(!place.root().join("d").exists());
@@ -335,15 +342,15 @@ fn deep_trees_are_removed() {
 }
 
 #[test]
-fn archives_that_end_early_or_are_none_are_refused() {
-    let place = Place::new();
+fn truncated_or_non_tar_input_is_rejected() {
+    let place = UnpackSandbox::new();
     let whole = tar(&[file("f", &"x".repeat(5000))]);
     assert!(matches!(place.unpack(&whole[..3000], &UnpackOptions::default()), Err(UnpackError::Tar(_))));
     assert!(matches!(place.unpack(&[b'x'; 2000], &UnpackOptions::default()), Err(UnpackError::Tar(_))));
     assert_eq!(place.unpack(b"", &UnpackOptions::default()).unwrap().entries, 0);
 }
 
-fn hostile() -> impl Strategy<Value = (Entry, Vec<u8>)> {
+fn hostile() -> impl Strategy<Value = (TarEntry, Vec<u8>)> {
     let name = proptest::sample::select(vec![
         "a",
         "b",
@@ -365,7 +372,7 @@ fn hostile() -> impl Strategy<Value = (Entry, Vec<u8>)> {
     ]);
     let target =
         proptest::sample::select(vec!["..", "../victim", "/", "a", "b", "a/b", "/proc/self/cwd", ".", "../../victim"]);
-    use EntryKind::*;
+    use TarEntryKind::*;
     let kind = proptest::sample::select(vec![File, File, HardLink, Symlink, Symlink, Directory, Directory, Fifo]);
     (name, target, kind).prop_map(|(name, target, kind)| match kind {
         File => file(name, "hacked"),
@@ -376,8 +383,8 @@ fn hostile() -> impl Strategy<Value = (Entry, Vec<u8>)> {
 
 proptest! {
     #[test]
-    fn no_sequence_of_entries_leads_out(entries in proptest::collection::vec(hostile(), 0..12), whiteouts in any::<bool>()) {
-        let place = Place::new();
+    fn no_entry_sequence_escapes_the_root(entries in proptest::collection::vec(hostile(), 0..12), whiteouts in any::<bool>()) {
+        let place = UnpackSandbox::new();
         let _ = place.unpack(&tar(&entries), &UnpackOptions { whiteouts, ..Default::default() });
         place.check_outside();
     }

@@ -5,40 +5,40 @@ use std::io::BufRead;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::rc::Rc;
 
-use hoist_toolbox::ids::{Ids, NotedOwner, OWN_ATTRIBUTES, deletable, opaque_attribute};
+use hoist_toolbox::ids::{AvailableIds, HOIST_XATTR_PREFIX, RecordedOwner, deletable, opaque_attribute};
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
 use rustix::io::Errno;
 
 use super::root::{clean, split};
-use super::{SafeRoot, UnpackError, UnpackOptions, Unpacked, lossy, remove_tree};
-use crate::tarball::{Entry, EntryKind, TarReader, Time};
+use super::{SafeRoot, UnpackError, UnpackOptions, UnpackSummary, lossy, remove_tree};
+use crate::tarball::{TarEntry, TarEntryKind, TarReader, TarTimestamp};
 
-const WHITEOUT: &[u8] = b".wh.";
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
 const WHITEOUT_META: &[u8] = b".wh..wh.";
 const WHITEOUT_OPAQUE: &[u8] = b".wh..wh..opq";
 
 /// The attributes that a directory gets once everything below it is written.
-struct DirEnd {
+struct DeferredDirMetadata {
     path: Vec<u8>,
     mode: u32,
     times: Timestamps,
 }
 
-pub(super) struct Writer<'a> {
+pub(super) struct EntryWriter<'a> {
     root: SafeRoot<'a>,
     options: &'a UnpackOptions,
     base: Vec<u8>,
-    dirs: Vec<DirEnd>,
+    dirs: Vec<DeferredDirMetadata>,
     implicit: HashSet<Vec<u8>>,
     described: HashMap<Vec<u8>, usize>,
     me: (u32, u32),
-    done: Unpacked,
+    done: UnpackSummary,
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn new(root: SafeRoot<'a>, options: &'a UnpackOptions) -> Writer<'a> {
+impl<'a> EntryWriter<'a> {
+    pub(super) fn new(root: SafeRoot<'a>, options: &'a UnpackOptions) -> EntryWriter<'a> {
         use std::os::unix::ffi::OsStrExt;
-        Writer {
+        EntryWriter {
             root,
             options,
             base: clean(options.base.as_os_str().as_bytes()).unwrap_or_default(),
@@ -46,49 +46,49 @@ impl<'a> Writer<'a> {
             implicit: HashSet::new(),
             described: HashMap::new(),
             me: (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()),
-            done: Unpacked::default(),
+            done: UnpackSummary::default(),
         }
     }
 
-    pub(super) fn entry<R: BufRead>(&mut self, entry: Entry, tar: &mut TarReader<R>) -> Result<(), UnpackError> {
+    pub(super) fn entry<R: BufRead>(&mut self, entry: TarEntry, tar: &mut TarReader<R>) -> Result<(), UnpackError> {
         self.done.entries += 1;
         let path = self.place(&entry.path).ok_or_else(|| UnpackError::Outside(lossy(&entry.path)))?;
         let (parent_path, name) = split(&path);
         if path == self.base {
             // Only a directory can describe the root of the tree.
-            if entry.kind != EntryKind::Directory {
+            if entry.kind != TarEntryKind::Directory {
                 return Err(UnpackError::Outside(lossy(&entry.path)));
             }
             return self.directory(&entry, path);
         }
-        if self.options.whiteouts && name.starts_with(WHITEOUT) {
+        if self.options.whiteouts && name.starts_with(WHITEOUT_PREFIX) {
             return self.whiteout(&entry, parent_path, name);
         }
-        if entry.kind == EntryKind::Directory {
+        if entry.kind == TarEntryKind::Directory {
             return self.directory(&entry, path);
         }
         let parent = self.parent(parent_path)?;
         let parent = parent.as_fd();
         self.done.size += entry.size;
         match entry.kind {
-            EntryKind::File => self.file(&entry, parent, name, tar),
-            EntryKind::HardLink => self.hard_link(&entry, parent, &path),
-            EntryKind::Symlink => {
+            TarEntryKind::File => self.file(&entry, parent, name, tar),
+            TarEntryKind::HardLink => self.hard_link(&entry, parent, &path),
+            TarEntryKind::Symlink => {
                 self.create(&entry, parent, name, |name| rustix::fs::symlinkat(entry.link.as_slice(), parent, name))?;
                 self.finish_by_name(&entry, parent, name)
             }
-            EntryKind::CharDevice if entry.major == 0 && entry.minor == 0 => {
+            TarEntryKind::CharDevice if entry.major == 0 && entry.minor == 0 => {
                 Err(UnpackError::ZeroDevice(lossy(&entry.path)))
             }
-            EntryKind::CharDevice => self.node(&entry, parent, name, FileType::CharacterDevice),
-            EntryKind::BlockDevice => self.node(&entry, parent, name, FileType::BlockDevice),
-            EntryKind::Fifo => self.node(&entry, parent, name, FileType::Fifo),
-            EntryKind::Directory => Ok(()),
+            TarEntryKind::CharDevice => self.node(&entry, parent, name, FileType::CharacterDevice),
+            TarEntryKind::BlockDevice => self.node(&entry, parent, name, FileType::BlockDevice),
+            TarEntryKind::Fifo => self.node(&entry, parent, name, FileType::Fifo),
+            TarEntryKind::Directory => Ok(()),
         }
     }
 
-    pub(super) fn finish(mut self) -> Result<Unpacked, UnpackError> {
-        self.root.forget();
+    pub(super) fn finish(mut self) -> Result<UnpackSummary, UnpackError> {
+        self.root.clear_dir_cache();
         for dir in self.dirs.iter().rev() {
             // A later entry may have replaced the directory, and then has its own mode and times.
             let Ok(fd) = self.root.open(&dir.path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW) else {
@@ -126,7 +126,7 @@ impl<'a> Writer<'a> {
     /// Creates a file with `make`; first removes an existing one, if that is allowed.
     fn create(
         &mut self,
-        entry: &Entry,
+        entry: &TarEntry,
         parent: BorrowedFd<'_>,
         name: &[u8],
         make: impl Fn(&[u8]) -> Result<(), Errno>,
@@ -142,24 +142,24 @@ impl<'a> Writer<'a> {
     }
 
     /// Removes what a new entry replaces.
-    fn clear(&mut self, entry: &Entry, parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), UnpackError> {
+    fn clear(&mut self, entry: &TarEntry, parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), UnpackError> {
         if self.options.no_overwrite_dir_non_dir
             && let Ok(stat) = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)
         {
             let is_dir = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-            match (is_dir, entry.kind == EntryKind::Directory) {
+            match (is_dir, entry.kind == TarEntryKind::Directory) {
                 (true, false) => return Err(UnpackError::OverDirectory(lossy(&entry.path))),
                 (false, true) => return Err(UnpackError::OverNonDirectory(lossy(&entry.path))),
                 _ => {}
             }
         }
-        self.root.forget();
+        self.root.clear_dir_cache();
         remove_tree(parent, name).map_err(|e| UnpackError::io("replace", &entry.path, e))
     }
 
     fn file<R: BufRead>(
         &mut self,
-        entry: &Entry,
+        entry: &TarEntry,
         parent: BorrowedFd<'_>,
         name: &[u8],
         tar: &mut TarReader<R>,
@@ -192,7 +192,7 @@ impl<'a> Writer<'a> {
         rustix::fs::futimens(&file, &times(entry)).map_err(|e| UnpackError::io("set the times of", &entry.path, e))
     }
 
-    fn directory(&mut self, entry: &Entry, path: Vec<u8>) -> Result<(), UnpackError> {
+    fn directory(&mut self, entry: &TarEntry, path: Vec<u8>) -> Result<(), UnpackError> {
         if path != self.base {
             let (parent_path, name) = split(&path);
             let parent = self.parent(parent_path)?;
@@ -218,7 +218,7 @@ impl<'a> Writer<'a> {
             }
             if hidden_below {
                 // The layer removes the directory from below and creates a new one.
-                self.root.forget();
+                self.root.clear_dir_cache();
                 self.opaque(&path, entry)?;
             }
         }
@@ -226,7 +226,7 @@ impl<'a> Writer<'a> {
         let dir = self.root.dir(&path).map_err(|e| UnpackError::io("open the directory", &entry.path, e))?;
         self.own(entry, &dir)?;
         self.xattrs(entry, dir.as_fd())?;
-        let end = DirEnd { path: path.clone(), mode: entry.mode, times: times(entry) };
+        let end = DeferredDirMetadata { path: path.clone(), mode: entry.mode, times: times(entry) };
         match self.described.get(&path) {
             Some(at) => self.dirs[*at] = end,
             None => {
@@ -237,7 +237,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn hard_link(&mut self, entry: &Entry, parent: BorrowedFd<'_>, path: &[u8]) -> Result<(), UnpackError> {
+    fn hard_link(&mut self, entry: &TarEntry, parent: BorrowedFd<'_>, path: &[u8]) -> Result<(), UnpackError> {
         let outside = || UnpackError::LinkOutside { entry: lossy(&entry.path), target: lossy(&entry.link) };
         let target = self.place(&entry.link).filter(|t| *t != self.base).ok_or_else(outside)?;
         if target == path {
@@ -258,10 +258,16 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn node(&mut self, entry: &Entry, parent: BorrowedFd<'_>, name: &[u8], kind: FileType) -> Result<(), UnpackError> {
-        if Ids::are_mapped() && kind != FileType::Fifo {
+    fn node(
+        &mut self,
+        entry: &TarEntry,
+        parent: BorrowedFd<'_>,
+        name: &[u8],
+        kind: FileType,
+    ) -> Result<(), UnpackError> {
+        if AvailableIds::are_mapped() && kind != FileType::Fifo {
             // Only root can create devices. Containers get those that they need from the host.
-            tracing::debug!(path = %lossy(&entry.path), "ignoring a device of the image: only root can create it");
+            tracing::debug!(path = %lossy(&entry.path), "ignoring a device node in the image: only root can create it");
             return Ok(());
         }
         let device = rustix::fs::makedev(entry.major, entry.minor);
@@ -271,7 +277,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Sets the owner, mode, attributes and times of a file that cannot be opened.
-    fn finish_by_name(&mut self, entry: &Entry, parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), UnpackError> {
+    fn finish_by_name(&mut self, entry: &TarEntry, parent: BorrowedFd<'_>, name: &[u8]) -> Result<(), UnpackError> {
         let (uid, gid) = self.owner(entry)?;
         let fail = |action| move |e: Errno| UnpackError::io(action, &entry.path, e);
         if (uid, gid) != self.me || !self.options.whiteouts {
@@ -285,7 +291,7 @@ impl<'a> Writer<'a> {
             .map_err(fail("set the owner of"))?;
         }
         let by_proc = [format!("/proc/self/fd/{}/", parent.as_raw_fd()).as_bytes(), name].concat();
-        if entry.kind != EntryKind::Symlink && entry.mode & 0o7000 != 0 {
+        if entry.kind != TarEntryKind::Symlink && entry.mode & 0o7000 != 0 {
             // The node was just created and cannot be a link, unless it was replaced. So open it without following
             // links, check it, and then change the opened file.
             let node =
@@ -306,7 +312,7 @@ impl<'a> Writer<'a> {
 
     /// Handles whiteouts: `.wh.name` hides `name` in lower layers; `.wh..wh..opq` hides everything that lower layers
     /// contain in its directory.
-    fn whiteout(&mut self, entry: &Entry, parent_path: &[u8], name: &[u8]) -> Result<(), UnpackError> {
+    fn whiteout(&mut self, entry: &TarEntry, parent_path: &[u8], name: &[u8]) -> Result<(), UnpackError> {
         let parent = self.parent(parent_path)?;
         if name == WHITEOUT_OPAQUE {
             return self.opaque(parent_path, entry);
@@ -315,7 +321,7 @@ impl<'a> Writer<'a> {
             // Other names with this prefix contained internal data of another file system.
             return Ok(());
         }
-        let hidden = &name[WHITEOUT.len()..];
+        let hidden = &name[WHITEOUT_PREFIX.len()..];
         if matches!(hidden, b"" | b"." | b"..") {
             return Err(UnpackError::Whiteout(lossy(&entry.path)));
         }
@@ -336,13 +342,13 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn opaque(&mut self, dir: &[u8], entry: &Entry) -> Result<(), UnpackError> {
+    fn opaque(&mut self, dir: &[u8], entry: &TarEntry) -> Result<(), UnpackError> {
         let fd = self.root.dir(dir).map_err(|e| UnpackError::io("open the directory", dir, e))?;
         rustix::fs::fsetxattr(fd.as_fd(), opaque_attribute(), b"y", XattrFlags::empty())
             .map_err(|e| UnpackError::io("mark as opaque the directory of", &entry.path, e))
     }
 
-    fn owner(&self, entry: &Entry) -> Result<(u32, u32), UnpackError> {
+    fn owner(&self, entry: &TarEntry) -> Result<(u32, u32), UnpackError> {
         if let Some(owner) = self.options.owner {
             return Ok(owner);
         }
@@ -351,23 +357,23 @@ impl<'a> Writer<'a> {
         fits(entry.uid).zip(fits(entry.gid)).ok_or_else(|| UnpackError::Owner(lossy(&entry.path)))
     }
 
-    fn own(&self, entry: &Entry, fd: impl AsFd) -> Result<(), UnpackError> {
+    fn own(&self, entry: &TarEntry, fd: impl AsFd) -> Result<(), UnpackError> {
         let (uid, gid) = self.owner(entry)?;
         // In a new layer no directory has its setgid bit yet, so new files already belong to this user and group.
-        let is_plain = entry.kind != EntryKind::Directory || deletable(entry.mode) == entry.mode;
+        let is_plain = entry.kind != TarEntryKind::Directory || deletable(entry.mode) == entry.mode;
         if self.options.whiteouts && (uid, gid) == self.me && is_plain {
             return Ok(());
         }
         let fail = |e| UnpackError::io("set the owner of", &entry.path, e);
         rustix::fs::fchown(&fd, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid))).map_err(|e| fail(e.into()))?;
-        if !Ids::is_one() {
+        if !AvailableIds::is_single_id() {
             return Ok(());
         }
-        let changed = entry.kind == EntryKind::Directory && deletable(entry.mode) != entry.mode;
-        NotedOwner { uid, gid, mode: changed.then_some(entry.mode) }.note(fd).map_err(fail)
+        let changed = entry.kind == TarEntryKind::Directory && deletable(entry.mode) != entry.mode;
+        RecordedOwner { uid, gid, mode: changed.then_some(entry.mode) }.record(fd).map_err(fail)
     }
 
-    fn xattrs(&self, entry: &Entry, fd: BorrowedFd<'_>) -> Result<(), UnpackError> {
+    fn xattrs(&self, entry: &TarEntry, fd: BorrowedFd<'_>) -> Result<(), UnpackError> {
         for (key, value) in wanted_xattrs(entry, self.options) {
             tolerate_xattr(rustix::fs::fsetxattr(fd, key, value, XattrFlags::empty()), key, entry)?;
         }
@@ -380,7 +386,7 @@ fn copy<R: BufRead>(
     file: &OwnedFd,
     mut offset: u64,
     mut left: u64,
-    entry: &Entry,
+    entry: &TarEntry,
     tar: &mut TarReader<R>,
 ) -> Result<(), UnpackError> {
     while left > 0 {
@@ -399,24 +405,24 @@ fn copy<R: BufRead>(
     Ok(())
 }
 
-fn times(entry: &Entry) -> Timestamps {
-    let spec = |t: Time| Timespec { tv_sec: t.secs, tv_nsec: i64::from(t.nanos.min(999_999_999)) as _ };
+fn times(entry: &TarEntry) -> Timestamps {
+    let spec = |t: TarTimestamp| Timespec { tv_sec: t.secs, tv_nsec: i64::from(t.nanos.min(999_999_999)) as _ };
     Timestamps { last_access: spec(entry.atime.unwrap_or(entry.mtime)), last_modification: spec(entry.mtime) }
 }
 
 /// Returns the entry's attributes without those that control overlayfs, which an archive must not set.
-fn wanted_xattrs<'e>(entry: &'e Entry, options: &UnpackOptions) -> impl Iterator<Item = (&'e [u8], &'e [u8])> {
+fn wanted_xattrs<'e>(entry: &'e TarEntry, options: &UnpackOptions) -> impl Iterator<Item = (&'e [u8], &'e [u8])> {
     let layer = options.whiteouts;
     entry
         .xattrs
         .iter()
         .map(|(k, v)| (k.as_slice(), v.as_slice()))
-        .filter(|(key, _)| !key.starts_with(OWN_ATTRIBUTES.as_bytes()))
+        .filter(|(key, _)| !key.starts_with(HOIST_XATTR_PREFIX.as_bytes()))
         .filter(move |(key, _)| !layer || !(key.starts_with(b"trusted.overlay.") || key.starts_with(b"user.overlay.")))
 }
 
 /// Ignores attributes that the file system or the type of file does not support.
-fn tolerate_xattr(result: Result<(), Errno>, key: &[u8], entry: &Entry) -> Result<(), UnpackError> {
+fn tolerate_xattr(result: Result<(), Errno>, key: &[u8], entry: &TarEntry) -> Result<(), UnpackError> {
     match result {
         Ok(()) => Ok(()),
         Err(Errno::NOTSUP) => {
@@ -426,7 +432,7 @@ fn tolerate_xattr(result: Result<(), Errno>, key: &[u8], entry: &Entry) -> Resul
         // Only files and directories can have user attributes.
         Err(Errno::PERM) if key.starts_with(b"user.") => Ok(()),
         // In a user namespace, only some attributes of the other kinds can be set.
-        Err(Errno::PERM | Errno::INVAL) if Ids::are_mapped() => Ok(()),
+        Err(Errno::PERM | Errno::INVAL) if AvailableIds::are_mapped() => Ok(()),
         Err(e) => Err(UnpackError::io("set an extended attribute of", &entry.path, e)),
     }
 }

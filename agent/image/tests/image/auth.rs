@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use base64::Engine as _;
-use hoist_image::{Credentials, Error, Options, PullOptions, PushOptions, stored_credentials};
+use hoist_image::{Error, ImageStoreOptions, PullOptions, PushOptions, RegistryCredentials, stored_credentials};
 
 use crate::support::*;
 
@@ -20,7 +20,7 @@ fn again_with_path(test: &str, dir: &Path) {
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
 }
 
-const HELPER: &str = r#"#!/bin/sh
+const CREDENTIAL_HELPER_SCRIPT: &str = r#"#!/bin/sh
 read -r server
 case $server in
     good.example) echo '{"Username":"u","Secret":"s"}';;
@@ -35,7 +35,7 @@ async fn helper_programs_give_credentials() {
     let Some(dir) = std::env::var_os("HELPER_DIR") else {
         let dir = tempfile::tempdir().unwrap();
         let program = dir.path().join("docker-credential-test");
-        fs_err::write(&program, HELPER).unwrap();
+        fs_err::write(&program, CREDENTIAL_HELPER_SCRIPT).unwrap();
         fs_err::set_permissions(&program, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
         let config = r#"{"credsStore":"test","auths":{"file.example":{"auth":"YTpi"}}}"#;
         fs_err::write(dir.path().join("config.json"), config).unwrap();
@@ -127,9 +127,9 @@ fn token(dir: &Path, name: &str, actions: &[String]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bearer_tokens_from_a_token_server() {
+async fn registry_accepts_bearer_tokens_from_a_token_server() {
     let keys = tempfile::tempdir().unwrap();
-    sh(CERTIFICATES, keys.path());
+    sh(CERTIFICATE_SCRIPT, keys.path());
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let realm = format!("http://{}/token", listener.local_addr().unwrap());
     let requests = token_server(keys.path().to_owned(), listener);
@@ -138,25 +138,26 @@ async fn bearer_tokens_from_a_token_server() {
         "auth:\n  token: {{realm: \"{realm}\", service: reg, issuer: tests, rootcertbundle: {}}}\n",
         bundle.display()
     );
-    let registry = Registry::with(Wishes { config, ..Default::default() });
-    let me = Credentials { username: "me".into(), password: "secret".into(), ..Default::default() };
+    let registry = LocalRegistry::with(TestRegistryOptions { config, ..Default::default() });
+    let me = RegistryCredentials { username: "me".into(), password: "secret".into(), ..Default::default() };
     for name in ["public/app:1", "private/app:1"] {
         let push = PushOptions { auth: Some(me.clone()), ..PushOptions::default() };
-        publish_with(&registry.name(name), &[("f", b"1")], push, Options::default()).await;
+        publish_with(&registry.name(name), &[("f", b"1")], push, ImageStoreOptions::default()).await;
     }
-    let store = Store::new().await;
-    let pull = |name: &str, auth: Option<Credentials>| {
+    let store = TempImageStore::new().await;
+    let pull = |name: &str, auth: Option<RegistryCredentials>| {
         let (images, name) = (store.images.clone(), registry.name(name));
         async move { images.pull(&name, PullOptions { auth, ..Default::default() }, Arc::new(())).await }
     };
     pull("public/app:1", None).await.unwrap();
     let anonymous = pull("private/app:1", None).await.unwrap_err();
     assert!(matches!(anonymous, Error::NotAtRegistry { .. } | Error::Unauthorized { .. }), "{anonymous:?}");
-    let wrong = pull("private/app:1", Some(Credentials { password: "no".into(), ..me.clone() })).await.unwrap_err();
+    let wrong =
+        pull("private/app:1", Some(RegistryCredentials { password: "no".into(), ..me.clone() })).await.unwrap_err();
     let refused = matches!(&wrong, Error::Unauthorized { message, .. } if message == "incorrect username or password");
     assert!(refused, "{wrong:?}");
     pull("private/app:1", Some(me)).await.unwrap();
-    let identity = Credentials { identity_token: Some("idtoken".into()), ..Default::default() };
+    let identity = RegistryCredentials { identity_token: Some("idtoken".into()), ..Default::default() };
     pull("private/app:1", Some(identity)).await.unwrap();
     let requests = requests.lock().unwrap();
     assert!(requests.iter().any(|r| r.starts_with("POST /token") && r.contains("grant_type=refresh_token")));

@@ -3,39 +3,39 @@
 use std::sync::Arc;
 
 use hoist_image::{
-    ContainerUse, Digest, Error, ListFilter, Platform, PruneOptions, PullOptions, PullPolicy, PushOptions, Reference,
-    RemoveOptions, Removed, SaveFormat,
+    ContainerUse, Digest, Error, ImageListFilter, ImageRemoveOptions, Platform, PruneOptions, PullOptions, PullPolicy,
+    PushOptions, Reference, RemovedItem, SaveFormat,
 };
 
-use crate::support::{Registry, Store};
+use crate::support::{LocalRegistry, TempImageStore};
 
-const OTHERS: [&str; 2] = ["linux/s390x", "linux/riscv64"];
+const FOREIGN_PLATFORMS: [&str; 2] = ["linux/s390x", "linux/riscv64"];
 
 /// Returns this machine's platform, and two that it does not run.
 fn all() -> [String; 3] {
-    [Platform::host().to_string(), OTHERS[0].into(), OTHERS[1].into()]
+    [Platform::host().to_string(), FOREIGN_PLATFORMS[0].into(), FOREIGN_PLATFORMS[1].into()]
 }
 
 fn platform(text: &str) -> Platform {
     text.parse().unwrap()
 }
 
-struct Case {
-    registry: Registry,
-    store: Store,
+struct MultiPlatformFixture {
+    registry: LocalRegistry,
+    store: TempImageStore,
     name: Reference,
     index: Digest,
 }
 
-impl Case {
-    async fn new() -> Case {
-        let registry = Registry::start();
+impl MultiPlatformFixture {
+    async fn new() -> MultiPlatformFixture {
+        let registry = LocalRegistry::start();
         let kind = "application/vnd.oci.image.index.v1+json";
         let all = all();
         let platforms: Vec<&str> = all.iter().map(String::as_str).collect();
         let index = registry.publish_index("several", ("1", kind), &platforms).await;
         let name = registry.name("several:1");
-        Case { store: Store::new().await, name, index, registry }
+        MultiPlatformFixture { store: TempImageStore::new().await, name, index, registry }
     }
 
     async fn pull(&self, wanted: &str, policy: PullPolicy) -> Result<hoist_image::Image, Error> {
@@ -52,8 +52,8 @@ impl Case {
     }
 
     /// Returns the platform that the name refers to in a store, and all platforms that exist there.
-    async fn here(&self, store: &Store) -> (String, Vec<String>) {
-        let list = store.images.list(&ListFilter::default()).await.unwrap();
+    async fn here(&self, store: &TempImageStore) -> (String, Vec<String>) {
+        let list = store.images.list(&ImageListFilter::default()).await.unwrap();
         let [line] = list.as_slice() else { panic!("one line: {list:?}") };
         assert_eq!(line.repo_tags, [self.name.familiar()]);
         let first = store.images.get(&self.name.familiar()).await.unwrap();
@@ -75,8 +75,8 @@ fn sorted(mut texts: Vec<String>) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_name_keeps_all_that_were_pulled() {
-    let case = Case::new().await;
+async fn tag_keeps_every_pulled_platform() {
+    let case = MultiPlatformFixture::new().await;
     let [host, second, third] = all();
     case.pull(&second, PullPolicy::Always).await.unwrap();
     assert_eq!(case.here(&case.store).await, (second.clone(), vec![second.clone()]));
@@ -96,24 +96,24 @@ async fn a_name_keeps_all_that_were_pulled() {
     };
     case.store.images.tag(&case.name.familiar(), &again).await.unwrap();
     assert_ne!(push(None).await, case.index);
-    let (_, platforms) = case.store.images.remote(&again, None).await.unwrap();
+    let (_, platforms) = case.store.images.inspect_remote(&again, None).await.unwrap();
     assert_eq!(sorted(platforms.iter().map(ToString::to_string).collect()), sorted(vec![host.clone(), second.clone()]));
     case.pull(&third, PullPolicy::Always).await.unwrap();
     case.store.images.tag(&case.name.familiar(), &again).await.unwrap();
     assert_eq!(push(None).await, case.index);
     push(Some(platform(&second))).await;
-    let (_, platforms) = case.store.images.remote(&again, None).await.unwrap();
+    let (_, platforms) = case.store.images.inspect_remote(&again, None).await.unwrap();
     assert_eq!(platforms, [platform(&second)]);
     // A restarted store knows all platforms.
     case.store.images.sync().await.unwrap();
-    case.store.images.remove(&again.familiar(), RemoveOptions::default()).await.unwrap();
-    let reopened = hoist_image::Images::open(case.store.dir.path(), Default::default()).await.unwrap();
-    assert_eq!(reopened.list(&ListFilter::default()).await.unwrap()[0].variants.len(), 3);
+    case.store.images.remove(&again.familiar(), ImageRemoveOptions::default()).await.unwrap();
+    let reopened = hoist_image::ImageStore::open(case.store.dir.path(), Default::default()).await.unwrap();
+    assert_eq!(reopened.list(&ImageListFilter::default()).await.unwrap()[0].variants.len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn archives_hold_all_or_those_that_were_asked_for() {
-    let case = Case::new().await;
+async fn archives_contain_all_or_only_requested_platforms() {
+    let case = MultiPlatformFixture::new().await;
     let [host, second, third] = all();
     for wanted in [&second, &host, &third] {
         case.pull(wanted, PullPolicy::Always).await.unwrap();
@@ -126,7 +126,7 @@ async fn archives_hold_all_or_those_that_were_asked_for() {
             (vec![second.as_str(), third.as_str()], vec![], sorted(vec![second.clone(), third.clone()])),
         ] {
             let archive = case.save(&saved, format).await;
-            let other = Store::new().await;
+            let other = TempImageStore::new().await;
             let platforms = loaded.iter().map(|text| platform(text)).collect();
             let names = other.images.load(archive, platforms, Arc::new(())).await.unwrap();
             assert_eq!(names[0].names, [case.name.familiar()]);
@@ -140,7 +140,8 @@ async fn archives_hold_all_or_those_that_were_asked_for() {
         }
     }
     let archive = case.save(&[&second], SaveFormat::Docker).await;
-    let error = Store::new().await.images.load(archive, vec![platform(&host)], Arc::new(())).await.unwrap_err();
+    let error =
+        TempImageStore::new().await.images.load(archive, vec![platform(&host)], Arc::new(())).await.unwrap_err();
     assert!(error.to_string().ends_with(&format!("has no image for {host}; it offers {second}")), "{error}");
     let nowhere = tokio::io::sink();
     let names = [case.name.familiar()];
@@ -151,7 +152,7 @@ async fn archives_hold_all_or_those_that_were_asked_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn platforms_are_removed_one_by_one_or_with_their_name() {
-    let case = Case::new().await;
+    let case = MultiPlatformFixture::new().await;
     let images = &case.store.images;
     let name = case.name.familiar();
     let [host, second, third] = all();
@@ -162,7 +163,7 @@ async fn platforms_are_removed_one_by_one_or_with_their_name() {
     };
     let remove = async |platforms: &[&str], used_by: Vec<ContainerUse>| {
         let platforms = platforms.iter().map(|text| platform(text)).collect();
-        images.remove(&name, RemoveOptions { platforms, used_by, ..Default::default() }).await
+        images.remove(&name, ImageRemoveOptions { platforms, used_by, ..Default::default() }).await
     };
     let use_of = |image: &hoist_image::Image, running| ContainerUse {
         container: "0123456789abcdef".into(),
@@ -170,7 +171,7 @@ async fn platforms_are_removed_one_by_one_or_with_their_name() {
         image_name: name.clone(),
         running,
     };
-    let gone = |store: &Store| store.names("snapshots/l").is_empty() && store.names("blobs/sha256").is_empty();
+    let gone = |store: &TempImageStore| store.names("snapshots/l").is_empty() && store.names("blobs/sha256").is_empty();
 
     fetch().await;
     assert!(matches!(remove(&["linux/386"], Vec::new()).await, Err(Error::NoPlatform { .. })));
@@ -178,7 +179,7 @@ async fn platforms_are_removed_one_by_one_or_with_their_name() {
     assert!(matches!(remove(&[&second], vec![used.clone()]).await, Err(Error::InUse(_))));
     assert!(matches!(remove(&[], vec![used.clone()]).await, Err(Error::InUse(_))));
     let removed = remove(&[&host], vec![used.clone()]).await.unwrap();
-    assert!(matches!(removed[0], Removed::Deleted(_)), "{removed:?}");
+    assert!(matches!(removed[0], RemovedItem::Deleted(_)), "{removed:?}");
     let (_, platforms) = case.here(&case.store).await;
     assert_eq!(platforms, sorted(vec![second.clone(), third.clone()]));
     // Images that containers use stay when everything else is pruned.
@@ -196,9 +197,9 @@ async fn platforms_are_removed_one_by_one_or_with_their_name() {
     // Remove one of them by its id, and the rest by the id of the one that has the name.
     fetch().await;
     let other = case.pull(&third, PullPolicy::Never).await.unwrap();
-    images.remove(&other.id.to_string(), RemoveOptions::default()).await.unwrap();
+    images.remove(&other.id.to_string(), ImageRemoveOptions::default()).await.unwrap();
     assert_eq!(case.here(&case.store).await.1, sorted(vec![host.clone(), second.clone()]));
     let first = images.get(&name).await.unwrap();
-    images.remove(&first.id.to_string(), RemoveOptions { force: true, ..Default::default() }).await.unwrap();
+    images.remove(&first.id.to_string(), ImageRemoveOptions { force: true, ..Default::default() }).await.unwrap();
     assert!(gone(&case.store));
 }

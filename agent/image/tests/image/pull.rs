@@ -5,25 +5,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hoist_image::{
-    Credentials, Error, ListFilter, Options, Phase, PruneOptions, PullEvent, PullOptions, PullPolicy, PushOptions,
-    Reference, RemoveOptions, Removed, RetryPolicy, stored_credentials,
+    Error, ImageListFilter, ImageRemoveOptions, ImageStoreOptions, LayerPhase, PruneOptions, PullEvent, PullOptions,
+    PullPolicy, PushOptions, Reference, RegistryCredentials, RemovedItem, RetryPolicy, stored_credentials,
 };
 
 use crate::support::*;
 
-fn quiet() -> Arc<dyn hoist_image::Progress> {
+fn quiet() -> Arc<dyn hoist_image::TransferProgress> {
     Arc::new(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_pushed_is_pulled_and_others_read_it() {
-    let registry = Registry::start();
+async fn pushed_image_can_be_pulled_and_read_by_other_tools() {
+    let registry = LocalRegistry::start();
     let name = registry.name("team/app:1");
     let made = publish(&name, &[("bin/hello", b"hi"), ("etc/conf", b"x=1")]).await;
     let inspected = sh(&format!("skopeo inspect --tls-verify=false docker://{name}"), registry.dir.path());
     let inspected: serde_json::Value = serde_json::from_str(&inspected).unwrap();
 
-    let store = Store::new().await;
+    let store = TempImageStore::new().await;
     let events: Arc<Mutex<Vec<PullEvent>>> = Arc::default();
     let sink = Arc::clone(&events);
     let image = store
@@ -37,16 +37,16 @@ async fn what_is_pushed_is_pulled_and_others_read_it() {
     assert_eq!(image.config.config.cmd.as_deref().unwrap(), ["/bin/sh"]);
     assert_eq!(fs_err::read(image.layer_dirs[0].join("bin/hello")).unwrap(), b"hi");
     let events = events.lock().unwrap().clone();
-    let phases: Vec<Phase> = events
+    let phases: Vec<LayerPhase> = events
         .iter()
         .filter_map(|e| if let PullEvent::Layer { phase, .. } = e { Some(*phase) } else { None })
         .collect();
     for phase in [
-        Phase::PullingFsLayer,
-        Phase::VerifyingChecksum,
-        Phase::DownloadComplete,
-        Phase::Extracting,
-        Phase::PullComplete,
+        LayerPhase::PullingFsLayer,
+        LayerPhase::VerifyingChecksum,
+        LayerPhase::DownloadComplete,
+        LayerPhase::Extracting,
+        LayerPhase::PullComplete,
     ] {
         assert!(phases.contains(&phase), "{phase:?} in {phases:?}");
     }
@@ -72,17 +72,17 @@ async fn what_is_pushed_is_pulled_and_others_read_it() {
     ] {
         assert_eq!(store.images.get(&text).await.unwrap().id, image.id, "{text}");
     }
-    let removed = store.images.remove(&name.familiar(), RemoveOptions::default()).await.unwrap();
+    let removed = store.images.remove(&name.familiar(), ImageRemoveOptions::default()).await.unwrap();
     assert_eq!(removed.len(), 4, "{removed:?}");
-    assert_eq!(removed[0], Removed::Untagged { name: name.familiar(), image: image.id.clone() });
-    assert!(store.images.list(&ListFilter::default()).await.unwrap().is_empty());
+    assert_eq!(removed[0], RemovedItem::Untagged { name: name.familiar(), image: image.id.clone() });
+    assert!(store.images.list(&ImageListFilter::default()).await.unwrap().is_empty());
     assert!(store.names("blobs/sha256").is_empty() && store.names("snapshots/l").is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn missing_images_and_registries_are_told_apart() {
-    let registry = Registry::start();
-    let store = Store::new().await;
+async fn missing_image_and_unreachable_registry_give_different_errors() {
+    let registry = LocalRegistry::start();
+    let store = TempImageStore::new().await;
     let pull = |name: Reference| {
         let images = store.images.clone();
         async move { images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err() }
@@ -100,20 +100,21 @@ async fn missing_images_and_registries_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn basic_authentication_and_stored_credentials() {
-    let registry = Registry::with(Wishes { htpasswd: Some(("me", "secret")), ..Default::default() });
+async fn basic_auth_works_with_given_and_stored_credentials() {
+    let registry = LocalRegistry::with(TestRegistryOptions { htpasswd: Some(("me", "secret")), ..Default::default() });
     let name = registry.name("private:1");
-    let auth =
-        |password: &str| Some(Credentials { username: "me".into(), password: password.into(), ..Default::default() });
+    let auth = |password: &str| {
+        Some(RegistryCredentials { username: "me".into(), password: password.into(), ..Default::default() })
+    };
     publish_with(
         &name,
         &[("f", b"1")],
         PushOptions { auth: auth("secret"), ..PushOptions::default() },
-        Options::default(),
+        ImageStoreOptions::default(),
     )
     .await;
 
-    let store = Store::new().await;
+    let store = TempImageStore::new().await;
     let good = PullOptions { auth: auth("secret"), ..Default::default() };
     store.images.pull(&name, good, quiet()).await.unwrap();
     let bad =
@@ -128,12 +129,12 @@ async fn basic_authentication_and_stored_credentials() {
     // The credentials come from a file.
     let file = registry.dir.path().join("config.json");
     fs_err::write(&file, format!(r#"{{"auths":{{"{domain}":{{"auth":"bWU6c2VjcmV0"}}}}}}"#)).unwrap();
-    let store = Store::with(Options { auth_file: Some(file), ..Default::default() }).await;
+    let store = TempImageStore::with(ImageStoreOptions { auth_file: Some(file), ..Default::default() }).await;
     store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
 }
 
 #[tokio::test]
-async fn credential_helpers_are_asked() {
+async fn configured_credential_helper_is_invoked() {
     let dir = tempfile::tempdir().unwrap();
     // Helpers are found through `PATH`, which a test must not change for the whole process. An error that names a
     // missing helper proves that it was searched for.
@@ -152,42 +153,46 @@ async fn credential_helpers_are_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_authority_of_ones_own() {
-    let registry = Registry::with(Wishes { tls: true, ..Default::default() });
+async fn private_ca_is_trusted_only_when_configured() {
+    let registry = LocalRegistry::with(TestRegistryOptions { tls: true, ..Default::default() });
     // Certificates are not checked on loopback, so this is another address of the same machine.
     let name = Reference::parse(&format!("0.0.0.0:{}/secure:1", registry.port)).unwrap();
     let certs = registry.dir.path().join("certs.d");
     let host = certs.join(name.domain());
     fs_err::create_dir_all(&host).unwrap();
     fs_err::copy(registry.dir.path().join("ca.crt"), host.join("ca.crt")).unwrap();
-    let trusting = Options { certs_dirs: vec![certs], ..Default::default() };
+    let trusting = ImageStoreOptions { certs_dirs: vec![certs], ..Default::default() };
     publish_with(&name, &[("f", b"1")], PushOptions::default(), trusting.clone()).await;
-    let store = Store::with(trusting).await;
+    let store = TempImageStore::with(trusting).await;
     store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
     // Without the authority, the certificate is not trusted.
-    let strict = Store::new().await;
+    let strict = TempImageStore::new().await;
     let error = strict.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }) && error.to_string().contains("certificate"), "{error}");
     // Unless the registry is listed as insecure, or is on loopback.
-    let lax = Store::with(Options { insecure_registries: vec!["0.0.0.0/32".into()], ..Default::default() }).await;
+    let lax = TempImageStore::with(ImageStoreOptions {
+        insecure_registries: vec!["0.0.0.0/32".into()],
+        ..Default::default()
+    })
+    .await;
     lax.images.pull(&name, PullOptions::default(), quiet()).await.unwrap();
     strict.images.pull(&registry.name("secure:1"), PullOptions::default(), quiet()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_blob_goes_on_where_it_broke_off() {
-    let registry = Registry::start();
+async fn interrupted_download_resumes_at_its_offset() {
+    let registry = LocalRegistry::start();
     let data = noise(1, 3 << 20);
     publish(&registry.name("big:1"), &[("data", &data)]).await;
     let mut cuts = 0;
-    let proxy = Proxy::before(registry.port, move |line| {
+    let proxy = FaultProxy::before(registry.port, move |line| {
         if line.contains("/blobs/") && cuts < 3 {
             cuts += 1;
-            return Harm::CutAfter(700_000);
+            return ResponseFault::CutAfter(700_000);
         }
-        Harm::None
+        ResponseFault::None
     });
-    let store = Store::new().await;
+    let store = TempImageStore::new().await;
     let image = store.images.pull(&at(proxy.port, "big:1"), PullOptions::default(), quiet()).await.unwrap();
     assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), data);
     let ranges: Vec<String> =
@@ -196,21 +201,21 @@ async fn an_interrupted_blob_goes_on_where_it_broke_off() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_truncated_blob_is_named_and_a_later_pull_goes_on() {
-    let registry = Registry::start();
+async fn truncated_blob_is_reported_and_next_pull_resumes_it() {
+    let registry = LocalRegistry::start();
     publish(&registry.name("big:1"), &[("data", &noise(2, 2 << 20))]).await;
     let broken = Arc::new(std::sync::atomic::AtomicBool::new(true));
     let state = Arc::clone(&broken);
-    let proxy = Proxy::before(registry.port, move |line| {
+    let proxy = FaultProxy::before(registry.port, move |line| {
         // The configuration is small and passes; the layer never gets beyond its first million bytes.
         if !line.contains("/blobs/") || !state.load(std::sync::atomic::Ordering::SeqCst) {
-            return Harm::None;
+            return ResponseFault::None;
         }
         let cut = if line.contains("bytes=") { 0 } else { 1_000_000 };
-        Harm::CutAfter(cut)
+        ResponseFault::CutAfter(cut)
     });
     let retry = RetryPolicy { first_pause: Duration::from_millis(10), ..RetryPolicy::default() };
-    let store = Store::with(Options { max_attempts: 2, retry, ..Default::default() }).await;
+    let store = TempImageStore::with(ImageStoreOptions { max_attempts: 2, retry, ..Default::default() }).await;
     let name = at(proxy.port, "big:1");
     let error = store.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Truncated { got: 1_000_000, .. }), "{error:?}");
@@ -224,24 +229,27 @@ async fn a_truncated_blob_is_named_and_a_later_pull_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_blobs_and_manifests_are_refused() {
-    let registry = Registry::start();
+    let registry = LocalRegistry::start();
     publish(&registry.name("a:1"), &[("data", &noise(3, 1 << 20))]).await;
-    let proxy =
-        Proxy::before(registry.port, |line| if line.contains("/blobs/") { Harm::FlipAt(100) } else { Harm::None });
-    let store = Store::new().await;
+    let proxy = FaultProxy::before(registry.port, |line| {
+        if line.contains("/blobs/") { ResponseFault::FlipAt(100) } else { ResponseFault::None }
+    });
+    let store = TempImageStore::new().await;
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Corrupt { .. }), "{error:?}");
     assert_eq!(store.partial(), 0);
 
     // Damages only the layer, near its end, when it is already being unpacked.
-    let proxy =
-        Proxy::before(registry.port, |line| if line.contains("/blobs/") { Harm::FlipAt(900_000) } else { Harm::None });
+    let proxy = FaultProxy::before(registry.port, |line| {
+        if line.contains("/blobs/") { ResponseFault::FlipAt(900_000) } else { ResponseFault::None }
+    });
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(&error, Error::Corrupt { what, .. } if what.starts_with("blob")), "{error:?}");
     assert!(store.names("snapshots/l").is_empty());
 
-    let proxy =
-        Proxy::before(registry.port, |line| if line.contains("/manifests/") { Harm::FlipAt(50) } else { Harm::None });
+    let proxy = FaultProxy::before(registry.port, |line| {
+        if line.contains("/manifests/") { ResponseFault::FlipAt(50) } else { ResponseFault::None }
+    });
     let error = store.images.pull(&at(proxy.port, "a:1"), PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Corrupt { .. }), "{error:?}");
     store.images.prune(PruneOptions { all: true, ..Default::default() }).await.unwrap();
@@ -249,11 +257,11 @@ async fn corrupt_blobs_and_manifests_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pulls_at_once_get_each_blob_once() {
-    let registry = Registry::start();
+async fn concurrent_pulls_download_each_blob_once() {
+    let registry = LocalRegistry::start();
     publish(&registry.name("same:1"), &[("data", &noise(4, 1 << 20))]).await;
-    let proxy = Proxy::before(registry.port, |_| Harm::None);
-    let store = Store::new().await;
+    let proxy = FaultProxy::before(registry.port, |_| ResponseFault::None);
+    let store = TempImageStore::new().await;
     let name = at(proxy.port, "same:1");
     let pulls: Vec<_> = (0..6)
         .map(|_| {
@@ -272,15 +280,15 @@ async fn pulls_at_once_get_each_blob_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_platforms_image_is_chosen() {
-    let registry = Registry::start();
+async fn pull_selects_the_image_for_the_platform() {
+    let registry = LocalRegistry::start();
     let offered = ["linux/arm64", "linux/amd64", "linux/arm/v6"];
     for (tag, kind) in [
         ("oci", "application/vnd.oci.image.index.v1+json"),
         ("docker", "application/vnd.docker.distribution.manifest.list.v2+json"),
     ] {
         registry.publish_index("multi", (tag, kind), &offered).await;
-        let store = Store::new().await;
+        let store = TempImageStore::new().await;
         for (wanted, got) in [("linux/amd64", "amd64"), ("linux/arm64", "arm64"), ("linux/arm/v7", "arm")] {
             let options = PullOptions { platform: Some(wanted.parse().unwrap()), ..Default::default() };
             let image = store.images.pull(&registry.name(&format!("multi:{tag}")), options, quiet()).await.unwrap();
@@ -289,14 +297,15 @@ async fn the_platforms_image_is_chosen() {
         let options = PullOptions { platform: Some("linux/s390x".parse().unwrap()), ..Default::default() };
         let error = store.images.pull(&registry.name(&format!("multi:{tag}")), options, quiet()).await.unwrap_err();
         assert!(error.to_string().contains("offers linux/arm64, linux/amd64, linux/arm/v6"), "{error}");
-        let (top, platforms) = store.images.remote(&registry.name(&format!("multi:{tag}")), None).await.unwrap();
+        let (top, platforms) =
+            store.images.inspect_remote(&registry.name(&format!("multi:{tag}")), None).await.unwrap();
         assert_eq!((top.media_type.as_str(), platforms.len()), (kind, 3));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zstd_layers_from_another_tool() {
-    let registry = Registry::start();
+async fn zstd_layers_from_another_tool_are_pulled() {
+    let registry = LocalRegistry::start();
     let name = registry.name("plain:1");
     publish(&name, &[("data", &noise(5, 100_000))]).await;
     let target = registry.name("plain:zstd");
@@ -307,7 +316,7 @@ async fn zstd_layers_from_another_tool() {
         registry.dir.path(),
     );
     let kind = sh(&format!("skopeo inspect --raw --tls-verify=false docker://{target}"), registry.dir.path());
-    let store = Store::new().await;
+    let store = TempImageStore::new().await;
     let image = store.images.pull(&target, PullOptions::default(), quiet()).await.unwrap();
     assert_eq!(fs_err::read(image.layer_dirs[0].join("data")).unwrap(), noise(5, 100_000), "{kind}");
 }
@@ -330,14 +339,14 @@ impl Drop for SmallDisk {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_is_named_and_left_as_it_was() {
-    let registry = Registry::start();
+async fn pull_to_full_disk_reports_it_and_cleans_up() {
+    let registry = LocalRegistry::start();
     let name = registry.name("large:1");
     publish(&name, &[("a", &noise(6, 2 << 20)), ("b", &[0; 3 << 20])]).await;
     // The first is too small for the blob, the second for the blob together with its contents.
     for size in [1 << 20, 5 << 20] {
         let disk = SmallDisk::new(size);
-        let images = hoist_image::Images::open(disk.0.path(), Options::default()).await.unwrap();
+        let images = hoist_image::ImageStore::open(disk.0.path(), ImageStoreOptions::default()).await.unwrap();
         let error = images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
         assert!(matches!(error, Error::DiskFull { .. }), "{error:?}");
         let left = sh("find . -type f | grep -v state.json || true; ls snapshots/l", disk.0.path());

@@ -1,22 +1,23 @@
-//! Pulls from and pushes to registries that are slow, busy, forgetful, closed or odd, as real ones can be.
+//! Pulls from and pushes to registries that are slow, overloaded, lose uploads, deny access or deviate from the
+//! specification, as real ones can.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hoist_image::{
-    CommitOptions, Credentials, Digest, Error, Image, Options, Phase, Progress, Proxies, PullEvent, PullOptions,
-    PushOptions, Reference, RetryPolicy, media_type,
+    CommitOptions, Digest, Error, Image, ImageStoreOptions, LayerPhase, PullEvent, PullOptions, PushOptions, Reference,
+    RegistryCredentials, RegistryProxies, RetryPolicy, TransferProgress, media_type,
 };
 use serde_json::{Value, json};
 
 use crate::support::{
-    self, Registry, Store, Wishes, noise,
-    odd::{Answer, Odd, Request, Switch, gzip},
+    self, LocalRegistry, TempImageStore, TestRegistryOptions, noise,
+    odd::{MockRegistry, MockRequest, MockResponse, PortSwitch, gzip},
     publish,
 };
 
 /// Returns the usual options with much shorter pauses and time limits.
-fn quick() -> Options {
+fn quick() -> ImageStoreOptions {
     let retry = RetryPolicy {
         first_pause: Duration::from_millis(20),
         longest_pause: Duration::from_secs(2),
@@ -26,27 +27,27 @@ fn quick() -> Options {
         stalled: Duration::from_millis(300),
         mirror_rest: Duration::from_secs(60),
     };
-    Options { retry, ..Options::default() }
+    ImageStoreOptions { retry, ..ImageStoreOptions::default() }
 }
 
 /// The reported progress.
 #[derive(Clone, Default)]
-struct Heard(Arc<Mutex<Vec<PullEvent>>>);
+struct RecordedProgress(Arc<Mutex<Vec<PullEvent>>>);
 
-impl Progress for Heard {
+impl TransferProgress for RecordedProgress {
     fn report(&self, event: PullEvent) {
         self.0.lock().unwrap().push(event);
     }
 }
 
-impl Heard {
-    fn phases(&self) -> Vec<Phase> {
+impl RecordedProgress {
+    fn phases(&self) -> Vec<LayerPhase> {
         let phase = |event: &PullEvent| if let PullEvent::Layer { phase, .. } = event { Some(*phase) } else { None };
         self.0.lock().unwrap().iter().filter_map(phase).collect()
     }
 
     fn retried(&self) -> usize {
-        self.phases().iter().filter(|phase| matches!(phase, Phase::Retrying(_))).count()
+        self.phases().iter().filter(|phase| matches!(phase, LayerPhase::Retrying(_))).count()
     }
 
     fn said(&self, part: &str) -> bool {
@@ -55,15 +56,15 @@ impl Heard {
     }
 }
 
-struct Case {
-    odd: Odd,
-    store: Store,
-    heard: Heard,
+struct MockRegistryFixture {
+    odd: MockRegistry,
+    store: TempImageStore,
+    heard: RecordedProgress,
 }
 
-impl Case {
-    async fn new(odd: Odd) -> Case {
-        Case { odd, store: Store::with(quick()).await, heard: Heard::default() }
+impl MockRegistryFixture {
+    async fn new(odd: MockRegistry) -> MockRegistryFixture {
+        MockRegistryFixture { odd, store: TempImageStore::with(quick()).await, heard: RecordedProgress::default() }
     }
 
     async fn pull_with(&self, name: &Reference, options: PullOptions) -> Result<Image, Error> {
@@ -79,7 +80,7 @@ impl Case {
         self.push_to(&self.odd, image, path).await
     }
 
-    async fn push_to(&self, odd: &Odd, image: &Image, path: &str) -> Result<Digest, Error> {
+    async fn push_to(&self, odd: &MockRegistry, image: &Image, path: &str) -> Result<Digest, Error> {
         let name = odd.name(path);
         self.store.images.tag(&image.id.to_string(), &name).await.unwrap();
         let pushed = self.store.images.push(&name, PushOptions::default(), Arc::new(self.heard.clone())).await;
@@ -92,8 +93,8 @@ fn first(
     times: usize,
     method: &'static str,
     part: impl Into<String>,
-    answer: Answer,
-) -> impl FnMut(&Request) -> Option<Answer> {
+    answer: MockResponse,
+) -> impl FnMut(&MockRequest) -> Option<MockResponse> {
     let (mut left, part) = (times, part.into());
     move |request| {
         if left == 0 || !request.is(method, &part) {
@@ -116,8 +117,8 @@ fn blob(data: &[u8]) -> Digest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_push_takes_layers_from_other_repositories_with_one_token() {
-    let case = Case::new(Odd::start().with_tokens()).await;
+async fn push_mounts_layers_from_other_repositories_with_one_token() {
+    let case = MockRegistryFixture::new(MockRegistry::start().with_tokens()).await;
     case.odd.image("library/base:1", &[&noise(0, 10_000), &noise(1, 10_000)], no_change);
     let base = case.pull("library/base:1").await.unwrap();
     case.odd.requests();
@@ -125,7 +126,7 @@ async fn a_push_takes_layers_from_other_repositories_with_one_token() {
     let requests = case.odd.requests();
     assert_eq!(requests.iter().filter(|r| r.path == "/token").count(), 1, "{requests:#?}");
     assert_eq!(requests.iter().filter(|r| r.is("PUT", "/blobs/")).count(), 0, "{requests:#?}");
-    assert_eq!(case.heard.phases().iter().filter(|phase| **phase == Phase::Mounted).count(), 2);
+    assert_eq!(case.heard.phases().iter().filter(|phase| **phase == LayerPhase::Mounted).count(), 2);
 
     // Of an image that is based on it, only the new layer is sent.
     case.store.images.prepare("box", &base.id).await.unwrap();
@@ -141,16 +142,17 @@ async fn a_push_takes_layers_from_other_repositories_with_one_token() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mount_that_is_refused_is_an_upload() {
-    let case = Case::new(Odd::start().with_tokens()).await;
+async fn refused_blob_mount_falls_back_to_upload() {
+    let case = MockRegistryFixture::new(MockRegistry::start().with_tokens()).await;
     case.odd.image("library/base:1", &[&noise(0, 10_000)], no_change);
     let base = case.pull("library/base:1").await.unwrap();
     case.odd.close("library/base");
     case.push_as(&base, "me/no-token:1").await.unwrap();
     assert!(case.odd.has("me/no-token", &blob(&noise(0, 10_000))));
     for status in [403, 404, 500] {
-        case.odd
-            .misbehave(move |r| (!r.query.is_empty() && r.method == "POST").then(|| Answer::error(status, "DENIED")));
+        case.odd.misbehave(move |r| {
+            (!r.query.is_empty() && r.method == "POST").then(|| MockResponse::error(status, "DENIED"))
+        });
         let path = format!("me/refused-{status}");
         case.push_as(&base, &format!("{path}:1")).await.unwrap();
         assert!(case.odd.has(&path, &blob(&noise(0, 10_000))));
@@ -158,14 +160,14 @@ async fn a_mount_that_is_refused_is_an_upload() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_stay_at_their_registry() {
-    let storage = Odd::start();
-    let case = Case::new(Odd::start().with_tokens()).await;
+async fn credentials_are_not_sent_to_other_hosts() {
+    let storage = MockRegistry::start();
+    let case = MockRegistryFixture::new(MockRegistry::start().with_tokens()).await;
     case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
     let image = case.pull("a:1").await.unwrap();
     let elsewhere = format!("http://{}/v2/x/blobs/uploads/1?signature=s", storage.address());
     case.odd.close("a");
-    case.odd.misbehave(first(1, "POST", "/b/", Answer::new(202).with("Location", elsewhere)));
+    case.odd.misbehave(first(1, "POST", "/b/", MockResponse::new(202).with("Location", elsewhere)));
     case.push_as(&image, "b:1").await.unwrap();
     let sent = storage.requests();
     assert!(sent.len() == 1 && sent[0].is("PUT", "uploads/1"), "{sent:?}");
@@ -174,12 +176,13 @@ async fn credentials_stay_at_their_registry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_is_not_always_the_logins_fault() {
-    let case = Case::new(Odd::start().with_tokens()).await;
+async fn denied_access_is_not_reported_as_a_failed_login() {
+    let case = MockRegistryFixture::new(MockRegistry::start().with_tokens()).await;
     case.odd.image("mine:1", &[b"1"], no_change);
     let image = case.pull("mine:1").await.unwrap();
     case.odd.close("theirs");
-    let login = Credentials { username: "me".into(), password: "right".into(), ..Credentials::default() };
+    let login =
+        RegistryCredentials { username: "me".into(), password: "right".into(), ..RegistryCredentials::default() };
     let name = case.odd.name("theirs:1");
     let with_login =
         case.pull_with(&name, PullOptions { auth: Some(login.clone()), ..Default::default() }).await.unwrap_err();
@@ -198,12 +201,12 @@ async fn a_refusal_is_not_always_the_logins_fault() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outages_are_waited_for_and_reported() {
-    let case = Case::new(Odd::start()).await;
+async fn outages_are_retried_and_reported() {
+    let case = MockRegistryFixture::new(MockRegistry::start()).await;
     case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
     for (path, times, answer) in [
-        ("/manifests/", 3, Answer::error(503, "UNAVAILABLE")),
-        ("/blobs/", 1, Answer::error(429, "TOOMANYREQUESTS").with("Retry-After", "1")),
+        ("/manifests/", 3, MockResponse::error(503, "UNAVAILABLE")),
+        ("/blobs/", 1, MockResponse::error(429, "TOOMANYREQUESTS").with("Retry-After", "1")),
     ] {
         case.odd.misbehave(first(times, "GET", path, answer));
         let before = case.heard.retried();
@@ -211,14 +214,14 @@ async fn outages_are_waited_for_and_reported() {
         assert_eq!(case.heard.retried(), before + times, "{path}: {:?}", case.heard.phases());
         case.store.images.remove(&case.odd.name("a:1").familiar(), Default::default()).await.unwrap();
     }
-    assert!(case.heard.phases().contains(&Phase::Retrying(1)));
+    assert!(case.heard.phases().contains(&LayerPhase::Retrying(1)));
     let image = case.pull("a:1").await.unwrap();
     for (method, part, answer) in [
-        ("POST", "/uploads/", Answer::error(503, "UNAVAILABLE")),
-        ("PUT", "/uploads/", Answer::error(404, "BLOB_UPLOAD_UNKNOWN")),
-        ("PUT", "/manifests/", Answer::error(502, "UNAVAILABLE")),
+        ("POST", "/uploads/", MockResponse::error(503, "UNAVAILABLE")),
+        ("PUT", "/uploads/", MockResponse::error(404, "BLOB_UPLOAD_UNKNOWN")),
+        ("PUT", "/manifests/", MockResponse::error(502, "UNAVAILABLE")),
     ] {
-        let target = Odd::start();
+        let target = MockRegistry::start();
         target.misbehave(first(2, method, part, answer));
         let before = case.heard.retried();
         case.push_to(&target, &image, "a:1").await.unwrap();
@@ -226,31 +229,34 @@ async fn outages_are_waited_for_and_reported() {
     }
     // The registry asks for a longer pause than the policy allows.
     case.odd.misbehave(|request| {
-        request.is("GET", "/manifests/").then(|| Answer::error(429, "TOOMANYREQUESTS").with("Retry-After", "3600"))
+        request
+            .is("GET", "/manifests/")
+            .then(|| MockResponse::error(429, "TOOMANYREQUESTS").with("Retry-After", "3600"))
     });
     let error = case.pull("other:1").await.unwrap_err();
     assert!(error.to_string().ends_with("try again in 3600 s"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_standing_still_ends_a_transfer() {
-    let case = Case::new(Odd::start()).await;
+async fn only_stalled_transfers_time_out() {
+    let case = MockRegistryFixture::new(MockRegistry::start()).await;
     let data = noise(0, 1 << 20);
     case.odd.image("a:1", &[&data], no_change);
     // This takes longer than small requests may: a cache first fetches the layer, and a registry first stores it.
-    let slow = |answer| Answer { pause: Duration::from_millis(700), ..answer };
-    let whole = Answer { body: layer(&data), ..Answer::new(200) };
+    let slow = |answer| MockResponse { pause: Duration::from_millis(700), ..answer };
+    let whole = MockResponse { body: layer(&data), ..MockResponse::new(200) };
     case.odd.misbehave(first(1, "GET", blob(&data).to_string(), slow(whole.clone())));
     let image = case.pull("a:1").await.unwrap();
     assert_eq!(case.heard.retried(), 0);
-    let target = Odd::start();
-    target.misbehave(first(1, "PUT", "/uploads/", slow(Answer::new(201))));
+    let target = MockRegistry::start();
+    target.misbehave(first(1, "PUT", "/uploads/", slow(MockResponse::new(201))));
     case.push_to(&target, &image, "a:1").await.unwrap();
     assert_eq!(case.heard.retried(), 0);
 
     // A transfer that stalls in the middle is resumed there.
-    let case = Case { store: Store::with(quick()).await, heard: Heard::default(), ..case };
-    case.odd.misbehave(first(1, "GET", blob(&data).to_string(), Answer { stall_at: Some(300_000), ..whole }));
+    let case =
+        MockRegistryFixture { store: TempImageStore::with(quick()).await, heard: RecordedProgress::default(), ..case };
+    case.odd.misbehave(first(1, "GET", blob(&data).to_string(), MockResponse { stall_at: Some(300_000), ..whole }));
     case.odd.requests();
     case.pull("a:1").await.unwrap();
     assert!(case.odd.requests().iter().any(|request| request.header("range") == "bytes=300000-"));
@@ -258,8 +264,8 @@ async fn only_standing_still_ends_a_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_ends_during_an_upload_is_renewed() {
-    let case = Case::new(Odd::start().with_tokens()).await;
+async fn token_expiring_during_upload_is_renewed() {
+    let case = MockRegistryFixture::new(MockRegistry::start().with_tokens()).await;
     case.odd.image("a:1", &[&noise(0, 10_000)], no_change);
     let image = case.pull("a:1").await.unwrap();
     case.odd.close("a");
@@ -268,7 +274,7 @@ async fn a_token_that_ends_during_an_upload_is_renewed() {
         1,
         "PUT",
         "/uploads/",
-        Answer::error(401, "UNAUTHORIZED").with("WWW-Authenticate", realm),
+        MockResponse::error(401, "UNAUTHORIZED").with("WWW-Authenticate", realm),
     ));
     case.push_as(&image, "b:1").await.unwrap();
     assert!(case.odd.has("b", &blob(&noise(0, 10_000))));
@@ -276,9 +282,9 @@ async fn a_token_that_ends_during_an_upload_is_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_here_is_not_pulled_again() {
-    let case = Case::new(Odd::start()).await;
-    let entry = |odd: &Odd, data: &[u8]| {
+async fn local_image_is_not_downloaded_again() {
+    let case = MockRegistryFixture::new(MockRegistry::start()).await;
+    let entry = |odd: &MockRegistry, data: &[u8]| {
         let mut entry = odd.image("a:one", &[data], no_change);
         entry["platform"] = json!({"os": "linux", "architecture": hoist_image::Platform::host().architecture});
         json!({"schemaVersion": 2, "mediaType": media_type::OCI_INDEX, "manifests": [entry]})
@@ -295,8 +301,8 @@ async fn what_is_here_is_not_pulled_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn images_of_every_age_and_form() {
-    let case = Case::new(Odd::start()).await;
+async fn pull_handles_legacy_and_unusual_manifests() {
+    let case = MockRegistryFixture::new(MockRegistry::start()).await;
     for kind in ["application/octet-stream", "application/json", "text/html", ""] {
         case.odd.image("old:1", &[kind.as_bytes()], |_, manifest| manifest["config"]["mediaType"] = kind.into());
         case.pull("old:1").await.unwrap();
@@ -330,8 +336,8 @@ async fn images_of_every_age_and_form() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn layers_from_their_maker_equal_layers_and_warnings() {
-    let (case, maker) = (Case::new(Odd::start()).await, Odd::start());
+async fn pull_handles_foreign_layers_duplicate_layers_and_warnings() {
+    let (case, maker) = (MockRegistryFixture::new(MockRegistry::start()).await, MockRegistry::start());
     let archive = gzip(&support::tree(&[("data", b"maker's")]));
     let blob = maker.blob("x", archive);
     let digest = blob["digest"].as_str().unwrap().to_owned();
@@ -341,30 +347,36 @@ async fn layers_from_their_maker_equal_layers_and_warnings() {
         manifest["layers"][0]["urls"] = json!([address]);
     });
     let missing = digest.clone();
-    case.odd.misbehave(move |request| request.path.ends_with(&missing).then(|| Answer::error(404, "BLOB_UNKNOWN")));
+    case.odd
+        .misbehave(move |request| request.path.ends_with(&missing).then(|| MockResponse::error(404, "BLOB_UNKNOWN")));
     case.pull("foreign:1").await.unwrap();
 
     case.odd.image("twice:1", &[b"same", b"same"], no_change);
     let image = case.pull("twice:1").await.unwrap();
-    let target = Odd::start();
+    let target = MockRegistry::start();
     case.push_to(&target, &image, "twice:1").await.unwrap();
     assert_eq!(target.requests().iter().filter(|request| request.is("PUT", "/blobs/")).count(), 2);
 
-    case.odd.misbehave(first(1, "HEAD", "/manifests/", Answer::new(404).with("Warning", r#"299 - "tags go in May""#)));
+    case.odd.misbehave(first(
+        1,
+        "HEAD",
+        "/manifests/",
+        MockResponse::new(404).with("Warning", r#"299 - "tags go in May""#),
+    ));
     case.pull("twice:1").await.unwrap();
     assert!(case.heard.said("tags go in May"));
 }
 
 /// This test must not contact Docker Hub: all requests except those to the mirrors go to a proxy that does not exist.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mirror_that_hangs_is_asked_once() {
-    let (hanging, working) = (Odd::start(), Odd::start());
-    hanging.misbehave(|_| Some(Answer { pause: Duration::from_secs(60), ..Answer::new(200) }));
+async fn hanging_mirror_is_tried_only_once() {
+    let (hanging, working) = (MockRegistry::start(), MockRegistry::start());
+    hanging.misbehave(|_| Some(MockResponse { pause: Duration::from_secs(60), ..MockResponse::new(200) }));
     working.image("library/a:1", &[b"1", b"2", b"3"], no_change);
     let nowhere = Some("http://127.0.0.1:1".to_owned());
-    let proxies = Proxies { http: nowhere.clone(), https: nowhere, none_for: Some(String::new()) };
+    let proxies = RegistryProxies { http: nowhere.clone(), https: nowhere, none_for: Some(String::new()) };
     let mirrors = [&hanging, &working].map(|odd| format!("http://{}", odd.address())).to_vec();
-    let store = Store::with(Options { mirrors, proxies, ..quick() }).await;
+    let store = TempImageStore::with(ImageStoreOptions { mirrors, proxies, ..quick() }).await;
     let name = Reference::parse("a:1").unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
@@ -373,14 +385,14 @@ async fn a_mirror_that_hangs_is_asked_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_can_change_to_tls_and_proxies_can_be_left_out() {
-    let plain = Registry::start();
-    let switch = Switch::to(plain.port);
+async fn registry_can_switch_to_tls_and_proxy_can_be_bypassed() {
+    let plain = LocalRegistry::start();
+    let switch = PortSwitch::to(plain.port);
     let name = support::at(switch.port, "a:1");
     publish(&plain.name("a:1"), &[("f", b"1")]).await;
-    let store = Store::with(quick()).await;
+    let store = TempImageStore::with(quick()).await;
     store.images.pull(&name, PullOptions::default(), Arc::new(())).await.unwrap();
-    let secure = Registry::with(Wishes { tls: true, ..Default::default() });
+    let secure = LocalRegistry::with(TestRegistryOptions { tls: true, ..Default::default() });
     publish(&secure.name("a:1"), &[("f", b"2")]).await;
     switch.turn_to(secure.port);
     drop(plain);
@@ -391,30 +403,33 @@ async fn a_registry_can_change_to_tls_and_proxies_can_be_left_out() {
     let name = Reference::parse(&format!("0.0.0.0:{}/a:1", switch.port)).unwrap();
     let nowhere = Some("http://127.0.0.1:1".to_owned());
     for (none_for, reached) in [("x.example", false), ("*", true), (&*format!("0.0.0.0:{}", switch.port), true)] {
-        let proxies = Proxies { http: nowhere.clone(), https: nowhere.clone(), none_for: Some(none_for.into()) };
+        let proxies =
+            RegistryProxies { http: nowhere.clone(), https: nowhere.clone(), none_for: Some(none_for.into()) };
         let insecure_registries = vec!["0.0.0.0".into()];
-        let store = Store::with(Options { proxies, insecure_registries, ..quick() }).await;
+        let store = TempImageStore::with(ImageStoreOptions { proxies, insecure_registries, ..quick() }).await;
         let pulled = store.images.pull(&name, PullOptions::default(), Arc::new(())).await;
         assert_eq!(pulled.is_ok(), reached, "{none_for}: {pulled:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_layer_goes_in_parts_where_a_proxy_refuses_large_requests() {
-    const MOST: usize = 150_000;
-    let case = Case::new(Odd::start()).await;
+async fn upload_is_chunked_when_a_proxy_rejects_large_requests() {
+    const MAX_BODY_BYTES: usize = 150_000;
+    let case = MockRegistryFixture::new(MockRegistry::start()).await;
     case.odd.image("a:1", &[&noise(0, 1_000_000)], no_change);
     let image = case.pull("a:1").await.unwrap();
-    let behind_proxy = Odd::start();
+    let behind_proxy = MockRegistry::start();
     behind_proxy.state_least_part(100_000);
     let mut parts = 0;
     behind_proxy.misbehave(move |request| {
-        parts += usize::from(request.method == "PATCH" && request.body.len() <= MOST);
+        parts += usize::from(request.method == "PATCH" && request.body.len() <= MAX_BODY_BYTES);
         match request.body.len() {
-            0..=MOST if parts == 3 && request.method == "PATCH" => Some(Answer::error(503, "UNAVAILABLE")),
-            0..=MOST => None,
+            0..=MAX_BODY_BYTES if parts == 3 && request.method == "PATCH" => {
+                Some(MockResponse::error(503, "UNAVAILABLE"))
+            }
+            0..=MAX_BODY_BYTES => None,
             // Not a registry's answer, but a proxy's.
-            _ => Some(Answer { body: b"<html>Too large</html>".into(), ..Answer::new(413) }),
+            _ => Some(MockResponse { body: b"<html>Too large</html>".into(), ..MockResponse::new(413) }),
         }
     });
     case.push_to(&behind_proxy, &image, "me/a:1").await.unwrap();

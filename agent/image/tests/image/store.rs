@@ -4,10 +4,10 @@ use std::io::Cursor;
 use std::path::Path;
 use std::sync::Arc;
 
-use hoist_image::tarball::{Entry, EntryKind, TarWriter};
+use hoist_image::tarball::{TarEntry, TarEntryKind, TarWriter};
 use hoist_image::{
-    BuiltinImage, ChangeKind, CommitOptions, ContainerConfig, ContainerUse, Error, Image, Images, ImportOptions,
-    ListFilter, Options, PruneOptions, Reference, RemoveOptions, Removed, SaveFormat,
+    BuiltinImage, ChangeKind, CommitOptions, ContainerConfig, ContainerUse, Error, Image, ImageListFilter,
+    ImageRemoveOptions, ImageStore, ImageStoreOptions, ImportOptions, PruneOptions, Reference, RemovedItem, SaveFormat,
 };
 
 use crate::support::*;
@@ -16,12 +16,12 @@ fn reference(text: &str) -> Reference {
     Reference::parse(text).unwrap()
 }
 
-async fn import(images: &Images, name: &str, files: &[(&str, &[u8])]) -> Image {
+async fn import(images: &ImageStore, name: &str, files: &[(&str, &[u8])]) -> Image {
     let options = ImportOptions { reference: Some(reference(name)), ..Default::default() };
     images.import(Cursor::new(tree(files)), options).await.unwrap()
 }
 
-async fn save(images: &Images, names: &[&str], format: SaveFormat) -> Vec<u8> {
+async fn save(images: &ImageStore, names: &[&str], format: SaveFormat) -> Vec<u8> {
     let file = tempfile::NamedTempFile::new().unwrap();
     let writer = tokio::fs::File::create(file.path()).await.unwrap();
     let names: Vec<String> = names.iter().map(|n| n.to_string()).collect();
@@ -30,8 +30,8 @@ async fn save(images: &Images, names: &[&str], format: SaveFormat) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_come_and_go() {
-    let store = Store::new().await;
+async fn tags_are_added_moved_and_removed() {
+    let store = TempImageStore::new().await;
     let images = &store.images;
     let one = import(images, "one", &[("f", b"1")]).await;
     let two = import(images, "two:x", &[("f", b"2")]).await;
@@ -42,34 +42,34 @@ async fn names_come_and_go() {
     images.tag("two:x", &reference("one")).await.unwrap();
     assert_eq!(images.get("one").await.unwrap().id, two.id);
     assert_eq!(images.get("other/one:v1").await.unwrap().id, one.id);
-    let list = |filter: ListFilter| async move {
+    let list = |filter: ImageListFilter| async move {
         images.list(&filter).await.unwrap().into_iter().map(|i| i.id).collect::<Vec<_>>()
     };
     assert_eq!(
-        list(ListFilter { reference: vec!["other/*".into()], ..Default::default() }).await,
+        list(ImageListFilter { reference: vec!["other/*".into()], ..Default::default() }).await,
         std::slice::from_ref(&one.id)
     );
     assert_eq!(
-        list(ListFilter { since: Some(one.id.to_string()), ..Default::default() }).await,
+        list(ImageListFilter { since: Some(one.id.to_string()), ..Default::default() }).await,
         std::slice::from_ref(&two.id)
     );
     assert_eq!(
-        list(ListFilter { before: Some("two:x".into()), ..Default::default() }).await,
+        list(ImageListFilter { before: Some("two:x".into()), ..Default::default() }).await,
         std::slice::from_ref(&one.id)
     );
-    assert!(list(ListFilter { dangling: Some(true), ..Default::default() }).await.is_empty());
+    assert!(list(ImageListFilter { dangling: Some(true), ..Default::default() }).await.is_empty());
     // Removing the only name of an image removes the image too.
-    let removed = images.remove("other/one:v1", RemoveOptions::default()).await.unwrap();
+    let removed = images.remove("other/one:v1", ImageRemoveOptions::default()).await.unwrap();
     assert_eq!(
         removed[..2],
         [
-            Removed::Untagged { name: "other/one:v1".into(), image: one.id.clone() },
-            Removed::Deleted(one.id.to_string())
+            RemovedItem::Untagged { name: "other/one:v1".into(), image: one.id.clone() },
+            RemovedItem::Deleted(one.id.to_string())
         ]
     );
     // An image with names in two repositories can only be removed by id with force.
-    assert!(matches!(images.remove(two.id.short(), RemoveOptions::default()).await, Err(Error::InUse(_))));
-    images.remove(two.id.short(), RemoveOptions { force: true, ..Default::default() }).await.unwrap();
+    assert!(matches!(images.remove(two.id.short(), ImageRemoveOptions::default()).await, Err(Error::InUse(_))));
+    images.remove(two.id.short(), ImageRemoveOptions { force: true, ..Default::default() }).await.unwrap();
     assert!(store.names("blobs/sha256").is_empty() && store.names("snapshots/l").is_empty());
     let history = import(images, "h", &[("f", b"123")]).await;
     let entries = images.history("h").await.unwrap();
@@ -77,15 +77,15 @@ async fn names_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn images_in_use_stay() {
-    let store = Store::new().await;
+async fn images_in_use_are_not_removed() {
+    let store = TempImageStore::new().await;
     let images = &store.images;
     let image = import(images, "app", &[("f", b"1")]).await;
     images.prepare("c1", &image.id).await.unwrap();
     let user =
         |running| ContainerUse { container: "c1".into(), image: image.id.clone(), image_name: "app".into(), running };
     let remove = |text: String, running: bool, force: bool| async move {
-        images.remove(&text, RemoveOptions { force, used_by: vec![user(running)], ..Default::default() }).await
+        images.remove(&text, ImageRemoveOptions { force, used_by: vec![user(running)], ..Default::default() }).await
     };
     let error = remove("app".into(), false, false).await.unwrap_err().to_string();
     assert_eq!(
@@ -110,14 +110,17 @@ async fn images_in_use_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn prune_takes_what_has_no_name() {
-    let store = Store::new().await;
+async fn prune_removes_untagged_images() {
+    let store = TempImageStore::new().await;
     let images = &store.images;
     let old = import(images, "a", &[("f", &[b'x'; 1000])]).await;
     let new = import(images, "a", &[("f", b"2")]).await;
-    assert_eq!(images.list(&ListFilter { dangling: Some(true), ..Default::default() }).await.unwrap()[0].id, old.id);
+    assert_eq!(
+        images.list(&ImageListFilter { dangling: Some(true), ..Default::default() }).await.unwrap()[0].id,
+        old.id
+    );
     let report = images.prune(PruneOptions::default()).await.unwrap();
-    assert_eq!(report.removed[0], Removed::Deleted(old.id.to_string()));
+    assert_eq!(report.removed[0], RemovedItem::Deleted(old.id.to_string()));
     assert!(report.reclaimed > 1000);
     assert!(
         images
@@ -129,13 +132,13 @@ async fn prune_takes_what_has_no_name() {
     );
     assert_eq!(
         images.prune(PruneOptions { all: true, ..Default::default() }).await.unwrap().removed[1],
-        Removed::Deleted(new.id.to_string())
+        RemovedItem::Deleted(new.id.to_string())
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_saved_is_loaded() {
-    let store = Store::new().await;
+async fn save_and_load_round_trip() {
+    let store = TempImageStore::new().await;
     let images = &store.images;
     let one = import(images, "one", &[("f", b"1")]).await;
     images.tag("one", &reference("one:v2")).await.unwrap();
@@ -150,7 +153,7 @@ async fn what_is_saved_is_loaded() {
             } else {
                 sh(&format!("{compress} archive > packed && mv packed archive"), store.dir.path());
             }
-            let other = Store::new().await;
+            let other = TempImageStore::new().await;
             let loaded =
                 other.images.load(tokio::fs::File::open(&file).await.unwrap(), Vec::new(), Arc::new(())).await.unwrap();
             let found = loaded.iter().find(|l| l.id == one.id).unwrap();
@@ -179,7 +182,7 @@ async fn what_is_saved_is_loaded() {
     sh("skopeo copy -q docker-archive:docker.tar:one:v2 docker-archive:theirs.tar:their/name:1", store.dir.path());
     sh("skopeo copy -q docker-archive:docker.tar:one:v2 oci-archive:theirs-oci.tar:their/oci:1", store.dir.path());
     for (file, name) in [("theirs.tar", "their/name:1"), ("theirs-oci.tar", "their/oci:1")] {
-        let other = Store::new().await;
+        let other = TempImageStore::new().await;
         let loaded = other
             .images
             .load(tokio::fs::File::open(store.dir.path().join(file)).await.unwrap(), Vec::new(), Arc::new(()))
@@ -189,12 +192,12 @@ async fn what_is_saved_is_loaded() {
     }
 }
 
-fn archive_of(files: &[(&str, EntryKind, &[u8])]) -> Vec<u8> {
+fn archive_of(files: &[(&str, TarEntryKind, &[u8])]) -> Vec<u8> {
     let mut writer = TarWriter::new(Vec::new());
     for (name, kind, data) in files {
-        let mut entry = Entry::new(*name, *kind, 0o644);
+        let mut entry = TarEntry::new(*name, *kind, 0o644);
         match kind {
-            EntryKind::File => entry.size = data.len() as u64,
+            TarEntryKind::File => entry.size = data.len() as u64,
             _ => entry.link = data.to_vec(),
         }
         writer.append(&entry, &mut &data[..]).unwrap();
@@ -203,9 +206,9 @@ fn archive_of(files: &[(&str, EntryKind, &[u8])]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_archives_leave_nothing() {
-    use EntryKind::{File, Symlink};
-    let store = Store::new().await;
+async fn invalid_archives_leave_no_files_behind() {
+    use TarEntryKind::{File, Symlink};
+    let store = TempImageStore::new().await;
     let layer = tree(&[("../../escape", b"x")]);
     let diff_id = hoist_image::Digest::of(&layer);
     let config =
@@ -227,7 +230,7 @@ async fn bad_archives_leave_nothing() {
     ] {
         let result = store.images.load(Cursor::new(archive_of(&files)), Vec::new(), Arc::new(())).await;
         assert!(result.is_err(), "{what}: {result:?}");
-        assert!(store.images.list(&ListFilter::default()).await.unwrap().is_empty(), "{what}");
+        assert!(store.images.list(&ImageListFilter::default()).await.unwrap().is_empty(), "{what}");
         assert!(store.names("blobs/sha256").is_empty() && store.names("snapshots/l").is_empty(), "{what}");
     }
     assert!(!Path::new("/escape").exists() && !store.dir.path().join("escape").exists());
@@ -238,7 +241,7 @@ async fn bad_archives_leave_nothing() {
 }
 
 /// Mounts a container's tree as the runtime would, runs a script in it, and unmounts the tree.
-async fn in_container(images: &Images, id: &str, script: &str) {
+async fn in_container(images: &ImageStore, id: &str, script: &str) {
     use std::os::fd::AsRawFd;
     let tree = images.mount(id, true).await.unwrap();
     let path = format!("/proc/{}/fd/{}", std::process::id(), tree.as_raw_fd());
@@ -247,7 +250,7 @@ async fn in_container(images: &Images, id: &str, script: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_containers_changes_become_a_layer() {
-    let store = Store::new().await;
+    let store = TempImageStore::new().await;
     let images = &store.images;
     let files: &[(&str, &[u8])] = &[
         ("etc/keep", b"1"),
@@ -334,17 +337,17 @@ async fn a_containers_changes_become_a_layer() {
     // A parent image stays as long as its child exists.
     assert!(
         images
-            .remove("base", RemoveOptions::default())
+            .remove("base", ImageRemoveOptions::default())
             .await
             .unwrap()
             .iter()
-            .all(|r| matches!(r, Removed::Untagged { .. }))
+            .all(|r| matches!(r, RemovedItem::Untagged { .. }))
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compiled_in_image_is_made_once() {
-    let store = Store::new().await;
+async fn builtin_image_is_created_once() {
+    let store = TempImageStore::new().await;
     let builtin = BuiltinImage {
         reference: reference("hoist/hello"),
         layer: tree(&[("hello", b"program")]),
@@ -359,20 +362,20 @@ async fn a_compiled_in_image_is_made_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_found_again() {
-    let store = Store::new().await;
+async fn store_contents_survive_reopening() {
+    let store = TempImageStore::new().await;
     let image = import(&store.images, "a", &[("f", b"1")]).await;
     let snapshot = store.images.prepare("c", &image.id).await.unwrap();
     store.images.sync().await.unwrap();
-    let again = Images::open(store.dir.path(), Options::default()).await.unwrap();
+    let again = ImageStore::open(store.dir.path(), ImageStoreOptions::default()).await.unwrap();
     assert_eq!(again.get("a").await.unwrap().id, image.id);
     assert_eq!(again.snapshot("c").await.unwrap(), snapshot);
     assert_eq!(again.snapshots().await.unwrap(), ["c"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leftovers_are_cleaned_up_and_half_written_things_never_believed() {
-    let store = Store::new().await;
+async fn reopening_discards_leftovers_and_unsynced_records() {
+    let store = TempImageStore::new().await;
     let image = import(&store.images, "a", &[("f", b"1")]).await;
     store.images.sync().await.unwrap();
     let root = store.dir.path().to_owned();
@@ -385,7 +388,7 @@ async fn leftovers_are_cleaned_up_and_half_written_things_never_believed() {
     fs_err::create_dir_all(root.join("snapshots/l/zz/deep")).unwrap();
     fs_err::create_dir_all(root.join("snapshots/trash/1")).unwrap();
     fs_err::write(root.join("images/.tmp-1"), b"{").unwrap();
-    let again = Images::open(&root, Options::default()).await.unwrap();
+    let again = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
     assert_eq!(again.get("a").await.unwrap().id, image.id);
     assert_eq!(store.names("snapshots/l"), std::slice::from_ref(&layer));
     assert!(store.names("snapshots/trash").is_empty());
@@ -400,7 +403,7 @@ async fn leftovers_are_cleaned_up_and_half_written_things_never_believed() {
     let past = serde_json::json!({"boot": "another", "device": 1});
     state["layers"].as_object_mut().unwrap().values_mut().for_each(|l| l["unsynced"] = past.clone());
     fs_err::write(&path, state.to_string()).unwrap();
-    let after = Images::open(&root, Options::default()).await.unwrap();
+    let after = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
     assert!(after.get("a").await.is_err());
     assert!(store.names("snapshots/l").is_empty() && store.names("blobs/sha256").is_empty());
 
@@ -408,12 +411,14 @@ async fn leftovers_are_cleaned_up_and_half_written_things_never_believed() {
     let image = import(&after, "b", &[("f", b"1")]).await;
     after.sync().await.unwrap();
     fs_err::write(root.join("blobs/sha256").join(image.id.hex()), b"{}").unwrap();
-    let damaged = Images::open(&root, Options::default()).await.unwrap();
+    let damaged = ImageStore::open(&root, ImageStoreOptions::default()).await.unwrap();
     assert!(matches!(damaged.get("b").await, Err(Error::NotFound(_))));
     // A state file that cannot be read causes an error that names it, and is not overwritten.
     fs_err::write(&path, "{").unwrap();
-    let error = Images::open(&root, Options::default()).await.err().unwrap().to_string();
+    let error = ImageStore::open(&root, ImageStoreOptions::default()).await.err().unwrap().to_string();
     assert!(error.contains("state.json"), "{error}");
     fs_err::write(&path, r#"{"version":99,"images":{},"layers":{}}"#).unwrap();
-    assert!(Images::open(&root, Options::default()).await.err().unwrap().to_string().contains("version 99"));
+    assert!(
+        ImageStore::open(&root, ImageStoreOptions::default()).await.err().unwrap().to_string().contains("version 99")
+    );
 }

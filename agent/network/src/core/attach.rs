@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use hoist_proto::spec::{PortSpec, PublishedPort};
 
-use super::{Container, Core, Kind, Live, check_container_id, refused_batch};
-use crate::dns::{ResolverSockets, Scope, Server};
+use super::{AttachedContainer, NamespaceResources, NetworkBackend, NetworkCore, check_container_id, refused_batch};
+use crate::dns::{DnsServer, ResolverScope, ResolverSockets};
 use crate::error::Error;
-use crate::model::{AttachRequest, Attached, ConnectRequest, DnsConfig, Endpoint, Sandbox};
-use crate::netlink::Batch;
+use crate::model::{AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Sandbox};
+use crate::netlink::NetlinkBatch;
 use crate::netns;
-use crate::sandbox::Prepared;
-use crate::store::Record;
+use crate::sandbox::PreparedSandbox;
+use crate::store::ContainerNetworkRecord;
 
-impl Core {
+impl NetworkCore {
     /// Sets up a container's sandbox, networks, ports and name server. First releases what an earlier run of the
     /// container has left.
-    pub(crate) fn attach(&mut self, container: &str, request: AttachRequest) -> Result<Attached, Error> {
+    pub(crate) fn attach(&mut self, container: &str, request: AttachRequest) -> Result<AttachResult, Error> {
         check_container_id(container)?;
         self.release(container)?;
         let mut networks = request.networks;
@@ -28,13 +28,13 @@ impl Core {
             kinds.push(&self.find(&request.network)?.kind);
         }
         // Inside the sandbox, a prepared pair already has the name that the first network's interface gets.
-        let bridged = matches!(kinds.first(), Some(Kind::Bridge(_)));
+        let bridged = matches!(kinds.first(), Some(NetworkBackend::Bridge(_)));
         let result = self.open_sandbox(container, bridged, request.dns).and_then(|sandbox| {
             let endpoints = networks.into_iter().map(|r| self.join(container, r)).collect::<Result<Vec<_>, _>>()?;
             let ports = self.publish_ports(container, &request.ports)?;
-            self.serve(container);
+            self.start_name_server(container);
             self.save(container)?;
-            Ok(Attached { sandbox, endpoints, ports })
+            Ok(AttachResult { sandbox, endpoints, ports })
         });
         let result = self.undo_unless(container, result);
         self.pool.refill();
@@ -69,21 +69,27 @@ impl Core {
         };
         let prepared = match with_pair.then(|| self.pool.take()).flatten() {
             Some(prepared) => prepared,
-            None => Prepared::make(with_pair.then_some(&mut self.rtnl)).map_err(failed("create"))?,
+            None => PreparedSandbox::prepare(with_pair.then_some(&mut self.rtnl)).map_err(failed("create"))?,
         };
         let sandbox = self.sandbox_of(container);
         netns::pin(prepared.namespace.as_fd(), &sandbox.path).map_err(failed("pin"))?;
-        let record = Record { container: container.to_owned(), sandbox: true, dns, ..Record::default() };
-        let (live, resolver) = Live::new(prepared);
-        self.containers.insert(container.to_owned(), Container { record, live: Some(live), resolver: Some(resolver) });
+        let record = ContainerNetworkRecord {
+            container: container.to_owned(),
+            sandbox: true,
+            dns,
+            ..ContainerNetworkRecord::default()
+        };
+        let (live, resolver) = NamespaceResources::new(prepared);
+        self.containers
+            .insert(container.to_owned(), AttachedContainer { record, live: Some(live), resolver: Some(resolver) });
         Ok(sandbox)
     }
 
     /// Starts the container's name server once it is on a network with name service.
-    pub(super) fn serve(&mut self, container: &str) {
+    pub(super) fn start_name_server(&mut self, container: &str) {
         let Some(held) = self.containers.get_mut(container) else { return };
         let Some(live) = &mut held.live else { return };
-        let scope = Scope {
+        let scope = ResolverScope {
             container: container.to_owned(),
             dns: held.record.dns.clone(),
             outside: held.record.endpoints.iter().any(|e| e.gateway4.is_some() || e.gateway6.is_some()),
@@ -92,7 +98,7 @@ impl Core {
         match (&live.server, held.resolver.take()) {
             (Some(server), _) => server.set_scope(scope),
             (None, Some(sockets)) if held.record.endpoints.iter().any(|e| e.interface.is_some()) => {
-                match Server::start(sockets, scope, self.directory.clone()) {
+                match DnsServer::start(sockets, scope, self.directory.clone()) {
                     Ok(server) => live.server = Some(server),
                     Err(error) => tracing::error!(%error, container, "the container has no name service"),
                 }
@@ -105,12 +111,12 @@ impl Core {
     pub(crate) fn connect(&mut self, container: &str, request: ConnectRequest) -> Result<Endpoint, Error> {
         let before = self.containers.get(container).map(|c| self.target(&c.record));
         let endpoint = self.join(container, request)?;
-        let finish = self.repoint(container, before.as_ref()).and_then(|()| self.save(container));
+        let finish = self.retarget_ports(container, before.as_ref()).and_then(|()| self.save(container));
         if let Err(error) = finish {
             let _ = self.leave(container, &endpoint.network);
             return Err(error);
         }
-        self.serve(container);
+        self.start_name_server(container);
         Ok(endpoint)
     }
 
@@ -123,9 +129,9 @@ impl Core {
         };
         let before = self.target(&held.record);
         let left = self.leave(container, &network.id);
-        let repointed = self.repoint(container, Some(&before));
+        let repointed = self.retarget_ports(container, Some(&before));
         let routed = self.route(container);
-        self.serve(container);
+        self.start_name_server(container);
         left.and(repointed).and(routed).and_then(|()| self.save(container))
     }
 
@@ -138,7 +144,7 @@ impl Core {
     pub(crate) fn set_resolver(&mut self, container: &str, dns: DnsConfig) -> Result<(), Error> {
         let held = self.containers.get_mut(container).ok_or_else(|| Error::NoSandbox(container.to_owned()))?;
         held.record.dns = dns;
-        self.serve(container);
+        self.start_name_server(container);
         self.save(container)
     }
 
@@ -179,16 +185,16 @@ impl Core {
             self.containers.shrink_to_fit();
         }
         let mut live = held.live.take();
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         for endpoint in &held.record.endpoints {
             self.directory.leave(endpoint);
             self.release_addresses(endpoint);
             // The links are removed with the namespace, a little later. Until then they must not carry packets, because
             // another container may get the addresses immediately.
             if let Some(host) = &endpoint.host_interface {
-                batch.cut_port(host);
+                batch.disable_port(host);
             } else if let (Some(inside), Some(live)) = (&endpoint.interface, &mut live) {
-                let mut batch = Batch::default();
+                let mut batch = NetlinkBatch::default();
                 batch.delete_link(inside);
                 if let Err((_, refusal)) = live.rtnl.send(batch) {
                     tracing::debug!(container, inside, ?refusal, "the link was already removed");
@@ -198,21 +204,21 @@ impl Core {
         let cut = match self.rtnl.send(batch) {
             // Another program has removed the link, or disconnected it from the bridge.
             Err((_, r)) if matches!(r.errno, nix::errno::Errno::ENODEV | nix::errno::Errno::EINVAL) => Ok(()),
-            Err(refusal) => Err(refused_batch(format!("cut off container {container}"))(refusal)),
+            Err(refusal) => Err(refused_batch(format!("disconnect container {container}"))(refusal)),
             Ok(()) => Ok(()),
         };
         let path = self.store.namespace(container);
         let forgotten = self.store.remove_record(container);
-        // Close everything that is open in the namespace, so that it can end.
+        // Close everything that is open in the namespace, so that the kernel can destroy it.
         drop((held, live));
         let unpinned = netns::unpin(&path).map_err(|source| Error::Namespace { path, action: "unpin", source });
         unpublished.and(cut).and(forgotten).and(unpinned)
     }
 }
 
-impl Live {
-    pub(super) fn new(prepared: Prepared) -> (Self, ResolverSockets) {
-        let Prepared { namespace, rtnl, pair, resolver } = prepared;
+impl NamespaceResources {
+    pub(super) fn new(prepared: PreparedSandbox) -> (Self, ResolverSockets) {
+        let PreparedSandbox { namespace, rtnl, pair, resolver } = prepared;
         (
             Self {
                 namespace: Arc::new(namespace),

@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
 
-use super::{Core, Kind, Live, overlay::Tunnel, refused};
+use super::{NamespaceResources, NetworkBackend, NetworkCore, overlay::OverlayTunnel, refused};
 use crate::error::Error;
-use crate::firewall::{Balancer, Connections, MeshForward, Virtual};
-use crate::model::{Endpoint, Peer};
-use crate::netlink::Refusal;
+use crate::firewall::{Conntrack, MeshForward, VipBackends, VipBalancer};
+use crate::model::{Endpoint, OverlayPeer};
+use crate::netlink::NetlinkError;
 use crate::netns;
 
-impl Core {
+impl NetworkCore {
     /// Updates the members behind the virtual addresses of these services, in all containers of the network.
     pub(super) fn balance(&mut self, network: &str, services: &BTreeSet<String>) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let backends: Vec<Backends> = services.iter().filter_map(|id| Backends::of(tunnel, id)).collect();
+        let backends: Vec<ServiceBackends> = services.iter().filter_map(|id| ServiceBackends::of(tunnel, id)).collect();
         let ports: Vec<MeshForward> = services.iter().flat_map(|id| mesh_forwards(tunnel, id)).collect();
         let published = if ports.is_empty() { Ok(()) } else { self.change_mesh_ports(ports, &[]) };
-        published.and(self.everywhere(
+        published.and(self.for_each_container(
             network,
             |balancer, own| balancer.set(&virtuals(&backends, own)),
             backends.is_empty(),
@@ -37,10 +37,11 @@ impl Core {
             .values()
             .filter(|held| held.record.endpoints.iter().any(|endpoint| endpoint.network == network));
         let namespaces = on_network.filter_map(|held| held.live.as_ref());
-        let in_containers = namespaces.map(|live| netns::within(live.namespace.as_fd(), Connections::open));
+        let in_containers = namespaces.map(|live| netns::run_in_namespace(live.namespace.as_fd(), Conntrack::open));
         // The machine's own namespace has the connections of the routing mesh.
-        for connections in in_containers.chain([Connections::open()]) {
-            if let Err(error) = connections.and_then(|mut connections| Ok(connections.forget_answered_by(members)?)) {
+        for connections in in_containers.chain([Conntrack::open()]) {
+            if let Err(error) = connections.and_then(|mut connections| Ok(connections.delete_by_reply_source(members)?))
+            {
                 tracing::warn!(%error, "cannot reset the connections to a task on a node that is down");
             }
         }
@@ -48,14 +49,14 @@ impl Core {
 
     /// Removes these virtual addresses.
     pub(super) fn unbalance(&mut self, network: &str, addresses: &[IpAddr]) -> Result<(), Error> {
-        self.everywhere(network, |balancer, _| balancer.remove(addresses), addresses.is_empty())
+        self.for_each_container(network, |balancer, _| balancer.remove(addresses), addresses.is_empty())
     }
 
     /// Sets all virtual addresses of a network, for a container that has joined it.
     pub(super) fn balance_all(&mut self, container: &str, network: &str) -> Result<(), Error> {
         let Some(tunnel) = self.tunnel_of(network) else { return Ok(()) };
-        let backends: Vec<Backends> =
-            tunnel.services.keys().filter_map(|id| Backends::of(tunnel, id.as_str())).collect();
+        let backends: Vec<ServiceBackends> =
+            tunnel.services.keys().filter_map(|id| ServiceBackends::of(tunnel, id.as_str())).collect();
         let Some(held) = self.containers.get_mut(container).filter(|_| !backends.is_empty()) else { return Ok(()) };
         let Some(live) = &mut held.live else { return Ok(()) };
         let own = held.record.endpoints.iter().find(|endpoint| endpoint.network == network);
@@ -64,19 +65,19 @@ impl Core {
             .map_err(refused(format!("balance virtual addresses in container {container}")))
     }
 
-    fn tunnel_of(&self, network: &str) -> Option<&Tunnel> {
+    fn tunnel_of(&self, network: &str) -> Option<&OverlayTunnel> {
         match self.networks.get(network).map(|net| &net.kind) {
-            Some(Kind::Bridge(bridge)) => bridge.tunnel.as_ref(),
+            Some(NetworkBackend::Bridge(bridge)) => bridge.tunnel.as_ref(),
             _ => None,
         }
     }
 
     /// Does something in all containers of a network, with their addresses there. Continues if it fails in one of them,
     /// and returns the first error.
-    fn everywhere(
+    fn for_each_container(
         &mut self,
         network: &str,
-        each: impl Fn(&mut Balancer, &[IpAddr]) -> Result<(), Refusal>,
+        each: impl Fn(&mut VipBalancer, &[IpAddr]) -> Result<(), NetlinkError>,
         nothing: bool,
     ) -> Result<(), Error> {
         if nothing {
@@ -94,10 +95,13 @@ impl Core {
     }
 }
 
-fn change(live: &mut Live, each: impl FnOnce(&mut Balancer) -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn change(
+    live: &mut NamespaceResources,
+    each: impl FnOnce(&mut VipBalancer) -> Result<(), NetlinkError>,
+) -> Result<(), NetlinkError> {
     if live.balancer.is_none() {
-        let opened = netns::within(live.namespace.as_fd(), Balancer::open);
-        live.balancer = Some(opened.map_err(|error| Refusal {
+        let opened = netns::run_in_namespace(live.namespace.as_fd(), VipBalancer::open);
+        live.balancer = Some(opened.map_err(|error| NetlinkError {
             errno: nix::errno::Errno::from_raw(error.raw_os_error().unwrap_or(libc::EIO)),
             words: None,
         })?);
@@ -106,7 +110,7 @@ fn change(live: &mut Live, each: impl FnOnce(&mut Balancer) -> Result<(), Refusa
 }
 
 /// Returns a service's published ports with the addresses of its serving peers.
-fn mesh_forwards<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = MeshForward> + 'a {
+fn mesh_forwards<'a>(tunnel: &'a OverlayTunnel, service: &str) -> impl Iterator<Item = MeshForward> + 'a {
     let serving = tunnel.serving.get(service).into_iter().flatten();
     let addresses = serving.filter_map(|id| tunnel.peers.get(id)).flat_map(|peer| &peer.addresses);
     let backends: Vec<IpAddr> = addresses.copied().collect();
@@ -120,7 +124,7 @@ fn mesh_forwards<'a>(tunnel: &'a Tunnel, service: &str) -> impl Iterator<Item = 
 }
 
 /// The members behind a service's virtual addresses.
-struct Backends {
+struct ServiceBackends {
     virtual_addresses: Vec<IpAddr>,
     /// Those that serve, or else those that are starting.
     available: Vec<IpAddr>,
@@ -128,11 +132,11 @@ struct Backends {
     unhealthy: Vec<IpAddr>,
 }
 
-impl Backends {
+impl ServiceBackends {
     /// Returns `None` for a service without virtual addresses.
-    fn of(tunnel: &Tunnel, service: &str) -> Option<Self> {
+    fn of(tunnel: &OverlayTunnel, service: &str) -> Option<Self> {
         let virtual_addresses = tunnel.services.get(service)?.addresses.clone();
-        let select = |members: Option<&BTreeSet<String>>, wanted: fn(&Peer) -> bool| -> Vec<IpAddr> {
+        let select = |members: Option<&BTreeSet<String>>, wanted: fn(&OverlayPeer) -> bool| -> Vec<IpAddr> {
             let peers = members.into_iter().flatten().filter_map(|id| tunnel.peers.get(id));
             peers.filter(|peer| wanted(peer)).flat_map(|peer| peer.addresses.iter().copied()).collect()
         };
@@ -147,11 +151,11 @@ impl Backends {
 
 /// Returns the virtual addresses as the container with the addresses `own` sees them. An unhealthy member reaches itself
 /// by its service's name, or a health check that uses this name could never pass again.
-fn virtuals(services: &[Backends], own: &[IpAddr]) -> Vec<Virtual> {
+fn virtuals(services: &[ServiceBackends], own: &[IpAddr]) -> Vec<VipBackends> {
     let mut virtuals = Vec::new();
     for service in services {
         let backends = service.available.iter().chain(service.unhealthy.iter().filter(|member| own.contains(member)));
-        virtuals.extend(service.virtual_addresses.iter().map(|address| Virtual {
+        virtuals.extend(service.virtual_addresses.iter().map(|address| VipBackends {
             address: *address,
             backends: backends.clone().copied().filter(|backend| backend.is_ipv6() == address.is_ipv6()).collect(),
         }));

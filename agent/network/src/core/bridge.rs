@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
-use super::{Core, Kind, refused, refused_batch, sysctl};
+use super::{NetworkBackend, NetworkCore, refused, refused_batch, sysctl};
 use crate::error::Error;
 use crate::firewall::BridgeRules;
 use crate::ident::fnv;
 use crate::mac::MacAddress;
 use crate::model::{Endpoint, Network};
-use crate::netlink::Batch;
+use crate::netlink::NetlinkBatch;
 use crate::settings::BridgeSettings;
 
 /// Returns the text that marks a bridge as ours, so that it is recognised after a crash.
@@ -27,7 +27,7 @@ pub(super) fn rules(network: &Network, bridge: &str, settings: &BridgeSettings) 
     }
 }
 
-impl Core {
+impl NetworkCore {
     /// Creates the bridge with the network's settings, or completes an existing one; returns its index.
     pub(super) fn ensure_bridge(
         &mut self,
@@ -43,7 +43,7 @@ impl Core {
             }
             Some(link) => link,
             None => {
-                let mut batch = Batch::default();
+                let mut batch = NetlinkBatch::default();
                 batch.add_bridge(name, bridge_mac(network), settings.mtu);
                 batch.set_alias(name, &alias);
                 self.rtnl.send(batch).map_err(refused_batch(action()))?;
@@ -55,7 +55,7 @@ impl Core {
             }
         };
         self.prepare_bridge(network, name)?;
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         if let Some(mtu) = settings.mtu.filter(|m| *m != link.mtu) {
             batch.set_mtu(name, mtu);
         }
@@ -72,9 +72,11 @@ impl Core {
 
     /// Creates the bridge again if another program has removed it, and connects its containers. Returns false if it
     /// exists.
-    pub(super) fn remake_bridge(&mut self, network: &Network) -> Result<bool, Error> {
+    pub(super) fn recreate_bridge(&mut self, network: &Network) -> Result<bool, Error> {
         let Some(name) = &network.bridge else { return Ok(false) };
-        let Some(Kind::Bridge(bridge)) = self.networks.get(&network.id).map(|net| &net.kind) else { return Ok(false) };
+        let Some(NetworkBackend::Bridge(bridge)) = self.networks.get(&network.id).map(|net| &net.kind) else {
+            return Ok(false);
+        };
         let (before, settings) = (bridge.index, bridge.settings.clone());
         // For the mesh's bridge, the entries about other machines are only restored by a restart.
         let mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
@@ -84,7 +86,7 @@ impl Core {
         }
         tracing::warn!(network = network.spec.name, bridge = name, "the bridge was removed: creating it again");
         let index = self.ensure_bridge(network, name, &settings)?;
-        let Some(Kind::Bridge(bridge)) = self.networks.get_mut(&network.id).map(|net| &mut net.kind) else {
+        let Some(NetworkBackend::Bridge(bridge)) = self.networks.get_mut(&network.id).map(|net| &mut net.kind) else {
             return Ok(false);
         };
         bridge.index = index;
@@ -114,7 +116,7 @@ impl Core {
             // from using this.
             sysctl::set(&format!("net/ipv4/conf/{name}/route_localnet"), "1")?;
             if !network.spec.internal {
-                sysctl::forward(false)?;
+                sysctl::enable_forwarding(false)?;
             }
         }
         if network.spec.enable_ipv6 {
@@ -123,7 +125,7 @@ impl Core {
             // The host is the router here, and must not accept routes from containers.
             sysctl::set_if_present(&format!("net/ipv6/conf/{name}/accept_ra"), "0")?;
             if !network.spec.internal {
-                sysctl::forward(true)?;
+                sysctl::enable_forwarding(true)?;
             }
         } else {
             sysctl::set_if_present(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
@@ -142,7 +144,7 @@ impl Core {
             self.remove_tunnel(network)?;
         }
         let Some(link) = self.rtnl.link(name).map_err(refused(action.clone()))? else { return Ok(()) };
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         match &network.existing {
             None => batch.delete_link(name),
             Some(_) if !link.bridge => {}
@@ -169,7 +171,7 @@ fn bridge_mac(network: &Network) -> MacAddress {
         && let Some(gateway) = network.gateway(false)
     {
         // Other machines send packets for containers of this machine to this address.
-        return MacAddress::standing_for(gateway);
+        return MacAddress::for_address(gateway);
     }
     let hash = fnv(network.id.as_bytes()).to_be_bytes();
     MacAddress([0x02, 0x42, hash[0], hash[1], hash[2], hash[3]])

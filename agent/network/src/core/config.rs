@@ -2,12 +2,12 @@
 
 use hoist_proto::spec::NetworkSpec;
 
-use super::{Core, Kind, Net};
+use super::{ActiveNetwork, NetworkBackend, NetworkCore};
 use crate::error::Error;
 use crate::ident;
 use crate::model::Network;
 
-impl Core {
+impl NetworkCore {
     /// Stores a configuration. It is only checked when a network is created from it.
     pub(super) fn create_config(&mut self, mut spec: NetworkSpec) -> Result<Network, Error> {
         let wrong = |reason: &str| Error::Config { network: spec.name.clone(), reason: reason.to_owned() };
@@ -31,7 +31,8 @@ impl Core {
             overlay: None,
         };
         self.store.save_network(&network)?;
-        self.networks.insert(network.id.clone(), Net { kind: Kind::Config, network: network.clone() });
+        self.networks
+            .insert(network.id.clone(), ActiveNetwork { kind: NetworkBackend::Config, network: network.clone() });
         Ok(network)
     }
 
@@ -40,7 +41,7 @@ impl Core {
         let wrong = |reason: String| Error::Config { network: spec.name.clone(), reason };
         let found = self.networks.values().find(|n| n.network.spec.name == *name);
         let config = found.ok_or_else(|| wrong(format!("configuration network {name:?} not found")))?;
-        if !matches!(config.kind, Kind::Config) {
+        if !matches!(config.kind, NetworkBackend::Config) {
             return Err(wrong(format!("network {name:?} is not a configuration network")));
         }
         let own = !spec.ipam.pools.is_empty()

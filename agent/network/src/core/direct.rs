@@ -1,8 +1,8 @@
 //! Networks that connect containers directly to an interface of the host: macvlan and ipvlan.
 //!
-//! They have no bridge, no firewall rules and no published ports. With macvlan, each container has its own link
-//! address, which is visible to the neighbours of the parent interface. With ipvlan, all containers use the parent's
-//! link address and are distinguished by their IP addresses.
+//! They have no bridge, no firewall rules and no published ports. With macvlan, each container has its own MAC address,
+//! which is visible to the neighbours of the parent interface. With ipvlan, all containers use the parent's MAC address
+//! and are distinguished by their IP addresses.
 
 use std::io;
 use std::net::IpAddr;
@@ -10,29 +10,29 @@ use std::os::fd::AsFd;
 
 use hoist_proto::spec::NetworkSpec;
 
-use super::endpoint::{Joining, apply_sysctls, enable_ipv6, interface_name, release_from, take_addresses};
-use super::{Core, Kind, Net, bridge, refused, refused_batch};
+use super::endpoint::{JoinContext, apply_sysctls, enable_ipv6, interface_name, release_from, take_addresses};
+use super::{ActiveNetwork, NetworkBackend, NetworkCore, bridge, refused, refused_batch};
 use crate::error::Error;
 use crate::ident;
-use crate::ipam::{self, Addresses};
+use crate::ipam::{self, AddressAllocator};
 use crate::model::{Endpoint, Network};
-use crate::netlink::{Batch, IpVlanFlags, IpVlanMode, MacvlanMode, Overlaid, OverlaidLink, Rtnl};
+use crate::netlink::{IpVlanFlags, IpVlanMode, MacvlanMode, NetlinkBatch, Rtnl, StackedLink, StackedLinkKind};
 use crate::settings::{EndpointSettings, check_interface_name, mtu};
 
-/// The state of such a network.
-pub(super) struct Direct {
+/// The state of a macvlan or ipvlan network.
+pub(super) struct DirectNetwork {
     settings: DirectSettings,
     /// The interface on which the containers' links are created.
     pub(super) parent: String,
-    pub(super) ipv4: Option<Addresses>,
-    pub(super) ipv6: Option<Addresses>,
+    pub(super) ipv4: Option<AddressAllocator>,
+    pub(super) ipv6: Option<AddressAllocator>,
 }
 
 /// The settings from the driver options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct DirectSettings {
     parent: Option<String>,
-    kind: Overlaid,
+    kind: StackedLinkKind,
     mtu: Option<u32>,
     interface_prefix: String,
 }
@@ -41,7 +41,7 @@ impl DirectSettings {
     fn parse(spec: &NetworkSpec, default_mtu: Option<u32>) -> Result<Self, Error> {
         let ipvlan = spec.driver == "ipvlan";
         let (mut mode, mut flags) = (IpVlanMode::L2, IpVlanFlags::Bridge);
-        let kind = Overlaid::Macvlan(MacvlanMode::Bridge);
+        let kind = StackedLinkKind::Macvlan(MacvlanMode::Bridge);
         let mut settings = Self { parent: None, kind, mtu: default_mtu, interface_prefix: "eth".into() };
         for (option, value) in &spec.options {
             let wrong = |reason: &str| Error::DriverOption {
@@ -58,7 +58,7 @@ impl DirectSettings {
                     settings.parent = Some(value.clone());
                 }
                 "macvlan_mode" if !ipvlan => {
-                    settings.kind = Overlaid::Macvlan(match value.as_str() {
+                    settings.kind = StackedLinkKind::Macvlan(match value.as_str() {
                         "" | "bridge" => MacvlanMode::Bridge,
                         "private" => MacvlanMode::Private,
                         "vepa" => MacvlanMode::Vepa,
@@ -92,7 +92,7 @@ impl DirectSettings {
             }
         }
         if ipvlan {
-            settings.kind = Overlaid::Ipvlan(mode, flags);
+            settings.kind = StackedLinkKind::Ipvlan(mode, flags);
         }
         Ok(settings)
     }
@@ -105,7 +105,7 @@ fn sub_interface(name: &str) -> Option<(&str, u16)> {
     (!over.is_empty()).then_some((over, id))
 }
 
-impl Core {
+impl NetworkCore {
     /// Creates a network on an interface of the host, or on a new interface if no parent is given.
     pub(super) fn create_direct(&mut self, mut spec: NetworkSpec) -> Result<Network, Error> {
         let settings = DirectSettings::parse(&spec, self.options.mtu)?;
@@ -116,7 +116,7 @@ impl Core {
         }
         let parent = settings.parent.clone().unwrap_or_else(|| own_wire(&id));
         self.check_parent(&parent, settings.kind)?;
-        let mut taken = self.taken(&parent)?;
+        let mut taken = self.used_subnets(&parent)?;
         if spec.ipam.pools.iter().any(|pool| pool.subnet.is_some()) {
             // The subnet is that of the connected network, to which the host has a route as well.
             taken.routes.clear();
@@ -142,32 +142,36 @@ impl Core {
     }
 
     /// Sets up the parent interface, which is created if it is ours.
-    pub(super) fn build_direct(&mut self, network: &Network) -> Result<Net, Error> {
+    pub(super) fn build_direct(&mut self, network: &Network) -> Result<ActiveNetwork, Error> {
         let settings = DirectSettings::parse(&network.spec, self.options.mtu)?;
         let parent = settings.parent.clone().unwrap_or_else(|| own_wire(&network.id));
         self.ensure_parent(network, &parent, settings.parent.is_none())?;
-        let addresses = |v6| network.subnet(v6).map(|own| Addresses::new(&network.spec.name, own));
-        let direct = Direct { settings, parent, ipv4: addresses(false), ipv6: addresses(true) };
-        Ok(Net { kind: Kind::Direct(Box::new(direct)), network: network.clone() })
+        let addresses = |v6| network.subnet(v6).map(|own| AddressAllocator::new(&network.spec.name, own));
+        let direct = DirectNetwork { settings, parent, ipv4: addresses(false), ipv6: addresses(true) };
+        Ok(ActiveNetwork { kind: NetworkBackend::Direct(Box::new(direct)), network: network.clone() })
     }
 
     /// Checks that the parent can be used: in passthru mode, only one network can use it, and the kernel allows only
     /// links of one kind on a parent (for ipvlan, also only one mode).
-    fn check_parent(&self, parent: &str, kind: Overlaid) -> Result<(), Error> {
-        const ALONE: Overlaid = Overlaid::Macvlan(MacvlanMode::Passthrough);
+    fn check_parent(&self, parent: &str, kind: StackedLinkKind) -> Result<(), Error> {
+        const PASSTHRU_MODE: StackedLinkKind = StackedLinkKind::Macvlan(MacvlanMode::Passthrough);
         for net in self.networks.values() {
-            let Kind::Direct(other) = &net.kind else { continue };
+            let NetworkBackend::Direct(other) = &net.kind else { continue };
             if other.parent != parent {
                 continue;
             }
             let name = &net.network.spec.name;
             let reason = match (kind, other.settings.kind) {
-                (ALONE, _) | (_, ALONE) => format!("network {name} uses it, and mode passthru allows only one network"),
-                (Overlaid::Macvlan(_), Overlaid::Macvlan(_)) => continue,
-                (Overlaid::Ipvlan(one, flags), Overlaid::Ipvlan(two, others)) if (one, flags) == (two, others) => {
+                (PASSTHRU_MODE, _) | (_, PASSTHRU_MODE) => {
+                    format!("network {name} uses it, and mode passthru allows only one network")
+                }
+                (StackedLinkKind::Macvlan(_), StackedLinkKind::Macvlan(_)) => continue,
+                (StackedLinkKind::Ipvlan(one, flags), StackedLinkKind::Ipvlan(two, others))
+                    if (one, flags) == (two, others) =>
+                {
                     continue;
                 }
-                (Overlaid::Ipvlan(..), Overlaid::Ipvlan(..)) => {
+                (StackedLinkKind::Ipvlan(..), StackedLinkKind::Ipvlan(..)) => {
                     format!("network {name} uses it in another mode or with another flag")
                 }
                 _ => format!("network {name} uses it, with driver {}", net.network.spec.driver),
@@ -179,16 +183,16 @@ impl Core {
 
     /// Checks whether the kernel supports the driver, so that creating the network fails instead of starting the first
     /// container.
-    fn try_kind(&mut self, kind: Overlaid, parent: &str) -> Result<(), Error> {
+    fn try_kind(&mut self, kind: StackedLinkKind, parent: &str) -> Result<(), Error> {
         let action = || format!("create a link of driver ipvlan on {parent}, which not every kernel supports");
-        if let Overlaid::Macvlan(_) = kind {
+        if let StackedLinkKind::Macvlan(_) = kind {
             return Ok(());
         }
         let Some(over) = self.rtnl.link(parent).map_err(refused(action()))? else { return Ok(()) };
         let here = std::fs::File::open("/proc/thread-self/ns/net").map_err(Error::State)?;
         let name = "hoist-try";
-        let mut batch = Batch::default();
-        batch.add_overlaid(OverlaidLink { name, parent: over.index, kind, mac: None, mtu: None }, here.as_fd());
+        let mut batch = NetlinkBatch::default();
+        batch.add_stacked_link(StackedLink { name, parent: over.index, kind, mac: None, mtu: None }, here.as_fd());
         batch.delete_link(name);
         self.rtnl.send(batch).map_err(refused_batch(action()))
     }
@@ -198,17 +202,17 @@ impl Core {
         let found = self.rtnl.link(parent).map_err(refused(action()))?;
         if let Some(link) = found {
             if !link.up && link.alias == Some(bridge::label(&self.options.instance, &network.id)) {
-                let mut batch = Batch::default();
+                let mut batch = NetlinkBatch::default();
                 batch.set_up(parent);
                 self.rtnl.send(batch).map_err(refused_batch(action()))?;
             }
             return Ok(());
         }
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         if own {
             // Not every kernel supports dummy interfaces. An interface pair works everywhere, and has a carrier.
             let peer = parent.replacen("dm-", "dp-", 1);
-            batch.add_wire(parent, &peer);
+            batch.add_local_veth(parent, &peer);
             batch.no_automatic_ipv6(&peer);
             batch.set_up(&peer);
         } else {
@@ -217,7 +221,7 @@ impl Core {
                 missing("there is no such interface on this machine, and it is not a sub-interface such as eth0.50")
             })?;
             let over = self.rtnl.link(over).map_err(refused(action()))?;
-            let over = over.ok_or_else(|| missing("the interface that it would be a sub-interface of is missing"))?;
+            let over = over.ok_or_else(|| missing("the base interface of this sub-interface does not exist"))?;
             batch.add_vlan(parent, over.index, id);
         }
         batch.set_alias(parent, &bridge::label(&self.options.instance, &network.id));
@@ -233,7 +237,7 @@ impl Core {
         if link.is_none_or(|link| link.alias != Some(bridge::label(&self.options.instance, &network.id))) {
             return Ok(());
         }
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         batch.delete_link(parent);
         self.rtnl.send(batch).map_err(refused_batch(action()))
     }
@@ -241,18 +245,18 @@ impl Core {
     /// Connects a container.
     pub(super) fn join_direct(&mut self, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
         let settings = EndpointSettings::parse(&endpoint.request.driver_opts)?;
-        let Joining { kind, live, rtnl, taken } = self.joining(network, &endpoint.container)?;
-        let Kind::Direct(direct) = kind else { unreachable!("the caller checked") };
+        let JoinContext { kind, live, rtnl, taken } = self.join_context(network, &endpoint.container)?;
+        let NetworkBackend::Direct(direct) = kind else { unreachable!("the caller checked") };
         let name = interface_name(&endpoint.request, &settings, &direct.settings.interface_prefix, &taken)?;
-        let ipvlan = matches!(direct.settings.kind, Overlaid::Ipvlan(..));
+        let ipvlan = matches!(direct.settings.kind, StackedLinkKind::Ipvlan(..));
         if ipvlan && endpoint.request.mac.is_some() {
             let reason = "containers of an ipvlan network use the parent's link address, so none can be set".to_owned();
             return Err(Error::Interface { name: direct.parent.clone(), reason });
         }
-        let Direct { ipv4, ipv6, .. } = &mut **direct;
+        let DirectNetwork { ipv4, ipv6, .. } = &mut **direct;
         take_addresses(ipv4, ipv6, network, endpoint)?;
-        if ipvlan || direct.settings.kind == Overlaid::Macvlan(MacvlanMode::Passthrough) {
-            // The link address is that of the parent, unless the user requests another one.
+        if ipvlan || direct.settings.kind == StackedLinkKind::Macvlan(MacvlanMode::Passthrough) {
+            // The MAC address is the parent's, unless the user requests another one.
             endpoint.mac = endpoint.request.mac;
         }
         endpoint.interface = Some(name);
@@ -272,8 +276,8 @@ fn own_wire(id: &str) -> String {
 /// Creates the container's link with all its addresses.
 fn link(
     rtnl: &mut Rtnl,
-    live: &mut super::Live,
-    direct: &Direct,
+    live: &mut super::NamespaceResources,
+    direct: &DirectNetwork,
     endpoint: &mut Endpoint,
     settings: &EndpointSettings,
 ) -> Result<(), Error> {
@@ -285,15 +289,15 @@ fn link(
         name: direct.parent.clone(),
         reason: format!("it is gone, and network {} needs it", endpoint.network_name),
     })?;
-    let link = OverlaidLink {
+    let link = StackedLink {
         name: &name,
         parent: parent.index,
         kind: direct.settings.kind,
         mac: endpoint.mac,
         mtu: direct.settings.mtu,
     };
-    let mut outside = Batch::default();
-    outside.add_overlaid(link, live.namespace.as_fd());
+    let mut outside = NetlinkBatch::default();
+    outside.add_stacked_link(link, live.namespace.as_fd());
     rtnl.send(outside).map_err(refused_batch(action()))?;
     let result = (|| {
         let made = live.rtnl.link(&name).map_err(refused(action()))?;
@@ -302,7 +306,7 @@ fn link(
         if endpoint.ipv6.is_some() || endpoint.request.link_local.iter().any(IpAddr::is_ipv6) {
             enable_ipv6(live, &name).map_err(io_error)?;
         }
-        let mut inside = Batch::default();
+        let mut inside = NetlinkBatch::default();
         if let Some((address, prefix)) = endpoint.ipv4 {
             inside.add_address(made.index, address.into(), prefix);
         }
@@ -324,7 +328,7 @@ fn link(
             Ok(())
         }
         Err(error) => {
-            let mut undo = Batch::default();
+            let mut undo = NetlinkBatch::default();
             undo.delete_link(&name);
             let _ = live.rtnl.send(undo);
             Err(error)

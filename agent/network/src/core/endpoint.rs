@@ -5,26 +5,27 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 
 use super::network::is_direct;
-use super::{Bridge, Core, Kind, Live, Net, refused_batch};
+use super::{ActiveNetwork, BridgeState, NamespaceResources, NetworkBackend, NetworkCore, refused_batch};
 use crate::error::Error;
-use crate::ipam::Addresses;
+use crate::ipam::AddressAllocator;
 use crate::mac::MacAddress;
 use crate::model::{ConnectRequest, Endpoint, Network};
-use crate::netlink::{Batch, Rtnl, VethEnd};
-use crate::sandbox::{Pair, make_pair};
+use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
+use crate::sandbox::{VethPair, create_veth_pair};
 use crate::settings::{EndpointSettings, check_interface_name};
 use crate::{ident, netns};
 
-impl Core {
+impl NetworkCore {
     /// Connects a container to a network, in the kernel and in its record; undoes everything if that fails.
     pub(super) fn join(&mut self, container: &str, request: ConnectRequest) -> Result<Endpoint, Error> {
         let net = self.find(&request.network)?;
-        let (network, exclusive) = (net.network.clone(), !matches!(net.kind, Kind::Bridge(_) | Kind::Direct(_)));
+        let (network, exclusive) =
+            (net.network.clone(), !matches!(net.kind, NetworkBackend::Bridge(_) | NetworkBackend::Direct(_)));
         match &net.kind {
-            Kind::Bridge(_) | Kind::Direct(_) | Kind::None => {}
-            Kind::Config => return Err(Error::ConfigOnly(network.spec.name)),
-            Kind::Host => return Err(Error::HostNetwork(container.to_owned())),
-            Kind::Unusable(reason) => {
+            NetworkBackend::Bridge(_) | NetworkBackend::Direct(_) | NetworkBackend::None => {}
+            NetworkBackend::Config => return Err(Error::ConfigOnly(network.spec.name)),
+            NetworkBackend::Host => return Err(Error::HostNetwork(container.to_owned())),
+            NetworkBackend::Unusable(reason) => {
                 return Err(Error::Unusable { network: network.spec.name, reason: reason.clone() });
             }
         }
@@ -56,7 +57,7 @@ impl Core {
             let joined = match is_direct(&network.spec.driver) {
                 true => self.join_direct(&network, &mut endpoint),
                 false => match self.join_bridge(&network, &mut endpoint) {
-                    Err(_) if self.remake_bridge(&network)? => self.join_bridge(&network, &mut endpoint),
+                    Err(_) if self.recreate_bridge(&network)? => self.join_bridge(&network, &mut endpoint),
                     joined => joined,
                 },
             };
@@ -69,7 +70,7 @@ impl Core {
             let finished = self
                 .route(container)
                 .and_then(|()| self.balance_all(container, &network.id))
-                .and_then(|()| self.answer_over_mesh(container, &network));
+                .and_then(|()| self.route_replies_over_mesh(container, &network));
             if let Err(error) = finished {
                 let _ = self.leave(container, &network.id);
                 return Err(error);
@@ -80,8 +81,8 @@ impl Core {
 
     fn join_bridge(&mut self, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
         let settings = EndpointSettings::parse(&endpoint.request.driver_opts)?;
-        let Joining { kind, live, rtnl, taken } = self.joining(network, &endpoint.container)?;
-        let Kind::Bridge(bridge) = kind else { unreachable!("the caller checked") };
+        let JoinContext { kind, live, rtnl, taken } = self.join_context(network, &endpoint.container)?;
+        let NetworkBackend::Bridge(bridge) = kind else { unreachable!("the caller checked") };
         let name = interface_name(&endpoint.request, &settings, &bridge.settings.interface_prefix, &taken)?;
         take_addresses(&mut bridge.ipv4, &mut bridge.ipv6, network, endpoint)?;
         endpoint.interface = Some(name);
@@ -93,14 +94,14 @@ impl Core {
     }
 
     /// Returns what a connection needs, borrowed from different parts of the core.
-    pub(super) fn joining(&mut self, network: &Network, container: &str) -> Result<Joining<'_>, Error> {
+    pub(super) fn join_context(&mut self, network: &Network, container: &str) -> Result<JoinContext<'_>, Error> {
         let no_sandbox = || Error::NoSandbox(container.to_owned());
         let Self { networks, containers, rtnl, .. } = self;
         let net = networks.get_mut(&network.id).expect("the caller found it");
         let held = containers.get_mut(container).ok_or_else(no_sandbox)?;
         let live = held.live.as_mut().ok_or_else(no_sandbox)?;
         let taken = held.record.endpoints.iter().filter_map(|e| e.interface.as_deref()).collect();
-        Ok(Joining { kind: &mut net.kind, live, rtnl, taken })
+        Ok(JoinContext { kind: &mut net.kind, live, rtnl, taken })
     }
 
     /// Disconnects a container from a network: removes its names, addresses and links. Continues after a failure.
@@ -113,7 +114,7 @@ impl Core {
         }
         self.directory.leave(&endpoint);
         let live = held.live.as_mut();
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         let (host, sent) = match (&endpoint.host_interface, live, &endpoint.interface) {
             (Some(host), ..) => {
                 batch.delete_link(host);
@@ -146,9 +147,9 @@ impl Core {
 }
 
 /// A network and a container that are being connected.
-pub(super) struct Joining<'a> {
-    pub(super) kind: &'a mut Kind,
-    pub(super) live: &'a mut Live,
+pub(super) struct JoinContext<'a> {
+    pub(super) kind: &'a mut NetworkBackend,
+    pub(super) live: &'a mut NamespaceResources,
     /// A socket in the host's namespace.
     pub(super) rtnl: &'a mut Rtnl,
     /// The existing names of the container's interfaces.
@@ -186,10 +187,10 @@ pub(super) fn interface_name(
     Ok(free.expect("a container has finitely many interfaces"))
 }
 
-/// Chooses the addresses, the link address and the gateways.
+/// Chooses the IP addresses, the MAC address and the gateways.
 pub(super) fn take_addresses(
-    pool4: &mut Option<Addresses>,
-    pool6: &mut Option<Addresses>,
+    pool4: &mut Option<AddressAllocator>,
+    pool6: &mut Option<AddressAllocator>,
     network: &Network,
     endpoint: &mut Endpoint,
 ) -> Result<(), Error> {
@@ -211,10 +212,10 @@ pub(super) fn take_addresses(
         }
     }
     let address = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a)).or(endpoint.ipv6.map(|(a, _)| IpAddr::V6(a)));
-    let mac = request.mac.or(address.map(MacAddress::standing_for));
+    let mac = request.mac.or(address.map(MacAddress::for_address));
     endpoint.mac = mac;
     if !network.spec.internal {
-        let gateway = |v6| network.way_out(v6);
+        let gateway = |v6| network.default_gateway(v6);
         endpoint.gateway4 = gateway(false).and_then(|g| if let IpAddr::V4(a) = g { Some(a) } else { None });
         endpoint.gateway6 = gateway(true).and_then(|g| if let IpAddr::V6(a) = g { Some(a) } else { None });
     }
@@ -222,7 +223,7 @@ pub(super) fn take_addresses(
 }
 
 fn take(
-    pool: Option<&mut Addresses>,
+    pool: Option<&mut AddressAllocator>,
     wanted: Option<IpAddr>,
     network: &Network,
     container: &str,
@@ -241,15 +242,19 @@ fn take(
 }
 
 /// Returns the network's address pools.
-pub(super) fn pools(net: &mut Net) -> Option<(&mut Option<Addresses>, &mut Option<Addresses>)> {
+pub(super) fn pools(net: &mut ActiveNetwork) -> Option<(&mut Option<AddressAllocator>, &mut Option<AddressAllocator>)> {
     match &mut net.kind {
-        Kind::Bridge(bridge) => Some((&mut bridge.ipv4, &mut bridge.ipv6)),
-        Kind::Direct(direct) => Some((&mut direct.ipv4, &mut direct.ipv6)),
-        Kind::Host | Kind::None | Kind::Config | Kind::Unusable(_) => None,
+        NetworkBackend::Bridge(bridge) => Some((&mut bridge.ipv4, &mut bridge.ipv6)),
+        NetworkBackend::Direct(direct) => Some((&mut direct.ipv4, &mut direct.ipv6)),
+        NetworkBackend::Host | NetworkBackend::None | NetworkBackend::Config | NetworkBackend::Unusable(_) => None,
     }
 }
 
-pub(super) fn release_from(pool4: &mut Option<Addresses>, pool6: &mut Option<Addresses>, endpoint: &Endpoint) {
+pub(super) fn release_from(
+    pool4: &mut Option<AddressAllocator>,
+    pool6: &mut Option<AddressAllocator>,
+    endpoint: &Endpoint,
+) {
     if let (Some(pool), Some((address, _))) = (pool4, endpoint.ipv4) {
         pool.release(address.into());
     }
@@ -259,7 +264,7 @@ pub(super) fn release_from(pool4: &mut Option<Addresses>, pool6: &mut Option<Add
 }
 
 /// Sets the bridge port options for which this network needs other values than the default.
-pub(super) fn set_port(batch: &mut Batch, host: &str, bridge: &Bridge) {
+pub(super) fn set_port(batch: &mut NetlinkBatch, host: &str, bridge: &BridgeState) {
     // If the host's firewall also filters bridged packets, a published port is translated before the bridge forwards
     // the packet. A container that calls its own published port must then receive packets back through its own port,
     // and one that calls a neighbour's must not be blocked by the bridge's isolation: the firewall's rules separate
@@ -272,18 +277,18 @@ pub(super) fn set_port(batch: &mut Batch, host: &str, bridge: &Bridge) {
 }
 
 /// Enables IPv6 on an interface in the container.
-pub(super) fn enable_ipv6(live: &Live, name: &str) -> io::Result<()> {
-    netns::within(live.namespace.as_fd(), || {
+pub(super) fn enable_ipv6(live: &NamespaceResources, name: &str) -> io::Result<()> {
+    netns::run_in_namespace(live.namespace.as_fd(), || {
         std::fs::write(format!("/proc/sys/net/ipv6/conf/{name}/disable_ipv6"), "0")
     })
 }
 
 /// Applies the kernel settings that the user requests for an interface in the container.
-pub(super) fn apply_sysctls(live: &Live, name: &str, settings: &EndpointSettings) -> io::Result<()> {
+pub(super) fn apply_sysctls(live: &NamespaceResources, name: &str, settings: &EndpointSettings) -> io::Result<()> {
     if settings.sysctls.is_empty() {
         return Ok(());
     }
-    netns::within(live.namespace.as_fd(), || {
+    netns::run_in_namespace(live.namespace.as_fd(), || {
         settings.sysctls.iter().try_for_each(|(path, value)| {
             let path = path.replace("IFNAME", name);
             std::fs::write(format!("/proc/sys/{path}"), value)
@@ -295,24 +300,23 @@ pub(super) fn apply_sysctls(live: &Live, name: &str, settings: &EndpointSettings
 /// Creates the link with all its addresses on both sides.
 fn link(
     rtnl: &mut Rtnl,
-    live: &mut Live,
-    bridge: &Bridge,
+    live: &mut NamespaceResources,
+    bridge: &BridgeState,
     endpoint: &mut Endpoint,
     settings: &EndpointSettings,
 ) -> Result<(), Error> {
     let name = endpoint.interface.clone().expect("the name was chosen before");
     let action = || format!("connect container {} to network {}", endpoint.container, endpoint.network_name);
     let io_error = |source: io::Error| Error::Netlink { action: action(), source };
-    let Pair { host, index, .. } = match live.spare.take() {
+    let VethPair { host, index, .. } = match live.spare.take() {
         Some(pair) => pair,
-        None => {
-            make_pair(rtnl, &mut live.rtnl, live.namespace.as_fd(), &name, bridge.settings.mtu).map_err(io_error)?
-        }
+        None => create_veth_pair(rtnl, &mut live.rtnl, live.namespace.as_fd(), &name, bridge.settings.mtu)
+            .map_err(io_error)?,
     };
     let result = (|| {
         let mtu = bridge.settings.mtu;
-        let mut inside = Batch::default();
-        inside.set_end(index, VethEnd { name: &name, mac: endpoint.mac, mtu });
+        let mut inside = NetlinkBatch::default();
+        inside.configure_veth_end(index, VethEnd { name: &name, mac: endpoint.mac, mtu });
         if endpoint.ipv6.is_some() || endpoint.request.link_local.iter().any(IpAddr::is_ipv6) {
             // The order matters: the settings refer to the interface by name, and must be applied before the addresses.
             live.rtnl.send(std::mem::take(&mut inside)).map_err(refused_batch(action()))?;
@@ -330,7 +334,7 @@ fn link(
         inside.set_up(&name);
         live.rtnl.send(inside).map_err(refused_batch(action()))?;
 
-        let mut outside = Batch::default();
+        let mut outside = NetlinkBatch::default();
         if let Some(mtu) = mtu {
             outside.set_mtu(&host, mtu);
         }
@@ -342,7 +346,7 @@ fn link(
         apply_sysctls(live, &name, settings).map_err(io_error)
     })();
     if result.is_err() {
-        let mut undo = Batch::default();
+        let mut undo = NetlinkBatch::default();
         undo.delete_link(&host);
         let _ = rtnl.send(undo);
         return result;

@@ -1,14 +1,14 @@
 //! Restores the host's settings that networks depend on, as other programs change them.
 
 use super::network::bridge_of;
-use super::{Core, Kind, sysctl};
+use super::{NetworkBackend, NetworkCore, sysctl};
 use crate::firewall::{BRIDGE_PREFIX, firewalld, legacy_dropping};
-use crate::netlink::Refusal;
+use crate::netlink::NetlinkError;
 
-impl Core {
+impl NetworkCore {
     /// Restores whatever other programs have removed: the firewall's table, the rules in iptables' chain, forwarding,
     /// and the routing rules of the mesh.
-    pub(crate) fn mend(&mut self) {
+    pub(crate) fn repair_host(&mut self) {
         let mended = match self.firewall.exists() {
             Ok(false) => self.replace_firewall(),
             other => other.map(drop),
@@ -16,19 +16,21 @@ impl Core {
         if let Err(error) = mended {
             tracing::warn!(%error, "cannot restore the firewall's table");
         }
-        self.pass_iptables();
+        self.allow_in_iptables();
         for v6 in [false, true] {
-            if self.needs_forwarding(v6) && !sysctl::forwards(v6) {
-                match sysctl::forward(v6) {
+            if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
+                match sysctl::enable_forwarding(v6) {
                     Ok(()) => tracing::warn!(
                         "forwarding ({}) was switched off on this host and is on again: containers need it",
                         sysctl::forwarding(v6)
                     ),
-                    Err(error) => tracing::warn!(error = hoist_toolbox::chain(&error), "containers are cut off"),
+                    Err(error) => {
+                        tracing::warn!(error = hoist_toolbox::chain(&error), "containers have no outbound connectivity")
+                    }
                 }
             }
         }
-        if let Err(error) = self.mend_mesh() {
+        if let Err(error) = self.repair_mesh() {
             tracing::warn!(error = hoist_toolbox::chain(&error), "cannot restore the routing mesh");
         }
     }
@@ -37,7 +39,7 @@ impl Core {
     /// respond slowly, so the caller asks it without blocking others.
     pub(crate) fn untrusted_bridges(&mut self) -> Option<Vec<String>> {
         let chains = self.firewall.forward_chains().unwrap_or_default();
-        let is_there = chains.iter().any(|chain| chain.table == firewalld::TABLE);
+        let is_there = chains.iter().any(|chain| chain.table == firewalld::FIREWALLD_TABLE);
         if !is_there {
             self.distrusted = None;
         }
@@ -45,7 +47,7 @@ impl Core {
     }
 
     /// Records firewalld's response.
-    pub(crate) fn trusted(&mut self, answer: std::io::Result<()>) {
+    pub(crate) fn record_firewalld_result(&mut self, answer: std::io::Result<()>) {
         let problem = answer.err().map(|error| error.to_string());
         if let Some(problem) = problem.as_ref().filter(|problem| self.distrusted.as_ref() != Some(problem)) {
             tracing::warn!(problem, "firewalld cannot be asked to trust containers' bridges");
@@ -60,34 +62,34 @@ impl Core {
 
     /// Lets the bridges' packets pass where iptables filters forwarded packets. Where that fails, [`Self::warnings`]
     /// says so.
-    pub(super) fn pass_iptables(&mut self) {
+    pub(super) fn allow_in_iptables(&mut self) {
         if let Err(error) = self.try_pass_iptables() {
             tracing::warn!(%error, "cannot let containers' packets pass iptables' FORWARD chain");
         }
     }
 
-    fn try_pass_iptables(&mut self) -> Result<(), Refusal> {
+    fn try_pass_iptables(&mut self) -> Result<(), NetlinkError> {
         let chains = self.firewall.forward_chains()?;
         let mut bridges = None;
         for chain in chains.iter().filter(|chain| chain.is_iptables()) {
             let bridges = bridges.get_or_insert_with(|| self.bridges());
-            if self.firewall.pass(chain, bridges)? {
+            if self.firewall.allow_bridges(chain, bridges)? {
                 tracing::debug!(chain.family, "containers' packets pass iptables' FORWARD chain");
             }
         }
         Ok(())
     }
 
-    /// Does the same as [`Self::pass_iptables`] after a change of a bridge that the rules for the usual names do not
+    /// Does the same as [`Self::allow_in_iptables`] after a change of a bridge that the rules for the usual names do not
     /// cover.
-    pub(super) fn pass_named(&mut self, bridge: &str) {
+    pub(super) fn allow_named_bridge(&mut self, bridge: &str) {
         if !bridge.starts_with(BRIDGE_PREFIX) {
-            self.pass_iptables();
+            self.allow_in_iptables();
         }
     }
 
     fn bridges(&self) -> Vec<String> {
-        let bridged = self.networks.values().filter(|net| matches!(net.kind, Kind::Bridge(_)));
+        let bridged = self.networks.values().filter(|net| matches!(net.kind, NetworkBackend::Bridge(_)));
         bridged.map(|net| bridge_of(net).rules.bridge.clone()).collect()
     }
 
@@ -96,16 +98,16 @@ impl Core {
         self.networks.values().any(|net| {
             let spec = &net.network.spec;
             let enabled = if v6 { spec.enable_ipv6 } else { spec.enable_ipv4 };
-            matches!(net.kind, Kind::Bridge(_)) && enabled && !spec.internal
+            matches!(net.kind, NetworkBackend::Bridge(_)) && enabled && !spec.internal
         })
     }
 
-    /// Returns everything that separates containers from the network, or other machines from published ports, each with
-    /// its remedy.
+    /// Returns a warning, with its remedy, for each host setting that blocks containers' outbound traffic or access to
+    /// published ports.
     pub(crate) fn warnings(&mut self) -> Vec<String> {
         let mut warnings = Vec::new();
         for v6 in [false, true] {
-            if self.needs_forwarding(v6) && !sysctl::forwards(v6) {
+            if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
                 let name = sysctl::forwarding(v6);
                 warnings.push(format!(
                     "this host does not forward packets: containers reach no other machine, and others reach no \
@@ -114,11 +116,11 @@ impl Core {
             }
         }
         let chains = self.firewall.forward_chains().unwrap_or_default();
-        for chain in chains.iter().filter(|chain| chain.drops && chain.table != firewalld::TABLE) {
+        for chain in chains.iter().filter(|chain| chain.drops && chain.table != firewalld::FIREWALLD_TABLE) {
             let bridges = self.bridges();
             let passes = match chain.is_iptables() {
-                true => self.firewall.pass(chain, &bridges).is_ok(),
-                false => self.firewall.passes(chain, &bridges).unwrap_or(false),
+                true => self.firewall.allow_bridges(chain, &bridges).is_ok(),
+                false => self.firewall.allows_bridges(chain, &bridges).unwrap_or(false),
             };
             if passes {
                 continue;

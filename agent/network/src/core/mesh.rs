@@ -1,4 +1,5 @@
-//! The routing mesh: the published ports of the cluster's services on this machine, and the way back to other machines.
+//! The routing mesh: the published ports of the cluster's services on this machine, and the return routes to other
+//! machines.
 
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,41 +8,45 @@ use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
 use nix::errno::Errno;
 
 use super::mesh_file::MeshFiles;
-use super::{Core, Kind, refused, refused_batch, sysctl};
+use super::{NetworkBackend, NetworkCore, refused, refused_batch, sysctl};
 use crate::error::Error;
-use crate::firewall::{Machine, MeshForward, mark};
+use crate::firewall::{MeshForward, MeshMachine, mark};
 use crate::model::Network;
-use crate::netlink::{Batch, MAIN, Matches, RoutingRule};
-use crate::ports::{Ports, Target, has_ipv6};
+use crate::netlink::{MAIN_ROUTE_TABLE, NetlinkBatch, RoutingRule, RuleSelector};
+use crate::ports::{PortTarget, PublishedPortTable, has_ipv6};
 
 /// Before the kernel's main table (32766), but after the rules that administrators usually add.
-const TO_TASKS: u32 = 32_600;
-const BACK: u32 = 32_601;
+const TASK_RULE_PRIORITY: u32 = 32_600;
+const RETURN_RULE_PRIORITY: u32 = 32_601;
 /// No other program adds rules in a container's namespace, so low numbers are free.
-const PRECISELY: u32 = 100;
-const OVER_MESH: u32 = 101;
+const SPECIFIC_ROUTE_PRIORITY: u32 = 100;
+const MESH_ROUTE_PRIORITY: u32 = 101;
 /// The container's routing table for the mesh's network.
-const TABLE: u32 = 100;
+const MESH_ROUTING_TABLE: u32 = 100;
 /// The name under which the mesh reserves ports.
-const HOLDER: &str = "the routing mesh";
+const MESH_PORT_HOLDER: &str = "the routing mesh";
 
 /// The state of the mesh on this machine.
 #[derive(Debug, Default)]
-pub(super) struct Mesh {
+pub(super) struct RoutingMeshState {
     forwards: HashMap<(Protocol, u16), MeshForward>,
     /// Ports that are reserved. If another program uses one, each change tries again to reserve it.
     held: HashMap<(Protocol, u16), Vec<PublishedPort>>,
-    machines: Vec<Machine>,
+    machines: Vec<MeshMachine>,
 }
 
 /// Returns the rule that sends responses back through a machine. It only applies to packets from the bridge: packets in
 /// which a tunnel wraps a response inherit its mark, but need another route.
 fn back(v6: bool, mark: u32, bridge: Option<&str>) -> RoutingRule {
-    RoutingRule { priority: BACK, table: mark, matches: Matches::Mark { v6, mark, link: bridge.map(str::to_owned) } }
+    RoutingRule {
+        priority: RETURN_RULE_PRIORITY,
+        table: mark,
+        matches: RuleSelector::Mark { v6, mark, link: bridge.map(str::to_owned) },
+    }
 }
 
 /// Returns a machine's addresses on the mesh's network, one for each family that it has.
-fn ways(machine: &Machine) -> impl Iterator<Item = IpAddr> {
+fn ways(machine: &MeshMachine) -> impl Iterator<Item = IpAddr> {
     [Some(machine.address), machine.address6.map(IpAddr::V6)].into_iter().flatten()
 }
 
@@ -49,7 +54,7 @@ fn ways(machine: &Machine) -> impl Iterator<Item = IpAddr> {
 ///
 /// IPv6 connections that are not redirected to a task (those to `::1`, or all if the mesh's network only has IPv4) are
 /// relayed to the same port over IPv4, as connections from this machine.
-fn hold(ports: &mut Ports, forward: &MeshForward) -> Result<Vec<PublishedPort>, Error> {
+fn hold(ports: &mut PublishedPortTable, forward: &MeshForward) -> Result<Vec<PublishedPort>, Error> {
     let ask = |host: IpAddr| PortSpec {
         host_ip: Some(host),
         host_port: Some((forward.port, forward.port)),
@@ -57,27 +62,27 @@ fn hold(ports: &mut Ports, forward: &MeshForward) -> Result<Vec<PublishedPort>, 
         protocol: forward.protocol,
         ..PortSpec::default()
     };
-    let target = Target { ipv4: Some(Ipv4Addr::UNSPECIFIED), ..Target::default() };
-    let mut held = ports.take(HOLDER, &[ask(Ipv4Addr::UNSPECIFIED.into())], &target)?;
+    let target = PortTarget { ipv4: Some(Ipv4Addr::UNSPECIFIED), ..PortTarget::default() };
+    let mut held = ports.take(MESH_PORT_HOLDER, &[ask(Ipv4Addr::UNSPECIFIED.into())], &target)?;
     if !has_ipv6() {
         return Ok(held);
     }
-    let carried = Target { ipv4: Some(Ipv4Addr::LOCALHOST), ..Target::default() };
-    let alone = Target { ipv6: Some(Ipv6Addr::UNSPECIFIED), ..Target::default() };
-    let target = if ports.carries(forward.protocol) { carried } else { alone };
-    match ports.take(HOLDER, &[ask(Ipv6Addr::UNSPECIFIED.into())], &target) {
+    let carried = PortTarget { ipv4: Some(Ipv4Addr::LOCALHOST), ..PortTarget::default() };
+    let alone = PortTarget { ipv6: Some(Ipv6Addr::UNSPECIFIED), ..PortTarget::default() };
+    let target = if ports.uses_relay(forward.protocol) { carried } else { alone };
+    match ports.take(MESH_PORT_HOLDER, &[ask(Ipv6Addr::UNSPECIFIED.into())], &target) {
         Ok(more) => {
             held.extend(more);
             Ok(held)
         }
         Err(error) => {
-            ports.release(HOLDER, &held);
+            ports.release(MESH_PORT_HOLDER, &held);
             Err(error)
         }
     }
 }
 
-impl Core {
+impl NetworkCore {
     fn mesh_files(&self) -> MeshFiles {
         MeshFiles::of(&self.options.run_root)
     }
@@ -107,7 +112,7 @@ impl Core {
     }
 
     /// Removes the machines that are not in `wanted`: they left the cluster while no daemon ran.
-    pub(super) fn keep_machines(&mut self, network: &Network, wanted: &[Machine]) -> Result<(), Error> {
+    pub(super) fn keep_machines(&mut self, network: &Network, wanted: &[MeshMachine]) -> Result<(), Error> {
         let gone: Vec<_> = self.mesh.machines.iter().filter(|machine| !wanted.contains(machine)).copied().collect();
         self.change_machines(network, &[], &gone)
     }
@@ -118,7 +123,11 @@ impl Core {
         sysctl::set_if_present(&format!("net/ipv4/conf/{bridge}/rp_filter"), "0")?;
         sysctl::set_if_present(&format!("net/ipv4/conf/{bridge}/src_valid_mark"), "1")?;
         for subnet in network.subnets.iter().map(|own| own.subnet) {
-            self.add_rule(&RoutingRule { priority: TO_TASKS, table: MAIN, matches: Matches::To(subnet) })?;
+            self.add_rule(&RoutingRule {
+                priority: TASK_RULE_PRIORITY,
+                table: MAIN_ROUTE_TABLE,
+                matches: RuleSelector::To(subnet),
+            })?;
         }
         Ok(())
     }
@@ -128,10 +137,14 @@ impl Core {
     pub(super) fn close_mesh(&mut self, network: &Network) -> Result<(), Error> {
         let mut rules: Vec<RoutingRule> = Vec::new();
         for subnet in network.subnets.iter().map(|own| own.subnet) {
-            rules.push(RoutingRule { priority: TO_TASKS, table: MAIN, matches: Matches::To(subnet) });
+            rules.push(RoutingRule {
+                priority: TASK_RULE_PRIORITY,
+                table: MAIN_ROUTE_TABLE,
+                matches: RuleSelector::To(subnet),
+            });
         }
         for v6 in [false, true] {
-            let marks = self.rtnl.marked_rules(v6, BACK).map_err(refused("list routing rules"))?;
+            let marks = self.rtnl.marked_rules(v6, RETURN_RULE_PRIORITY).map_err(refused("list routing rules"))?;
             rules.extend(marks.into_iter().map(|mark| back(v6, mark, None)));
         }
         let ports: Vec<_> = self.mesh.forwards.keys().copied().collect();
@@ -148,21 +161,29 @@ impl Core {
     }
 
     /// Restores routing rules that another program has removed, such as a network manager that was restarted.
-    pub(super) fn mend_mesh(&mut self) -> Result<(), Error> {
+    pub(super) fn repair_mesh(&mut self) -> Result<(), Error> {
         let meshes = self.networks.values().filter(|net| net.network.overlay.is_some_and(|overlay| overlay.mesh));
         let meshes: Vec<Network> =
-            meshes.filter(|net| matches!(net.kind, Kind::Bridge(_))).map(|net| net.network.clone()).collect();
+            meshes.filter(|net| matches!(net.kind, NetworkBackend::Bridge(_))).map(|net| net.network.clone()).collect();
         let mut result = Ok(());
         for network in meshes {
             for subnet in network.subnets.iter().map(|own| own.subnet) {
-                let rule = RoutingRule { priority: TO_TASKS, table: MAIN, matches: Matches::To(subnet) };
+                let rule = RoutingRule {
+                    priority: TASK_RULE_PRIORITY,
+                    table: MAIN_ROUTE_TABLE,
+                    matches: RuleSelector::To(subnet),
+                };
                 result = result.and(self.add_rule(&rule));
             }
             let mut come = Vec::new();
             for v6 in [false, true] {
-                let there: HashSet<u32> =
-                    self.rtnl.marked_rules(v6, BACK).map_err(refused("list routing rules"))?.into_iter().collect();
-                let is_missing = |machine: &&Machine| {
+                let there: HashSet<u32> = self
+                    .rtnl
+                    .marked_rules(v6, RETURN_RULE_PRIORITY)
+                    .map_err(refused("list routing rules"))?
+                    .into_iter()
+                    .collect();
+                let is_missing = |machine: &&MeshMachine| {
                     ways(machine).any(|way| way.is_ipv6() == v6)
                         && mark(machine.address).is_some_and(|mark| !there.contains(&mark))
                 };
@@ -177,7 +198,7 @@ impl Core {
     }
 
     fn add_rule(&mut self, rule: &RoutingRule) -> Result<(), Error> {
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         batch.add_rule(rule);
         match self.rtnl.send(batch) {
             Err((_, refusal)) if refusal.errno == Errno::EEXIST => Ok(()),
@@ -188,7 +209,7 @@ impl Core {
     fn delete_rule(&mut self, rule: &RoutingRule) -> Result<(), Error> {
         // An earlier release may have left the same rule under another routing protocol.
         for _ in 0..2 {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.delete_rule(rule);
             match self.rtnl.send(batch) {
                 Err((_, refusal)) if matches!(refusal.errno, Errno::ENOENT | Errno::ESRCH) => break,
@@ -202,20 +223,20 @@ impl Core {
     pub(super) fn change_machines(
         &mut self,
         network: &Network,
-        come: &[Machine],
-        gone: &[Machine],
+        come: &[MeshMachine],
+        gone: &[MeshMachine],
     ) -> Result<(), Error> {
         let index = match self.networks.get(&network.id).map(|net| &net.kind) {
-            Some(Kind::Bridge(bridge)) => bridge.index,
+            Some(NetworkBackend::Bridge(bridge)) => bridge.index,
             _ => return Ok(()),
         };
-        let action = || format!("set up the way back over network {}", network.spec.name);
+        let action = || format!("set up return routes on network {}", network.spec.name);
         let mut result = Ok(());
         for machine in gone {
             let Some(mark) = mark(machine.address) else { continue };
             self.mesh.machines.retain(|other| other != machine);
             for way in ways(machine) {
-                let mut batch = Batch::default();
+                let mut batch = NetlinkBatch::default();
                 batch.delete_table_route(mark, index, way);
                 // Errors are ignored, as the route also disappears with the bridge.
                 let _ = self.rtnl.send(batch);
@@ -225,7 +246,7 @@ impl Core {
         for machine in come {
             let Some(mark) = mark(machine.address) else { continue };
             for way in ways(machine) {
-                let mut batch = Batch::default();
+                let mut batch = NetlinkBatch::default();
                 batch.set_table_route(mark, index, way);
                 let routed = self.rtnl.send(batch).map_err(refused_batch(action()));
                 result = result.and(routed);
@@ -250,7 +271,7 @@ impl Core {
         let known: Vec<u32> = self.mesh.machines.iter().filter_map(|machine| mark(machine.address)).collect();
         let mut result = Ok(());
         for v6 in [false, true] {
-            let marks = self.rtnl.marked_rules(v6, BACK).map_err(refused("list routing rules"))?;
+            let marks = self.rtnl.marked_rules(v6, RETURN_RULE_PRIORITY).map_err(refused("list routing rules"))?;
             for mark in marks.into_iter().filter(|mark| !known.contains(mark)) {
                 result = result.and(self.delete_rule(&back(v6, mark, None)));
             }
@@ -269,7 +290,7 @@ impl Core {
                     .map_err(refused(format!("close port {}/{} of the cluster", key.1, key.0)))?;
             }
             if let Some(ports) = self.mesh.held.remove(key) {
-                self.ports.release(HOLDER, &ports);
+                self.ports.release(MESH_PORT_HOLDER, &ports);
                 self.forget_connections(&ports);
             }
         }
@@ -310,7 +331,7 @@ impl Core {
         held.map(|(_, forward)| forward.clone()).collect()
     }
 
-    pub(super) fn mesh_machines(&self) -> Vec<Machine> {
+    pub(super) fn mesh_machines(&self) -> Vec<MeshMachine> {
         self.mesh.machines.clone()
     }
 
@@ -321,7 +342,7 @@ impl Core {
 
     /// Makes a container respond over the mesh to everything that arrives over it, whichever network has the default
     /// route.
-    pub(super) fn answer_over_mesh(&mut self, container: &str, network: &Network) -> Result<(), Error> {
+    pub(super) fn route_replies_over_mesh(&mut self, container: &str, network: &Network) -> Result<(), Error> {
         if !network.overlay.is_some_and(|overlay| overlay.mesh) {
             return Ok(());
         }
@@ -331,11 +352,19 @@ impl Core {
         let Some(index) = endpoint.interface.as_ref().and_then(|name| live.links.get(name)) else { return Ok(()) };
         let of4 = endpoint.ipv4.zip(endpoint.gateway4).map(|((own, _), gateway)| (own.into(), gateway.into()));
         let of6 = endpoint.ipv6.zip(endpoint.gateway6).map(|((own, _), gateway)| (own.into(), gateway.into()));
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         for (address, gateway) in [of4, of6].into_iter().flatten() {
-            batch.add_rule(&RoutingRule { priority: PRECISELY, table: MAIN, matches: Matches::FromPrecisely(address) });
-            batch.add_rule(&RoutingRule { priority: OVER_MESH, table: TABLE, matches: Matches::From(address) });
-            batch.set_table_route(TABLE, *index, gateway);
+            batch.add_rule(&RoutingRule {
+                priority: SPECIFIC_ROUTE_PRIORITY,
+                table: MAIN_ROUTE_TABLE,
+                matches: RuleSelector::FromPrecisely(address),
+            });
+            batch.add_rule(&RoutingRule {
+                priority: MESH_ROUTE_PRIORITY,
+                table: MESH_ROUTING_TABLE,
+                matches: RuleSelector::From(address),
+            });
+            batch.set_table_route(MESH_ROUTING_TABLE, *index, gateway);
         }
         live.rtnl.send(batch).map_err(refused_batch(format!("set routes over the mesh in container {container}")))
     }

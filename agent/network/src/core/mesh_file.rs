@@ -5,12 +5,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hoist_proto::spec::Protocol;
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 
-use crate::firewall::{Machine, MeshForward};
+use crate::firewall::{MeshForward, MeshMachine};
 
-const MACHINES: &str = "machines.json";
+const MACHINES_FILE: &str = "machines.json";
 
 /// One file for each open port, so that a change costs the same however many there are, and one for the machines.
 ///
@@ -33,16 +33,16 @@ impl MeshFiles {
         }
     }
 
-    pub(super) fn save_machines(&self, machines: &[Machine]) {
-        self.save(MACHINES, serde_json::to_vec(machines));
+    pub(super) fn save_machines(&self, machines: &[MeshMachine]) {
+        self.save(MACHINES_FILE, serde_json::to_vec(machines));
     }
 
     /// Returns the saved ports and machines, without files that cannot be read.
-    pub(super) fn load(&self) -> (Vec<MeshForward>, Vec<Machine>) {
+    pub(super) fn load(&self) -> (Vec<MeshForward>, Vec<MeshMachine>) {
         let entries = std::fs::read_dir(&self.0).into_iter().flatten().flatten();
         let ports = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("port-"));
         let ports = ports.filter_map(|entry| json::from_slice(&std::fs::read(entry.path()).ok()?).ok());
-        let machines = std::fs::read(self.0.join(MACHINES)).unwrap_or_default();
+        let machines = std::fs::read(self.0.join(MACHINES_FILE)).unwrap_or_default();
         (ports.collect(), json::from_slice(&machines).unwrap_or_default())
     }
 
@@ -56,7 +56,7 @@ impl MeshFiles {
     fn save(&self, name: &str, text: serde_json::Result<Vec<u8>>) {
         let write = || {
             fs_err::create_dir_all(&self.0)?;
-            Replace::PUBLIC.durable(false).write(&self.0.join(name), &text?)
+            AtomicWrite::PUBLIC.durable(false).write(&self.0.join(name), &text?)
         };
         write().unwrap_or_else(|error| note(&error));
     }

@@ -25,60 +25,60 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
-use self::overlay::Tunnel;
-use crate::dns::{Directory, ResolverSockets, Server};
-use crate::error::{Error, Holder};
-use crate::firewall::{Balancer, BridgeRules, Connections, Firewall, Names};
-use crate::ipam::Addresses;
+use self::overlay::OverlayTunnel;
+use crate::dns::{DnsDirectory, DnsServer, ResolverSockets};
+use crate::error::{Error, ResourceHolder};
+use crate::firewall::{BridgeRules, Conntrack, Firewall, FirewallNames, VipBalancer};
+use crate::ipam::AddressAllocator;
 use crate::key::PrivateKey;
 use crate::model::Network;
-use crate::netlink::{Refusal, Rtnl};
-use crate::options::{Options, Pool as AddressPool};
-use crate::place::Place;
-use crate::ports::Ports;
-use crate::sandbox::{Pair, Pool};
-use crate::secure::Secure;
+use crate::netlink::{NetlinkError, Rtnl};
+use crate::options::{NetworksConfig, SubnetPool as AddressPool};
+use crate::place::NetworkNamespaces;
+use crate::ports::PublishedPortTable;
+use crate::sandbox::{SandboxPool, VethPair};
+use crate::secure::EncryptedTunnel;
 use crate::settings::BridgeSettings;
-use crate::store::{Record, Store};
+use crate::store::{ContainerNetworkRecord, NetworkStore};
 use crate::uplink::Uplink;
 
 /// The networks and containers of one daemon.
-pub(crate) struct Core {
-    options: Options,
-    store: Store,
+pub(crate) struct NetworkCore {
+    options: NetworksConfig,
+    store: NetworkStore,
     rtnl: Rtnl,
     firewall: Firewall,
     /// Opened when it is first needed.
-    connections: Option<Connections>,
-    networks: BTreeMap<String, Net>,
-    containers: HashMap<String, Container>,
-    ports: Ports,
-    pool: Pool,
-    directory: Arc<Directory>,
-    mesh: mesh::Mesh,
+    connections: Option<Conntrack>,
+    networks: BTreeMap<String, ActiveNetwork>,
+    containers: HashMap<String, AttachedContainer>,
+    ports: PublishedPortTable,
+    pool: SandboxPool,
+    directory: Arc<DnsDirectory>,
+    mesh: mesh::RoutingMeshState,
     /// This machine's private key for encrypted networks.
     key: PrivateKey,
     /// The encrypted connections to other machines, while there are encrypted networks.
-    secure: Option<Secure>,
+    secure: Option<EncryptedTunnel>,
     /// IDs of restored encrypted networks for which the cluster has not named the other machines yet.
     untold: BTreeSet<String>,
     /// The reason why firewalld does not let the bridges' packets pass.
     distrusted: Option<String>,
-    place: Place,
-    /// The way out of the user's own namespace, until it is started.
+    place: NetworkNamespaces,
+    /// Outbound networking for the rootless namespace, until it is started.
     uplink: Option<Uplink>,
 }
 
 /// A network with its current state.
-struct Net {
+struct ActiveNetwork {
     network: Network,
-    kind: Kind,
+    kind: NetworkBackend,
 }
 
-enum Kind {
-    Bridge(Box<Bridge>),
+enum NetworkBackend {
+    Bridge(Box<BridgeState>),
     /// Attached directly to an interface of the host.
-    Direct(Box<direct::Direct>),
+    Direct(Box<direct::DirectNetwork>),
     Host,
     None,
     /// A template for other networks, to which nothing can be attached.
@@ -87,55 +87,61 @@ enum Kind {
     Unusable(String),
 }
 
-struct Bridge {
+struct BridgeState {
     settings: BridgeSettings,
     rules: BridgeRules,
     /// The bridge's interface index.
     index: u32,
     /// Whether the host's firewall also filters bridged packets.
     filtered: bool,
-    ipv4: Option<Addresses>,
-    ipv6: Option<Addresses>,
+    ipv4: Option<AddressAllocator>,
+    ipv6: Option<AddressAllocator>,
     /// The tunnel to other machines, on networks that span them.
-    tunnel: Option<Tunnel>,
+    tunnel: Option<OverlayTunnel>,
 }
 
 /// A container with networks.
-struct Container {
-    record: Record,
-    live: Option<Live>,
+struct AttachedContainer {
+    record: ContainerNetworkRecord,
+    live: Option<NamespaceResources>,
     /// The name server's sockets, until it starts.
     resolver: Option<ResolverSockets>,
 }
 
 /// The open resources in a container's namespace.
-struct Live {
+struct NamespaceResources {
     namespace: Arc<File>,
     rtnl: Rtnl,
     /// An interface pair that no network uses yet.
-    spare: Option<Pair>,
+    spare: Option<VethPair>,
     /// Interface indexes by name, for the interfaces that this daemon created.
     links: HashMap<String, u32>,
     /// The name server, which stops when this is dropped.
-    server: Option<Server>,
+    server: Option<DnsServer>,
     /// Distributes connections to virtual addresses among their members, once there are any.
-    balancer: Option<Balancer>,
+    balancer: Option<VipBalancer>,
 }
 
-impl Core {
+impl NetworkCore {
     /// Opens the sockets and directories; [`restore`](Self::restore) then finds existing networks and containers.
-    pub(crate) fn open(mut options: Options, directory: Arc<Directory>, place: Place) -> Result<Self, Error> {
+    pub(crate) fn open(
+        mut options: NetworksConfig,
+        directory: Arc<DnsDirectory>,
+        place: NetworkNamespaces,
+    ) -> Result<Self, Error> {
         check_instance(&options.instance)?;
-        let store = Store::open(&options.data_root, &options.run_root)?;
+        let store = NetworkStore::open(&options.data_root, &options.run_root)?;
         let open = |source: io::Error| Error::Netlink { action: "open a netlink socket".into(), source };
         if !options.pools.iter().any(|p| p.base.is_ipv6()) {
             options.pools.push(own_ipv6_pool(&options));
         }
         let mut rtnl = Rtnl::open().map_err(open)?;
-        let mut firewall = Firewall::open(&Names::new(&options.instance)).map_err(open)?;
-        let failed =
-            |source| Error::Netlink { action: "set up the way out of the user's network namespace".into(), source };
-        let uplink = place.is_own().then(|| Uplink::open(&mut rtnl)).transpose().map_err(failed)?;
+        let mut firewall = Firewall::open(&FirewallNames::new(&options.instance)).map_err(open)?;
+        let failed = |source| Error::Netlink {
+            action: "set up outbound networking for the user's network namespace".into(),
+            source,
+        };
+        let uplink = place.is_rootless().then(|| Uplink::open(&mut rtnl)).transpose().map_err(failed)?;
         if let Some(uplink) = &uplink {
             firewall.set_exit(uplink.exit);
         }
@@ -146,10 +152,10 @@ impl Core {
             connections: None,
             networks: BTreeMap::new(),
             containers: HashMap::new(),
-            ports: Ports::new(options.ports, options.relays, place.clone()),
-            pool: Pool::start(options.ready_sandboxes).map_err(open)?,
+            ports: PublishedPortTable::new(options.ports, options.relays, place.clone()),
+            pool: SandboxPool::start(options.ready_sandboxes).map_err(open)?,
             directory,
-            mesh: mesh::Mesh::default(),
+            mesh: mesh::RoutingMeshState::default(),
             key: PrivateKey::random(),
             secure: None,
             untold: BTreeSet::new(),
@@ -161,13 +167,13 @@ impl Core {
         Ok(core)
     }
 
-    /// Returns the way out of the user's own namespace, which must then be started.
+    /// Returns the uplink that provides outbound networking for the rootless namespace. The caller must start it.
     pub(crate) fn take_uplink(&mut self) -> Option<Uplink> {
         self.uplink.take()
     }
 
     /// Returns the network with this name or ID, or the only one whose ID begins like this.
-    fn find(&self, name_or_id: &str) -> Result<&Net, Error> {
+    fn find(&self, name_or_id: &str) -> Result<&ActiveNetwork, Error> {
         let by_name = || self.networks.values().find(|n| n.network.spec.name == name_or_id);
         if let Some(net) = self.networks.get(name_or_id).or_else(by_name) {
             return Ok(net);
@@ -190,11 +196,11 @@ impl Core {
         all
     }
 
-    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &ContainerNetworkRecord> {
         self.containers.values().map(|c| &c.record)
     }
 
-    pub(crate) fn record(&self, container: &str) -> Option<&Record> {
+    pub(crate) fn record(&self, container: &str) -> Option<&ContainerNetworkRecord> {
         self.containers.get(container).map(|c| &c.record)
     }
 
@@ -208,13 +214,13 @@ impl Core {
     /// Replaces the IDs of containers in an error with their names.
     fn with_names(&self, error: Error) -> Error {
         match error {
-            Error::PortInUse { address, protocol, holder: Holder::Container(id) } => {
-                Error::PortInUse { address, protocol, holder: Holder::Container(self.name_of(&id)) }
+            Error::PortInUse { address, protocol, holder: ResourceHolder::Container(id) } => {
+                Error::PortInUse { address, protocol, holder: ResourceHolder::Container(self.name_of(&id)) }
             }
             Error::AddressInUse { address, network, holder } => {
                 // Not every holder is a container; others are shown unchanged.
                 let holder = if self.containers.contains_key(&holder) {
-                    Holder::Container(self.name_of(&holder)).to_string()
+                    ResourceHolder::Container(self.name_of(&holder)).to_string()
                 } else {
                     holder
                 };
@@ -231,13 +237,13 @@ impl Core {
 }
 
 /// Returns a function that turns a refusal of the kernel into an error that names the action.
-fn refused(action: impl Into<String>) -> impl FnOnce(Refusal) -> Error {
+fn refused(action: impl Into<String>) -> impl FnOnce(NetlinkError) -> Error {
     let action = action.into();
     move |refusal| Error::Netlink { action, source: refusal.into() }
 }
 
 /// Does the same for a batch, and omits the position in it, which does not help users.
-fn refused_batch(action: impl Into<String>) -> impl FnOnce((usize, Refusal)) -> Error {
+fn refused_batch(action: impl Into<String>) -> impl FnOnce((usize, NetlinkError)) -> Error {
     let refused = refused(action);
     move |(_, refusal)| refused(refusal)
 }
@@ -263,7 +269,7 @@ fn check_container_id(container: &str) -> Result<(), Error> {
     }
 }
 
-fn own_ipv6_pool(options: &Options) -> AddressPool {
+fn own_ipv6_pool(options: &NetworksConfig) -> AddressPool {
     let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
     let seed = [machine.as_slice(), options.instance.as_bytes()].concat();
     crate::ipam::unique_local_pool(&seed)

@@ -4,10 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use hoist_proto::spec::NetworkSpec;
 
-use super::{Bridge, Core, Kind, Net, bridge, refused, sysctl};
+use super::{ActiveNetwork, BridgeState, NetworkBackend, NetworkCore, bridge, refused, sysctl};
 use crate::error::{Error, short};
 use crate::ident;
-use crate::ipam::{self, Addresses, Taken};
+use crate::ipam::{self, AddressAllocator, UsedSubnets};
 use crate::model::{Network, Overlay};
 use crate::settings::BridgeSettings;
 
@@ -16,7 +16,7 @@ pub(super) fn is_direct(driver: &str) -> bool {
     matches!(driver, "macvlan" | "ipvlan")
 }
 
-impl Core {
+impl NetworkCore {
     /// Creates a network; a failed attempt leaves nothing behind.
     pub(crate) fn create(&mut self, mut spec: NetworkSpec) -> Result<Network, Error> {
         check_name(&spec.name)?;
@@ -74,13 +74,13 @@ impl Core {
             let reason = format!("it is the bridge of network {}", other.network.spec.name);
             return Err(Error::Interface { name, reason });
         }
-        let taken = self.taken(&name)?;
+        let taken = self.used_subnets(&name)?;
         let subnets = ipam::plan(&spec, &self.options.pools, &taken)?;
         spec.ipam.pools.clear();
         let existing = self.existing_addresses(&name)?;
         let network =
             Network { id, created: jiff::Timestamp::now(), spec, subnets, bridge: Some(name), existing, overlay };
-        self.fit_tunnel(&network, &mut settings)?;
+        self.reduce_mtu_for_tunnel(&network, &mut settings)?;
         let made = self.build(&network, &settings).and_then(|net| {
             self.change_firewall(|f| f.add_bridge(&bridge_of(&net).rules))
                 .map_err(refused(format!("write the firewall rules of network {}", network.spec.name)))?;
@@ -98,7 +98,7 @@ impl Core {
         match made {
             Ok(net) => {
                 self.networks.insert(network.id.clone(), net);
-                self.pass_named(network.bridge.as_deref().unwrap_or_default());
+                self.allow_named_bridge(network.bridge.as_deref().unwrap_or_default());
                 Ok(network)
             }
             Err(error) => {
@@ -109,16 +109,16 @@ impl Core {
     }
 
     /// Creates everything that a network needs in the kernel, except for the firewall rules.
-    pub(super) fn build(&mut self, network: &Network, settings: &BridgeSettings) -> Result<Net, Error> {
+    pub(super) fn build(&mut self, network: &Network, settings: &BridgeSettings) -> Result<ActiveNetwork, Error> {
         let name = network.bridge.as_deref().unwrap_or_default();
         let index = self.ensure_bridge(network, name, settings)?;
         let tunnel = match &network.overlay {
             Some(overlay) => Some(self.ensure_tunnel(network, overlay, index, settings)?),
             None => None,
         };
-        let addresses = |v6| network.subnet(v6).map(|own| Addresses::new(&network.spec.name, own));
-        Ok(Net {
-            kind: Kind::Bridge(Box::new(Bridge {
+        let addresses = |v6| network.subnet(v6).map(|own| AddressAllocator::new(&network.spec.name, own));
+        Ok(ActiveNetwork {
+            kind: NetworkBackend::Bridge(Box::new(BridgeState {
                 rules: bridge::rules(network, name, settings),
                 settings: settings.clone(),
                 index,
@@ -144,7 +144,7 @@ impl Core {
             .filter_map(|c| c.record.endpoints.iter().find(|e| e.network == network.id))
             .map(|e| short(&self.name_of(&e.container)).to_owned())
             .collect();
-        let from = |n: &&Net| n.network.spec.config_from.as_ref() == Some(&network.spec.name);
+        let from = |n: &&ActiveNetwork| n.network.spec.config_from.as_ref() == Some(&network.spec.name);
         users.extend(self.networks.values().filter(from).map(|n| format!("network {}", n.network.spec.name)));
         if !users.is_empty() {
             users.sort();
@@ -155,8 +155,8 @@ impl Core {
         let net = self.networks.remove(&network.id).expect("it was found above");
         self.directory.forget_network(&network.id);
         let bridge = match net.kind {
-            Kind::Bridge(bridge) => bridge,
-            Kind::Direct(direct) => return self.remove_parent(&network, &direct.parent).map(|()| network),
+            NetworkBackend::Bridge(bridge) => bridge,
+            NetworkBackend::Direct(direct) => return self.remove_parent(&network, &direct.parent).map(|()| network),
             _ => return Ok(network),
         };
         if network.overlay.is_some_and(|overlay| overlay.mesh) {
@@ -165,7 +165,7 @@ impl Core {
                 .map_err(refused("remove the firewall rules of the routing mesh"))?;
         }
         let rules = self.change_firewall(|f| f.remove_bridge(&bridge.rules));
-        self.pass_named(&bridge.rules.bridge);
+        self.allow_named_bridge(&bridge.rules.bridge);
         let left = bridge.tunnel.as_ref().map_or(Ok(()), |tunnel| self.leave_encrypted(&network, tunnel));
         let link = left.and(self.remove_bridge(&network, &bridge.settings));
         rules.map_err(refused(format!("remove the firewall rules of network {}", network.spec.name)))?;
@@ -174,13 +174,13 @@ impl Core {
 
     /// Returns the subnets that a new one must not overlap. Routes over Hoist's bridges are omitted, as they belong to
     /// its networks.
-    pub(crate) fn taken(&mut self, bridge: &str) -> Result<Taken, Error> {
+    pub(crate) fn used_subnets(&mut self, bridge: &str) -> Result<UsedSubnets, Error> {
         let action = || "read the host's routes";
-        let (mut taken, mut bridges, mut names) = (Taken::default(), HashSet::new(), HashSet::from([bridge]));
-        for net in self.networks.values().filter(|n| !matches!(n.kind, Kind::Config)) {
+        let (mut taken, mut bridges, mut names) = (UsedSubnets::default(), HashSet::new(), HashSet::from([bridge]));
+        for net in self.networks.values().filter(|n| !matches!(n.kind, NetworkBackend::Config)) {
             taken.networks.extend(net.network.subnets.iter().map(|own| (own.subnet, net.network.spec.name.clone())));
             names.extend(net.network.bridge.as_deref());
-            if let Kind::Bridge(bridge) = &net.kind {
+            if let NetworkBackend::Bridge(bridge) = &net.kind {
                 bridges.insert(bridge.index);
             }
         }
@@ -205,9 +205,9 @@ impl Core {
     }
 }
 
-pub(super) fn bridge_of(net: &Net) -> &Bridge {
+pub(super) fn bridge_of(net: &ActiveNetwork) -> &BridgeState {
     match &net.kind {
-        Kind::Bridge(bridge) => bridge,
+        NetworkBackend::Bridge(bridge) => bridge,
         _ => unreachable!("only bridge networks are built"),
     }
 }

@@ -1,7 +1,7 @@
 //! Networks that span machines. Their tunnel is an additional port of the network's bridge.
 //!
 //! On every machine, the bridge has the network's gateway addresses. The tunnel does not carry ARP requests, so each
-//! container finds its own machine's gateway. The cluster tells which machines the tunnel leads to; this is never
+//! container finds its own machine's gateway. The cluster supplies the tunnel's remote endpoints; they are never
 //! learned from packets.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -10,56 +10,56 @@ use std::net::IpAddr;
 use hoist_proto::id::ServiceId;
 use hoist_proto::spec::VirtualService;
 
-use super::secure::{Machines, change_encrypted};
-use super::{Core, Kind, bridge, refused, refused_batch};
-use crate::dns::Directory;
+use super::secure::{EncryptedPeerChanges, change_encrypted};
+use super::{NetworkBackend, NetworkCore, bridge, refused, refused_batch};
+use crate::dns::DnsDirectory;
 use crate::error::Error;
-use crate::firewall::Machine;
+use crate::firewall::MeshMachine;
 use crate::key::NodeKey;
 use crate::mac::MacAddress;
-use crate::model::{Network, Overlay, Peer};
-use crate::netlink::{Batch, Refusal, Rtnl};
+use crate::model::{Network, Overlay, OverlayPeer};
+use crate::netlink::{NetlinkBatch, NetlinkError, Rtnl};
 use crate::secure;
 use crate::secure::inner_mtu;
 use crate::settings::BridgeSettings;
 
 /// The size of the headers that VXLAN adds to a frame: Ethernet, IP, UDP and its own.
-const AROUND_IPV4: u32 = 14 + 20 + 8 + 8;
-const AROUND_IPV6: u32 = 14 + 40 + 8 + 8;
+const VXLAN_OVERHEAD_IPV4: u32 = 14 + 20 + 8 + 8;
+const VXLAN_OVERHEAD_IPV6: u32 = 14 + 40 + 8 + 8;
 /// The number of requests that are sent together; the kernel's default buffer has room for far more.
-const BATCH: usize = 512;
+const NETLINK_BATCH_SIZE: usize = 512;
 
 /// The tunnel to other machines.
-pub(super) struct Tunnel {
+pub(super) struct OverlayTunnel {
     index: u32,
     /// The index of the bridge to which the tunnel belongs.
     bridge: u32,
     /// All containers that the cluster has reported, by their ids.
-    pub(super) peers: HashMap<String, Peer>,
+    pub(super) peers: HashMap<String, OverlayPeer>,
     pub(super) services: HashMap<ServiceId, VirtualService>,
     /// For each service, the ids of the peers that accept new connections.
     pub(super) serving: HashMap<String, BTreeSet<String>>,
     /// For each service, the ids of its other peers.
     pub(super) idle: HashMap<String, BTreeSet<String>>,
     /// The entries that the kernel has.
-    told: Told,
+    told: InstalledEntries,
 }
 
 /// The changes of one call.
 #[derive(Debug, Default)]
-struct Changes {
-    steps: Vec<Step>,
+struct PeerChanges {
+    steps: Vec<TunnelUpdate>,
     /// Services whose members have changed.
     unbalanced: BTreeSet<String>,
-    machines: Machines,
+    machines: EncryptedPeerChanges,
 }
 
-/// The kernel's entries about the other ends of a tunnel.
+/// The kernel's forwarding and neighbour entries for the remote ends of a tunnel.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Told {
+struct InstalledEntries {
     /// Whether machines are reached through the encrypted tunnel, by their inner addresses.
     encrypted: bool,
-    /// For each link address, the machine on which it is.
+    /// For each MAC address, the machine that hosts it.
     forwards: BTreeMap<MacAddress, IpAddr>,
     neighbours: BTreeMap<IpAddr, MacAddress>,
     /// The machine's own neighbours on the routing mesh's network: for each container, the link address of its machine.
@@ -68,7 +68,7 @@ struct Told {
 
 /// A request to the kernel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum TunnelUpdate {
     Forward(MacAddress, IpAddr),
     NoForward(MacAddress, IpAddr),
     Neighbour(IpAddr, MacAddress),
@@ -78,8 +78,8 @@ enum Step {
 }
 
 /// Converts a service to a peer, because it has names and addresses like a container.
-fn as_peer(service: &VirtualService) -> Peer {
-    Peer {
+fn as_peer(service: &VirtualService) -> OverlayPeer {
+    OverlayPeer {
         id: format!("service {}", service.service),
         node: None,
         key: None,
@@ -94,11 +94,11 @@ fn as_peer(service: &VirtualService) -> Peer {
     }
 }
 
-impl Tunnel {
+impl OverlayTunnel {
     /// Makes the tunnel a port of another bridge.
     pub(super) fn move_to(&mut self, rtnl: &mut Rtnl, network: &Network, bridge: u32) -> Result<(), Error> {
         let name = link_name(network);
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         batch.set_master(&name, bridge);
         batch.set_up(&name);
         let action = format!("set up the tunnel {name} of network {}", network.spec.name);
@@ -107,9 +107,9 @@ impl Tunnel {
         Ok(())
     }
 
-    fn announce(&mut self, network: &Network, directory: &Directory, peer: Peer, changes: &mut Changes) {
+    fn announce(&mut self, network: &Network, directory: &DnsDirectory, peer: OverlayPeer, changes: &mut PeerChanges) {
         if peer.node.is_some() {
-            directory.learn(&network.id, &network.spec.name, &peer);
+            directory.add_peer(&network.id, &network.spec.name, &peer);
             directory.set_healthy(&peer.id, peer.serving);
         }
         if let Some(machine) = self.encrypted_machine(&peer) {
@@ -124,13 +124,13 @@ impl Tunnel {
         self.peers.insert(peer.id.clone(), peer);
     }
 
-    fn withdraw(&mut self, network: &Network, directory: &Directory, peer: &Peer, changes: &mut Changes) {
+    fn withdraw(&mut self, network: &Network, directory: &DnsDirectory, peer: &OverlayPeer, changes: &mut PeerChanges) {
         if peer.node.is_some() {
-            directory.forget(&network.id, peer);
+            directory.remove_peer(&network.id, peer);
             directory.set_healthy(&peer.id, true);
         }
         changes.machines.gone.extend(self.encrypted_machine(peer).map(|(key, _)| key));
-        self.told.go(peer, &mut changes.steps);
+        self.told.remove_peer_entries(peer, &mut changes.steps);
         let members = if peer.serving { &mut self.serving } else { &mut self.idle };
         if let Some(service) = &peer.service
             && let Some(ids) = members.get_mut(service)
@@ -144,7 +144,7 @@ impl Tunnel {
     }
 
     /// Returns the key of a peer's machine, on an encrypted network.
-    fn encrypted_machine(&self, peer: &Peer) -> Option<(NodeKey, IpAddr)> {
+    fn encrypted_machine(&self, peer: &OverlayPeer) -> Option<(NodeKey, IpAddr)> {
         peer.key.zip(peer.node).filter(|_| self.told.encrypted)
     }
 
@@ -155,64 +155,64 @@ impl Tunnel {
 }
 
 /// Returns another machine's address on the routing mesh's network if the peer is that machine itself.
-fn machine(peer: &Peer) -> Option<Machine> {
+fn machine(peer: &OverlayPeer) -> Option<MeshMachine> {
     let address = peer.via.filter(|via| peer.addresses.contains(via))?;
     let address6 = peer.addresses.iter().find_map(|address| match address {
         IpAddr::V6(v6) => Some(*v6),
         IpAddr::V4(_) => None,
     });
-    Some(Machine { address, address6, node: peer.node? })
+    Some(MeshMachine { address, address6, node: peer.node? })
 }
 
-fn mac_of(peer: &Peer) -> Option<MacAddress> {
+fn mac_of(peer: &OverlayPeer) -> Option<MacAddress> {
     let first = || peer.addresses.iter().find(|a| a.is_ipv4()).or(peer.addresses.first());
-    peer.mac.or_else(|| first().map(|a| MacAddress::standing_for(*a)))
+    peer.mac.or_else(|| first().map(|a| MacAddress::for_address(*a)))
 }
 
-impl Told {
+impl InstalledEntries {
     /// Returns the address to which packets for the peer are sent; none if the network is encrypted and the peer's
     /// machine has no key.
-    fn machine_of(&self, peer: &Peer) -> Option<IpAddr> {
+    fn machine_of(&self, peer: &OverlayPeer) -> Option<IpAddr> {
         let node = peer.node?;
-        if self.encrypted { peer.key.map(|key| key.inner().into()) } else { Some(node) }
+        if self.encrypted { peer.key.map(|key| key.tunnel_address().into()) } else { Some(node) }
     }
 
-    fn come(&mut self, peer: &Peer, steps: &mut Vec<Step>) {
+    fn come(&mut self, peer: &OverlayPeer, steps: &mut Vec<TunnelUpdate>) {
         let Some((mac, node)) = mac_of(peer).zip(self.machine_of(peer)) else { return };
         if self.forwards.insert(mac, node) != Some(node) {
-            steps.push(Step::Forward(mac, node));
+            steps.push(TunnelUpdate::Forward(mac, node));
         }
         for address in &peer.addresses {
             if self.neighbours.insert(*address, mac) != Some(mac) {
-                steps.push(Step::Neighbour(*address, mac));
+                steps.push(TunnelUpdate::Neighbour(*address, mac));
             }
         }
-        let Some(machine) = peer.via.map(MacAddress::standing_for) else { return };
+        let Some(machine) = peer.via.map(MacAddress::for_address) else { return };
         for address in &peer.addresses {
             if self.hosts.insert(*address, machine) != Some(machine) {
-                steps.push(Step::Host(*address, machine));
+                steps.push(TunnelUpdate::Host(*address, machine));
             }
         }
     }
 
     /// Removes a peer's entries, unless another peer has got its address in the meantime.
-    fn go(&mut self, peer: &Peer, steps: &mut Vec<Step>) {
+    fn remove_peer_entries(&mut self, peer: &OverlayPeer, steps: &mut Vec<TunnelUpdate>) {
         let Some((mac, node)) = mac_of(peer).zip(self.machine_of(peer)) else { return };
         for address in &peer.addresses {
             if self.neighbours.get(address) == Some(&mac) {
                 self.neighbours.remove(address);
-                steps.push(Step::NoNeighbour(*address, mac));
+                steps.push(TunnelUpdate::NoNeighbour(*address, mac));
             }
         }
-        if let Some(machine) = peer.via.map(MacAddress::standing_for) {
+        if let Some(machine) = peer.via.map(MacAddress::for_address) {
             for address in peer.addresses.iter().filter(|address| self.hosts.get(*address) == Some(&machine)) {
-                steps.push(Step::NoHost(*address, machine));
+                steps.push(TunnelUpdate::NoHost(*address, machine));
             }
             self.hosts.retain(|address, _| !peer.addresses.contains(address));
         }
         if self.forwards.get(&mac) == Some(&node) {
             self.forwards.remove(&mac);
-            steps.push(Step::NoForward(mac, node));
+            steps.push(TunnelUpdate::NoForward(mac, node));
         }
     }
 }
@@ -221,17 +221,21 @@ fn link_name(network: &Network) -> String {
     format!("hsv-{}", network.id.get(..11).unwrap_or(&network.id))
 }
 
-impl Core {
+impl NetworkCore {
     /// Reduces the MTU by the size of the tunnel's headers.
-    pub(super) fn fit_tunnel(&mut self, network: &Network, settings: &mut BridgeSettings) -> Result<(), Error> {
+    pub(super) fn reduce_mtu_for_tunnel(
+        &mut self,
+        network: &Network,
+        settings: &mut BridgeSettings,
+    ) -> Result<(), Error> {
         let Some(overlay) = &network.overlay else { return Ok(()) };
         let outer = self.outer_mtu(network, overlay)?;
         let around = if settings.encrypted {
-            AROUND_IPV6 + secure::around(overlay.local)
+            VXLAN_OVERHEAD_IPV6 + secure::wireguard_overhead(overlay.local)
         } else if overlay.local.is_ipv6() {
-            AROUND_IPV6
+            VXLAN_OVERHEAD_IPV6
         } else {
-            AROUND_IPV4
+            VXLAN_OVERHEAD_IPV4
         };
         // A user who sets an MTU may know that a later part of the path has a smaller one.
         if !network.spec.options.contains_key("com.docker.network.driver.mtu") {
@@ -261,10 +265,10 @@ impl Core {
         overlay: &Overlay,
         bridge: u32,
         settings: &BridgeSettings,
-    ) -> Result<Tunnel, Error> {
+    ) -> Result<OverlayTunnel, Error> {
         let name = link_name(network);
         let action = || format!("set up the tunnel {name} of network {}", network.spec.name);
-        let mut told = Told { encrypted: settings.encrypted, ..Told::default() };
+        let mut told = InstalledEntries { encrypted: settings.encrypted, ..InstalledEntries::default() };
         if settings.encrypted {
             self.ensure_encrypted_link(network, overlay, &name, settings)?;
         }
@@ -276,7 +280,7 @@ impl Core {
             told.neighbours = self.rtnl.neighbours(link.index).map_err(refused(action()))?.into_iter().collect();
             link.index
         } else {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.add_tunnel(&name, overlay, settings.mtu, None);
             self.rtnl.send(batch).map_err(refused_batch(action()))?;
             let made = self.rtnl.link(&name).map_err(refused(action()))?;
@@ -286,32 +290,32 @@ impl Core {
             })?
             .index
         };
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         batch.set_alias(&name, &bridge::label(&self.options.instance, &network.id));
         batch.no_automatic_ipv6(&name);
         batch.set_master(&name, bridge);
         batch.set_up(&name);
         self.rtnl.send(batch).map_err(refused_batch(action()))?;
         let (services, serving) = (HashMap::new(), HashMap::new());
-        Ok(Tunnel { index, bridge, peers: HashMap::new(), services, serving, idle: HashMap::new(), told })
+        Ok(OverlayTunnel { index, bridge, peers: HashMap::new(), services, serving, idle: HashMap::new(), told })
     }
 
     pub(super) fn remove_tunnel(&mut self, network: &Network) -> Result<(), Error> {
         let name = link_name(network);
         let action = || format!("remove the tunnel {name} of network {}", network.spec.name);
         if self.rtnl.link(&name).map_err(refused(action()))?.is_some() {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.delete_link(&name);
             self.rtnl.send(batch).map_err(refused_batch(action()))?;
         }
         self.drop_unused_secure()
     }
 
-    pub(crate) fn change_peers(&mut self, network: &str, come: Vec<Peer>, gone: &[String]) -> Result<(), Error> {
+    pub(crate) fn change_peers(&mut self, network: &str, come: Vec<OverlayPeer>, gone: &[String]) -> Result<(), Error> {
         let network = self.find(network)?.network.clone();
         let Self { networks, rtnl, directory, secure, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
-        let mut changes = Changes::default();
+        let mut changes = PeerChanges::default();
         let (mut machines, mut lost, mut unreachable) = (Vec::new(), Vec::new(), Vec::new());
         for id in gone {
             if let Some(peer) = tunnel.peers.remove(id) {
@@ -335,7 +339,7 @@ impl Core {
         }
         // Add the machines to the encrypted tunnel before anything is sent to them.
         let met = secure.as_mut().map_or(Ok(()), |secure| change_encrypted(secure, &network, &changes.machines));
-        let told = tell(rtnl, tunnel, &changes.steps)
+        let told = send_updates(rtnl, tunnel, &changes.steps)
             .map_err(refused(format!("change the members of network {} on other machines", network.spec.name)));
         let told = met.and(told);
         let told = told.and(self.change_machines(&network, &machines, &lost));
@@ -345,7 +349,7 @@ impl Core {
         told
     }
 
-    pub(crate) fn replace_peers(&mut self, name: &str, all: Vec<Peer>) -> Result<(), Error> {
+    pub(crate) fn replace_peers(&mut self, name: &str, all: Vec<OverlayPeer>) -> Result<(), Error> {
         let network = self.find(name)?.network.clone();
         let tunnel = tunnel(self.networks.get_mut(&network.id).map(|n| &mut n.kind), &network)?;
         let ids: HashSet<&str> = all.iter().map(|peer| peer.id.as_str()).collect();
@@ -359,7 +363,7 @@ impl Core {
         if is_mesh {
             self.sweep_machines()?;
         }
-        self.told_encrypted(&network)?;
+        self.mark_encrypted_synced(&network)?;
         self.sweep(&network)
     }
 
@@ -376,7 +380,7 @@ impl Core {
         let (mut withdrawn, mut closed) = (Vec::new(), Vec::new());
         for id in gone {
             if let Some(service) = tunnel.services.remove(id.as_str()) {
-                directory.forget(&network.id, &as_peer(&service));
+                directory.remove_peer(&network.id, &as_peer(&service));
                 closed.extend(service.ports.iter().map(|port| (port.protocol, port.published)));
                 withdrawn.extend(service.addresses);
             }
@@ -386,12 +390,12 @@ impl Core {
                 continue;
             }
             if let Some(before) = tunnel.services.remove(&service.service) {
-                directory.forget(&network.id, &as_peer(&before));
+                directory.remove_peer(&network.id, &as_peer(&before));
                 let old = before.ports.iter().map(|port| (port.protocol, port.published));
                 closed.extend(old.filter(|key| !service.ports.iter().any(|p| (p.protocol, p.published) == *key)));
                 withdrawn.extend(before.addresses.into_iter().filter(|a| !service.addresses.contains(a)));
             }
-            directory.learn(&network.id, &network.spec.name, &as_peer(&service));
+            directory.add_peer(&network.id, &network.spec.name, &as_peer(&service));
             unbalanced.insert(service.service.to_string());
             tunnel.services.insert(service.service.clone(), service);
         }
@@ -416,23 +420,26 @@ impl Core {
     fn sweep(&mut self, network: &Network) -> Result<(), Error> {
         let Self { networks, rtnl, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), network)?;
-        let mut wanted = Told { encrypted: tunnel.told.encrypted, ..Told::default() };
+        let mut wanted = InstalledEntries { encrypted: tunnel.told.encrypted, ..InstalledEntries::default() };
         tunnel.peers.values().for_each(|peer| wanted.come(peer, &mut Vec::new()));
         let stale = tunnel.told.neighbours.iter().filter(|(a, _)| !wanted.neighbours.contains_key(a));
-        let mut steps: Vec<Step> = stale.map(|(a, mac)| Step::NoNeighbour(*a, *mac)).collect();
+        let mut steps: Vec<TunnelUpdate> = stale.map(|(a, mac)| TunnelUpdate::NoNeighbour(*a, *mac)).collect();
         let stale = tunnel.told.forwards.iter().filter(|(mac, _)| !wanted.forwards.contains_key(mac));
-        steps.extend(stale.map(|(mac, node)| Step::NoForward(*mac, *node)));
+        steps.extend(stale.map(|(mac, node)| TunnelUpdate::NoForward(*mac, *node)));
         let stale = tunnel.told.hosts.iter().filter(|(a, _)| !wanted.hosts.contains_key(a));
-        steps.extend(stale.map(|(a, mac)| Step::NoHost(*a, *mac)));
+        steps.extend(stale.map(|(a, mac)| TunnelUpdate::NoHost(*a, *mac)));
         tunnel.told = wanted;
-        tell(rtnl, tunnel, &steps)
+        send_updates(rtnl, tunnel, &steps)
             .map_err(refused(format!("remove old members of network {} on other machines", network.spec.name)))
     }
 }
 
-pub(super) fn tunnel<'a>(kind: Option<&'a mut Kind>, network: &Network) -> Result<&'a mut Tunnel, Error> {
+pub(super) fn tunnel<'a>(
+    kind: Option<&'a mut NetworkBackend>,
+    network: &Network,
+) -> Result<&'a mut OverlayTunnel, Error> {
     let tunnel = match kind {
-        Some(Kind::Bridge(bridge)) => bridge.tunnel.as_mut(),
+        Some(NetworkBackend::Bridge(bridge)) => bridge.tunnel.as_mut(),
         _ => None,
     };
     tunnel.ok_or_else(|| Error::Overlay {
@@ -442,19 +449,19 @@ pub(super) fn tunnel<'a>(kind: Option<&'a mut Kind>, network: &Network) -> Resul
 }
 
 /// Sends all requests, even if the kernel refuses some. It is not an error if an entry to be removed does not exist.
-fn tell(rtnl: &mut Rtnl, tunnel: &Tunnel, steps: &[Step]) -> Result<(), Refusal> {
+fn send_updates(rtnl: &mut Rtnl, tunnel: &OverlayTunnel, steps: &[TunnelUpdate]) -> Result<(), NetlinkError> {
     let (tunnel, bridge) = (tunnel.index, tunnel.bridge);
     let mut result = Ok(());
-    for steps in steps.chunks(BATCH) {
-        let mut batch = Batch::default();
+    for steps in steps.chunks(NETLINK_BATCH_SIZE) {
+        let mut batch = NetlinkBatch::default();
         for step in steps {
             match *step {
-                Step::Forward(mac, node) => batch.set_forward(tunnel, mac, node),
-                Step::NoForward(mac, node) => batch.delete_forward(tunnel, mac, node),
-                Step::Neighbour(address, mac) => batch.set_neighbour(tunnel, address, mac),
-                Step::NoNeighbour(address, mac) => batch.delete_neighbour(tunnel, address, mac),
-                Step::Host(address, mac) => batch.set_neighbour(bridge, address, mac),
-                Step::NoHost(address, mac) => batch.delete_neighbour(bridge, address, mac),
+                TunnelUpdate::Forward(mac, node) => batch.set_forward(tunnel, mac, node),
+                TunnelUpdate::NoForward(mac, node) => batch.delete_forward(tunnel, mac, node),
+                TunnelUpdate::Neighbour(address, mac) => batch.set_neighbour(tunnel, address, mac),
+                TunnelUpdate::NoNeighbour(address, mac) => batch.delete_neighbour(tunnel, address, mac),
+                TunnelUpdate::Host(address, mac) => batch.set_neighbour(bridge, address, mac),
+                TunnelUpdate::NoHost(address, mac) => batch.delete_neighbour(bridge, address, mac),
             }
         }
         if let Err((_, refusal)) = rtnl.send(batch)

@@ -3,14 +3,14 @@
 use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
 use nix::errno::Errno;
 
-use super::{Core, Kind, refused};
+use super::{NetworkBackend, NetworkCore, refused};
 use crate::error::Error;
-use crate::firewall::{Connections, Firewall, Forward};
-use crate::netlink::Refusal;
-use crate::ports::Target;
-use crate::store::Record;
+use crate::firewall::{Conntrack, Firewall, PortForwardEntry};
+use crate::netlink::NetlinkError;
+use crate::ports::PortTarget;
+use crate::store::ContainerNetworkRecord;
 
-impl Core {
+impl NetworkCore {
     /// Publishes either all of the ports or none.
     pub(super) fn publish_ports(
         &mut self,
@@ -35,7 +35,7 @@ impl Core {
     }
 
     /// Redirects published ports if the network or address to which they lead has changed.
-    pub(super) fn repoint(&mut self, container: &str, before: Option<&Target>) -> Result<(), Error> {
+    pub(super) fn retarget_ports(&mut self, container: &str, before: Option<&PortTarget>) -> Result<(), Error> {
         let (Some(held), Some(before)) = (self.containers.get(container), before) else { return Ok(()) };
         let after = self.target(&held.record);
         let (old, new) = (forwards(&held.record.ports, before), forwards(&held.record.ports, &after));
@@ -70,10 +70,9 @@ impl Core {
             return;
         }
         let forgotten = match &mut self.connections {
-            Some(connections) => connections.forget_udp(&udp).map_err(std::io::Error::from),
-            None => {
-                Connections::open().and_then(|connections| Ok(self.connections.insert(connections).forget_udp(&udp)?))
-            }
+            Some(connections) => connections.delete_udp_entries(&udp).map_err(std::io::Error::from),
+            None => Conntrack::open()
+                .and_then(|connections| Ok(self.connections.insert(connections).delete_udp_entries(&udp)?)),
         };
         if let Err(error) = forgotten {
             tracing::warn!(%error, ?udp, "cannot remove old connections to UDP ports");
@@ -83,8 +82,8 @@ impl Core {
     /// Changes the firewall's table. If another program has removed it, writes the whole table again first.
     pub(super) fn change_firewall(
         &mut self,
-        change: impl Fn(&mut Firewall) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        change: impl Fn(&mut Firewall) -> Result<(), NetlinkError>,
+    ) -> Result<(), NetlinkError> {
         match change(&mut self.firewall) {
             Err(refusal) if refusal.errno == Errno::ENOENT && !self.firewall.exists()? => {
                 tracing::warn!("another program has removed the firewall's table: writing it again");
@@ -100,17 +99,17 @@ impl Core {
     }
 
     /// Returns where a container's ports lead: to its addresses on the network with the default route.
-    pub(super) fn target(&self, record: &Record) -> Target {
-        let mut target = Target { carried: self.place.is_own(), ..Target::default() };
+    pub(super) fn target(&self, record: &ContainerNetworkRecord) -> PortTarget {
+        let mut target = PortTarget { carried: self.place.is_rootless(), ..PortTarget::default() };
         for v6 in [false, true] {
             // The host cannot reach containers that are connected directly to its interface.
             let reached = record.endpoints.iter().filter(|e| e.host_interface.is_some());
-            let Some(endpoint) = super::route::leading_out(reached, v6) else { continue };
+            let Some(endpoint) = super::route::default_route_endpoint(reached, v6) else { continue };
             if v6 {
                 target.ipv6 = endpoint.ipv6.map(|(a, _)| a);
             } else {
                 target.ipv4 = endpoint.ipv4.map(|(a, _)| a);
-                if let Some(Kind::Bridge(bridge)) = self.networks.get(&endpoint.network).map(|n| &n.kind) {
+                if let Some(NetworkBackend::Bridge(bridge)) = self.networks.get(&endpoint.network).map(|n| &n.kind) {
                     target.host_ip = bridge.settings.host_ip;
                 }
             }
@@ -119,6 +118,6 @@ impl Core {
     }
 }
 
-pub(super) fn forwards(ports: &[PublishedPort], target: &Target) -> Vec<Forward> {
-    ports.iter().filter_map(|p| Some(Forward::new(p, target.for_host(p.host_ip)?))).collect()
+pub(super) fn forwards(ports: &[PublishedPort], target: &PortTarget) -> Vec<PortForwardEntry> {
+    ports.iter().filter_map(|p| Some(PortForwardEntry::new(p, target.for_host(p.host_ip)?))).collect()
 }

@@ -8,32 +8,34 @@ use hoist_proto::spec::{IpamPool, NetworkSpec};
 use super::endpoint::{pools, set_port};
 use super::network::{bridge_of, is_direct};
 use super::publish::forwards;
-use super::secure::PIN;
-use super::{Container, Core, Kind, Live, Net, bridge, refused, refused_batch};
+use super::secure::TUNNEL_NETNS_NAME;
+use super::{
+    ActiveNetwork, AttachedContainer, NamespaceResources, NetworkBackend, NetworkCore, bridge, refused, refused_batch,
+};
 use crate::error::Error;
-use crate::firewall::{BridgeRules, Forward, MeshRules};
+use crate::firewall::{BridgeRules, MeshRules, PortForwardEntry};
 use crate::model::Network;
-use crate::netlink::{Batch, Refusal};
+use crate::netlink::{NetlinkBatch, NetlinkError};
 use crate::netns;
-use crate::sandbox::Prepared;
+use crate::sandbox::PreparedSandbox;
 use crate::settings::BridgeSettings;
-use crate::store::Record;
+use crate::store::ContainerNetworkRecord;
 
 /// The name of the network for containers that name none.
-const DEFAULT: &str = "bridge";
+const DEFAULT_NETWORK_NAME: &str = "bridge";
 
-impl Core {
+impl NetworkCore {
     /// Restores networks from their files, containers from their records, and firewall rules from both.
     pub(crate) fn restore(&mut self) -> Result<(), Error> {
         self.adopt_secure()?;
         for network in self.store.load_networks()? {
             let built = if network.spec.config_only {
-                Ok(Net { network: network.clone(), kind: Kind::Config })
+                Ok(ActiveNetwork { network: network.clone(), kind: NetworkBackend::Config })
             } else if is_direct(&network.spec.driver) {
                 self.build_direct(&network)
             } else {
                 BridgeSettings::parse(&network.spec, self.options.mtu).and_then(|mut settings| {
-                    self.fit_tunnel(&network, &mut settings)?;
+                    self.reduce_mtu_for_tunnel(&network, &mut settings)?;
                     self.build(&network, &settings)
                 })
             };
@@ -41,7 +43,7 @@ impl Core {
             let net = built.unwrap_or_else(|error| {
                 let reason = hoist_toolbox::chain(&error);
                 tracing::error!(network = network.spec.name, reason, "cannot restore the network");
-                Net { network: network.clone(), kind: Kind::Unusable(reason) }
+                ActiveNetwork { network: network.clone(), kind: NetworkBackend::Unusable(reason) }
             });
             if network.is_encrypted() {
                 self.untold.insert(network.id.clone());
@@ -67,20 +69,20 @@ impl Core {
         }
         self.renew_default()?;
         self.rebuild_firewall()?;
-        self.pass_iptables();
+        self.allow_in_iptables();
         Ok(())
     }
 
     /// Tries again to create a network that could not be created when the daemon started: the link that it needs may
     /// have appeared since then. Returns false if the network already works.
-    pub(crate) fn revive(&mut self, name: &str) -> Result<bool, Error> {
+    pub(crate) fn retry_restore(&mut self, name: &str) -> Result<bool, Error> {
         let net = self.find(name)?;
-        if !matches!(net.kind, Kind::Unusable(_)) {
+        if !matches!(net.kind, NetworkBackend::Unusable(_)) {
             return Ok(false);
         }
         let network = net.network.clone();
         let mut settings = BridgeSettings::parse(&network.spec, self.options.mtu)?;
-        self.fit_tunnel(&network, &mut settings)?;
+        self.reduce_mtu_for_tunnel(&network, &mut settings)?;
         let net = self.build(&network, &settings)?;
         self.networks.insert(network.id.clone(), net);
         self.rebuild_firewall().map(|()| true)
@@ -91,16 +93,16 @@ impl Core {
     }
 
     /// Writes all firewall rules again, in a single step.
-    pub(super) fn replace_firewall(&mut self) -> Result<(), Refusal> {
+    pub(super) fn replace_firewall(&mut self) -> Result<(), NetlinkError> {
         let ports = self.containers.values().flat_map(|c| forwards(&c.record.ports, &self.target(&c.record))).collect();
         self.write_firewall(ports)
     }
 
-    fn write_firewall(&mut self, ports: Vec<Forward>) -> Result<(), Refusal> {
+    fn write_firewall(&mut self, ports: Vec<PortForwardEntry>) -> Result<(), NetlinkError> {
         let bridges: Vec<BridgeRules> = self
             .networks
             .values()
-            .filter(|n| matches!(n.kind, Kind::Bridge(_)))
+            .filter(|n| matches!(n.kind, NetworkBackend::Bridge(_)))
             .map(|n| bridge_of(n).rules.clone())
             .collect();
         let mesh =
@@ -110,7 +112,7 @@ impl Core {
 
     /// Creates the networks `bridge`, `host` and `none`, which every machine has.
     fn predefine(&mut self) -> Result<(), Error> {
-        for (name, driver, kind) in [("host", "host", Kind::Host), ("none", "null", Kind::None)] {
+        for (name, driver, kind) in [("host", "host", NetworkBackend::Host), ("none", "null", NetworkBackend::None)] {
             let mut spec = NetworkSpec { name: name.into(), driver: driver.into(), ..NetworkSpec::default() };
             spec.enable_ipv4 = false;
             let id = crate::ident::derived_id(&format!("{}/{name}", self.options.instance));
@@ -118,9 +120,9 @@ impl Core {
             let subnets = Vec::new();
             let network =
                 Network { id: id.clone(), created, spec, subnets, bridge: None, existing: None, overlay: None };
-            self.networks.insert(id, Net { network, kind });
+            self.networks.insert(id, ActiveNetwork { network, kind });
         }
-        if self.networks.values().any(|n| n.network.spec.name == DEFAULT) {
+        if self.networks.values().any(|n| n.network.spec.name == DEFAULT_NETWORK_NAME) {
             return Ok(());
         }
         self.create_bridge_network(self.default_spec(), Some(self.default_bridge()), None).map(drop)
@@ -137,8 +139,8 @@ impl Core {
     fn default_spec(&self) -> NetworkSpec {
         let options = &self.options;
         let mut spec = NetworkSpec {
-            name: DEFAULT.into(),
-            driver: DEFAULT.into(),
+            name: DEFAULT_NETWORK_NAME.into(),
+            driver: DEFAULT_NETWORK_NAME.into(),
             options: options.default_options.clone(),
             ..NetworkSpec::default()
         };
@@ -162,7 +164,9 @@ impl Core {
     /// Replaces the default network if the settings have changed, unless containers are attached to it.
     fn renew_default(&mut self) -> Result<(), Error> {
         let (wanted, bridge) = (self.default_spec(), self.default_bridge());
-        let Some(net) = self.networks.values().find(|n| n.network.spec.name == DEFAULT) else { return Ok(()) };
+        let Some(net) = self.networks.values().find(|n| n.network.spec.name == DEFAULT_NETWORK_NAME) else {
+            return Ok(());
+        };
         let network = net.network.clone();
         let is = &network.spec;
         let existing = network.pools();
@@ -187,7 +191,7 @@ impl Core {
         self.store.remove_network(&network.id)?;
         let net = self.networks.remove(&network.id);
         self.directory.forget_network(&network.id);
-        if let Some(Net { kind: Kind::Bridge(old), .. }) = net {
+        if let Some(ActiveNetwork { kind: NetworkBackend::Bridge(old), .. }) = net {
             self.change_firewall(|f| f.remove_bridge(&old.rules))
                 .map_err(refused("remove the firewall rules of the default network"))?;
             self.remove_bridge(&network, &old.settings)?;
@@ -196,18 +200,18 @@ impl Core {
     }
 
     /// Restores a container from its record.
-    fn adopt(&mut self, record: Record) -> Result<(), Error> {
+    fn adopt(&mut self, record: ContainerNetworkRecord) -> Result<(), Error> {
         let container = record.container.clone();
         let path = self.store.namespace(&container);
         if record.sandbox && !netns::is_pinned(&path) {
             // The machine was restarted, or the namespace was unmounted: nothing of it is left.
             return self.store.remove_record(&container);
         }
-        let mut held = Container { record, live: None, resolver: None };
+        let mut held = AttachedContainer { record, live: None, resolver: None };
         if held.record.sandbox {
             let prepared =
-                Prepared::adopt(&path).map_err(|source| Error::Namespace { path, action: "enter", source })?;
-            let (live, resolver) = Live::new(prepared);
+                PreparedSandbox::adopt(&path).map_err(|source| Error::Namespace { path, action: "enter", source })?;
+            let (live, resolver) = NamespaceResources::new(prepared);
             (held.live, held.resolver) = (Some(live), Some(resolver));
         }
         for endpoint in &held.record.endpoints {
@@ -227,7 +231,7 @@ impl Core {
         self.directory.set_healthy(&container, !held.record.unhealthy);
         self.ports.adopt(&container, &held.record.ports, &self.target(&held.record));
         self.containers.insert(container.clone(), held);
-        self.serve(&container);
+        self.start_name_server(&container);
         Ok(())
     }
 
@@ -236,11 +240,11 @@ impl Core {
         let (Some(host), Some(net)) = (&endpoint.host_interface, self.networks.get(&endpoint.network)) else {
             return Ok(());
         };
-        let Kind::Bridge(bridge) = &net.kind else { return Ok(()) };
+        let NetworkBackend::Bridge(bridge) = &net.kind else { return Ok(()) };
         let action = format!("connect container {} to network {}", endpoint.container, endpoint.network_name);
         let link = self.rtnl.link(host).map_err(refused(action.clone()))?;
         if link.is_some_and(|l| l.master != Some(bridge.index)) {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.set_master(host, bridge.index);
             set_port(&mut batch, host, bridge);
             batch.set_up(host);
@@ -259,7 +263,7 @@ impl Core {
             result = result.and(self.release(&container));
         }
         for name in self.store.namespaces()? {
-            if !self.containers.contains_key(&name) && name != PIN {
+            if !self.containers.contains_key(&name) && name != TUNNEL_NETNS_NAME {
                 let path = self.store.namespace(&name);
                 let unpinned = netns::unpin(&path).map_err(|source| Error::Namespace { path, action: "unpin", source });
                 result = result.and(unpinned);
@@ -270,7 +274,7 @@ impl Core {
 
     fn remove_orphans(&mut self) -> Result<(), Error> {
         let ours = bridge::label(&self.options.instance, "");
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         for link in self.rtnl.links().map_err(refused("list links"))? {
             let network = link.alias.as_deref().and_then(|a| a.strip_prefix(&ours));
             if network.is_some_and(|id| !self.networks.contains_key(id)) {

@@ -4,28 +4,28 @@ use std::fs::File;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use super::overlay::Tunnel;
-use super::{Core, Kind, refused};
+use super::overlay::OverlayTunnel;
+use super::{NetworkBackend, NetworkCore, refused};
 use crate::error::Error;
 use crate::key::{NodeKey, PrivateKey};
 use crate::model::{Network, Overlay};
-use crate::netlink::Batch;
+use crate::netlink::NetlinkBatch;
 use crate::netns;
-use crate::secure::{Ends, Secure};
+use crate::secure::{EncryptedTunnel, TunnelConfig};
 use crate::settings::BridgeSettings;
 
 /// The name under which the tunnel's namespace is pinned, in the same directory as those of containers. No container's
 /// id begins like this.
-pub(super) const PIN: &str = ".encrypted";
+pub(super) const TUNNEL_NETNS_NAME: &str = ".encrypted";
 
 /// The changes to the machines that receive encrypted packets.
 #[derive(Debug, Default)]
-pub(super) struct Machines {
+pub(super) struct EncryptedPeerChanges {
     pub(super) come: Vec<(NodeKey, IpAddr)>,
     pub(super) gone: Vec<NodeKey>,
 }
 
-impl Core {
+impl NetworkCore {
     /// Returns the public key by which other machines know this one. It stays the same as long as the daemon runs and
     /// belongs to the same cluster.
     pub(crate) fn node_key(&self) -> NodeKey {
@@ -40,7 +40,7 @@ impl Core {
     }
 
     fn secure_pin(&self) -> PathBuf {
-        self.store.namespace(PIN)
+        self.store.namespace(TUNNEL_NETNS_NAME)
     }
 
     /// Takes over the tunnel of an earlier daemon if the kernel handles the encryption. Otherwise the tunnel ended with
@@ -48,7 +48,7 @@ impl Core {
     pub(super) fn adopt_secure(&mut self) -> Result<(), Error> {
         let path = self.secure_pin();
         if netns::is_pinned(&path) {
-            match Secure::adopt(&path) {
+            match EncryptedTunnel::adopt(&path) {
                 Ok(Some((secure, key))) => {
                     (self.key, self.secure) = (key, Some(secure));
                     return Ok(());
@@ -73,18 +73,18 @@ impl Core {
             network: network.spec.name.clone(),
             reason: format!("there is no UDP port after {} for encrypted packets", overlay.port),
         })?;
-        let ends = Ends {
+        let ends = TunnelConfig {
             local: overlay.local,
             port,
             outer_mtu: self.outer_mtu(network, overlay)?,
             by_kernel: self.options.kernel_wireguard,
         };
         if let Some(secure) = &mut self.secure {
-            if secure.fits(ends).map_err(failed)? {
+            if secure.try_reconfigure(ends).map_err(failed)? {
                 return Ok(());
             }
             // The machine's address has changed, so all links that use the tunnel must be created again first.
-            let led = |net: &&super::Net| matches!(&net.kind, Kind::Bridge(bridge) if bridge.settings.encrypted);
+            let led = |net: &&super::ActiveNetwork| matches!(&net.kind, NetworkBackend::Bridge(bridge) if bridge.settings.encrypted);
             if let Some(other) = self.networks.values().find(led) {
                 let other = &other.network.spec.name;
                 return Err(Error::Overlay {
@@ -99,7 +99,7 @@ impl Core {
             self.unpin_secure()?;
         }
         let pin = self.secure_pin();
-        self.secure = Some(Secure::make(&mut self.rtnl, &self.key, ends, &pin).map_err(failed)?);
+        self.secure = Some(EncryptedTunnel::create_tunnel(&mut self.rtnl, &self.key, ends, &pin).map_err(failed)?);
         Ok(())
     }
 
@@ -121,7 +121,7 @@ impl Core {
             return Ok(());
         }
         if there {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.delete_link(name);
             match self.rtnl.send(batch) {
                 // It may have been removed together with its namespace.
@@ -132,18 +132,18 @@ impl Core {
             }
         }
         let host = File::open("/proc/thread-self/ns/net").map_err(failed)?;
-        let inner = Overlay { local: secure.own().inner().into(), ..*overlay };
-        let mut batch = Batch::default();
+        let inner = Overlay { local: secure.local_key().tunnel_address().into(), ..*overlay };
+        let mut batch = NetlinkBatch::default();
         batch.add_tunnel(name, &inner, settings.mtu, Some(&host));
         secure.rtnl.send(batch).map_err(|(_, refusal)| refused(action())(refusal))
     }
 
     /// Called when the cluster has reported all members of all networks.
-    pub(super) fn told_encrypted(&mut self, network: &Network) -> Result<(), Error> {
+    pub(super) fn mark_encrypted_synced(&mut self, network: &Network) -> Result<(), Error> {
         self.untold.remove(&network.id);
         match &mut self.secure {
             Some(secure) if self.untold.is_empty() => secure.forget_stale().map_err(|source| Error::Netlink {
-                action: "clear the encrypted tunnel of an earlier daemon's machines".into(),
+                action: "remove an earlier daemon's peers from the encrypted tunnel".into(),
                 source,
             }),
             _ => Ok(()),
@@ -151,10 +151,10 @@ impl Core {
     }
 
     /// Removes the members of a network that is removed.
-    pub(super) fn leave_encrypted(&mut self, network: &Network, tunnel: &Tunnel) -> Result<(), Error> {
-        let machines = Machines { come: Vec::new(), gone: tunnel.keys() };
+    pub(super) fn leave_encrypted(&mut self, network: &Network, tunnel: &OverlayTunnel) -> Result<(), Error> {
+        let machines = EncryptedPeerChanges { come: Vec::new(), gone: tunnel.keys() };
         let left = self.secure.as_mut().map_or(Ok(()), |secure| change_encrypted(secure, network, &machines));
-        left.and(self.told_encrypted(network))
+        left.and(self.mark_encrypted_synced(network))
     }
 
     /// Removes the tunnel if no network needs it any more.
@@ -168,7 +168,11 @@ impl Core {
 }
 
 /// Changes the machines that the tunnel leads to.
-pub(super) fn change_encrypted(secure: &mut Secure, network: &Network, machines: &Machines) -> Result<(), Error> {
+pub(super) fn change_encrypted(
+    secure: &mut EncryptedTunnel,
+    network: &Network,
+    machines: &EncryptedPeerChanges,
+) -> Result<(), Error> {
     secure.change(&machines.come, &machines.gone).map_err(|source| Error::Netlink {
         action: format!("change the encrypted tunnel of network {}", network.spec.name),
         source,

@@ -22,30 +22,30 @@ pub(super) fn set_if_present(name: &str, value: &str) -> Result<(), Error> {
     }
 }
 
-/// Returns whether a switch is on; one that the kernel lacks is off.
+/// Returns whether a boolean setting is enabled; one that the kernel lacks counts as disabled.
 pub(super) fn is_set(name: &str) -> bool {
     std::fs::read_to_string(format!("/proc/sys/{name}")).is_ok_and(|now| now.trim_end() != "0")
 }
 
-const FORWARDING4: &str = "net/ipv4/ip_forward";
-const FORWARDING6: &str = "net/ipv6/conf/all/forwarding";
+const IPV4_FORWARDING: &str = "net/ipv4/ip_forward";
+const IPV6_FORWARDING: &str = "net/ipv6/conf/all/forwarding";
 
 /// Returns the setting that lets the host forward packets of a family, in the notation of sysctl(8).
 pub(super) fn forwarding(v6: bool) -> String {
-    if v6 { FORWARDING6 } else { FORWARDING4 }.replace('/', ".")
+    if v6 { IPV6_FORWARDING } else { IPV4_FORWARDING }.replace('/', ".")
 }
 
 /// Returns whether the host forwards packets of a family.
-pub(super) fn forwards(v6: bool) -> bool {
-    is_set(if v6 { FORWARDING6 } else { FORWARDING4 })
+pub(super) fn is_forwarding(v6: bool) -> bool {
+    is_set(if v6 { IPV6_FORWARDING } else { IPV4_FORWARDING })
 }
 
 /// Makes the host forward packets of a family.
-pub(super) fn forward(v6: bool) -> Result<(), Error> {
+pub(super) fn enable_forwarding(v6: bool) -> Result<(), Error> {
     if !v6 {
-        return set(FORWARDING4, "1");
+        return set(IPV4_FORWARDING, "1");
     }
-    if forwards(true) {
+    if is_forwarding(true) {
         return Ok(());
     }
     // A host that forwards packets ignores router advertisements, and would lose its own default route, unless its
@@ -59,5 +59,5 @@ pub(super) fn forward(v6: bool) -> Result<(), Error> {
             }
         }
     }
-    set(FORWARDING6, "1")
+    set(IPV6_FORWARDING, "1")
 }

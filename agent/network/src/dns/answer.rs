@@ -6,15 +6,15 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
-use super::directory::{Directory, Lookup};
+use super::directory::{DnsDirectory, DnsLookup};
 
 /// Short, so that clients that cache answers soon notice that a container has moved.
-const TTL: u32 = 5;
-const HEADER: usize = 12;
+const RECORD_TTL_SECS: u32 = 5;
+const DNS_HEADER_BYTES: usize = 12;
 
 /// How to handle a query.
 #[derive(Debug)]
-pub(super) enum Action {
+pub(super) enum QueryAction {
     Answer(Message),
     /// Forward the query unchanged to another name server. The message is the response if no server answers.
     Forward(Message),
@@ -22,55 +22,55 @@ pub(super) enum Action {
     Ignore,
 }
 
-pub(super) fn act(directory: &Directory, container: &str, query: &[u8]) -> Action {
+pub(super) fn decide(directory: &DnsDirectory, container: &str, query: &[u8]) -> QueryAction {
     let message = match Message::from_vec(query) {
         Ok(message) => message,
-        Err(_) if query.len() >= HEADER && query[2] & 0x80 == 0 => {
+        Err(_) if query.len() >= DNS_HEADER_BYTES && query[2] & 0x80 == 0 => {
             let id = u16::from_be_bytes([query[0], query[1]]);
-            return Action::Answer(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr));
+            return QueryAction::Answer(Message::error_msg(id, OpCode::Query, ResponseCode::FormErr));
         }
-        Err(_) => return Action::Ignore,
+        Err(_) => return QueryAction::Ignore,
     };
     if message.metadata.message_type != MessageType::Query {
-        return Action::Ignore;
+        return QueryAction::Ignore;
     }
     let mut answer = response(&message);
     if message.metadata.op_code != OpCode::Query {
         answer.metadata.response_code = ResponseCode::NotImp;
-        return Action::Answer(answer);
+        return QueryAction::Answer(answer);
     }
     let [question] = message.queries.as_slice() else {
         answer.metadata.response_code = ResponseCode::FormErr;
-        return Action::Answer(answer);
+        return QueryAction::Answer(answer);
     };
     let name = question.name();
     if question.query_class() != DNSClass::IN {
-        return Action::Forward(answer);
+        return QueryAction::Forward(answer);
     }
     if question.query_type() == RecordType::PTR {
         let holder = reverse_address(name).and_then(|a| directory.reverse(container, a));
         return match holder.and_then(|h| Name::from_ascii(h + ".").ok()) {
             Some(holder) => {
                 answer.metadata.authoritative = true;
-                answer.add_answer(Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(holder))));
-                Action::Answer(answer)
+                answer.add_answer(Record::from_rdata(name.clone(), RECORD_TTL_SECS, RData::PTR(PTR(holder))));
+                QueryAction::Answer(answer)
             }
-            None => Action::Forward(answer),
+            None => QueryAction::Forward(answer),
         };
     }
     let text = name.to_ascii();
     let addresses =
         match directory.lookup(container, text.trim_end_matches('.'), question.query_type() == RecordType::AAAA) {
-            Lookup::Unknown => return Action::Forward(answer),
-            Lookup::Known(addresses) => addresses,
+            DnsLookup::Unknown => return QueryAction::Forward(answer),
+            DnsLookup::Known(addresses) => addresses,
         };
     answer.metadata.authoritative = true;
     // The name exists, but has no address of the requested type. The response "no such name" would make clients give up
     // on the other types as well.
     if matches!(question.query_type(), RecordType::A | RecordType::AAAA) {
-        answer.add_answers(addresses.into_iter().map(|a| Record::from_rdata(name.clone(), TTL, data(a))));
+        answer.add_answers(addresses.into_iter().map(|a| Record::from_rdata(name.clone(), RECORD_TTL_SECS, data(a))));
     }
-    Action::Answer(answer)
+    QueryAction::Answer(answer)
 }
 
 /// Encodes a response, truncated to the size that the client accepts for datagrams. Streams have no limit.
@@ -120,21 +120,21 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_query_is_too_strange(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..300)) {
-            act(&Directory::new(DnsOptions::default()), "c", &bytes);
+        fn arbitrary_queries_never_panic(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..300)) {
+            decide(&DnsDirectory::new(DnsOptions::default()), "c", &bytes);
         }
 
         /// Generates a header for one question, and a question that may be truncated anywhere.
         #[test]
-        fn no_question_is_too_strange(question in proptest::collection::vec(proptest::num::u8::ANY, 0..300)) {
+        fn malformed_questions_never_panic(question in proptest::collection::vec(proptest::num::u8::ANY, 0..300)) {
             let query = [&[1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], &question].concat();
-            match act(&Directory::new(DnsOptions::default()), "c", &query) {
-                Action::Answer(message) | Action::Forward(message) => {
+            match decide(&DnsDirectory::new(DnsOptions::default()), "c", &query) {
+                QueryAction::Answer(message) | QueryAction::Forward(message) => {
                     let bytes = encode(&message, Some(512)).expect("every answer can be written");
                     assert_eq!(bytes[..2], [1, 2]);
                     assert!(bytes.len() <= 512 || bytes[2] & 0x02 != 0);
                 }
-                Action::Ignore => {}
+                QueryAction::Ignore => {}
             }
         }
     }

@@ -7,30 +7,30 @@ use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Endpoint, Peer};
+use crate::model::{Endpoint, OverlayPeer};
 use crate::options::DnsOptions;
 
 /// The names of all containers of a daemon.
 #[derive(Debug)]
-pub(crate) struct Directory {
+pub(crate) struct DnsDirectory {
     pub(super) options: DnsOptions,
-    state: RwLock<State>,
+    state: RwLock<DnsRecords>,
     rotation: AtomicUsize,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct DnsRecords {
     /// By network id.
-    zones: HashMap<String, Zone>,
+    zones: HashMap<String, NetworkZone>,
     /// The networks of each container, by their ids.
     places: HashMap<String, Vec<String>>,
     unhealthy: HashSet<String>,
     /// For each container, its own names for others: the network, the alias, and the other container's name.
-    links: HashMap<String, Vec<Link>>,
+    links: HashMap<String, Vec<LinkAlias>>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Link {
+struct LinkAlias {
     network: String,
     /// In lower case, like `name`.
     alias: String,
@@ -38,30 +38,30 @@ struct Link {
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Zone {
+struct NetworkZone {
     network_name: String,
     /// In lower case.
-    names: HashMap<String, Vec<Entry>>,
+    names: HashMap<String, Vec<NameOwner>>,
     /// The first name of each address's owner.
     addresses: HashMap<IpAddr, String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Entry {
+struct NameOwner {
     container: String,
     addresses: Vec<IpAddr>,
 }
 
 /// The result of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Lookup {
+pub(crate) enum DnsLookup {
     /// No container here has the name.
     Unknown,
     /// The name exists, but there may be no address of the requested family.
     Known(Vec<IpAddr>),
 }
 
-impl Zone {
+impl NetworkZone {
     fn remove_names(&mut self, names: &[String], container: &str) {
         for name in names {
             let name = name.to_ascii_lowercase();
@@ -75,17 +75,17 @@ impl Zone {
     }
 }
 
-impl Directory {
+impl DnsDirectory {
     pub(crate) fn new(options: DnsOptions) -> Self {
-        Self::with(options, State::default())
+        Self::with(options, DnsRecords::default())
     }
 
     /// Creates a directory with the names of another one.
-    pub(super) fn with(options: DnsOptions, state: State) -> Self {
+    pub(super) fn with(options: DnsOptions, state: DnsRecords) -> Self {
         Self { options, state: RwLock::new(state), rotation: AtomicUsize::new(0) }
     }
 
-    pub(super) fn copy(&self) -> State {
+    pub(super) fn copy(&self) -> DnsRecords {
         self.read().clone()
     }
 
@@ -97,14 +97,14 @@ impl Directory {
         let v4 = endpoint.ipv4.map(|(a, _)| IpAddr::V4(a));
         let v6 = endpoint.ipv6.map(|(a, _)| IpAddr::V6(a));
         let addresses: Vec<IpAddr> = v4.into_iter().chain(v6).collect();
-        let entry = Entry { container: endpoint.container.clone(), addresses };
+        let entry = NameOwner { container: endpoint.container.clone(), addresses };
         for name in &endpoint.names {
             zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
         }
         if let Some(first) = endpoint.names.first() {
             zone.addresses.extend(entry.addresses.iter().map(|a| (*a, first.clone())));
         }
-        let links = endpoint.request.links.iter().map(|(alias, name)| Link {
+        let links = endpoint.request.links.iter().map(|(alias, name)| LinkAlias {
             network: endpoint.network.clone(),
             alias: alias.to_ascii_lowercase(),
             name: name.to_ascii_lowercase(),
@@ -118,7 +118,7 @@ impl Directory {
     /// Removes a container from a network.
     pub(crate) fn leave(&self, endpoint: &Endpoint) {
         let mut state = self.write();
-        let State { zones, places, unhealthy, links } = &mut *state;
+        let DnsRecords { zones, places, unhealthy, links } = &mut *state;
         if let Some(zone) = zones.get_mut(&endpoint.network) {
             zone.remove_names(&endpoint.names, &endpoint.container);
             if let Some((a, _)) = endpoint.ipv4 {
@@ -147,11 +147,11 @@ impl Directory {
     }
 
     /// Adds a container of another machine to a network.
-    pub(crate) fn learn(&self, network: &str, network_name: &str, peer: &Peer) {
+    pub(crate) fn add_peer(&self, network: &str, network_name: &str, peer: &OverlayPeer) {
         let mut state = self.write();
         let zone = state.zones.entry(network.to_owned()).or_default();
         network_name.clone_into(&mut zone.network_name);
-        let entry = Entry { container: peer.id.clone(), addresses: peer.addresses.clone() };
+        let entry = NameOwner { container: peer.id.clone(), addresses: peer.addresses.clone() };
         for name in &peer.names {
             zone.names.entry(name.to_ascii_lowercase()).or_default().push(entry.clone());
         }
@@ -161,7 +161,7 @@ impl Directory {
     }
 
     /// Removes a container of another machine from a network.
-    pub(crate) fn forget(&self, network: &str, peer: &Peer) {
+    pub(crate) fn remove_peer(&self, network: &str, peer: &OverlayPeer) {
         let mut state = self.write();
         let Some(zone) = state.zones.get_mut(network) else { return };
         zone.remove_names(&peer.names, &peer.id);
@@ -186,19 +186,19 @@ impl Directory {
 
     /// Returns the addresses of a name (`name` or `name.network`, without a final dot) as `container` may see them:
     /// those of healthy owners if there are any, beginning with a different one each time.
-    pub(crate) fn lookup(&self, container: &str, name: &str, v6: bool) -> Lookup {
+    pub(crate) fn lookup(&self, container: &str, name: &str, v6: bool) -> DnsLookup {
         let name = name.to_ascii_lowercase();
         let state = self.read();
         let zones = || state.places.get(container).into_iter().flatten().filter_map(|id| state.zones.get(id));
         // A container's own alias takes precedence over names that are visible to all.
         let links = state.links.get(container).into_iter().flatten().filter(|link| link.alias == name);
         let linked = links.filter_map(|link| state.zones.get(&link.network)?.names.get(&link.name));
-        let mut entries: Vec<&Entry> = linked.flatten().collect();
+        let mut entries: Vec<&NameOwner> = linked.flatten().collect();
         if entries.is_empty() {
             entries = zones().filter_map(|z| z.names.get(&name)).flatten().collect();
         }
         if entries.is_empty() {
-            let qualified = |z: &Zone| {
+            let qualified = |z: &NetworkZone| {
                 let (host, network) = (name.len().checked_sub(z.network_name.len() + 1)?, &z.network_name);
                 let (host, rest) = (name.get(..host)?, name.get(host..)?);
                 (rest.starts_with('.') && rest[1..].eq_ignore_ascii_case(network)).then(|| host.to_owned())
@@ -206,7 +206,7 @@ impl Directory {
             entries = zones().filter_map(|z| z.names.get(&qualified(z)?)).flatten().collect();
         }
         if entries.is_empty() {
-            return Lookup::Unknown;
+            return DnsLookup::Unknown;
         }
         if entries.iter().any(|e| !state.unhealthy.contains(&e.container)) {
             entries.retain(|e| !state.unhealthy.contains(&e.container));
@@ -221,7 +221,7 @@ impl Directory {
             let by = self.rotation.fetch_add(1, Ordering::Relaxed) % addresses.len();
             addresses.rotate_left(by);
         }
-        Lookup::Known(addresses)
+        DnsLookup::Known(addresses)
     }
 
     /// Returns the name of an address's owner, followed by the network's name, if `container` may see it.
@@ -232,11 +232,11 @@ impl Directory {
     }
 
     // Ignore poisoning: no code that holds these locks can panic in the middle of a change.
-    fn read(&self) -> RwLockReadGuard<'_, State> {
+    fn read(&self) -> RwLockReadGuard<'_, DnsRecords> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, State> {
+    fn write(&self) -> RwLockWriteGuard<'_, DnsRecords> {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -264,8 +264,8 @@ mod tests {
         }
     }
 
-    fn directory() -> Directory {
-        let directory = Directory::new(DnsOptions::default());
+    fn directory() -> DnsDirectory {
+        let directory = DnsDirectory::new(DnsOptions::default());
         directory.join(&endpoint("c1", "front", &["p-web-1", "web"], "10.0.0.2"));
         directory.join(&endpoint("c2", "front", &["p-web-2", "web"], "10.0.0.3"));
         directory.join(&endpoint("c2", "back", &["p-web-2"], "10.0.1.3"));
@@ -273,10 +273,10 @@ mod tests {
         directory
     }
 
-    fn names(directory: &Directory, asker: &str, name: &str) -> String {
+    fn names(directory: &DnsDirectory, asker: &str, name: &str) -> String {
         match directory.lookup(asker, name, false) {
-            Lookup::Unknown => "unknown".into(),
-            Lookup::Known(mut addresses) => {
+            DnsLookup::Unknown => "unknown".into(),
+            DnsLookup::Known(mut addresses) => {
                 addresses.sort();
                 addresses.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" ")
             }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn only_shared_networks_are_seen() {
+    fn names_resolve_only_on_shared_networks() {
         let d = directory();
         assert_eq!(names(&d, "c1", "p-web-2"), "10.0.0.3");
         assert_eq!(names(&d, "c1", "db"), "unknown");
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_is_a_name_that_one_alone_has() {
+    fn link_alias_resolves_only_for_its_container() {
         let d = directory();
         let mut asker = endpoint("c4", "back", &["asker"], "10.0.1.5");
         asker.request.links = [("Database".to_owned(), "db".to_owned()), ("late".into(), "later".into())].into();
@@ -313,11 +313,11 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_name_goes_round_and_leaves_out_the_unhealthy() {
+    fn shared_name_rotates_and_skips_unhealthy_containers() {
         let d = directory();
         let first = |_| match d.lookup("c1", "web", false) {
-            Lookup::Known(addresses) => addresses[0].to_string(),
-            Lookup::Unknown => unreachable!(),
+            DnsLookup::Known(addresses) => addresses[0].to_string(),
+            DnsLookup::Unknown => unreachable!(),
         };
         let firsts: HashSet<_> = (0..4).map(first).collect();
         assert_eq!(firsts.len(), 2);
@@ -325,11 +325,11 @@ mod tests {
         assert_eq!(names(&d, "c1", "web"), "10.0.0.2");
         d.set_healthy("c1", false);
         assert_eq!(names(&d, "c1", "web"), "10.0.0.2 10.0.0.3");
-        assert_eq!(d.lookup("c1", "web", true), Lookup::Known(Vec::new()));
+        assert_eq!(d.lookup("c1", "web", true), DnsLookup::Known(Vec::new()));
     }
 
     #[test]
-    fn who_leaves_is_forgotten() {
+    fn disconnect_removes_dns_records() {
         let d = directory();
         d.leave(&endpoint("c2", "front", &["p-web-2", "web"], "10.0.0.3"));
         assert_eq!(names(&d, "c1", "web"), "10.0.0.2");

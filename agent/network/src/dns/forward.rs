@@ -13,21 +13,21 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::answer;
-use super::server::Scope;
+use super::server::ResolverScope;
 use crate::files::ResolvConf;
 use crate::netns;
 use crate::options::DnsOptions;
 
-const DOMAIN: u16 = 53;
+const DNS_PORT: u16 = 53;
 /// resolv.conf(5) uses three servers at most.
-const SERVERS: usize = 3;
+const MAX_UPSTREAM_SERVERS: usize = 3;
 /// Clients usually repeat a query after five seconds. All attempts together take less.
-const PATIENCE: Duration = Duration::from_millis(1600);
-const REPLY: usize = 64 * 1024;
+const UPSTREAM_TIMEOUT: Duration = Duration::from_millis(1600);
+const MAX_REPLY_BYTES: usize = 64 * 1024;
 
 /// The protocol of the client's query, which is also used for forwarding it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Transport {
+pub(super) enum DnsTransport {
     Datagram,
     Stream,
 }
@@ -35,11 +35,11 @@ pub(super) enum Transport {
 /// Returns the first useful response of the servers, in their order. A truncated response is passed on, and the client
 /// then repeats the query over TCP. Returns `fallback` if no server responds.
 pub(super) async fn forward(
-    scope: &Scope,
+    scope: &ResolverScope,
     options: &DnsOptions,
     query: &[u8],
     mut fallback: Message,
-    transport: Transport,
+    transport: DnsTransport,
 ) -> Vec<u8> {
     // Servers that the user has configured are contacted from inside the container, as they may be containers or run in
     // the container itself. The host's servers are contacted from the host, where loopback addresses refer to the host.
@@ -53,14 +53,14 @@ pub(super) async fn forward(
         return answer::encode(&fallback, None).unwrap_or_default();
     };
     let mut best = None;
-    for server in servers.into_iter().take(SERVERS) {
+    for server in servers.into_iter().take(MAX_UPSTREAM_SERVERS) {
         let asked = async {
             match transport {
-                Transport::Datagram => ask_datagram(server, namespace, query).await,
-                Transport::Stream => ask_stream(server, namespace, query).await,
+                DnsTransport::Datagram => ask_datagram(server, namespace, query).await,
+                DnsTransport::Stream => ask_stream(server, namespace, query).await,
             }
         };
-        match timeout(PATIENCE, asked).await {
+        match timeout(UPSTREAM_TIMEOUT, asked).await {
             Ok(Ok(reply)) if is_useful(&reply) => return reply,
             Ok(Ok(reply)) => best = best.or(Some(reply)),
             Ok(Err(error)) => tracing::debug!(%error, %server, "cannot send a query to a name server"),
@@ -95,9 +95,9 @@ fn is_useful(reply: &[u8]) -> bool {
 /// Returns whether this is the response to the query: it has the same identifier and question, and is marked as a
 /// response.
 fn answers(query: &[u8], reply: &[u8]) -> bool {
-    const HEADER: usize = 12;
+    const DNS_HEADER_BYTES: usize = 12;
     let question = |message: &[u8]| Message::from_vec(message).ok().map(|m| m.queries);
-    reply.len() >= HEADER
+    reply.len() >= DNS_HEADER_BYTES
         && reply[..2] == query[..2]
         && reply[2] & 0x80 != 0
         && question(reply).is_none_or(|queries| Some(queries) == question(query))
@@ -109,14 +109,14 @@ async fn ask_datagram(server: IpAddr, namespace: Option<&Arc<File>>, query: &[u8
     let socket = within(namespace, move || {
         let any: IpAddr = if server.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
         let socket = std::net::UdpSocket::bind((any, 0))?;
-        socket.connect((server, DOMAIN))?;
+        socket.connect((server, DNS_PORT))?;
         socket.set_nonblocking(true)?;
         Ok(socket)
     })
     .await?;
     let socket = UdpSocket::from_std(socket)?;
     socket.send(query).await?;
-    let mut reply = vec![0; REPLY];
+    let mut reply = vec![0; MAX_REPLY_BYTES];
     loop {
         let length = socket.recv(&mut reply).await?;
         if answers(query, &reply[..length]) {
@@ -128,7 +128,7 @@ async fn ask_datagram(server: IpAddr, namespace: Option<&Arc<File>>, query: &[u8
 
 async fn ask_stream(server: IpAddr, namespace: Option<&Arc<File>>, query: &[u8]) -> io::Result<Vec<u8>> {
     let stream = within(namespace, move || {
-        let stream = std::net::TcpStream::connect_timeout(&SocketAddr::new(server, DOMAIN), PATIENCE)?;
+        let stream = std::net::TcpStream::connect_timeout(&SocketAddr::new(server, DNS_PORT), UPSTREAM_TIMEOUT)?;
         stream.set_nonblocking(true)?;
         Ok(stream)
     })
@@ -149,7 +149,7 @@ async fn within<T: Send + 'static>(
 ) -> io::Result<T> {
     let namespace = namespace.cloned();
     let made = tokio::task::spawn_blocking(move || match namespace {
-        Some(namespace) => netns::within(namespace.as_fd(), f),
+        Some(namespace) => netns::run_in_namespace(namespace.as_fd(), f),
         None => f(),
     });
     made.await.map_err(io::Error::other)?

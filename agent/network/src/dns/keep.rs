@@ -13,29 +13,29 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::{Directory, State};
-use super::server::{Scope, Server, Shared};
+use super::directory::{DnsDirectory, DnsRecords};
+use super::server::{DnsServer, DnsServerState, ResolverScope};
 use super::socket;
 use crate::error::Error;
 use crate::model::DnsConfig;
 use crate::netns;
 use crate::options::DnsOptions;
-use crate::store::Store;
+use crate::store::NetworkStore;
 
 /// The name servers of this process, by their addresses in memory.
-static RUNNING: Mutex<BTreeMap<usize, Arc<Shared>>> = Mutex::new(BTreeMap::new());
+static RUNNING_SERVERS: Mutex<BTreeMap<usize, Arc<DnsServerState>>> = Mutex::new(BTreeMap::new());
 
-/// What the daemon knows about names, and the containers that ask for them.
+/// A snapshot of the daemon's DNS records, and the containers that query them.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Names {
+pub struct DnsSnapshot {
     resolv_conf: std::path::PathBuf,
     servers: Vec<std::net::IpAddr>,
-    state: State,
-    clients: Vec<Client>,
+    state: DnsRecords,
+    clients: Vec<DnsClientConfig>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Client {
+struct DnsClientConfig {
     container: String,
     dns: DnsConfig,
     outside: bool,
@@ -44,16 +44,16 @@ struct Client {
 }
 
 /// Registers a name server that was started.
-pub(super) fn note(server: &Arc<Shared>) {
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::as_ptr(server).addr(), server.clone());
+pub(super) fn register(server: &Arc<DnsServerState>) {
+    RUNNING_SERVERS.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::as_ptr(server).addr(), server.clone());
 }
 
 /// Forgets a name server that has stopped.
-pub(super) fn forget(server: &Arc<Shared>) {
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner).remove(&Arc::as_ptr(server).addr());
+pub(super) fn unregister(server: &Arc<DnsServerState>) {
+    RUNNING_SERVERS.lock().unwrap_or_else(PoisonError::into_inner).remove(&Arc::as_ptr(server).addr());
 }
 
-impl Names {
+impl DnsSnapshot {
     /// Returns an empty list of names; all queries are forwarded.
     #[must_use]
     pub fn none(options: &DnsOptions) -> Self {
@@ -65,16 +65,16 @@ impl Names {
     ///
     /// # Errors
     /// If the run root cannot be read.
-    pub fn left_in(self, run_root: &Path) -> Result<Self, Error> {
-        let store = Store::left_in(run_root);
-        let directory = Directory::with(self.options(), self.state);
+    pub fn with_saved_containers(self, run_root: &Path) -> Result<Self, Error> {
+        let store = NetworkStore::from_run_root(run_root);
+        let directory = DnsDirectory::with(self.options(), self.state);
         let mut clients = self.clients;
         for record in store.load_records()? {
             let named: Vec<_> = record.endpoints.iter().filter(|endpoint| endpoint.interface.is_some()).collect();
             named.iter().for_each(|endpoint| directory.join(endpoint));
             directory.set_healthy(&record.container, !record.unhealthy);
             if record.sandbox && !named.is_empty() {
-                clients.push(Client {
+                clients.push(DnsClientConfig {
                     outside: record.endpoints.iter().any(|one| one.gateway4.is_some() || one.gateway6.is_some()),
                     namespace: store.namespace(&record.container).display().to_string(),
                     container: record.container,
@@ -85,7 +85,7 @@ impl Names {
         Ok(Self { state: directory.copy(), clients, ..Self::none(&directory.options) })
     }
 
-    /// Returns whether no container asks for names.
+    /// Returns whether no container uses the name service.
     #[must_use]
     pub fn is_unused(&self) -> bool {
         self.clients.is_empty()
@@ -97,11 +97,11 @@ impl Names {
 
     /// Returns the names that the containers of this process's networks can look up; `None` if no container asks for any.
     #[must_use]
-    pub fn now() -> Option<Self> {
-        let running: Vec<Arc<Shared>> =
-            RUNNING.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
+    pub fn capture() -> Option<Self> {
+        let running: Vec<Arc<DnsServerState>> =
+            RUNNING_SERVERS.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect();
         let directory = running.first()?.directory.clone();
-        let client = |scope: Arc<Scope>| Client {
+        let client = |scope: Arc<ResolverScope>| DnsClientConfig {
             container: scope.container.clone(),
             dns: scope.dns.clone(),
             outside: scope.outside,
@@ -120,16 +120,16 @@ impl Names {
     ///
     /// # Errors
     /// Fails if the namespaces of all containers cannot be entered. One that has just ended does not matter.
-    pub fn serve(self) -> io::Result<Serving> {
-        let directory = Arc::new(Directory::with(self.options(), self.state));
+    pub fn serve(self) -> io::Result<DnsServerSet> {
+        let directory = Arc::new(DnsDirectory::with(self.options(), self.state));
         let (mut servers, mut failure) = (Vec::new(), None);
         for client in self.clients {
             let started = File::open(&client.namespace).and_then(|namespace| {
-                let sockets = netns::within(namespace.as_fd(), || socket::bind(false))?;
-                let Client { container, dns, outside, .. } = client;
-                Server::start(
+                let sockets = netns::run_in_namespace(namespace.as_fd(), || socket::bind(false))?;
+                let DnsClientConfig { container, dns, outside, .. } = client;
+                DnsServer::start(
                     sockets,
-                    Scope { container, dns, outside, namespace: namespace.into() },
+                    ResolverScope { container, dns, outside, namespace: namespace.into() },
                     directory.clone(),
                 )
             });
@@ -140,11 +140,11 @@ impl Names {
         }
         match failure {
             Some(error) if servers.is_empty() => Err(error),
-            _ => Ok(Serving(servers)),
+            _ => Ok(DnsServerSet(servers)),
         }
     }
 }
 
 /// The name servers of all containers.
 #[derive(Debug)]
-pub struct Serving(#[allow(dead_code, reason = "it serves for as long as it is held")] Vec<Server>);
+pub struct DnsServerSet(#[allow(dead_code, reason = "it serves for as long as it is held")] Vec<DnsServer>);

@@ -12,7 +12,7 @@ mod keep;
 mod server;
 pub(crate) mod socket;
 
-pub(crate) use directory::Directory;
-pub use keep::{Names, Serving};
-pub(crate) use server::{Scope, Server};
+pub(crate) use directory::DnsDirectory;
+pub use keep::{DnsServerSet, DnsSnapshot};
+pub(crate) use server::{DnsServer, ResolverScope};
 pub(crate) use socket::ResolverSockets;

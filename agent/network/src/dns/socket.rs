@@ -11,12 +11,12 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
-use crate::files::RESOLVER;
+use crate::files::RESOLVER_ADDRESS;
 use crate::firewall::ResolverPort;
 
 /// The preferred port; using the same one again keeps the rules of an earlier daemon valid.
-const PREFERRED: u16 = 61053;
-const ATTEMPTS: u32 = 16;
+const PREFERRED_PORT: u16 = 61053;
+const MAX_BIND_ATTEMPTS: u32 = 16;
 
 /// The sockets of a container's name server, bound inside its namespace.
 #[derive(Debug)]
@@ -28,16 +28,16 @@ pub(crate) struct ResolverSockets {
 /// Binds the sockets in the calling thread's namespace, and redirects port 53 to them. `fresh` means that the namespace
 /// has no rules yet.
 pub(crate) fn bind(fresh: bool) -> io::Result<ResolverSockets> {
-    let mut port = PREFERRED;
-    let mut left = ATTEMPTS;
+    let mut port = PREFERRED_PORT;
+    let mut left = MAX_BIND_ATTEMPTS;
     let (sockets, port) = loop {
-        match bind_port(RESOLVER, port) {
+        match bind_port(RESOLVER_ADDRESS, port) {
             Ok(bound) => break bound,
             Err(error) if left == 0 => return Err(error),
             Err(_) => (port, left) = (0, left - 1),
         }
     };
-    ResolverPort::open()?.lead(port, fresh)?;
+    ResolverPort::open()?.redirect_to(port, fresh)?;
     Ok(sockets)
 }
 

@@ -13,49 +13,49 @@
 use std::io;
 use std::net::IpAddr;
 
-use super::elements::Element;
-use super::expression::{Base, Meta, R0, VERDICT};
-use super::objects::{self, MAP, Set};
+use super::elements::SetElement;
+use super::expression::{MetaKey, PayloadBase, R0, VERDICT_REGISTER};
+use super::objects::{self, NftSet, SET_FLAG_MAP};
 use super::table::kind;
-use super::wire::{self, INET, Transaction};
-use crate::netlink::{Refusal, Socket};
+use super::wire::{self, INET, NftTransaction};
+use crate::netlink::{NetlinkError, NetlinkSocket};
 
-const TABLE: &str = "hoist-services";
-const OUTPUT: &str = "output";
-const REFUSE: &str = "refuse";
+const SERVICES_TABLE: &str = "hoist-services";
+const OUTPUT_CHAIN: &str = "output";
+const REJECT_CHAIN: &str = "refuse";
 /// Maps virtual addresses to verdicts.
-const LEAD4: &str = "lead4";
-const LEAD6: &str = "lead6";
+const VIP_VERDICT_MAP_V4: &str = "lead4";
+const VIP_VERDICT_MAP_V6: &str = "lead6";
 /// Virtual addresses without members.
-const ALONE4: &str = "alone4";
-const ALONE6: &str = "alone6";
+const EMPTY_VIP_SET_V4: &str = "alone4";
+const EMPTY_VIP_SET_V6: &str = "alone6";
 /// Maximum number of addresses in one transaction, because the kernel limits the size of messages.
-const AT_ONCE: usize = 16;
+const MAX_VIPS_PER_TRANSACTION: usize = 16;
 
 /// A virtual address, and the addresses of its members, all of the same family.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Virtual {
+pub(crate) struct VipBackends {
     pub(crate) address: IpAddr,
     pub(crate) backends: Vec<IpAddr>,
 }
 
 /// The table of one namespace.
 #[derive(Debug)]
-pub(crate) struct Balancer {
-    socket: Socket,
+pub(crate) struct VipBalancer {
+    socket: NetlinkSocket,
     /// Whether the fixed part exists.
     made: bool,
 }
 
-impl Balancer {
+impl VipBalancer {
     /// Opens the table in the calling thread's namespace.
     pub(crate) fn open() -> io::Result<Self> {
         Ok(Self { socket: wire::open()?, made: false })
     }
 
     /// Sets the current members of addresses.
-    pub(crate) fn set(&mut self, virtuals: &[Virtual]) -> Result<(), Refusal> {
-        for some in virtuals.chunks(AT_ONCE) {
+    pub(crate) fn set(&mut self, virtuals: &[VipBackends]) -> Result<(), NetlinkError> {
+        for some in virtuals.chunks(MAX_VIPS_PER_TRANSACTION) {
             let mut t = self.begin();
             for one in some {
                 put(&mut t, one);
@@ -67,16 +67,16 @@ impl Balancer {
     }
 
     /// Removes virtual addresses.
-    pub(crate) fn remove(&mut self, addresses: &[IpAddr]) -> Result<(), Refusal> {
-        for some in addresses.chunks(AT_ONCE) {
+    pub(crate) fn remove(&mut self, addresses: &[IpAddr]) -> Result<(), NetlinkError> {
+        for some in addresses.chunks(MAX_VIPS_PER_TRANSACTION) {
             let mut t = self.begin();
             for address in some {
-                let nobody = Virtual { address: *address, backends: Vec::new() };
+                let nobody = VipBackends { address: *address, backends: Vec::new() };
                 put(&mut t, &nobody);
                 let v6 = address.is_ipv6();
-                objects::change_elements(&mut t, TABLE, alone(v6), &[plain(*address)], false);
-                objects::change_elements(&mut t, TABLE, lead(v6), &[leading(*address)], false);
-                objects::delete_chain(&mut t, TABLE, &chain(*address));
+                objects::change_elements(&mut t, SERVICES_TABLE, alone(v6), &[plain(*address)], false);
+                objects::change_elements(&mut t, SERVICES_TABLE, lead(v6), &[leading(*address)], false);
+                objects::delete_chain(&mut t, SERVICES_TABLE, &chain(*address));
             }
             t.commit(&mut self.socket)?;
             self.made = true;
@@ -84,8 +84,8 @@ impl Balancer {
         Ok(())
     }
 
-    fn begin(&self) -> Transaction {
-        let mut t = Transaction::new(INET);
+    fn begin(&self) -> NftTransaction {
+        let mut t = NftTransaction::new(INET);
         if !self.made {
             put_fixed(&mut t);
         }
@@ -94,11 +94,11 @@ impl Balancer {
 }
 
 fn lead(v6: bool) -> &'static str {
-    if v6 { LEAD6 } else { LEAD4 }
+    if v6 { VIP_VERDICT_MAP_V6 } else { VIP_VERDICT_MAP_V4 }
 }
 
 fn alone(v6: bool) -> &'static str {
-    if v6 { ALONE6 } else { ALONE4 }
+    if v6 { EMPTY_VIP_SET_V6 } else { EMPTY_VIP_SET_V4 }
 }
 
 fn chain(address: IpAddr) -> String {
@@ -121,78 +121,80 @@ fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-fn plain(address: IpAddr) -> Element {
-    Element { key: octets(address), data: None, interval_end: false }
+fn plain(address: IpAddr) -> SetElement {
+    SetElement { key: octets(address), data: None, interval_end: false }
 }
 
-fn leading(address: IpAddr) -> Element {
-    Element::to_chain(octets(address), chain(address))
+fn leading(address: IpAddr) -> SetElement {
+    SetElement::to_chain(octets(address), chain(address))
 }
 
-fn put_fixed(t: &mut Transaction) {
+fn put_fixed(t: &mut NftTransaction) {
     const OUTPUT_HOOK: u32 = 3;
-    objects::put_table(t, TABLE);
-    const VERDICTS: (u32, u32) = (kind::VERDICT, 0);
+    objects::put_table(t, SERVICES_TABLE);
+    const VERDICT_DATA_TYPE: (u32, u32) = (kind::VERDICT, 0);
     let sets = [
-        (LEAD4, (kind::IPV4, 4), Some(VERDICTS)),
-        (LEAD6, (kind::IPV6, 16), Some(VERDICTS)),
-        (ALONE4, (kind::IPV4, 4), None),
-        (ALONE6, (kind::IPV6, 16), None),
+        (VIP_VERDICT_MAP_V4, (kind::IPV4, 4), Some(VERDICT_DATA_TYPE)),
+        (VIP_VERDICT_MAP_V6, (kind::IPV6, 16), Some(VERDICT_DATA_TYPE)),
+        (EMPTY_VIP_SET_V4, (kind::IPV4, 4), None),
+        (EMPTY_VIP_SET_V6, (kind::IPV6, 16), None),
     ];
     for (name, key, data) in sets {
-        let flags = if data.is_some() { MAP } else { 0 };
-        objects::put_set(t, TABLE, &Set { name, flags, key, data }, 1, false);
+        let flags = if data.is_some() { SET_FLAG_MAP } else { 0 };
+        objects::put_set(t, SERVICES_TABLE, &NftSet { name, flags, key, data }, 1, false);
     }
-    for (name, hook) in [(OUTPUT, ("nat", OUTPUT_HOOK, -100)), (REFUSE, ("filter", OUTPUT_HOOK, 0))] {
-        objects::put_chain(t, TABLE, name, Some(hook));
-        objects::empty_chain(t, TABLE, name);
+    for (name, hook) in [(OUTPUT_CHAIN, ("nat", OUTPUT_HOOK, -100)), (REJECT_CHAIN, ("filter", OUTPUT_HOOK, 0))] {
+        objects::put_chain(t, SERVICES_TABLE, name, Some(hook));
+        objects::empty_chain(t, SERVICES_TABLE, name);
     }
-    objects::put_rule(t, TABLE, OUTPUT, |r| {
-        r.ipv4().payload(Base::Network, 16, 4, R0).map(R0, LEAD4, VERDICT);
+    objects::put_rule(t, SERVICES_TABLE, OUTPUT_CHAIN, |r| {
+        r.ipv4().payload(PayloadBase::Network, 16, 4, R0).map(R0, VIP_VERDICT_MAP_V4, VERDICT_REGISTER);
     });
-    objects::put_rule(t, TABLE, OUTPUT, |r| {
-        r.ipv6().payload(Base::Network, 24, 16, R0).map(R0, LEAD6, VERDICT);
+    objects::put_rule(t, SERVICES_TABLE, OUTPUT_CHAIN, |r| {
+        r.ipv6().payload(PayloadBase::Network, 24, 16, R0).map(R0, VIP_VERDICT_MAP_V6, VERDICT_REGISTER);
     });
     for (v6, offset, length) in [(false, 16, 4), (true, 24, 16)] {
         for tcp in [true, false] {
-            objects::put_rule(t, TABLE, REFUSE, |r| {
-                if v6 { r.ipv6() } else { r.ipv4() }.payload(Base::Network, offset, length, R0).within(R0, alone(v6));
+            objects::put_rule(t, SERVICES_TABLE, REJECT_CHAIN, |r| {
+                if v6 { r.ipv6() } else { r.ipv4() }
+                    .payload(PayloadBase::Network, offset, length, R0)
+                    .in_set(R0, alone(v6));
                 if tcp {
-                    r.load(Meta::Protocol, R0).is(R0, &[libc::IPPROTO_TCP as u8]);
+                    r.load(MetaKey::Protocol, R0).is(R0, &[libc::IPPROTO_TCP as u8]);
                 }
-                r.refuse(tcp);
+                r.reject(tcp);
             });
         }
     }
 }
 
 /// Adds everything for one address, and replaces what was there before.
-fn put(t: &mut Transaction, one: &Virtual) {
+fn put(t: &mut NftTransaction, one: &VipBackends) {
     let (address, v6) = (one.address, one.address.is_ipv6());
     let (chain, map) = (chain(address), members(address));
-    objects::put_chain(t, TABLE, &chain, None);
-    objects::empty_chain(t, TABLE, &chain);
+    objects::put_chain(t, SERVICES_TABLE, &chain, None);
+    objects::empty_chain(t, SERVICES_TABLE, &chain);
     // Deleting a missing object fails, so it is created first.
     let data = Some(if v6 { (kind::IPV6, 16) } else { (kind::IPV4, 4) });
-    let members = Set { name: &map, flags: MAP, key: (kind::INTEGER, 4), data };
-    objects::put_set(t, TABLE, &members, 1, false);
-    objects::delete_set(t, TABLE, &map);
+    let members = NftSet { name: &map, flags: SET_FLAG_MAP, key: (kind::INTEGER, 4), data };
+    objects::put_set(t, SERVICES_TABLE, &members, 1, false);
+    objects::delete_set(t, SERVICES_TABLE, &map);
     if !one.backends.is_empty() {
-        objects::put_set(t, TABLE, &members, 1, false);
-        let all: Vec<Element> = (0_u32..)
+        objects::put_set(t, SERVICES_TABLE, &members, 1, false);
+        let all: Vec<SetElement> = (0_u32..)
             .zip(&one.backends)
-            .map(|(number, backend)| Element::to_value(number.to_ne_bytes().into(), octets(*backend)))
+            .map(|(number, backend)| SetElement::to_value(number.to_ne_bytes().into(), octets(*backend)))
             .collect();
-        objects::change_elements(t, TABLE, &map, &all, true);
+        objects::change_elements(t, SERVICES_TABLE, &map, &all, true);
         let count = u32::try_from(one.backends.len()).unwrap_or(u32::MAX);
         let family = if v6 { libc::NFPROTO_IPV6 } else { libc::NFPROTO_IPV4 } as u8;
-        objects::put_rule(t, TABLE, &chain, |r| {
-            r.chance(count, R0).map(R0, &map, R0).lead_to(family, R0);
+        objects::put_rule(t, SERVICES_TABLE, &chain, |r| {
+            r.random_below(count, R0).map(R0, &map, R0).dnat_to_address(family, R0);
         });
     }
-    objects::change_elements(t, TABLE, lead(v6), &[leading(address)], true);
-    objects::change_elements(t, TABLE, alone(v6), &[plain(address)], true);
+    objects::change_elements(t, SERVICES_TABLE, lead(v6), &[leading(address)], true);
+    objects::change_elements(t, SERVICES_TABLE, alone(v6), &[plain(address)], true);
     if !one.backends.is_empty() {
-        objects::change_elements(t, TABLE, alone(v6), &[plain(address)], false);
+        objects::change_elements(t, SERVICES_TABLE, alone(v6), &[plain(address)], false);
     }
 }

@@ -8,11 +8,13 @@
 use std::io;
 use std::net::IpAddr;
 
-use crate::netlink::{Attributes, Batch, Family, Refusal, Socket, attributes, read_address};
+use crate::netlink::{
+    AttributeWriter, NetlinkBatch, NetlinkError, NetlinkFamily, NetlinkSocket, attributes, read_address,
+};
 
-const SUBSYSTEM: u16 = (libc::NFNL_SUBSYS_CTNETLINK as u16) << 8;
-const GET: u16 = 1;
-const DELETE: u16 = 2;
+const CONNTRACK_SUBSYSTEM: u16 = (libc::NFNL_SUBSYS_CTNETLINK as u16) << 8;
+const IPCTNL_MSG_CT_GET: u16 = 1;
+const IPCTNL_MSG_CT_DELETE: u16 = 2;
 
 const TUPLE_ORIGINAL: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
@@ -25,30 +27,30 @@ const DESTINATION_PORT: u16 = 3;
 
 /// The connection tracking of one network namespace.
 #[derive(Debug)]
-pub(crate) struct Connections(Socket);
+pub(crate) struct Conntrack(NetlinkSocket);
 
-impl Connections {
+impl Conntrack {
     /// Opens connection tracking in the calling thread's network namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        Socket::open(Family::Netfilter).map(Self)
+        NetlinkSocket::open(NetlinkFamily::Netfilter).map(Self)
     }
 
     /// Removes the records of all UDP connections to these ports.
-    pub(crate) fn forget_udp(&mut self, ports: &[u16]) -> Result<(), Refusal> {
+    pub(crate) fn delete_udp_entries(&mut self, ports: &[u16]) -> Result<(), NetlinkError> {
         self.forget(|original, _| udp_destination(original).is_some_and(|port| ports.contains(&port)))
     }
 
     /// Removes the records of all connections whose replies come from these addresses.
-    pub(crate) fn forget_answered_by(&mut self, addresses: &[IpAddr]) -> Result<(), Refusal> {
+    pub(crate) fn delete_by_reply_source(&mut self, addresses: &[IpAddr]) -> Result<(), NetlinkError> {
         self.forget(|_, reply| source(reply).is_some_and(|address| addresses.contains(&address)))
     }
 
     /// Removes the records whose original and reply tuples match.
-    fn forget(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), Refusal> {
+    fn forget(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), NetlinkError> {
         let mut found: Vec<(u8, Vec<u8>)> = Vec::new();
         let body = |family: u8| [family, libc::NFNETLINK_V0 as u8, 0, 0];
         self.0.dump(
-            SUBSYSTEM | GET,
+            CONNTRACK_SUBSYSTEM | IPCTNL_MSG_CT_GET,
             libc::NLM_F_DUMP,
             |out| out.extend_from_slice(&body(libc::AF_UNSPEC as u8)),
             |_, answer| {
@@ -62,10 +64,10 @@ impl Connections {
             },
         )?;
         for (family, tuple) in found {
-            let mut batch = Batch::default();
-            batch.push(SUBSYSTEM | DELETE, 0, |out| {
+            let mut batch = NetlinkBatch::default();
+            batch.push(CONNTRACK_SUBSYSTEM | IPCTNL_MSG_CT_DELETE, 0, |out| {
                 out.extend_from_slice(&body(family));
-                Attributes(out).nest(TUPLE_ORIGINAL, |a| a.0.extend_from_slice(&tuple));
+                AttributeWriter(out).nest(TUPLE_ORIGINAL, |a| a.0.extend_from_slice(&tuple));
             });
             match self.0.send(batch) {
                 // The record has expired in the meantime.

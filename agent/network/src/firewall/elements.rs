@@ -6,12 +6,12 @@ use hoist_proto::spec::PublishedPort;
 
 use super::expression::{Verdict, interface, value};
 use super::names::{PORTS4, PORTS4_AT, PORTS6, PORTS6_AT, SOURCES4, SOURCES6};
-use crate::netlink::Attributes;
+use crate::netlink::AttributeWriter;
 use crate::subnet::Subnet;
 
 /// A published port and its destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Forward {
+pub(crate) struct PortForwardEntry {
     pub(crate) host: IpAddr,
     pub(crate) host_port: u16,
     pub(crate) protocol: u8,
@@ -19,7 +19,7 @@ pub(crate) struct Forward {
     pub(crate) target_port: u16,
 }
 
-impl Forward {
+impl PortForwardEntry {
     pub(crate) fn new(port: &PublishedPort, target: IpAddr) -> Self {
         Self {
             host: port.host_ip,
@@ -40,7 +40,7 @@ impl Forward {
         }
     }
 
-    pub(super) fn element(&self) -> Element {
+    pub(super) fn element(&self) -> SetElement {
         let mut key = Vec::with_capacity(24);
         if !self.host.is_unspecified() {
             push_address(&mut key, self.host);
@@ -53,25 +53,25 @@ impl Forward {
         push_address(&mut data, self.target);
         data.extend_from_slice(&self.target_port.to_be_bytes());
         data.extend_from_slice(&[0; 2]);
-        Element { key, data: Some(Data::Value(data)), interval_end: false }
+        SetElement { key, data: Some(ElementValue::Value(data)), interval_end: false }
     }
 }
 
 /// The value of a map's element.
-pub(super) enum Data {
+pub(super) enum ElementValue {
     Value(Vec<u8>),
     Goto(String),
 }
 
 /// An element of a set or map.
-pub(super) struct Element {
+pub(super) struct SetElement {
     pub(super) key: Vec<u8>,
-    pub(super) data: Option<Data>,
+    pub(super) data: Option<ElementValue>,
     /// Whether this marks the end of an interval: the first value after it.
     pub(super) interval_end: bool,
 }
 
-impl Element {
+impl SetElement {
     /// Returns the element for an address in a set.
     pub(super) fn address(address: IpAddr) -> Self {
         Self { key: octets(address), data: None, interval_end: false }
@@ -79,12 +79,12 @@ impl Element {
 
     /// Returns an element that maps a key to a chain.
     pub(super) fn to_chain(key: Vec<u8>, chain: String) -> Self {
-        Self { key, data: Some(Data::Goto(chain)), interval_end: false }
+        Self { key, data: Some(ElementValue::Goto(chain)), interval_end: false }
     }
 
     /// Returns an element that maps a key to a value.
     pub(super) fn to_value(key: Vec<u8>, data: Vec<u8>) -> Self {
-        Self { key, data: Some(Data::Value(data)), interval_end: false }
+        Self { key, data: Some(ElementValue::Value(data)), interval_end: false }
     }
 
     /// Returns the element for a bridge in a set.
@@ -94,35 +94,35 @@ impl Element {
 
     /// Returns an element that maps a bridge to a chain.
     pub(super) fn bridge_to(name: &str, chain: String) -> Self {
-        Self { key: interface(name).into(), data: Some(Data::Goto(chain)), interval_end: false }
+        Self { key: interface(name).into(), data: Some(ElementValue::Goto(chain)), interval_end: false }
     }
 
     /// Returns the elements that map a subnet to a chain, one for each end of the range, and the name of their map.
     pub(super) fn subnet_to(subnet: Subnet, chain: String) -> (&'static str, Vec<Self>) {
         let mut elements =
-            vec![Self { key: octets(subnet.base()), data: Some(Data::Goto(chain)), interval_end: false }];
+            vec![Self { key: octets(subnet.base()), data: Some(ElementValue::Goto(chain)), interval_end: false }];
         if let Some(behind) = successor(subnet.last()) {
             elements.push(Self { key: octets(behind), data: None, interval_end: true });
         }
         (if subnet.is_ipv6() { SOURCES6 } else { SOURCES4 }, elements)
     }
 
-    pub(super) fn write(&self, attributes: &mut Attributes<'_>) {
-        const KEY: u16 = 1;
-        const DATA: u16 = 2;
-        const FLAGS: u16 = 3;
-        attributes.nest(KEY, |k| value(k, &self.key));
+    pub(super) fn write(&self, attributes: &mut AttributeWriter<'_>) {
+        const NFTA_SET_ELEM_KEY: u16 = 1;
+        const NFTA_SET_ELEM_DATA: u16 = 2;
+        const NFTA_SET_ELEM_FLAGS: u16 = 3;
+        attributes.nest(NFTA_SET_ELEM_KEY, |k| value(k, &self.key));
         match &self.data {
-            Some(Data::Value(bytes)) => {
-                attributes.nest(DATA, |d| value(d, bytes));
+            Some(ElementValue::Value(bytes)) => {
+                attributes.nest(NFTA_SET_ELEM_DATA, |d| value(d, bytes));
             }
-            Some(Data::Goto(chain)) => {
-                attributes.nest(DATA, |d| Verdict::Goto(chain).write(d));
+            Some(ElementValue::Goto(chain)) => {
+                attributes.nest(NFTA_SET_ELEM_DATA, |d| Verdict::Goto(chain).write(d));
             }
             None => {}
         }
         if self.interval_end {
-            attributes.be32(FLAGS, 1);
+            attributes.be32(NFTA_SET_ELEM_FLAGS, 1);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The expressions that make up rules (linux/netfilter/nf_tables.h): small programs that work on registers.
 
-use crate::netlink::Attributes;
+use crate::netlink::AttributeWriter;
 
 const EXPR_NAME: u16 = 1;
 const EXPR_DATA: u16 = 2;
@@ -12,7 +12,7 @@ const DATA_VERDICT: u16 = 2;
 const CONNECTION_MARK: u32 = 3;
 
 /// The register that holds a verdict.
-pub(super) const VERDICT: u32 = 0;
+pub(super) const VERDICT_REGISTER: u32 = 0;
 /// The first of the four-byte registers; longer values also fill those after it.
 pub(super) const R0: u32 = 8;
 
@@ -28,9 +28,9 @@ pub(super) enum Verdict<'a> {
 
 impl Verdict<'_> {
     /// Writes this verdict as `nft_data_attributes`.
-    pub(super) fn write(self, data: &mut Attributes<'_>) {
-        const CODE: u16 = 1;
-        const CHAIN: u16 = 2;
+    pub(super) fn write(self, data: &mut AttributeWriter<'_>) {
+        const NFTA_VERDICT_CODE: u16 = 1;
+        const NFTA_VERDICT_CHAIN: u16 = 2;
         let (code, chain) = match self {
             Self::Drop => (0, None),
             Self::Accept => (1, None),
@@ -39,22 +39,22 @@ impl Verdict<'_> {
             Self::Return => (-5, None),
         };
         data.nest(DATA_VERDICT, |v| {
-            v.bytes(CODE, &i32::to_be_bytes(code));
+            v.bytes(NFTA_VERDICT_CODE, &i32::to_be_bytes(code));
             if let Some(chain) = chain {
-                v.text(CHAIN, chain);
+                v.text(NFTA_VERDICT_CHAIN, chain);
             }
         });
     }
 }
 
 /// Writes a value as `nft_data_attributes`.
-pub(super) fn value(data: &mut Attributes<'_>, bytes: &[u8]) {
+pub(super) fn value(data: &mut AttributeWriter<'_>, bytes: &[u8]) {
     data.bytes(DATA_VALUE, bytes);
 }
 
 /// Keys of `meta`.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Meta {
+pub(super) enum MetaKey {
     Mark = 3,
     OutInterface = 5,
     InName = 6,
@@ -65,30 +65,30 @@ pub(super) enum Meta {
 
 /// The header from which a payload offset is counted.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Base {
+pub(super) enum PayloadBase {
     Link = 0,
     Network = 1,
     Transport = 2,
 }
 
 /// The expressions of one rule, in the order of their evaluation. A comparison that fails ends the rule.
-pub(super) struct Rule<'a, 'b>(pub(super) &'a mut Attributes<'b>);
+pub(super) struct RuleBuilder<'a, 'b>(pub(super) &'a mut AttributeWriter<'b>);
 
-impl Rule<'_, '_> {
-    fn add(&mut self, name: &str, data: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
+impl RuleBuilder<'_, '_> {
+    fn add(&mut self, name: &str, data: impl FnOnce(&mut AttributeWriter<'_>)) -> &mut Self {
         self.0.nest(LIST_ELEM, |e| {
             e.text(EXPR_NAME, name).nest(EXPR_DATA, data);
         });
         self
     }
 
-    pub(super) fn load(&mut self, key: Meta, register: u32) -> &mut Self {
+    pub(super) fn load(&mut self, key: MetaKey, register: u32) -> &mut Self {
         self.add("meta", |a| {
             a.be32(1, register).be32(2, key as u32);
         })
     }
 
-    pub(super) fn payload(&mut self, base: Base, offset: u32, length: u32, register: u32) -> &mut Self {
+    pub(super) fn payload(&mut self, base: PayloadBase, offset: u32, length: u32, register: u32) -> &mut Self {
         self.add("payload", |a| {
             a.be32(1, register).be32(2, base as u32).be32(3, offset).be32(4, length);
         })
@@ -99,7 +99,7 @@ impl Rule<'_, '_> {
         const INTERNET_CHECKSUM: u32 = 1;
         self.add("payload", |a| {
             a.be32(5, register)
-                .be32(2, Base::Transport as u32)
+                .be32(2, PayloadBase::Transport as u32)
                 .be32(3, offset)
                 .be32(4, length)
                 .be32(6, INTERNET_CHECKSUM)
@@ -129,7 +129,7 @@ impl Rule<'_, '_> {
     }
 
     /// Matches if the register's value is in the set.
-    pub(super) fn within(&mut self, register: u32, set: &str) -> &mut Self {
+    pub(super) fn in_set(&mut self, register: u32, set: &str) -> &mut Self {
         self.add("lookup", |a| {
             a.text(1, set).be32(2, register);
         })
@@ -162,37 +162,37 @@ impl Rule<'_, '_> {
 
     /// Matches if the destination is an address of this host.
     pub(super) fn destination_is_local(&mut self) -> &mut Self {
-        const DESTINATION: u32 = 1 << 1;
+        const NFTA_FIB_F_DADDR: u32 = 1 << 1;
         const ADDRESS_TYPE: u32 = 3;
         self.add("fib", |a| {
-            a.be32(1, R0).be32(2, ADDRESS_TYPE).be32(3, DESTINATION);
+            a.be32(1, R0).be32(2, ADDRESS_TYPE).be32(3, NFTA_FIB_F_DADDR);
         });
         self.is(R0, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
     }
 
     /// Matches if the route to the destination leads through the interface with this index.
     pub(super) fn leaves_by(&mut self, link: u32) -> &mut Self {
-        const DESTINATION: u32 = 1 << 1;
-        const INTERFACE: u32 = 1;
+        const NFTA_FIB_F_DADDR: u32 = 1 << 1;
+        const NFT_FIB_RESULT_OIF: u32 = 1;
         self.add("fib", |a| {
-            a.be32(1, R0).be32(2, INTERFACE).be32(3, DESTINATION);
+            a.be32(1, R0).be32(2, NFT_FIB_RESULT_OIF).be32(3, NFTA_FIB_F_DADDR);
         });
         self.is(R0, &link.to_ne_bytes())
     }
 
     /// Redirects the connection to the address and port in two registers.
     pub(super) fn redirect(&mut self, family: u8, address: u32, port: u32) {
-        const DESTINATION: u32 = 1;
+        const NFT_NAT_DNAT: u32 = 1;
         self.add("nat", |a| {
-            a.be32(1, DESTINATION).be32(2, u32::from(family)).be32(3, address).be32(5, port);
+            a.be32(1, NFT_NAT_DNAT).be32(2, u32::from(family)).be32(3, address).be32(5, port);
         });
     }
 
     /// Redirects the connection to the address in a register; the port remains the same.
-    pub(super) fn lead_to(&mut self, family: u8, address: u32) {
-        const DESTINATION: u32 = 1;
+    pub(super) fn dnat_to_address(&mut self, family: u8, address: u32) {
+        const NFT_NAT_DNAT: u32 = 1;
         self.add("nat", |a| {
-            a.be32(1, DESTINATION).be32(2, u32::from(family)).be32(3, address);
+            a.be32(1, NFT_NAT_DNAT).be32(2, u32::from(family)).be32(3, address);
         });
     }
 
@@ -235,22 +235,22 @@ impl Rule<'_, '_> {
     }
 
     /// Stores a random number below `modulus` in a register, in the host's byte order.
-    pub(super) fn chance(&mut self, modulus: u32, register: u32) -> &mut Self {
-        const RANDOM: u32 = 1;
+    pub(super) fn random_below(&mut self, modulus: u32, register: u32) -> &mut Self {
+        const NFT_NG_RANDOM: u32 = 1;
         self.add("numgen", |a| {
-            a.be32(1, register).be32(2, modulus).be32(3, RANDOM).be32(4, 0);
+            a.be32(1, register).be32(2, modulus).be32(3, NFT_NG_RANDOM).be32(4, 0);
         })
     }
 
     /// Rejects the packet like a host whose port is closed.
-    pub(super) fn refuse(&mut self, tcp: bool) {
+    pub(super) fn reject(&mut self, tcp: bool) {
         const TCP_RESET: u32 = 1;
-        const UNREACHABLE: u32 = 2;
-        const PORT: u8 = 1;
+        const ICMPX_UNREACHABLE: u32 = 2;
+        const ICMPX_PORT_UNREACHABLE: u8 = 1;
         self.add("reject", |a| {
-            a.be32(1, if tcp { TCP_RESET } else { UNREACHABLE });
+            a.be32(1, if tcp { TCP_RESET } else { ICMPX_UNREACHABLE });
             if !tcp {
-                a.bytes(2, &[PORT]);
+                a.bytes(2, &[ICMPX_PORT_UNREACHABLE]);
             }
         });
     }
@@ -267,16 +267,16 @@ impl Rule<'_, '_> {
 
     pub(super) fn verdict(&mut self, verdict: Verdict<'_>) {
         self.add("immediate", |a| {
-            a.be32(1, VERDICT).nest(2, |d| verdict.write(d));
+            a.be32(1, VERDICT_REGISTER).nest(2, |d| verdict.write(d));
         });
     }
 
     pub(super) fn ipv4(&mut self) -> &mut Self {
-        self.load(Meta::Family, R0).is(R0, &[libc::NFPROTO_IPV4 as u8])
+        self.load(MetaKey::Family, R0).is(R0, &[libc::NFPROTO_IPV4 as u8])
     }
 
     pub(super) fn ipv6(&mut self) -> &mut Self {
-        self.load(Meta::Family, R0).is(R0, &[libc::NFPROTO_IPV6 as u8])
+        self.load(MetaKey::Family, R0).is(R0, &[libc::NFPROTO_IPV6 as u8])
     }
 }
 

@@ -11,25 +11,32 @@ use std::time::Duration;
 use super::iptables::BRIDGE_PREFIX;
 
 /// The name of firewalld's nftables table.
-pub(crate) const TABLE: &str = "firewalld";
-const BUS: &str = "/run/dbus/system_bus_socket";
-const NAME: &str = "org.fedoraproject.FirewallD1";
-const OBJECT: &str = "/org/fedoraproject/FirewallD1";
-const ZONES: &str = "org.fedoraproject.FirewallD1.zone";
-const ZONE: &str = "trusted";
+pub(crate) const FIREWALLD_TABLE: &str = "firewalld";
+const SYSTEM_BUS_SOCKET: &str = "/run/dbus/system_bus_socket";
+const FIREWALLD_BUS_NAME: &str = "org.fedoraproject.FirewallD1";
+const FIREWALLD_OBJECT_PATH: &str = "/org/fedoraproject/FirewallD1";
+const ZONE_INTERFACE: &str = "org.fedoraproject.FirewallD1.zone";
+const TRUSTED_ZONE: &str = "trusted";
 /// firewalld responds late while it loads its rules.
-const PATIENCE: Duration = Duration::from_secs(10);
+const FIREWALLD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response; those to the calls below are much shorter.
-const MESSAGE_MAX: usize = 1 << 20;
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// Adds bridges to the zone that forwards everything; Hoist's own table still determines which ports are open. A name
 /// that ends in `+` covers all bridges whose names begin like this.
 pub(crate) fn trust(bridges: &[String]) -> io::Result<()> {
-    let mut bus = Bus::connect(Path::new(BUS))?;
-    let there = bus.call(NAME, OBJECT, ZONES, "getInterfaces", &[ZONE])?;
+    let mut bus = DbusConnection::connect(Path::new(SYSTEM_BUS_SOCKET))?;
+    let there =
+        bus.call(FIREWALLD_BUS_NAME, FIREWALLD_OBJECT_PATH, ZONE_INTERFACE, "getInterfaces", &[TRUSTED_ZONE])?;
     for bridge in names(bridges).iter().filter(|bridge| !there.contains(bridge)) {
-        bus.call(NAME, OBJECT, ZONES, "changeZoneOfInterface", &[ZONE, bridge])?;
-        tracing::info!(bridge, "firewalld has the bridge in its zone \"{ZONE}\" now");
+        bus.call(
+            FIREWALLD_BUS_NAME,
+            FIREWALLD_OBJECT_PATH,
+            ZONE_INTERFACE,
+            "changeZoneOfInterface",
+            &[TRUSTED_ZONE, bridge],
+        )?;
+        tracing::info!(bridge, "firewalld has the bridge in its zone \"{TRUSTED_ZONE}\" now");
     }
     Ok(())
 }
@@ -37,7 +44,7 @@ pub(crate) fn trust(bridges: &[String]) -> io::Result<()> {
 /// Returns the command with which an administrator can do the same.
 pub(crate) fn remedy(bridges: &[String]) -> String {
     let flags: Vec<String> = names(bridges).iter().map(|name| format!("--add-interface={name}")).collect();
-    format!("firewall-cmd --zone={ZONE} {}", flags.join(" "))
+    format!("firewall-cmd --zone={TRUSTED_ZONE} {}", flags.join(" "))
 }
 
 fn names(bridges: &[String]) -> Vec<String> {
@@ -46,16 +53,16 @@ fn names(bridges: &[String]) -> Vec<String> {
 }
 
 /// A connection to the system's message bus.
-struct Bus {
+struct DbusConnection {
     stream: UnixStream,
     serial: u32,
 }
 
-impl Bus {
+impl DbusConnection {
     fn connect(path: &Path) -> io::Result<Self> {
         let mut stream = UnixStream::connect(path)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(FIREWALLD_TIMEOUT))?;
+        stream.set_write_timeout(Some(FIREWALLD_TIMEOUT))?;
         // The digits of the user's ID, each as a hexadecimal character code.
         let user: String =
             rustix::process::geteuid().as_raw().to_string().bytes().map(|b| format!("{b:02x}")).collect();
@@ -67,12 +74,12 @@ impl Bus {
             line.push(byte[0]);
         }
         if !line.starts_with(b"OK ") {
-            return Err(io::Error::other("the message bus refuses this user"));
+            return Err(io::Error::other("D-Bus authentication failed for this user"));
         }
         stream.write_all(b"BEGIN\r\n")?;
         let mut bus = Self { stream, serial: 0 };
-        const BUS_ITSELF: &str = "org.freedesktop.DBus";
-        bus.call(BUS_ITSELF, "/org/freedesktop/DBus", BUS_ITSELF, "Hello", &[])?;
+        const DBUS_BUS_NAME: &str = "org.freedesktop.DBus";
+        bus.call(DBUS_BUS_NAME, "/org/freedesktop/DBus", DBUS_BUS_NAME, "Hello", &[])?;
         Ok(bus)
     }
 
@@ -93,40 +100,43 @@ impl Bus {
                 continue;
             }
             let strings = answer.strings();
-            if answer.kind == ERROR {
-                let said = strings.into_iter().next().unwrap_or_else(|| "it gives no reason".into());
+            if answer.kind == MESSAGE_TYPE_ERROR {
+                let said = strings.into_iter().next().unwrap_or_else(|| "no reason given".into());
                 return Err(io::Error::other(format!("{method}: {said}")));
             }
             return Ok(strings);
         }
     }
 
-    fn receive(&mut self) -> io::Result<Message> {
-        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "a message of the bus is malformed");
+    fn receive(&mut self) -> io::Result<DbusMessage> {
+        let malformed = || io::Error::new(io::ErrorKind::InvalidData, "malformed D-Bus message");
         let mut head = [0; 16];
         self.stream.read_exact(&mut head)?;
         // Responses use the byte order of their sender, which is on this machine.
-        if head[0] != ORDER {
+        if head[0] != NATIVE_BYTE_ORDER {
             return Err(malformed());
         }
         let number = |at: usize| u32::from_ne_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]) as usize;
         let (body, fields) = (number(4), number(12));
-        let rest =
-            fields.next_multiple_of(8).checked_add(body).filter(|rest| *rest <= MESSAGE_MAX).ok_or_else(malformed)?;
+        let rest = fields
+            .next_multiple_of(8)
+            .checked_add(body)
+            .filter(|rest| *rest <= MAX_MESSAGE_BYTES)
+            .ok_or_else(malformed)?;
         let mut bytes = vec![0; rest];
         self.stream.read_exact(&mut bytes)?;
         let body = bytes.split_off(fields.next_multiple_of(8));
         bytes.truncate(fields);
         let (answers, signature) = read_fields(&bytes).ok_or_else(malformed)?;
-        Ok(Message { kind: head[1], answers, signature, body })
+        Ok(DbusMessage { kind: head[1], answers, signature, body })
     }
 }
 
-const ORDER: u8 = if cfg!(target_endian = "little") { b'l' } else { b'B' };
-const CALL: u8 = 1;
-const ERROR: u8 = 3;
+const NATIVE_BYTE_ORDER: u8 = if cfg!(target_endian = "little") { b'l' } else { b'B' };
+const MESSAGE_TYPE_CALL: u8 = 1;
+const MESSAGE_TYPE_ERROR: u8 = 3;
 
-struct Message {
+struct DbusMessage {
     kind: u8,
     /// The serial number of the call that this message answers.
     answers: Option<u32>,
@@ -134,10 +144,10 @@ struct Message {
     body: Vec<u8>,
 }
 
-impl Message {
+impl DbusMessage {
     /// Returns the first argument if it is a string or a list of strings.
     fn strings(&self) -> Vec<String> {
-        let mut reader = Reader { bytes: &self.body, at: 0 };
+        let mut reader = DbusReader { bytes: &self.body, at: 0 };
         if self.signature.starts_with('s') {
             return reader.string().into_iter().collect();
         }
@@ -158,7 +168,7 @@ impl Message {
 fn read_fields(bytes: &[u8]) -> Option<(Option<u32>, String)> {
     const REPLY_SERIAL: u8 = 5;
     const SIGNATURE: u8 = 8;
-    let mut reader = Reader { bytes, at: 0 };
+    let mut reader = DbusReader { bytes, at: 0 };
     let (mut answers, mut signature) = (None, String::new());
     while reader.at < bytes.len() {
         reader.at = reader.at.next_multiple_of(8);
@@ -175,12 +185,12 @@ fn read_fields(bytes: &[u8]) -> Option<(Option<u32>, String)> {
     Some((answers, signature))
 }
 
-struct Reader<'a> {
+struct DbusReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Reader<'_> {
+impl DbusReader<'_> {
     fn take(&mut self, count: usize) -> Option<&[u8]> {
         let taken = self.bytes.get(self.at..self.at.checked_add(count)?)?;
         self.at += count;
@@ -235,7 +245,7 @@ fn message(serial: u32, (to, object, interface, method): (&str, &str, &str, &str
         fields.extend(std::iter::repeat_n(b's', with.len()));
         fields.push(0);
     }
-    let mut all = vec![ORDER, CALL, 0, 1];
+    let mut all = vec![NATIVE_BYTE_ORDER, MESSAGE_TYPE_CALL, 0, 1];
     all.extend_from_slice(&(body.len() as u32).to_ne_bytes());
     all.extend_from_slice(&serial.to_ne_bytes());
     all.extend_from_slice(&(fields.len() as u32).to_ne_bytes());
@@ -252,7 +262,7 @@ mod tests {
     /// Uses a real message bus, which also answers some calls itself.
     #[test]
     #[ignore = "needs dbus-daemon; tests/run runs it"]
-    fn a_message_bus_answers() {
+    fn calls_to_a_real_dbus_daemon_get_replies() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("bus");
         let config = dir.path().join("bus.conf");
@@ -270,7 +280,7 @@ mod tests {
             .unwrap();
         let connected = (0..500).find_map(|_| {
             std::thread::sleep(Duration::from_millis(10));
-            Bus::connect(&socket).ok()
+            DbusConnection::connect(&socket).ok()
         });
         let mut bus = connected.unwrap();
         let (name, object) = ("org.freedesktop.DBus", "/org/freedesktop/DBus");
@@ -278,8 +288,16 @@ mod tests {
         assert!(names.iter().any(|found| found == name), "{names:?}");
         let owner = bus.call(name, object, name, "GetNameOwner", &[name]).unwrap();
         assert_eq!(owner, [name]);
-        let missing = bus.call(NAME, OBJECT, ZONES, "changeZoneOfInterface", &[ZONE, "hoist0"]).unwrap_err();
-        assert!(missing.to_string().contains(NAME), "{missing}");
+        let missing = bus
+            .call(
+                FIREWALLD_BUS_NAME,
+                FIREWALLD_OBJECT_PATH,
+                ZONE_INTERFACE,
+                "changeZoneOfInterface",
+                &[TRUSTED_ZONE, "hoist0"],
+            )
+            .unwrap_err();
+        assert!(missing.to_string().contains(FIREWALLD_BUS_NAME), "{missing}");
         daemon.kill().unwrap();
         daemon.wait().unwrap();
     }

@@ -1,4 +1,4 @@
-//! Hoist's rules in the chain `FORWARD` of iptables' table `filter`, where ufw, Docker and many administrators decide
+//! Hoist's rules in the chain `FORWARD_CHAIN` of iptables' table `filter`, where ufw, Docker and many administrators decide
 //! which packets a host forwards.
 //!
 //! A packet that Hoist's own table accepts must still pass this chain, whose policy is often to drop. Therefore it
@@ -7,14 +7,14 @@
 
 use nix::errno::Errno;
 
-use super::expression::{Meta, R0, Rule, Verdict};
+use super::expression::{MetaKey, R0, RuleBuilder, Verdict};
 use super::objects;
 use super::table::Firewall;
-use super::wire::{self, Transaction};
-use crate::netlink::{Refusal, attributes};
+use super::wire::{self, NftTransaction};
+use crate::netlink::{NetlinkError, attributes};
 
-const TABLE: &str = "filter";
-const FORWARD: &str = "FORWARD";
+const FILTER_TABLE: &str = "filter";
+const FORWARD_CHAIN: &str = "FORWARD";
 /// The prefix of all bridges that are not named by a user or by the settings.
 pub(crate) const BRIDGE_PREFIX: &str = "hst-";
 
@@ -31,13 +31,13 @@ pub(crate) struct ForwardChain {
 impl ForwardChain {
     /// Returns whether this is iptables' own chain, to which Hoist may add rules.
     pub(crate) fn is_iptables(&self) -> bool {
-        self.table == TABLE && self.name == FORWARD && matches!(self.family, wire::IPV4 | wire::IPV6)
+        self.table == FILTER_TABLE && self.name == FORWARD_CHAIN && matches!(self.family, wire::IPV4 | wire::IPV6)
     }
 }
 
 /// The relevant parts of a rule.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Read {
+struct ParsedRule {
     handle: u64,
     /// The chain that the rule calls.
     jumps: Option<String>,
@@ -48,8 +48,8 @@ struct Read {
 
 impl Firewall {
     /// Returns the chains of other programs that all forwarded packets pass.
-    pub(crate) fn forward_chains(&mut self) -> Result<Vec<ForwardChain>, Refusal> {
-        const DROP: [u8; 4] = [0; 4];
+    pub(crate) fn forward_chains(&mut self) -> Result<Vec<ForwardChain>, NetlinkError> {
+        const POLICY_DROP: [u8; 4] = [0; 4];
         const HOOK_FORWARD: [u8; 4] = [0, 0, 0, 2];
         let mut found = Vec::new();
         wire::list(
@@ -62,7 +62,7 @@ impl Firewall {
                 if hook.is_some_and(|number| number == HOOK_FORWARD)
                     && let (Some(table), Some(name)) = (text(chain, 1), text(chain, 3))
                 {
-                    let drops = attribute(chain, 5).is_some_and(|policy| policy == DROP);
+                    let drops = attribute(chain, 5).is_some_and(|policy| policy == POLICY_DROP);
                     found.push(ForwardChain { family, table, name, drops });
                 }
             },
@@ -73,31 +73,33 @@ impl Firewall {
 
     /// Lets packets from and to these bridges pass the chain, unless they already do. Returns true if rules were
     /// missing.
-    pub(crate) fn pass(&mut self, chain: &ForwardChain, bridges: &[String]) -> Result<bool, Refusal> {
+    pub(crate) fn allow_bridges(&mut self, chain: &ForwardChain, bridges: &[String]) -> Result<bool, NetlinkError> {
         let own = self.pass_chain();
         let wanted = comparisons(bridges);
-        let forward = self.rules(chain.family, TABLE, FORWARD)?;
+        let forward = self.rules(chain.family, FILTER_TABLE, FORWARD_CHAIN)?;
         let called = forward.iter().any(|rule| rule.jumps.as_ref() == Some(&own));
         let complete = called && {
-            let rules = self.rules(chain.family, TABLE, &own)?;
+            let rules = self.rules(chain.family, FILTER_TABLE, &own)?;
             rules.iter().map(|rule| rule.compares.as_ref()).eq(wanted.iter().map(Some))
         };
         if complete {
             return Ok(false);
         }
-        let mut t = Transaction::new(chain.family);
-        objects::put_chain(&mut t, TABLE, &own, None);
-        objects::empty_chain(&mut t, TABLE, &own);
+        let mut t = NftTransaction::new(chain.family);
+        objects::put_chain(&mut t, FILTER_TABLE, &own, None);
+        objects::empty_chain(&mut t, FILTER_TABLE, &own);
         for (key, name) in &wanted {
-            let key = if *key == Meta::InName as u32 { Meta::InName } else { Meta::OutName };
-            objects::put_rule(&mut t, TABLE, &own, |r| r.load(key, R0).is(R0, name).count().verdict(Verdict::Accept));
+            let key = if *key == MetaKey::InName as u32 { MetaKey::InName } else { MetaKey::OutName };
+            objects::put_rule(&mut t, FILTER_TABLE, &own, |r| {
+                r.load(key, R0).is(R0, name).count().verdict(Verdict::Accept)
+            });
         }
         if !called {
             // Docker's rules come first: they keep others away from its containers, and DOCKER-USER contains what
             // administrators forbid for both engines.
-            let docker = |rule: &&Read| rule.jumps.as_ref().is_some_and(|chain| chain.starts_with("DOCKER"));
+            let docker = |rule: &&ParsedRule| rule.jumps.as_ref().is_some_and(|chain| chain.starts_with("DOCKER"));
             let behind = forward.iter().take_while(docker).last().map(|rule| rule.handle);
-            objects::insert_rule(&mut t, TABLE, FORWARD, behind, |r: &mut Rule<'_, '_>| {
+            objects::insert_rule(&mut t, FILTER_TABLE, FORWARD_CHAIN, behind, |r: &mut RuleBuilder<'_, '_>| {
                 r.count().verdict(Verdict::Jump(&own));
             });
         }
@@ -109,7 +111,7 @@ impl Firewall {
     }
 
     /// Returns whether a chain that is not iptables' own has the rules for these bridges that a warning recommends.
-    pub(crate) fn passes(&mut self, chain: &ForwardChain, bridges: &[String]) -> Result<bool, Refusal> {
+    pub(crate) fn allows_bridges(&mut self, chain: &ForwardChain, bridges: &[String]) -> Result<bool, NetlinkError> {
         let name = |value: &[u8]| value.split(|byte| *byte == 0).next().unwrap_or_default().to_vec();
         let rules = self.rules(chain.family, &chain.table, &chain.name)?;
         let accepted: Vec<_> = rules
@@ -125,7 +127,7 @@ impl Firewall {
         self.table.replacen("hoist", "HOIST-FORWARD", 1)
     }
 
-    fn rules(&mut self, family: u8, table: &str, chain: &str) -> Result<Vec<Read>, Refusal> {
+    fn rules(&mut self, family: u8, table: &str, chain: &str) -> Result<Vec<ParsedRule>, NetlinkError> {
         let mut rules = Vec::new();
         let listed = wire::list(
             &mut self.socket,
@@ -156,7 +158,7 @@ fn comparisons(bridges: &[String]) -> Vec<(u32, Vec<u8>)> {
     others.sort();
     // The trailing zero makes the comparison cover the whole name, not only its beginning.
     names.extend(others.into_iter().map(|name| [name.as_bytes(), b"\0"].concat()));
-    let both = |name: Vec<u8>| [(Meta::InName as u32, name.clone()), (Meta::OutName as u32, name)];
+    let both = |name: Vec<u8>| [(MetaKey::InName as u32, name.clone()), (MetaKey::OutName as u32, name)];
     names.into_iter().flat_map(both).collect()
 }
 
@@ -172,9 +174,9 @@ fn number(bytes: &[u8], kind: u16) -> Option<u32> {
     attribute(bytes, kind)?.first_chunk().map(|value| u32::from_be_bytes(*value))
 }
 
-fn read(rule: &[u8]) -> Read {
+fn read(rule: &[u8]) -> ParsedRule {
     let handle = attribute(rule, 3).and_then(|value| value.first_chunk()).map_or(0, |value| u64::from_be_bytes(*value));
-    let mut read = Read { handle, ..Read::default() };
+    let mut read = ParsedRule { handle, ..ParsedRule::default() };
     let mut loaded = None;
     // A rule with further conditions, such as a port, is not about a whole interface.
     let mut conditions = 0;

@@ -7,11 +7,11 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 
 use super::iptables::BRIDGE_PREFIX;
 
-const TABLE: &str = "filter";
+const FILTER_TABLE: &str = "filter";
 /// The index of the hook among the five of a table.
-const FORWARD: usize = 2;
+const FORWARD_HOOK_INDEX: usize = 2;
 /// The verdict for dropping a packet: `-NF_DROP - 1`.
-const DROP: i32 = -1;
+const VERDICT_DROP: i32 = -1;
 /// From linux/netfilter_ipv4/ip_tables.h; both families use the same numbers.
 const GET_INFO: libc::c_int = 64;
 const GET_ENTRIES: libc::c_int = 65;
@@ -19,7 +19,7 @@ const GET_ENTRIES: libc::c_int = 65;
 /// `struct ipt_getinfo`, which IPv6 also uses.
 #[repr(C)]
 #[derive(Default)]
-struct Info {
+struct IptGetInfo {
     name: [u8; 32],
     valid_hooks: u32,
     hook_entry: [u32; 5],
@@ -29,7 +29,7 @@ struct Info {
 }
 
 /// The differences between the protocol families.
-struct Family {
+struct LegacyFamily {
     name: &'static str,
     /// Lists the existing tables; asking the kernel for a missing one would create it.
     tables: &'static str,
@@ -41,8 +41,8 @@ struct Family {
     target_offset: usize,
 }
 
-const FAMILIES: [Family; 2] = [
-    Family {
+const LEGACY_FAMILIES: [LegacyFamily; 2] = [
+    LegacyFamily {
         name: "iptables-legacy",
         tables: "/proc/thread-self/net/ip_tables_names",
         domain: AddressFamily::Inet,
@@ -50,7 +50,7 @@ const FAMILIES: [Family; 2] = [
         interfaces: 4 * size_of::<Ipv4Addr>(),
         target_offset: 4 * size_of::<Ipv4Addr>() + 4 * 16 + 4 + 4,
     },
-    Family {
+    LegacyFamily {
         name: "ip6tables-legacy",
         tables: "/proc/thread-self/net/ip6_tables_names",
         domain: AddressFamily::Inet6,
@@ -60,21 +60,21 @@ const FAMILIES: [Family; 2] = [
     },
 ];
 
-/// Returns the old programs whose `FORWARD` chain drops containers' packets.
-pub(crate) fn dropping() -> Vec<&'static str> {
-    FAMILIES.iter().filter(|family| drops(family).unwrap_or(false)).map(|family| family.name).collect()
+/// Returns the legacy iptables programs whose `FORWARD_HOOK_INDEX` chain drops containers' packets.
+pub(crate) fn programs_dropping_packets() -> Vec<&'static str> {
+    LEGACY_FAMILIES.iter().filter(|family| drops(family).unwrap_or(false)).map(|family| family.name).collect()
 }
 
-fn drops(family: &Family) -> Option<bool> {
+fn drops(family: &LegacyFamily) -> Option<bool> {
     let tables = std::fs::read_to_string(family.tables).ok()?;
-    if !tables.lines().any(|table| table == TABLE) {
+    if !tables.lines().any(|table| table == FILTER_TABLE) {
         return Some(false);
     }
     // Any socket of the family can be used for the request.
     let asked = socket(family.domain, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None).ok()?;
-    let mut info = Info::default();
-    info.name[..TABLE.len()].copy_from_slice(TABLE.as_bytes());
-    let mut length = size_of::<Info>() as libc::socklen_t;
+    let mut info = IptGetInfo::default();
+    info.name[..FILTER_TABLE.len()].copy_from_slice(FILTER_TABLE.as_bytes());
+    let mut length = size_of::<IptGetInfo>() as libc::socklen_t;
     // SAFETY: the kernel writes at most `length` bytes into the struct, which has its layout and lives over the call.
     let result =
         unsafe { libc::getsockopt(asked.as_raw_fd(), family.level, GET_INFO, (&raw mut info).cast(), &raw mut length) };
@@ -82,9 +82,9 @@ fn drops(family: &Family) -> Option<bool> {
         return None;
     }
     // `struct ipt_get_entries`: name, size, and the entries, which begin at the next multiple of eight.
-    const ENTRIES: usize = 40;
-    let mut answer = vec![0_u8; ENTRIES + info.size as usize];
-    answer[..TABLE.len()].copy_from_slice(TABLE.as_bytes());
+    const ENTRIES_OFFSET: usize = 40;
+    let mut answer = vec![0_u8; ENTRIES_OFFSET + info.size as usize];
+    answer[..FILTER_TABLE.len()].copy_from_slice(FILTER_TABLE.as_bytes());
     answer[32..36].copy_from_slice(&info.size.to_ne_bytes());
     let mut length = libc::socklen_t::try_from(answer.len()).ok()?;
     // SAFETY: as above, with a buffer of `length` bytes.
@@ -96,14 +96,14 @@ fn drops(family: &Family) -> Option<bool> {
     }
     let number = |at: usize| answer.get(at..)?.first_chunk().map(|number| usize::from(u16::from_ne_bytes(*number)));
     // The chain's last entry is its policy: a target of 32 bytes, then the verdict.
-    let policy = ENTRIES + info.underflow[FORWARD] as usize;
+    let policy = ENTRIES_OFFSET + info.underflow[FORWARD_HOOK_INDEX] as usize;
     let target = policy + number(policy + family.target_offset)?;
     let verdict = answer.get(target + 32..)?.first_chunk().map(|verdict| i32::from_ne_bytes(*verdict))?;
-    if verdict != DROP {
+    if verdict != VERDICT_DROP {
         return Some(false);
     }
     // Looks for rules for Hoist's bridges in both directions, such as those that the warning recommends.
-    let mut entry = ENTRIES + info.hook_entry[FORWARD] as usize;
+    let mut entry = ENTRIES_OFFSET + info.hook_entry[FORWARD_HOOK_INDEX] as usize;
     let (mut enters, mut leaves) = (false, false);
     while entry < policy {
         let names = entry + family.interfaces;

@@ -14,24 +14,25 @@ use std::net::{IpAddr, Ipv6Addr};
 use hoist_proto::spec::Protocol;
 use serde::Deserialize;
 
-use super::elements::Element;
-use super::expression::{Base, Meta, R0, VERDICT};
+use super::elements::SetElement;
+use super::expression::{MetaKey, PayloadBase, R0, VERDICT_REGISTER};
 use super::names::{
-    MESH, MESH_BRIDGES, MESH_MACHINES, MESH_PORTS, MESH_PORTS6, MESH_SOURCES, MESH_SOURCES6, POSTROUTING, PUBLISHED,
+    MESH_BRIDGES, MESH_CHAIN, MESH_MACHINES, MESH_PORTS, MESH_PORTS6, MESH_SOURCES, MESH_SOURCES6, POSTROUTING_CHAIN,
+    PUBLISHED_CHAIN,
 };
-use super::objects::{self, MAP, Set};
+use super::objects::{self, NftSet, SET_FLAG_MAP};
 use super::table::{Firewall, kind};
-use super::wire::{INET, Transaction};
+use super::wire::{INET, NftTransaction};
 use crate::mac::MacAddress;
-use crate::netlink::Refusal;
+use crate::netlink::NetlinkError;
 
 /// The upper half of the marks; the lower half identifies the machine.
-pub(crate) const MARK: u32 = 0x6873_0000;
+pub(crate) const MESH_MARK_PREFIX: u32 = 0x6873_0000;
 const MARK_MASK: u32 = 0xffff_0000;
 /// `new` in `ct state`.
-const NEW: u32 = 1 << 3;
+const CT_STATE_NEW: u32 = 1 << 3;
 /// Maximum number of machines in one transaction.
-const MACHINES_AT_ONCE: usize = 400;
+const MAX_MACHINES_PER_TRANSACTION: usize = 400;
 
 /// A port of every machine, and the destinations of connections to it.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
@@ -45,7 +46,7 @@ pub(crate) struct MeshForward {
 }
 
 /// The parts of the rules that differ between the address families.
-struct Family {
+struct MeshFamily {
     v6: bool,
     prefix: &'static str,
     ports: &'static str,
@@ -54,9 +55,9 @@ struct Family {
     number: i32,
 }
 
-const FAMILIES: [Family; 2] = [
-    Family { v6: false, prefix: "mesh", ports: MESH_PORTS, address: (kind::IPV4, 4), number: libc::NFPROTO_IPV4 },
-    Family { v6: true, prefix: "mesh6", ports: MESH_PORTS6, address: (kind::IPV6, 16), number: libc::NFPROTO_IPV6 },
+const MESH_FAMILIES: [MeshFamily; 2] = [
+    MeshFamily { v6: false, prefix: "mesh", ports: MESH_PORTS, address: (kind::IPV4, 4), number: libc::NFPROTO_IPV4 },
+    MeshFamily { v6: true, prefix: "mesh6", ports: MESH_PORTS6, address: (kind::IPV6, 16), number: libc::NFPROTO_IPV6 },
 ];
 
 impl MeshForward {
@@ -67,16 +68,16 @@ impl MeshForward {
         key
     }
 
-    fn chain(&self, family: &Family) -> String {
+    fn chain(&self, family: &MeshFamily) -> String {
         format!("{}-{}-{}", family.prefix, self.protocol, self.port)
     }
 
-    fn leading(&self, family: &Family) -> Element {
-        Element::to_chain(self.key(), self.chain(family))
+    fn leading(&self, family: &MeshFamily) -> SetElement {
+        SetElement::to_chain(self.key(), self.chain(family))
     }
 
     /// Returns the elements that map numbers to tasks.
-    fn tasks(&self, family: &Family) -> Vec<Element> {
+    fn tasks(&self, family: &MeshFamily) -> Vec<SetElement> {
         let value = |address: &IpAddr| {
             let mut value = match address {
                 IpAddr::V4(v4) => v4.octets().to_vec(),
@@ -89,16 +90,20 @@ impl MeshForward {
         let own = self.backends.iter().filter(|backend| backend.is_ipv6() == family.v6);
         (0_u32..)
             .zip(own)
-            .map(|(number, backend)| Element::to_value(number.to_ne_bytes().into(), value(backend)))
+            .map(|(number, backend)| SetElement::to_value(number.to_ne_bytes().into(), value(backend)))
             .collect()
     }
 }
 
-/// Returns the sets of the fixed part.
-pub(super) fn sets() -> [Set<'static>; 6] {
+/// Returns the mesh's sets in the fixed part of the table.
+pub(super) fn sets() -> [NftSet<'static>; 6] {
     let port = kind::join(&[kind::PROTOCOL, kind::PORT]);
-    let set =
-        |name, key, data: Option<(u32, u32)>| Set { name, flags: if data.is_some() { MAP } else { 0 }, key, data };
+    let set = |name, key, data: Option<(u32, u32)>| NftSet {
+        name,
+        flags: if data.is_some() { SET_FLAG_MAP } else { 0 },
+        key,
+        data,
+    };
     [
         set(MESH_BRIDGES, (kind::INTERFACE, 16), None),
         set(MESH_MACHINES, (kind::LINK_ADDRESS, 6), Some((kind::MARK, 4))),
@@ -111,7 +116,7 @@ pub(super) fn sets() -> [Set<'static>; 6] {
 
 /// Another machine of the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, Deserialize)]
-pub(crate) struct Machine {
+pub(crate) struct MeshMachine {
     /// Its own address on the mesh's network.
     pub(crate) address: IpAddr,
     /// Its own IPv6 address there, if the network has IPv6.
@@ -120,53 +125,53 @@ pub(crate) struct Machine {
     pub(crate) node: IpAddr,
 }
 
-fn machine(mac: MacAddress, mark: u32) -> Element {
+fn machine(mac: MacAddress, mark: u32) -> SetElement {
     // In a concatenated key, each part is padded to registers of four bytes; a single key is not.
-    Element::to_value(mac.0.into(), mark.to_ne_bytes().into())
+    SetElement::to_value(mac.0.into(), mark.to_ne_bytes().into())
 }
 
 impl Firewall {
-    /// Adds the rules of the fixed part.
-    pub(super) fn put_mesh(&self, t: &mut Transaction) {
+    /// Adds the mesh's rules to the fixed part of the table.
+    pub(super) fn put_mesh(&self, t: &mut NftTransaction) {
         const PREROUTING_HOOK: u32 = 0;
-        self.chain(t, MESH, Some(("filter", PREROUTING_HOOK, -150)));
-        self.rule(t, MESH, |r| {
+        self.chain(t, MESH_CHAIN, Some(("filter", PREROUTING_HOOK, -150)));
+        self.rule(t, MESH_CHAIN, |r| {
             // This applies only to the first packet of a connection: others from that machine are responses to packets
             // that this one has forwarded.
-            r.load(Meta::InName, R0).within(R0, MESH_BRIDGES).connection_state(NEW);
-            r.payload(Base::Link, 6, 6, R0).map(R0, MESH_MACHINES, R0).mark_connection(R0);
+            r.load(MetaKey::InName, R0).in_set(R0, MESH_BRIDGES).connection_state(CT_STATE_NEW);
+            r.payload(PayloadBase::Link, 6, 6, R0).map(R0, MESH_MACHINES, R0).mark_connection(R0);
         });
-        self.rule(t, MESH, |r| {
-            r.load(Meta::InName, R0).within(R0, MESH_BRIDGES);
-            r.connection_mark(MARK, MARK_MASK).take_connection_mark();
+        self.rule(t, MESH_CHAIN, |r| {
+            r.load(MetaKey::InName, R0).in_set(R0, MESH_BRIDGES);
+            r.connection_mark(MESH_MARK_PREFIX, MARK_MASK).take_connection_mark();
         });
         // A machine does not accept packets with its own source address. For such a client, the connection appears to
         // come from this machine.
-        self.rule(t, POSTROUTING, |r| {
-            r.load(Meta::OutName, R0).within(R0, MESH_BRIDGES).ipv4();
-            r.payload(Base::Network, 12, 4, R0).within(R0, MESH_SOURCES).masquerade();
+        self.rule(t, POSTROUTING_CHAIN, |r| {
+            r.load(MetaKey::OutName, R0).in_set(R0, MESH_BRIDGES).ipv4();
+            r.payload(PayloadBase::Network, 12, 4, R0).in_set(R0, MESH_SOURCES).masquerade();
         });
-        self.rule(t, POSTROUTING, |r| {
-            r.load(Meta::OutName, R0).within(R0, MESH_BRIDGES).ipv6();
-            r.payload(Base::Network, 8, 16, R0).within(R0, MESH_SOURCES6).masquerade();
+        self.rule(t, POSTROUTING_CHAIN, |r| {
+            r.load(MetaKey::OutName, R0).in_set(R0, MESH_BRIDGES).ipv6();
+            r.payload(PayloadBase::Network, 8, 16, R0).in_set(R0, MESH_SOURCES6).masquerade();
         });
-        for family in &FAMILIES {
-            self.rule(t, PUBLISHED, |r| {
+        for family in &MESH_FAMILIES {
+            self.rule(t, PUBLISHED_CHAIN, |r| {
                 if family.v6 {
                     r.ipv6()
                 } else {
                     r.ipv4()
                 };
-                r.load(Meta::Protocol, R0).payload(Base::Transport, 2, 2, R0 + 1);
-                r.map(R0, family.ports, VERDICT);
+                r.load(MetaKey::Protocol, R0).payload(PayloadBase::Transport, 2, 2, R0 + 1);
+                r.map(R0, family.ports, VERDICT_REGISTER);
             });
         }
     }
 
     /// Sets whether a bridge can carry packets of the mesh.
-    pub(crate) fn set_mesh_bridge(&mut self, bridge: &str, add: bool) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
-        let element = || Element::bridge(bridge);
+    pub(crate) fn set_mesh_bridge(&mut self, bridge: &str, add: bool) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
+        let element = || SetElement::bridge(bridge);
         // Add it first, because removing a missing element fails.
         self.elements(&mut t, MESH_BRIDGES, &[element()], true);
         if !add {
@@ -176,13 +181,13 @@ impl Firewall {
     }
 
     /// Sets the marks of other machines, by the link addresses from which they forward packets.
-    pub(crate) fn set_mesh_machines(&mut self, machines: &[Machine], add: bool) -> Result<(), Refusal> {
-        for some in machines.chunks(MACHINES_AT_ONCE) {
-            let mut t = Transaction::new(INET);
-            let marked = some.iter().filter_map(|m| Some((MacAddress::standing_for(m.address), mark(m.address)?)));
-            let all: Vec<Element> = marked.map(|(mac, mark)| machine(mac, mark)).collect();
-            let sources = |v6: bool| -> Vec<Element> {
-                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| Element::address(m.node)).collect()
+    pub(crate) fn set_mesh_machines(&mut self, machines: &[MeshMachine], add: bool) -> Result<(), NetlinkError> {
+        for some in machines.chunks(MAX_MACHINES_PER_TRANSACTION) {
+            let mut t = NftTransaction::new(INET);
+            let marked = some.iter().filter_map(|m| Some((MacAddress::for_address(m.address), mark(m.address)?)));
+            let all: Vec<SetElement> = marked.map(|(mac, mark)| machine(mac, mark)).collect();
+            let sources = |v6: bool| -> Vec<SetElement> {
+                some.iter().filter(|m| m.node.is_ipv6() == v6).map(|m| SetElement::address(m.node)).collect()
             };
             let sets = [(MESH_MACHINES, all), (MESH_SOURCES, sources(false)), (MESH_SOURCES6, sources(true))];
             for (set, elements) in &sets {
@@ -197,28 +202,28 @@ impl Firewall {
     }
 
     /// Sets the destinations of ports, and replaces earlier ones. A port without tasks is closed.
-    pub(crate) fn set_mesh_ports(&mut self, forwards: &[MeshForward]) -> Result<(), Refusal> {
+    pub(crate) fn set_mesh_ports(&mut self, forwards: &[MeshForward]) -> Result<(), NetlinkError> {
         for forward in forwards {
-            let mut t = Transaction::new(INET);
+            let mut t = NftTransaction::new(INET);
             self.put_mesh_port(&mut t, forward);
             t.commit(&mut self.socket)?;
         }
         Ok(())
     }
 
-    pub(super) fn put_mesh_port(&self, t: &mut Transaction, forward: &MeshForward) {
+    pub(super) fn put_mesh_port(&self, t: &mut NftTransaction, forward: &MeshForward) {
         // Distinguishes the sets of one transaction.
-        for (number, family) in (1..).zip(&FAMILIES) {
+        for (number, family) in (1..).zip(&MESH_FAMILIES) {
             self.put_mesh_family(t, forward, family, number);
         }
     }
 
-    fn put_mesh_family(&self, t: &mut Transaction, forward: &MeshForward, family: &Family, number: u32) {
+    fn put_mesh_family(&self, t: &mut NftTransaction, forward: &MeshForward, family: &MeshFamily, number: u32) {
         let (table, chain) = (&self.table, forward.chain(family));
         let (name, tasks) = (format!("{chain}-tasks"), forward.tasks(family));
         let (address, length) = family.address;
         let data = Some((kind::join(&[address, kind::PORT]), length + 4));
-        let members = Set { name: &name, flags: MAP, key: (kind::INTEGER, 4), data };
+        let members = NftSet { name: &name, flags: SET_FLAG_MAP, key: (kind::INTEGER, 4), data };
         self.chain(t, &chain, None);
         objects::empty_chain(t, table, &chain);
         // Deleting a missing object fails, so it is created first.
@@ -234,7 +239,7 @@ impl Firewall {
         self.elements(t, &name, &tasks, true);
         let count = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
         self.rule(t, &chain, |r| {
-            r.chance(count, R0).map(R0, &name, R0).redirect(family.number as u8, R0, R0 + length / 4);
+            r.random_below(count, R0).map(R0, &name, R0).redirect(family.number as u8, R0, R0 + length / 4);
         });
     }
 }
@@ -242,7 +247,7 @@ impl Firewall {
 /// Returns the mark of a machine, derived from its own address on the mesh's network.
 pub(crate) fn mark(address: IpAddr) -> Option<u32> {
     match address {
-        IpAddr::V4(v4) => Some(MARK | (v4.to_bits() & !MARK_MASK)),
+        IpAddr::V4(v4) => Some(MESH_MARK_PREFIX | (v4.to_bits() & !MARK_MASK)),
         IpAddr::V6(_) => None,
     }
 }

@@ -2,25 +2,25 @@
 
 /// The name of a daemon's table. Each daemon on a machine has a separate one.
 #[derive(Debug, Clone)]
-pub(crate) struct Names {
+pub(crate) struct FirewallNames {
     pub(crate) table: String,
 }
 
-impl Names {
+impl FirewallNames {
     pub(crate) fn new(instance: &str) -> Self {
         Self { table: if instance.is_empty() { "hoist".into() } else { format!("hoist-{instance}") } }
     }
 }
 
-pub(super) const RAW: &str = "raw";
-pub(super) const PREROUTING: &str = "prerouting";
-pub(super) const OUTPUT: &str = "output";
-pub(super) const PUBLISHED: &str = "published";
-pub(super) const FORWARD: &str = "forward";
-pub(super) const POSTROUTING: &str = "postrouting";
+pub(super) const RAW_CHAIN: &str = "raw";
+pub(super) const PREROUTING_CHAIN: &str = "prerouting";
+pub(super) const OUTPUT_CHAIN: &str = "output";
+pub(super) const PUBLISHED_CHAIN: &str = "published";
+pub(super) const FORWARD_CHAIN: &str = "forward";
+pub(super) const POSTROUTING_CHAIN: &str = "postrouting";
 
 /// The chain that records which machine has forwarded a packet.
-pub(super) const MESH: &str = "mesh";
+pub(super) const MESH_CHAIN: &str = "mesh";
 /// The set of the mesh network's bridges.
 pub(super) const MESH_BRIDGES: &str = "mesh-bridges";
 /// Maps the link addresses of other machines on that network to marks.
@@ -32,18 +32,18 @@ pub(super) const MESH_SOURCES6: &str = "mesh-sources6";
 pub(super) const MESH_PORTS: &str = "mesh-ports";
 pub(super) const MESH_PORTS6: &str = "mesh-ports6";
 
-/// The set of bridges from which connections leave through this process.
-pub(super) const CARRIED: &str = "carried";
-/// The chains that mark connections under a client's own address, and the responses.
-pub(super) const CALLERS: &str = "callers";
-pub(super) const ANSWERS: &str = "answers";
+/// The set of bridges whose outbound connections are relayed by this process.
+pub(super) const RELAYED_BRIDGES_SET: &str = "carried";
+/// The chains that mark connections that keep the client's source address, and their responses.
+pub(super) const CLIENT_MARK_CHAIN: &str = "callers";
+pub(super) const REPLY_MARK_CHAIN: &str = "answers";
 
 /// The set of all our bridges.
-pub(super) const BRIDGES: &str = "bridges";
+pub(super) const BRIDGES_SET: &str = "bridges";
 /// Maps the bridge that a packet leaves to a verdict; only contains internal bridges.
-pub(super) const LEAVING: &str = "leaving";
+pub(super) const BRIDGE_EGRESS_MAP: &str = "leaving";
 /// Maps the bridge that a packet enters to a verdict.
-pub(super) const ENTERING: &str = "entering";
+pub(super) const BRIDGE_INGRESS_MAP: &str = "entering";
 /// Maps source addresses to verdicts, for networks whose addresses are replaced by the host's.
 pub(super) const SOURCES4: &str = "sources4";
 pub(super) const SOURCES6: &str = "sources6";
@@ -55,16 +55,16 @@ pub(super) const PORTS4_AT: &str = "ports4-at";
 pub(super) const PORTS6_AT: &str = "ports6-at";
 
 /// The chain for packets that enter a bridge.
-pub(super) fn enter(bridge: &str) -> String {
+pub(super) fn enter_chain(bridge: &str) -> String {
     format!("enter-{bridge}")
 }
 
 /// The chain for packets that leave an internal bridge.
-pub(super) fn leave(bridge: &str) -> String {
+pub(super) fn leave_chain(bridge: &str) -> String {
     format!("leave-{bridge}")
 }
 
 /// The chain for new connections out of a bridge's subnet.
-pub(super) fn post(bridge: &str) -> String {
+pub(super) fn postrouting_chain(bridge: &str) -> String {
     format!("post-{bridge}")
 }

@@ -2,23 +2,23 @@
 
 use std::io;
 
-use super::elements::{Element, Forward};
-use super::expression::{Base, Meta, R0, Rule, VERDICT, Verdict, interface};
-use super::mesh::{Machine, MeshForward};
+use super::elements::{PortForwardEntry, SetElement};
+use super::expression::{MetaKey, PayloadBase, R0, RuleBuilder, VERDICT_REGISTER, Verdict, interface};
+use super::mesh::{MeshForward, MeshMachine};
 use super::names::{
-    self, BRIDGES, ENTERING, FORWARD, LEAVING, Names, OUTPUT, PORTS4, PORTS4_AT, PORTS6, PORTS6_AT, POSTROUTING,
-    PREROUTING, PUBLISHED, RAW, SOURCES4, SOURCES6,
+    self, BRIDGE_EGRESS_MAP, BRIDGE_INGRESS_MAP, BRIDGES_SET, FORWARD_CHAIN, FirewallNames, OUTPUT_CHAIN, PORTS4,
+    PORTS4_AT, PORTS6, PORTS6_AT, POSTROUTING_CHAIN, PREROUTING_CHAIN, PUBLISHED_CHAIN, RAW_CHAIN, SOURCES4, SOURCES6,
 };
-use super::objects::{self, MAP, Set};
-use super::wire::{self, INET, Transaction};
-use crate::netlink::{Refusal, Socket};
+use super::objects::{self, NftSet, SET_FLAG_MAP};
+use super::wire::{self, INET, NftTransaction};
+use crate::netlink::{NetlinkError, NetlinkSocket};
 use crate::subnet::Subnet;
-use crate::uplink::Exit;
+use crate::uplink::UplinkRedirect;
 
 /// `established` and `related` in `ct state`.
-const REPLIES: u32 = 1 << 1 | 1 << 2;
+const CT_ESTABLISHED_RELATED: u32 = 1 << 1 | 1 << 2;
 /// `dnat` in `ct status`: the connection goes through a published port.
-const TRANSLATED: u32 = 1 << 5;
+const CT_STATUS_DNAT: u32 = 1 << 5;
 /// nft's numbers for the types of keys, so that `nft list ruleset` can print them.
 pub(super) mod kind {
     pub(in crate::firewall) const INTEGER: u32 = 4;
@@ -56,23 +56,23 @@ pub(crate) struct BridgeRules {
 /// The nftables table of one daemon.
 #[derive(Debug)]
 pub(crate) struct Firewall {
-    pub(super) socket: Socket,
+    pub(super) socket: NetlinkSocket,
     pub(super) table: String,
     /// Where connections go that leave the namespace, if it has no link to the host.
-    pub(super) exit: Option<Exit>,
+    pub(super) exit: Option<UplinkRedirect>,
 }
 
 /// The table's entries for the routing mesh.
 #[derive(Debug, Default)]
 pub(crate) struct MeshRules {
     pub(crate) bridges: Vec<String>,
-    pub(crate) machines: Vec<Machine>,
+    pub(crate) machines: Vec<MeshMachine>,
     pub(crate) forwards: Vec<MeshForward>,
 }
 
 impl Firewall {
     /// Opens a socket in the calling thread's network namespace.
-    pub(crate) fn open(names: &Names) -> io::Result<Self> {
+    pub(crate) fn open(names: &FirewallNames) -> io::Result<Self> {
         Ok(Self { socket: wire::open()?, table: names.table.clone(), exit: None })
     }
 
@@ -81,10 +81,10 @@ impl Firewall {
     pub(crate) fn replace(
         &mut self,
         bridges: &[BridgeRules],
-        forwards: &[Forward],
+        forwards: &[PortForwardEntry],
         mesh: &MeshRules,
-    ) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    ) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         // Deleting a table that does not exist fails, so create it first.
         self.put_table(&mut t);
         self.drop_table(&mut t);
@@ -105,39 +105,43 @@ impl Firewall {
         self.set_mesh_machines(&mesh.machines, true)
     }
 
-    pub(crate) fn add_bridge(&mut self, bridge: &BridgeRules) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    pub(crate) fn add_bridge(&mut self, bridge: &BridgeRules) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         self.put_bridge(&mut t, bridge);
         t.commit(&mut self.socket)
     }
 
-    pub(crate) fn remove_bridge(&mut self, bridge: &BridgeRules) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    pub(crate) fn remove_bridge(&mut self, bridge: &BridgeRules) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         for (set, elements) in bridge_elements(bridge) {
             self.elements(&mut t, set, &elements, false);
         }
-        self.set_carried(&mut t, bridge, false);
+        self.set_outbound_bridge(&mut t, bridge, false);
         for chain in bridge_chains(bridge) {
             objects::delete_chain(&mut t, &self.table, &chain);
         }
         t.commit(&mut self.socket)
     }
 
-    pub(crate) fn add_forwards(&mut self, forwards: &[Forward]) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    pub(crate) fn add_forwards(&mut self, forwards: &[PortForwardEntry]) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         self.put_forwards(&mut t, forwards, true);
         t.commit(&mut self.socket)
     }
 
-    pub(crate) fn remove_forwards(&mut self, forwards: &[Forward]) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    pub(crate) fn remove_forwards(&mut self, forwards: &[PortForwardEntry]) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         self.put_forwards(&mut t, forwards, false);
         t.commit(&mut self.socket)
     }
 
     /// Removes some forwards and adds others in one step.
-    pub(crate) fn move_forwards(&mut self, from: &[Forward], to: &[Forward]) -> Result<(), Refusal> {
-        let mut t = Transaction::new(INET);
+    pub(crate) fn move_forwards(
+        &mut self,
+        from: &[PortForwardEntry],
+        to: &[PortForwardEntry],
+    ) -> Result<(), NetlinkError> {
+        let mut t = NftTransaction::new(INET);
         self.put_forwards(&mut t, from, false);
         self.put_forwards(&mut t, to, true);
         t.commit(&mut self.socket)
@@ -148,7 +152,7 @@ impl Firewall {
     }
 
     /// Returns whether the table exists.
-    pub(crate) fn exists(&mut self) -> Result<bool, Refusal> {
+    pub(crate) fn exists(&mut self) -> Result<bool, NetlinkError> {
         let (mut found, table) = (false, self.table.clone());
         wire::list(
             &mut self.socket,
@@ -163,30 +167,30 @@ impl Firewall {
         Ok(found)
     }
 
-    fn put_table(&self, t: &mut Transaction) {
+    fn put_table(&self, t: &mut NftTransaction) {
         objects::put_table(t, &self.table);
     }
 
-    fn drop_table(&self, t: &mut Transaction) {
+    fn drop_table(&self, t: &mut NftTransaction) {
         objects::drop_table(t, &self.table);
     }
 
-    fn put_sets(&self, t: &mut Transaction) {
+    fn put_sets(&self, t: &mut NftTransaction) {
         use kind::{INTERFACE, IPV4, IPV6, PORT, PROTOCOL, VERDICT, join};
-        const INTERVAL: u32 = 0x4;
+        const SET_FLAG_INTERVAL: u32 = 0x4;
         let port = join(&[PROTOCOL, PORT]);
         let verdicts = Some((VERDICT, 0));
-        let set = |name, flags, key, data| Set { name, flags, key, data };
+        let set = |name, flags, key, data| NftSet { name, flags, key, data };
         let sets = [
-            set(BRIDGES, 0, (INTERFACE, 16), None),
-            set(LEAVING, MAP, (INTERFACE, 16), verdicts),
-            set(ENTERING, MAP, (INTERFACE, 16), verdicts),
-            set(SOURCES4, MAP | INTERVAL, (IPV4, 4), verdicts),
-            set(SOURCES6, MAP | INTERVAL, (IPV6, 16), verdicts),
-            set(PORTS4, MAP, (port, 8), Some((join(&[IPV4, PORT]), 8))),
-            set(PORTS6, MAP, (port, 8), Some((join(&[IPV6, PORT]), 20))),
-            set(PORTS4_AT, MAP, (join(&[IPV4, PROTOCOL, PORT]), 12), Some((join(&[IPV4, PORT]), 8))),
-            set(PORTS6_AT, MAP, (join(&[IPV6, PROTOCOL, PORT]), 24), Some((join(&[IPV6, PORT]), 20))),
+            set(BRIDGES_SET, 0, (INTERFACE, 16), None),
+            set(BRIDGE_EGRESS_MAP, SET_FLAG_MAP, (INTERFACE, 16), verdicts),
+            set(BRIDGE_INGRESS_MAP, SET_FLAG_MAP, (INTERFACE, 16), verdicts),
+            set(SOURCES4, SET_FLAG_MAP | SET_FLAG_INTERVAL, (IPV4, 4), verdicts),
+            set(SOURCES6, SET_FLAG_MAP | SET_FLAG_INTERVAL, (IPV6, 16), verdicts),
+            set(PORTS4, SET_FLAG_MAP, (port, 8), Some((join(&[IPV4, PORT]), 8))),
+            set(PORTS6, SET_FLAG_MAP, (port, 8), Some((join(&[IPV6, PORT]), 20))),
+            set(PORTS4_AT, SET_FLAG_MAP, (join(&[IPV4, PROTOCOL, PORT]), 12), Some((join(&[IPV4, PORT]), 8))),
+            set(PORTS6_AT, SET_FLAG_MAP, (join(&[IPV6, PROTOCOL, PORT]), 24), Some((join(&[IPV6, PORT]), 20))),
         ];
         let all = sets.into_iter().chain(super::mesh::sets());
         for (number, set) in (1..).zip(all) {
@@ -195,153 +199,155 @@ impl Firewall {
         self.put_exit_set(t);
     }
 
-    fn put_chains(&self, t: &mut Transaction) {
+    fn put_chains(&self, t: &mut NftTransaction) {
         const PREROUTING_HOOK: u32 = 0;
         const FORWARD_HOOK: u32 = 2;
         const OUTPUT_HOOK: u32 = 3;
         const POSTROUTING_HOOK: u32 = 4;
-        self.chain(t, PUBLISHED, None);
-        self.chain(t, RAW, Some(("filter", PREROUTING_HOOK, -300)));
-        self.chain(t, PREROUTING, Some(("nat", PREROUTING_HOOK, -100)));
-        self.chain(t, OUTPUT, Some(("nat", OUTPUT_HOOK, -100)));
-        self.chain(t, FORWARD, Some(("filter", FORWARD_HOOK, 0)));
-        self.chain(t, POSTROUTING, Some(("nat", POSTROUTING_HOOK, 100)));
+        self.chain(t, PUBLISHED_CHAIN, None);
+        self.chain(t, RAW_CHAIN, Some(("filter", PREROUTING_HOOK, -300)));
+        self.chain(t, PREROUTING_CHAIN, Some(("nat", PREROUTING_HOOK, -100)));
+        self.chain(t, OUTPUT_CHAIN, Some(("nat", OUTPUT_HOOK, -100)));
+        self.chain(t, FORWARD_CHAIN, Some(("filter", FORWARD_HOOK, 0)));
+        self.chain(t, POSTROUTING_CHAIN, Some(("nat", POSTROUTING_HOOK, 100)));
 
         // Bridges have route_localnet, so that a port published on 127.0.0.1 can be reached from the host. With it the
         // kernel would also accept packets that a container sends to 127.0.0.0/8.
-        self.rule(t, RAW, |r| {
-            r.load(Meta::InName, R0).within(R0, BRIDGES).ipv4();
-            r.payload(Base::Network, 16, 1, R0).is(R0, &[127]).verdict(Verdict::Drop);
+        self.rule(t, RAW_CHAIN, |r| {
+            r.load(MetaKey::InName, R0).in_set(R0, BRIDGES_SET).ipv4();
+            r.payload(PayloadBase::Network, 16, 1, R0).is(R0, &[127]).verdict(Verdict::Drop);
         });
         // A neighbour on the link could address 127.0.0.1 and so reach ports that are published only there. If they are
         // not translated, the kernel drops such packets.
-        self.rule(t, PREROUTING, |r| {
-            r.ipv4().payload(Base::Network, 16, 1, R0).is(R0, &[127]).verdict(Verdict::Return);
+        self.rule(t, PREROUTING_CHAIN, |r| {
+            r.ipv4().payload(PayloadBase::Network, 16, 1, R0).is(R0, &[127]).verdict(Verdict::Return);
         });
-        for chain in [PREROUTING, OUTPUT] {
-            self.rule(t, chain, |r| r.destination_is_local().verdict(Verdict::Jump(PUBLISHED)));
+        for chain in [PREROUTING_CHAIN, OUTPUT_CHAIN] {
+            self.rule(t, chain, |r| r.destination_is_local().verdict(Verdict::Jump(PUBLISHED_CHAIN)));
         }
         self.put_exit(t);
         // Replies to ::1 would be dropped on their way back: IPv6 has no route_localnet. Untranslated, the connection
         // reaches the socket that holds the port, which forwards it to the container.
-        self.rule(t, PUBLISHED, |r| {
-            r.ipv6().payload(Base::Network, 24, 16, R0);
+        self.rule(t, PUBLISHED_CHAIN, |r| {
+            r.ipv6().payload(PayloadBase::Network, 24, 16, R0);
             r.is(R0, &std::net::Ipv6Addr::LOCALHOST.octets()).verdict(Verdict::Return);
         });
         // Ports published on one address take precedence over those published on all.
-        self.rule(t, PUBLISHED, |r| {
-            r.ipv4().payload(Base::Network, 16, 4, R0).load(Meta::Protocol, R0 + 1).payload(
-                Base::Transport,
+        self.rule(t, PUBLISHED_CHAIN, |r| {
+            r.ipv4().payload(PayloadBase::Network, 16, 4, R0).load(MetaKey::Protocol, R0 + 1).payload(
+                PayloadBase::Transport,
                 2,
                 2,
                 R0 + 2,
             );
             r.map(R0, PORTS4_AT, R0).redirect(libc::NFPROTO_IPV4 as u8, R0, R0 + 1);
         });
-        self.rule(t, PUBLISHED, |r| {
-            r.ipv4().load(Meta::Protocol, R0).payload(Base::Transport, 2, 2, R0 + 1);
+        self.rule(t, PUBLISHED_CHAIN, |r| {
+            r.ipv4().load(MetaKey::Protocol, R0).payload(PayloadBase::Transport, 2, 2, R0 + 1);
             r.map(R0, PORTS4, R0).redirect(libc::NFPROTO_IPV4 as u8, R0, R0 + 1);
         });
-        self.rule(t, PUBLISHED, |r| {
-            r.ipv6().payload(Base::Network, 24, 16, R0).load(Meta::Protocol, R0 + 4).payload(
-                Base::Transport,
+        self.rule(t, PUBLISHED_CHAIN, |r| {
+            r.ipv6().payload(PayloadBase::Network, 24, 16, R0).load(MetaKey::Protocol, R0 + 4).payload(
+                PayloadBase::Transport,
                 2,
                 2,
                 R0 + 5,
             );
             r.map(R0, PORTS6_AT, R0).redirect(libc::NFPROTO_IPV6 as u8, R0, R0 + 4);
         });
-        self.rule(t, PUBLISHED, |r| {
-            r.ipv6().load(Meta::Protocol, R0).payload(Base::Transport, 2, 2, R0 + 1);
+        self.rule(t, PUBLISHED_CHAIN, |r| {
+            r.ipv6().load(MetaKey::Protocol, R0).payload(PayloadBase::Transport, 2, 2, R0 + 1);
             r.map(R0, PORTS6, R0).redirect(libc::NFPROTO_IPV6 as u8, R0, R0 + 4);
         });
         self.put_mesh(t);
-        self.rule(t, FORWARD, |r| r.connection_state(REPLIES).verdict(Verdict::Accept));
-        self.rule(t, FORWARD, |r| {
-            r.load(Meta::InName, R0).map(R0, LEAVING, VERDICT);
+        self.rule(t, FORWARD_CHAIN, |r| r.connection_state(CT_ESTABLISHED_RELATED).verdict(Verdict::Accept));
+        self.rule(t, FORWARD_CHAIN, |r| {
+            r.load(MetaKey::InName, R0).map(R0, BRIDGE_EGRESS_MAP, VERDICT_REGISTER);
         });
-        self.rule(t, FORWARD, |r| {
-            r.load(Meta::OutName, R0).map(R0, ENTERING, VERDICT);
+        self.rule(t, FORWARD_CHAIN, |r| {
+            r.load(MetaKey::OutName, R0).map(R0, BRIDGE_INGRESS_MAP, VERDICT_REGISTER);
         });
         // A container cannot reply to the host's loopback address.
-        self.rule(t, POSTROUTING, |r| {
-            r.load(Meta::OutName, R0).within(R0, BRIDGES).ipv4();
-            r.payload(Base::Network, 12, 1, R0).is(R0, &[127]).masquerade();
+        self.rule(t, POSTROUTING_CHAIN, |r| {
+            r.load(MetaKey::OutName, R0).in_set(R0, BRIDGES_SET).ipv4();
+            r.payload(PayloadBase::Network, 12, 1, R0).is(R0, &[127]).masquerade();
         });
-        self.rule(t, POSTROUTING, |r| {
-            r.ipv4().payload(Base::Network, 12, 4, R0).map(R0, SOURCES4, VERDICT);
+        self.rule(t, POSTROUTING_CHAIN, |r| {
+            r.ipv4().payload(PayloadBase::Network, 12, 4, R0).map(R0, SOURCES4, VERDICT_REGISTER);
         });
-        self.rule(t, POSTROUTING, |r| {
-            r.ipv6().payload(Base::Network, 8, 16, R0).map(R0, SOURCES6, VERDICT);
+        self.rule(t, POSTROUTING_CHAIN, |r| {
+            r.ipv6().payload(PayloadBase::Network, 8, 16, R0).map(R0, SOURCES6, VERDICT_REGISTER);
         });
     }
 
-    fn put_bridge(&self, t: &mut Transaction, bridge: &BridgeRules) {
+    fn put_bridge(&self, t: &mut NftTransaction, bridge: &BridgeRules) {
         let name = interface(&bridge.bridge);
         for chain in bridge_chains(bridge) {
             self.chain(t, &chain, None);
         }
-        let enter = names::enter(&bridge.bridge);
+        let enter = names::enter_chain(&bridge.bridge);
         if bridge.internal {
-            let leave = names::leave(&bridge.bridge);
-            self.rule(t, &leave, |r| r.load(Meta::OutName, R0).is_not(R0, &name).verdict(Verdict::Drop));
+            let leave = names::leave_chain(&bridge.bridge);
+            self.rule(t, &leave, |r| r.load(MetaKey::OutName, R0).is_not(R0, &name).verdict(Verdict::Drop));
         } else {
-            self.rule(t, &enter, |r| r.connection_status(TRANSLATED).verdict(Verdict::Accept));
+            self.rule(t, &enter, |r| r.connection_status(CT_STATUS_DNAT).verdict(Verdict::Accept));
         }
         if bridge.icc {
-            self.rule(t, &enter, |r| r.load(Meta::InName, R0).is(R0, &name).verdict(Verdict::Accept));
+            self.rule(t, &enter, |r| r.load(MetaKey::InName, R0).is(R0, &name).verdict(Verdict::Accept));
         }
         self.rule(t, &enter, |r| r.verdict(Verdict::Drop));
         if !bridge.masquerade.is_empty() {
-            let post = names::post(&bridge.bridge);
-            self.rule(t, &post, |r| r.load(Meta::OutName, R0).is_not(R0, &name).masquerade());
+            let post = names::postrouting_chain(&bridge.bridge);
+            self.rule(t, &post, |r| r.load(MetaKey::OutName, R0).is_not(R0, &name).masquerade());
             // When a container reaches itself through a published port, its reply must come back through the host.
-            self.rule(t, &post, |r| r.connection_status(TRANSLATED).masquerade());
+            self.rule(t, &post, |r| r.connection_status(CT_STATUS_DNAT).masquerade());
         }
         for (set, elements) in bridge_elements(bridge) {
             self.elements(t, set, &elements, true);
         }
-        self.set_carried(t, bridge, true);
+        self.set_outbound_bridge(t, bridge, true);
     }
 
-    fn put_forwards(&self, t: &mut Transaction, forwards: &[Forward], add: bool) {
+    fn put_forwards(&self, t: &mut NftTransaction, forwards: &[PortForwardEntry], add: bool) {
         for map in [PORTS4, PORTS4_AT, PORTS6, PORTS6_AT] {
-            let elements: Vec<_> = forwards.iter().filter(|f| f.map() == map).map(Forward::element).collect();
+            let elements: Vec<_> = forwards.iter().filter(|f| f.map() == map).map(PortForwardEntry::element).collect();
             self.elements(t, map, &elements, add);
         }
     }
 
-    pub(super) fn chain(&self, t: &mut Transaction, name: &str, hook: Option<objects::Hook<'_>>) {
+    pub(super) fn chain(&self, t: &mut NftTransaction, name: &str, hook: Option<objects::ChainHook<'_>>) {
         objects::put_chain(t, &self.table, name, hook);
     }
 
-    pub(super) fn rule(&self, t: &mut Transaction, chain: &str, expressions: impl FnOnce(&mut Rule<'_, '_>)) {
+    pub(super) fn rule(&self, t: &mut NftTransaction, chain: &str, expressions: impl FnOnce(&mut RuleBuilder<'_, '_>)) {
         objects::put_rule(t, &self.table, chain, expressions);
     }
 
-    pub(super) fn elements(&self, t: &mut Transaction, set: &str, elements: &[Element], add: bool) {
+    pub(super) fn elements(&self, t: &mut NftTransaction, set: &str, elements: &[SetElement], add: bool) {
         objects::change_elements(t, &self.table, set, elements, add);
     }
 }
 
 fn bridge_chains(bridge: &BridgeRules) -> Vec<String> {
-    let mut chains = vec![names::enter(&bridge.bridge)];
+    let mut chains = vec![names::enter_chain(&bridge.bridge)];
     if bridge.internal {
-        chains.push(names::leave(&bridge.bridge));
+        chains.push(names::leave_chain(&bridge.bridge));
     }
     if !bridge.masquerade.is_empty() {
-        chains.push(names::post(&bridge.bridge));
+        chains.push(names::postrouting_chain(&bridge.bridge));
     }
     chains
 }
 
-fn bridge_elements(bridge: &BridgeRules) -> Vec<(&'static str, Vec<Element>)> {
+fn bridge_elements(bridge: &BridgeRules) -> Vec<(&'static str, Vec<SetElement>)> {
     let name = &bridge.bridge;
-    let mut all =
-        vec![(BRIDGES, vec![Element::bridge(name)]), (ENTERING, vec![Element::bridge_to(name, names::enter(name))])];
+    let mut all = vec![
+        (BRIDGES_SET, vec![SetElement::bridge(name)]),
+        (BRIDGE_INGRESS_MAP, vec![SetElement::bridge_to(name, names::enter_chain(name))]),
+    ];
     if bridge.internal {
-        all.push((LEAVING, vec![Element::bridge_to(name, names::leave(name))]));
+        all.push((BRIDGE_EGRESS_MAP, vec![SetElement::bridge_to(name, names::leave_chain(name))]));
     }
-    all.extend(bridge.masquerade.iter().map(|subnet| Element::subnet_to(*subnet, names::post(name))));
+    all.extend(bridge.masquerade.iter().map(|subnet| SetElement::subnet_to(*subnet, names::postrouting_chain(name))));
     all
 }

@@ -2,10 +2,10 @@
 
 use std::{io, net::IpAddr};
 
-use crate::firewall::silence;
+use crate::firewall::block_sources;
 
 /// Drops packets from these addresses before any other processing, including forwarded packets and existing
 /// connections.
 pub(super) fn replace(sources: &[IpAddr]) -> io::Result<()> {
-    silence(sources).map_err(io::Error::from)
+    block_sources(sources).map_err(io::Error::from)
 }

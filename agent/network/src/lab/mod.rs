@@ -10,7 +10,7 @@ mod error;
 mod shape;
 
 pub use error::LabError;
-pub use shape::Shape;
+pub use shape::TrafficShape;
 
 use std::{
     fs::File,
@@ -21,14 +21,14 @@ use std::{
 };
 
 use crate::mac::MacAddress;
-use crate::netlink::{Batch, Rtnl, VethEnd};
+use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::netns;
 use crate::subnet::Subnet;
 
-const SWITCH: &str = "switch";
-const BRIDGE: &str = "br0";
+const SWITCH_NAMESPACE: &str = "switch";
+const SWITCH_BRIDGE: &str = "br0";
 /// The machine's only link.
-const LINK: &str = "eth0";
+const MACHINE_LINK: &str = "eth0";
 
 /// The machines whose namespaces are pinned in one directory.
 #[derive(Debug, Clone)]
@@ -38,7 +38,7 @@ pub struct Lab {
 
 /// A machine's connection to the switch.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct SwitchAttachment {
     pub address: IpAddr,
     /// The switch's subnet.
     pub subnet: Subnet,
@@ -62,7 +62,7 @@ impl Lab {
     }
 
     /// Creates the switch, and connects the caller's namespace to it by a link with this name and address.
-    pub fn make_switch(&self, link: &str, address: IpAddr, subnet: Subnet) -> Result<(), LabError> {
+    pub fn create_switch(&self, link: &str, address: IpAddr, subnet: Subnet) -> Result<(), LabError> {
         let failed = |source| LabError::Switch { link: link.to_owned(), source };
         fs_err::create_dir_all(&self.dir).map_err(failed)?;
         let mut here = Rtnl::open().map_err(failed)?;
@@ -71,51 +71,51 @@ impl Lab {
         }
         let (switch, ()) = netns::create(|| {
             let mut rtnl = Rtnl::open()?;
-            let mut batch = Batch::default();
-            batch.add_bridge(BRIDGE, mac(0xffff), None);
-            batch.set_up(BRIDGE);
+            let mut batch = NetlinkBatch::default();
+            batch.add_bridge(SWITCH_BRIDGE, mac(0xffff), None);
+            batch.set_up(SWITCH_BRIDGE);
             batch.set_up("lo");
             send(&mut rtnl, batch)
         })
         .map_err(failed)?;
-        netns::pin(&switch, &self.pin_of(SWITCH)).map_err(failed)?;
-        let mut batch = Batch::default();
+        netns::pin(&switch, &self.pin_of(SWITCH_NAMESPACE)).map_err(failed)?;
+        let mut batch = NetlinkBatch::default();
         let outside = VethEnd { name: link, mac: None, mtu: None };
         batch.add_veth(outside, VethEnd { name: "outside", mac: None, mtu: None }, switch.as_fd());
         batch.set_up(link);
         send(&mut here, batch).map_err(failed)?;
-        address_of(&mut here, link, address, subnet.prefix()).map_err(failed)?;
+        assign_address(&mut here, link, address, subnet.prefix()).map_err(failed)?;
         plug(&switch, "outside").map_err(failed)
     }
 
     /// Creates a machine and connects it to the switch.
-    pub fn add(&self, name: &str, number: u16, place: Place) -> Result<(), LabError> {
+    pub fn add(&self, name: &str, number: u16, place: SwitchAttachment) -> Result<(), LabError> {
         let failed = |source| LabError::Machine { name: name.to_owned(), doing: "made", source };
-        let switch = File::open(self.pin_of(SWITCH)).map_err(failed)?;
+        let switch = File::open(self.pin_of(SWITCH_NAMESPACE)).map_err(failed)?;
         let (namespace, ()) = netns::create(|| {
             let mut rtnl = Rtnl::open()?;
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.set_up("lo");
             send(&mut rtnl, batch)
         })
         .map_err(failed)?;
         netns::pin(&namespace, &self.pin_of(name)).map_err(failed)?;
         let port = format!("port{number}");
-        netns::within(switch.as_fd(), || {
-            let mut batch = Batch::default();
-            let inside = VethEnd { name: LINK, mac: Some(mac(number)), mtu: None };
+        netns::run_in_namespace(switch.as_fd(), || {
+            let mut batch = NetlinkBatch::default();
+            let inside = VethEnd { name: MACHINE_LINK, mac: Some(mac(number)), mtu: None };
             batch.add_veth(VethEnd { name: &port, mac: None, mtu: None }, inside, namespace.as_fd());
             send(&mut Rtnl::open()?, batch)
         })
         .map_err(failed)?;
         plug(&switch, &port).map_err(failed)?;
-        self.within(name, || {
+        self.run_in_machine(name, || {
             let mut rtnl = Rtnl::open()?;
-            let mut batch = Batch::default();
-            batch.set_up(LINK);
+            let mut batch = NetlinkBatch::default();
+            batch.set_up(MACHINE_LINK);
             send(&mut rtnl, batch)?;
-            let index = address_of(&mut rtnl, LINK, place.address, place.subnet.prefix())?;
-            let mut batch = Batch::default();
+            let index = assign_address(&mut rtnl, MACHINE_LINK, place.address, place.subnet.prefix())?;
+            let mut batch = NetlinkBatch::default();
             batch.set_default_route(index, place.gateway);
             send(&mut rtnl, batch)
         })
@@ -126,9 +126,9 @@ impl Lab {
     ///
     /// # Errors
     /// Fails if the machine does not exist, or if `f` fails.
-    pub fn within<T: Send>(&self, name: &str, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    pub fn run_in_machine<T: Send>(&self, name: &str, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
         let namespace = fs_err::File::open(self.pin_of(name))?;
-        netns::within(namespace.as_fd(), || {
+        netns::run_in_namespace(namespace.as_fd(), || {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWUTS)?;
             nix::unistd::sethostname(name)?;
             f()
@@ -137,8 +137,8 @@ impl Lab {
 
     /// Blocks all packets that a machine receives from these addresses, and only from these. What it sends is not
     /// affected.
-    pub fn deafen(&self, name: &str, to: &[IpAddr]) -> Result<(), LabError> {
-        self.within(name, || barrier::replace(to)).map_err(|source| LabError::Machine {
+    pub fn block_incoming(&self, name: &str, to: &[IpAddr]) -> Result<(), LabError> {
+        self.run_in_machine(name, || barrier::replace(to)).map_err(|source| LabError::Machine {
             name: name.to_owned(),
             doing: "cut off",
             source,
@@ -146,10 +146,10 @@ impl Lab {
     }
 
     /// Slows down what a machine sends; the default shape removes all restrictions.
-    pub fn shape(&self, name: &str, shape: Shape) -> Result<(), LabError> {
-        self.within(name, || {
+    pub fn shape(&self, name: &str, shape: TrafficShape) -> Result<(), LabError> {
+        self.run_in_machine(name, || {
             let mut rtnl = Rtnl::open()?;
-            let link = rtnl.link(LINK)?.ok_or(io::ErrorKind::NotFound)?;
+            let link = rtnl.link(MACHINE_LINK)?.ok_or(io::ErrorKind::NotFound)?;
             shape::replace(&mut rtnl, link.index, shape)
         })
         .map_err(|source| {
@@ -168,7 +168,7 @@ impl Lab {
         for entry in fs_err::read_dir("/proc")? {
             let entry = entry?;
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-            // A process that has ended in the meantime is in no namespace.
+            // A process that has exited in the meantime is in no namespace.
             if inode(&entry.path().join("ns/net")).is_ok_and(|inode| inode == wanted) {
                 found.push(pid);
             }
@@ -182,7 +182,7 @@ impl Lab {
         let mut here = Rtnl::open().map_err(failed)?;
         let mut first = None;
         if let Ok(Some(_)) = here.link(link) {
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.delete_link(link);
             first = send(&mut here, batch).err();
         }
@@ -211,14 +211,14 @@ fn mac(number: u16) -> MacAddress {
     MacAddress([0x02, 0x1a, 0xb0, 0x00, high, low])
 }
 
-fn send(rtnl: &mut Rtnl, batch: Batch) -> io::Result<()> {
+fn send(rtnl: &mut Rtnl, batch: NetlinkBatch) -> io::Result<()> {
     rtnl.send(batch).map_err(|(_, refusal)| refusal.into())
 }
 
-/// Gives a link its address; returns the link's index.
-fn address_of(rtnl: &mut Rtnl, link: &str, address: IpAddr, prefix: u8) -> io::Result<u32> {
+/// Assigns an address to a link; returns the link's index.
+fn assign_address(rtnl: &mut Rtnl, link: &str, address: IpAddr, prefix: u8) -> io::Result<u32> {
     let index = rtnl.link(link)?.ok_or(io::ErrorKind::NotFound)?.index;
-    let mut batch = Batch::default();
+    let mut batch = NetlinkBatch::default();
     batch.add_address(index, address, prefix);
     send(rtnl, batch)?;
     Ok(index)
@@ -226,10 +226,10 @@ fn address_of(rtnl: &mut Rtnl, link: &str, address: IpAddr, prefix: u8) -> io::R
 
 /// Connects a link to the switch's bridge.
 fn plug(switch: &File, port: &str) -> io::Result<()> {
-    netns::within(switch.as_fd(), || {
+    netns::run_in_namespace(switch.as_fd(), || {
         let mut rtnl = Rtnl::open()?;
-        let bridge = rtnl.link(BRIDGE)?.ok_or(io::ErrorKind::NotFound)?.index;
-        let mut batch = Batch::default();
+        let bridge = rtnl.link(SWITCH_BRIDGE)?.ok_or(io::ErrorKind::NotFound)?.index;
+        let mut batch = NetlinkBatch::default();
         batch.no_automatic_ipv6(port);
         batch.set_master(port, bridge);
         batch.set_up(port);

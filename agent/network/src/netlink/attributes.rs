@@ -2,16 +2,16 @@
 
 use std::net::IpAddr;
 
-const NESTED: u16 = 1 << 15;
-const KIND: u16 = 0x3fff;
+const NLA_F_NESTED: u16 = 1 << 15;
+const NLA_TYPE_MASK: u16 = 0x3fff;
 
 /// Appends attributes to a request.
 ///
 /// nfnetlink expects numbers in network byte order, which the `be` methods write. rtnetlink mostly expects the
 /// host's, which the `ne` methods write.
-pub(crate) struct Attributes<'a>(pub(crate) &'a mut Vec<u8>);
+pub(crate) struct AttributeWriter<'a>(pub(crate) &'a mut Vec<u8>);
 
-impl Attributes<'_> {
+impl AttributeWriter<'_> {
     pub(crate) fn bytes(&mut self, kind: u16, value: &[u8]) -> &mut Self {
         let length = u16::try_from(value.len() + 4).expect("attribute values stay below 64 KiB");
         self.0.extend_from_slice(&length.to_ne_bytes());
@@ -21,7 +21,7 @@ impl Attributes<'_> {
         self
     }
 
-    /// Writes a text with a final zero byte.
+    /// Writes a NUL-terminated string.
     pub(crate) fn text(&mut self, kind: u16, value: &str) -> &mut Self {
         let mut bytes = value.as_bytes().to_vec();
         bytes.push(0);
@@ -41,7 +41,7 @@ impl Attributes<'_> {
     }
 
     /// Writes a boolean as one byte.
-    pub(super) fn switch(&mut self, kind: u16, on: bool) -> &mut Self {
+    pub(super) fn boolean(&mut self, kind: u16, on: bool) -> &mut Self {
         self.bytes(kind, &[on.into()])
     }
 
@@ -52,11 +52,11 @@ impl Attributes<'_> {
         }
     }
 
-    pub(crate) fn nest(&mut self, kind: u16, inside: impl FnOnce(&mut Attributes<'_>)) -> &mut Self {
+    pub(crate) fn nest(&mut self, kind: u16, inside: impl FnOnce(&mut AttributeWriter<'_>)) -> &mut Self {
         let start = self.0.len();
         self.0.extend_from_slice(&[0; 2]);
-        self.0.extend_from_slice(&(kind | NESTED).to_ne_bytes());
-        inside(&mut Attributes(self.0));
+        self.0.extend_from_slice(&(kind | NLA_F_NESTED).to_ne_bytes());
+        inside(&mut AttributeWriter(self.0));
         let length = u16::try_from(self.0.len() - start).expect("nested attributes stay below 64 KiB");
         self.0[start..start + 2].copy_from_slice(&length.to_ne_bytes());
         self
@@ -68,7 +68,7 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     std::iter::from_fn(move || {
         let header = bytes.first_chunk::<4>()?;
         let length = usize::from(u16::from_ne_bytes([header[0], header[1]]));
-        let kind = u16::from_ne_bytes([header[2], header[3]]) & KIND;
+        let kind = u16::from_ne_bytes([header[2], header[3]]) & NLA_TYPE_MASK;
         let value = bytes.get(4..length)?;
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, value))
@@ -91,7 +91,7 @@ pub(crate) fn read_address(value: &[u8]) -> Option<IpAddr> {
     v4.or_else(|| <[u8; 16]>::try_from(value).ok().map(IpAddr::from))
 }
 
-/// Reads a text, with or without a final zero byte.
+/// Reads a string, with or without a terminating NUL.
 pub(super) fn read_text(value: &[u8]) -> Option<&str> {
     std::str::from_utf8(value.strip_suffix(b"\0").unwrap_or(value)).ok()
 }
@@ -101,9 +101,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn attributes_round_trip() {
         let mut bytes = Vec::new();
-        Attributes(&mut bytes).text(1, "ab").nest(2, |a| {
+        AttributeWriter(&mut bytes).text(1, "ab").nest(2, |a| {
             a.be32(3, 7).bytes(4, &[9; 16]);
         });
         let read: Vec<_> = attributes(&bytes).collect();
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_input_ends_the_walk() {
+    fn iteration_stops_at_malformed_attribute() {
         assert_eq!(attributes(&[1, 0, 0]).count(), 0);
         assert_eq!(attributes(&[3, 0, 0, 0]).count(), 0);
         assert_eq!(attributes(&[200, 0, 0, 0, 1]).count(), 0);

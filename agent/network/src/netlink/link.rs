@@ -2,13 +2,13 @@
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use super::attributes::{Attributes, attributes, find, read_ne32, read_text};
-use super::rtnl::{CREATE, Rtnl};
-use super::socket::{Batch, Refusal};
+use super::attributes::{AttributeWriter, attributes, find, read_ne32, read_text};
+use super::rtnl::{CREATE_EXCLUSIVE, Rtnl};
+use super::socket::{NetlinkBatch, NetlinkError};
 use crate::mac::MacAddress;
 
 /// The size of `struct ifinfomsg`.
-const HEADER: usize = 16;
+const IFINFOMSG_LEN: usize = 16;
 
 // From linux/if_link.h, linux/if_bridge.h and linux/veth.h.
 const IFLA_BR_FORWARD_DELAY: u16 = 1;
@@ -38,7 +38,7 @@ pub(crate) struct LinkInfo {
     pub(crate) alias: Option<String>,
 }
 
-/// One end of an interface pair that is to be created.
+/// One end of a veth pair that is to be created.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VethEnd<'a> {
     pub(crate) name: &'a str,
@@ -71,38 +71,38 @@ pub(crate) enum IpVlanFlags {
     Vepa = 2,
 }
 
-/// The type of a link on top of another one.
+/// The type of a link that is stacked on a parent link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Overlaid {
-    /// With its own link address.
+pub(crate) enum StackedLinkKind {
+    /// Has its own MAC address.
     Macvlan(MacvlanMode),
-    /// With the other link's address; packets are assigned by their IP address.
+    /// Shares the parent's MAC address; packets are assigned by their IP address.
     Ipvlan(IpVlanMode, IpVlanFlags),
 }
 
-/// A link on top of another one that is to be created.
+/// A macvlan or ipvlan link that is to be created.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct OverlaidLink<'a> {
+pub(crate) struct StackedLink<'a> {
     pub(crate) name: &'a str,
-    /// The index of the other link.
+    /// The index of the parent link.
     pub(crate) parent: u32,
-    pub(crate) kind: Overlaid,
+    pub(crate) kind: StackedLinkKind,
     pub(crate) mac: Option<MacAddress>,
     pub(crate) mtu: Option<u32>,
 }
 
 impl Rtnl {
     /// Returns the link with this name.
-    pub(crate) fn link(&mut self, name: &str) -> Result<Option<LinkInfo>, Refusal> {
+    pub(crate) fn link(&mut self, name: &str) -> Result<Option<LinkInfo>, NetlinkError> {
         self.one_link(&named(name))
     }
 
     /// Returns the link with this index.
-    pub(crate) fn link_at(&mut self, index: u32) -> Result<Option<LinkInfo>, Refusal> {
+    pub(crate) fn link_at(&mut self, index: u32) -> Result<Option<LinkInfo>, NetlinkError> {
         self.one_link(&header(index, 0))
     }
 
-    fn one_link(&mut self, request: &[u8]) -> Result<Option<LinkInfo>, Refusal> {
+    fn one_link(&mut self, request: &[u8]) -> Result<Option<LinkInfo>, NetlinkError> {
         let mut found = None;
         let answer = self.query(libc::RTM_GETLINK, 0, request, &mut |body| found = found.take().or(parse(body)));
         match answer {
@@ -113,59 +113,61 @@ impl Rtnl {
     }
 
     /// Returns all links.
-    pub(crate) fn links(&mut self) -> Result<Vec<LinkInfo>, Refusal> {
+    pub(crate) fn links(&mut self) -> Result<Vec<LinkInfo>, NetlinkError> {
         let mut links = Vec::new();
         self.query(libc::RTM_GETLINK, libc::NLM_F_DUMP, &header(0, 0), &mut |body| links.extend(parse(body)))?;
         Ok(links)
     }
 }
 
-impl Batch {
+impl NetlinkBatch {
     /// Adds a bridge without spanning tree, whose address does not change when ports are added or removed.
     pub(crate) fn add_bridge(&mut self, name: &str, mac: MacAddress, mtu: Option<u32>) {
         let mut body = named(name);
-        Attributes(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
+        AttributeWriter(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
         put_kind(&mut body, "bridge", &|a| _ = a.ne32(IFLA_BR_FORWARD_DELAY, 0));
         put_mtu(&mut body, mtu);
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
-    /// Adds an interface pair whose second end is created in another namespace. Both ends are down.
+    /// Adds a veth pair whose second end is created in another namespace. Both ends are down.
     pub(crate) fn add_veth(&mut self, host: VethEnd<'_>, peer: VethEnd<'_>, namespace: BorrowedFd<'_>) {
         let mut inside = end_message(0, peer);
         put_namespace(&mut inside, namespace);
         let mut body = end_message(0, host);
         put_kind(&mut body, "veth", &|a| _ = a.bytes(VETH_INFO_PEER, &inside));
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
-    /// Adds an interface pair with both ends in this namespace. Both are down.
-    pub(crate) fn add_wire(&mut self, name: &str, peer: &str) {
+    /// Adds a veth pair with both ends in this namespace. Both are down.
+    pub(crate) fn add_local_veth(&mut self, name: &str, peer: &str) {
         let mut body = named(name);
         put_kind(&mut body, "veth", &|a| _ = a.bytes(VETH_INFO_PEER, &named(peer)));
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
-    /// Adds a link on top of another one, possibly in another namespace. It is down.
-    pub(crate) fn add_overlaid(&mut self, link: OverlaidLink<'_>, namespace: BorrowedFd<'_>) {
+    /// Adds a macvlan or ipvlan link, possibly in another namespace. It is down.
+    pub(crate) fn add_stacked_link(&mut self, link: StackedLink<'_>, namespace: BorrowedFd<'_>) {
         let mut body = end_message(0, VethEnd { name: link.name, mac: link.mac, mtu: link.mtu });
-        Attributes(&mut body).ne32(libc::IFLA_LINK, link.parent);
+        AttributeWriter(&mut body).ne32(libc::IFLA_LINK, link.parent);
         put_namespace(&mut body, namespace);
         match link.kind {
-            Overlaid::Macvlan(mode) => put_kind(&mut body, "macvlan", &|a| _ = a.ne32(IFLA_MACVLAN_MODE, mode as u32)),
-            Overlaid::Ipvlan(mode, flags) => put_kind(&mut body, "ipvlan", &|a| {
+            StackedLinkKind::Macvlan(mode) => {
+                put_kind(&mut body, "macvlan", &|a| _ = a.ne32(IFLA_MACVLAN_MODE, mode as u32))
+            }
+            StackedLinkKind::Ipvlan(mode, flags) => put_kind(&mut body, "ipvlan", &|a| {
                 a.ne16(IFLA_IPVLAN_MODE, mode as u16).ne16(IFLA_IPVLAN_FLAGS, flags as u16);
             }),
         }
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
     /// Adds the 802.1Q sub-interface `id` of the link with the index `over`.
     pub(crate) fn add_vlan(&mut self, name: &str, over: u32, id: u16) {
         let mut body = named(name);
-        Attributes(&mut body).ne32(libc::IFLA_LINK, over);
+        AttributeWriter(&mut body).ne32(libc::IFLA_LINK, over);
         put_kind(&mut body, "vlan", &|a| _ = a.ne16(IFLA_VLAN_ID, id));
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
     /// Adds a WireGuard interface in another namespace, without a key and down. Its encrypted packets are sent and
@@ -173,8 +175,8 @@ impl Batch {
     pub(crate) fn add_wireguard(&mut self, name: &str, namespace: BorrowedFd<'_>) {
         let mut body = named(name);
         put_namespace(&mut body, namespace);
-        Attributes(&mut body).nest(libc::IFLA_LINKINFO, |a| _ = a.text(libc::IFLA_INFO_KIND, "wireguard"));
-        self.request(libc::RTM_NEWLINK, CREATE, &body);
+        AttributeWriter(&mut body).nest(libc::IFLA_LINKINFO, |a| _ = a.text(libc::IFLA_INFO_KIND, "wireguard"));
+        self.request(libc::RTM_NEWLINK, CREATE_EXCLUSIVE, &body);
     }
 
     /// Disables automatic IPv6 addresses on a link, as a bridge's port does not need any.
@@ -187,9 +189,9 @@ impl Batch {
     }
 
     /// Disables ARP, and makes the kernel split large packets before they are sent.
-    pub(crate) fn set_plain(&mut self, name: &str) {
+    pub(crate) fn disable_arp_and_gso(&mut self, name: &str) {
         let mut body = header(0, libc::IFF_NOARP);
-        Attributes(&mut body).text(libc::IFLA_IFNAME, name).ne32(libc::IFLA_GSO_MAX_SEGS, 1);
+        AttributeWriter(&mut body).text(libc::IFLA_IFNAME, name).ne32(libc::IFLA_GSO_MAX_SEGS, 1);
         self.request(libc::RTM_SETLINK, 0, &body);
     }
 
@@ -201,11 +203,11 @@ impl Batch {
     /// Sets a bridge port's options: `isolated` ports cannot reach each other, and `hairpin` ports can receive their
     /// own packets.
     pub(crate) fn set_port(&mut self, name: &str, isolated: bool, hairpin: bool) {
-        self.change_port(name, &|a| _ = a.switch(IFLA_BRPORT_ISOLATED, isolated).switch(IFLA_BRPORT_MODE, hairpin));
+        self.change_port(name, &|a| _ = a.boolean(IFLA_BRPORT_ISOLATED, isolated).boolean(IFLA_BRPORT_MODE, hairpin));
     }
 
-    /// Sets the name, link address and MTU of a link that is down.
-    pub(crate) fn set_end(&mut self, index: u32, end: VethEnd<'_>) {
+    /// Sets the name, MAC address and MTU of a link that is down.
+    pub(crate) fn configure_veth_end(&mut self, index: u32, end: VethEnd<'_>) {
         self.request(libc::RTM_SETLINK, 0, &end_message(index, end));
     }
 
@@ -214,9 +216,9 @@ impl Batch {
         self.set(name, &|a| _ = a.text(libc::IFLA_IFALIAS, alias));
     }
 
-    /// Disables a bridge port, and forgets the link addresses behind it. Taking the link down has the same effect, but
-    /// waits for all processors.
-    pub(crate) fn cut_port(&mut self, name: &str) {
+    /// Disables a bridge port, and flushes the MAC addresses learned on it. Taking the link down has the same effect,
+    /// but waits for all CPUs.
+    pub(crate) fn disable_port(&mut self, name: &str) {
         self.change_port(name, &|a| _ = a.bytes(IFLA_BRPORT_STATE, &[BR_STATE_DISABLED]).bytes(IFLA_BRPORT_FLUSH, &[]));
     }
 
@@ -226,7 +228,7 @@ impl Batch {
 
     pub(crate) fn set_up(&mut self, name: &str) {
         let mut body = header(0, libc::IFF_UP);
-        Attributes(&mut body).text(libc::IFLA_IFNAME, name);
+        AttributeWriter(&mut body).text(libc::IFLA_IFNAME, name);
         self.request(libc::RTM_SETLINK, 0, &body);
     }
 
@@ -235,18 +237,18 @@ impl Batch {
     }
 
     /// The kernel only accepts the settings of bridge ports with `RTM_NEWLINK`.
-    fn change_port(&mut self, name: &str, data: &dyn Fn(&mut Attributes<'_>)) {
+    fn change_port(&mut self, name: &str, data: &dyn Fn(&mut AttributeWriter<'_>)) {
         let mut body = named(name);
-        Attributes(&mut body).nest(libc::IFLA_LINKINFO, |a| {
+        AttributeWriter(&mut body).nest(libc::IFLA_LINKINFO, |a| {
             a.text(libc::IFLA_INFO_SLAVE_KIND, "bridge").nest(libc::IFLA_INFO_SLAVE_DATA, data);
         });
         self.request(libc::RTM_NEWLINK, 0, &body);
     }
 
-    fn set(&mut self, name: &str, settings: &dyn Fn(&mut Attributes<'_>)) {
+    fn set(&mut self, name: &str, settings: &dyn Fn(&mut AttributeWriter<'_>)) {
         let mut body = header(0, 0);
-        settings(&mut Attributes(&mut body));
-        Attributes(&mut body).text(libc::IFLA_IFNAME, name);
+        settings(&mut AttributeWriter(&mut body));
+        AttributeWriter(&mut body).text(libc::IFLA_IFNAME, name);
         self.request(libc::RTM_SETLINK, 0, &body);
     }
 }
@@ -264,9 +266,9 @@ pub(super) fn named(name: &str) -> Vec<u8> {
 
 fn end_message(index: u32, end: VethEnd<'_>) -> Vec<u8> {
     let mut body = header(index, 0);
-    Attributes(&mut body).text(libc::IFLA_IFNAME, end.name);
+    AttributeWriter(&mut body).text(libc::IFLA_IFNAME, end.name);
     if let Some(mac) = end.mac {
-        Attributes(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
+        AttributeWriter(&mut body).bytes(libc::IFLA_ADDRESS, &mac.0);
     }
     put_mtu(&mut body, end.mtu);
     body
@@ -274,23 +276,23 @@ fn end_message(index: u32, end: VethEnd<'_>) -> Vec<u8> {
 
 pub(super) fn put_mtu(body: &mut Vec<u8>, mtu: Option<u32>) {
     if let Some(mtu) = mtu {
-        Attributes(body).ne32(libc::IFLA_MTU, mtu);
+        AttributeWriter(body).ne32(libc::IFLA_MTU, mtu);
     }
 }
 
 pub(super) fn put_namespace(body: &mut Vec<u8>, namespace: BorrowedFd<'_>) {
-    Attributes(body).bytes(libc::IFLA_NET_NS_FD, &namespace.as_raw_fd().to_ne_bytes());
+    AttributeWriter(body).bytes(libc::IFLA_NET_NS_FD, &namespace.as_raw_fd().to_ne_bytes());
 }
 
 /// Appends the type of a new link, and the settings that `data` writes for that type.
-pub(super) fn put_kind(body: &mut Vec<u8>, kind: &str, data: &dyn Fn(&mut Attributes<'_>)) {
-    Attributes(body).nest(libc::IFLA_LINKINFO, |a| {
+pub(super) fn put_kind(body: &mut Vec<u8>, kind: &str, data: &dyn Fn(&mut AttributeWriter<'_>)) {
+    AttributeWriter(body).nest(libc::IFLA_LINKINFO, |a| {
         a.text(libc::IFLA_INFO_KIND, kind).nest(libc::IFLA_INFO_DATA, data);
     });
 }
 
 pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
-    let (header, rest) = body.split_first_chunk::<HEADER>()?;
+    let (header, rest) = body.split_first_chunk::<IFINFOMSG_LEN>()?;
     let mut link = LinkInfo {
         index: read_ne32(&header[4..8])?,
         name: String::new(),

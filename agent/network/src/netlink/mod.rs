@@ -1,7 +1,7 @@
 //! Communication with the kernel: one socket type for all netlink families, and the requests of rtnetlink.
 //!
 //! Requests are synchronous. The kernel handles netlink requests inside the system call that sends them, so an
-//! asynchronous wrapper would only add latency. The number of calls determines the cost, so [`Batch`] sends many
+//! asynchronous wrapper would only add latency. The number of calls determines the cost, so [`NetlinkBatch`] sends many
 //! requests in one.
 
 mod address;
@@ -17,10 +17,10 @@ mod socket;
 mod tests;
 mod watch;
 
-pub(crate) use attributes::{Attributes, attributes, read_address};
-pub(crate) use generic::Generic;
-pub(crate) use link::{IpVlanFlags, IpVlanMode, MacvlanMode, Overlaid, OverlaidLink, VethEnd};
+pub(crate) use attributes::{AttributeWriter, attributes, read_address};
+pub(crate) use generic::GenericNetlinkSocket;
+pub(crate) use link::{IpVlanFlags, IpVlanMode, MacvlanMode, StackedLink, StackedLinkKind, VethEnd};
 pub(crate) use rtnl::Rtnl;
-pub(crate) use rule::{MAIN, Matches, RoutingRule};
-pub(crate) use socket::{Batch, Family, Refusal, Socket};
-pub(crate) use watch::{Notes, Watch};
+pub(crate) use rule::{MAIN_ROUTE_TABLE, RoutingRule, RuleSelector};
+pub(crate) use socket::{NetlinkBatch, NetlinkError, NetlinkFamily, NetlinkSocket};
+pub(crate) use watch::{NetlinkWatcher, NotificationSockets};

@@ -2,13 +2,13 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::attributes::{Attributes, attributes, read_address, read_ne32};
-use super::rtnl::{REPLACE, Rtnl, family};
-use super::socket::{Batch, Refusal};
+use super::attributes::{AttributeWriter, attributes, read_address, read_ne32};
+use super::rtnl::{CREATE_OR_REPLACE, Rtnl, family};
+use super::socket::{NetlinkBatch, NetlinkError};
 use crate::subnet::Subnet;
 
 /// The size of `struct rtmsg`.
-const HEADER: usize = 12;
+const RTMSG_LEN: usize = 12;
 
 /// A route of the host's main table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) struct HostRoute {
 
 impl Rtnl {
     /// Returns all unicast routes of the main table except default routes.
-    pub(crate) fn routes(&mut self) -> Result<Vec<HostRoute>, Refusal> {
+    pub(crate) fn routes(&mut self) -> Result<Vec<HostRoute>, NetlinkError> {
         let mut routes = Vec::new();
         for v6 in [false, true] {
             // The kernel returns only these routes, except for versions before 4.20, which ignore the filter.
@@ -33,7 +33,7 @@ impl Rtnl {
 
 /// Parses only what matters here, as a host can have thousands of routes.
 pub(super) fn host_route(body: &[u8]) -> Option<HostRoute> {
-    let (header, rest) = body.split_first_chunk::<HEADER>()?;
+    let (header, rest) = body.split_first_chunk::<RTMSG_LEN>()?;
     let (prefix, table, kind) = (header[1], header[4], header[7]);
     if table != libc::RT_TABLE_MAIN || kind != libc::RTN_UNICAST || prefix == 0 {
         return None;
@@ -49,19 +49,19 @@ pub(super) fn host_route(body: &[u8]) -> Option<HostRoute> {
     Some(HostRoute { destination: Subnet::new(destination?, prefix)?, interface })
 }
 
-impl Batch {
+impl NetlinkBatch {
     /// Sets the default route of the gateway's family, and replaces an existing one.
     pub(crate) fn set_default_route(&mut self, index: u32, gateway: IpAddr) {
         let mut body = header(gateway.is_ipv6(), 0, libc::RT_TABLE_MAIN, libc::RTPROT_BOOT, libc::RTN_UNICAST);
-        Attributes(&mut body).address(libc::RTA_GATEWAY, gateway).ne32(libc::RTA_OIF, index);
-        self.request(libc::RTM_NEWROUTE, REPLACE, &body);
+        AttributeWriter(&mut body).address(libc::RTA_GATEWAY, gateway).ne32(libc::RTA_OIF, index);
+        self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &body);
     }
 
     /// Adds a route for all of these addresses to a link.
     pub(crate) fn set_link_route(&mut self, index: u32, destination: Ipv6Addr, prefix: u8) {
         let mut body = header(true, prefix, libc::RT_TABLE_MAIN, libc::RTPROT_BOOT, libc::RTN_UNICAST);
-        Attributes(&mut body).address(libc::RTA_DST, destination.into()).ne32(libc::RTA_OIF, index);
-        self.request(libc::RTM_NEWROUTE, REPLACE, &body);
+        AttributeWriter(&mut body).address(libc::RTA_DST, destination.into()).ne32(libc::RTA_OIF, index);
+        self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &body);
     }
 }
 

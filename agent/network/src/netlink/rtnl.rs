@@ -5,12 +5,12 @@
 
 use std::io;
 
-use super::socket::{Batch, Family, Refusal, Socket};
+use super::socket::{NetlinkBatch, NetlinkError, NetlinkFamily, NetlinkSocket};
 
 /// Creates an object, and fails if it exists.
-pub(super) const CREATE: i32 = libc::NLM_F_CREATE | libc::NLM_F_EXCL;
+pub(super) const CREATE_EXCLUSIVE: i32 = libc::NLM_F_CREATE | libc::NLM_F_EXCL;
 /// Creates an object, or replaces the existing one.
-pub(super) const REPLACE: i32 = libc::NLM_F_CREATE | libc::NLM_F_REPLACE;
+pub(super) const CREATE_OR_REPLACE: i32 = libc::NLM_F_CREATE | libc::NLM_F_REPLACE;
 
 /// Returns the address family that begins a header.
 pub(super) fn family(v6: bool) -> u8 {
@@ -19,16 +19,16 @@ pub(super) fn family(v6: bool) -> u8 {
 
 /// An rtnetlink socket of one network namespace.
 #[derive(Debug)]
-pub(crate) struct Rtnl(Socket);
+pub(crate) struct Rtnl(NetlinkSocket);
 
 impl Rtnl {
     /// Opens a socket in the calling thread's namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        Socket::open(Family::Route).map(Self)
+        NetlinkSocket::open(NetlinkFamily::Route).map(Self)
     }
 
-    /// Sends the requests; see [`Socket::send`].
-    pub(crate) fn send(&mut self, batch: Batch) -> Result<(), (usize, Refusal)> {
+    /// Sends the requests; see [`NetlinkSocket::send`].
+    pub(crate) fn send(&mut self, batch: NetlinkBatch) -> Result<(), (usize, NetlinkError)> {
         self.0.send(batch)
     }
 
@@ -39,12 +39,12 @@ impl Rtnl {
         flags: i32,
         body: &[u8],
         each: &mut dyn FnMut(&[u8]),
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), NetlinkError> {
         self.0.dump(kind, flags, |out| out.extend_from_slice(body), |_, reply| each(reply))
     }
 }
 
-impl Batch {
+impl NetlinkBatch {
     /// Appends a request whose body is already written.
     pub(super) fn request(&mut self, kind: u16, flags: i32, body: &[u8]) {
         self.push(kind, flags, |out| out.extend_from_slice(body));

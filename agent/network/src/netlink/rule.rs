@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
-use super::attributes::{Attributes, find, read_ne32};
+use super::attributes::{AttributeWriter, find, read_ne32};
 use super::route;
-use super::rtnl::{CREATE, REPLACE, Rtnl, family};
-use super::socket::{Batch, Refusal};
+use super::rtnl::{CREATE_EXCLUSIVE, CREATE_OR_REPLACE, Rtnl, family};
+use super::socket::{NetlinkBatch, NetlinkError};
 use crate::subnet::Subnet;
 
 /// The size of `struct fib_rule_hdr`.
-const HEADER: usize = 12;
+const FIB_RULE_HEADER_LEN: usize = 12;
 
 // From linux/fib_rules.h.
 const FRA_DST: u16 = 1;
@@ -28,12 +28,12 @@ const FR_ACT_TO_TBL: u8 = 1;
 pub(crate) struct RoutingRule {
     pub(crate) priority: u32,
     pub(crate) table: u32,
-    pub(crate) matches: Matches,
+    pub(crate) matches: RuleSelector,
 }
 
 /// The packets that a rule matches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Matches {
+pub(crate) enum RuleSelector {
     To(Subnet),
     From(IpAddr),
     /// From an address; the table's default route is ignored.
@@ -47,11 +47,11 @@ pub(crate) enum Matches {
 }
 
 /// The kernel's main table.
-pub(crate) const MAIN: u32 = libc::RT_TABLE_MAIN as u32;
+pub(crate) const MAIN_ROUTE_TABLE: u32 = libc::RT_TABLE_MAIN as u32;
 
 impl Rtnl {
     /// Returns the marks of one family's rules at this priority.
-    pub(crate) fn marked_rules(&mut self, v6: bool, priority: u32) -> Result<Vec<u32>, Refusal> {
+    pub(crate) fn marked_rules(&mut self, v6: bool, priority: u32) -> Result<Vec<u32>, NetlinkError> {
         let mut marks = Vec::new();
         let wanted = header(v6, 0, 0, FR_ACT_UNSPEC);
         self.query(libc::RTM_GETRULE, libc::NLM_F_DUMP, &wanted, &mut |body| marks.extend(mark_at(body, priority)))?;
@@ -59,13 +59,13 @@ impl Rtnl {
     }
 }
 
-impl Batch {
+impl NetlinkBatch {
     /// Adds a rule; the kernel rejects one that already exists with `EEXIST`.
     pub(crate) fn add_rule(&mut self, rule: &RoutingRule) {
         let mut body = rule_message(rule);
         // Network managers remove rules that they do not know, but leave the kernel's alone.
-        Attributes(&mut body).bytes(FRA_PROTOCOL, &[libc::RTPROT_KERNEL]);
-        self.request(libc::RTM_NEWRULE, CREATE, &body);
+        AttributeWriter(&mut body).bytes(FRA_PROTOCOL, &[libc::RTPROT_KERNEL]);
+        self.request(libc::RTM_NEWRULE, CREATE_EXCLUSIVE, &body);
     }
 
     pub(crate) fn delete_rule(&mut self, rule: &RoutingRule) {
@@ -75,16 +75,16 @@ impl Batch {
     /// Sets the default route of a table other than the main one.
     pub(crate) fn set_table_route(&mut self, table: u32, index: u32, gateway: IpAddr) {
         // As for rules: network managers leave the kernel's alone.
-        self.request(libc::RTM_NEWROUTE, REPLACE, &table_route(table, index, gateway, libc::RTPROT_KERNEL));
+        self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &table_route(table, index, gateway, libc::RTPROT_KERNEL));
     }
 
     /// Makes all IPv4 addresses local in a table.
     pub(crate) fn set_local_table(&mut self, table: u32) {
         /// The loopback interface is the first of every namespace.
-        const LOOPBACK: u32 = 1;
+        const LOOPBACK_INDEX: u32 = 1;
         let mut body = route::header(false, 0, libc::RT_TABLE_UNSPEC, libc::RTPROT_BOOT, libc::RTN_LOCAL);
-        Attributes(&mut body).ne32(libc::RTA_TABLE, table).ne32(libc::RTA_OIF, LOOPBACK);
-        self.request(libc::RTM_NEWROUTE, REPLACE, &body);
+        AttributeWriter(&mut body).ne32(libc::RTA_TABLE, table).ne32(libc::RTA_OIF, LOOPBACK_INDEX);
+        self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &body);
     }
 
     pub(crate) fn delete_table_route(&mut self, table: u32, index: u32, gateway: IpAddr) {
@@ -100,33 +100,36 @@ fn header(v6: bool, destination_prefix: u8, source_prefix: u8, action: u8) -> Ve
 
 fn rule_message(rule: &RoutingRule) -> Vec<u8> {
     let mut body = match rule.matches {
-        Matches::To(subnet) => header(subnet.is_ipv6(), subnet.prefix(), 0, FR_ACT_TO_TBL),
-        Matches::From(address) | Matches::FromPrecisely(address) => {
+        RuleSelector::To(subnet) => header(subnet.is_ipv6(), subnet.prefix(), 0, FR_ACT_TO_TBL),
+        RuleSelector::From(address) | RuleSelector::FromPrecisely(address) => {
             header(address.is_ipv6(), 0, if address.is_ipv6() { 128 } else { 32 }, FR_ACT_TO_TBL)
         }
-        Matches::Mark { v6, .. } => header(v6, 0, 0, FR_ACT_TO_TBL),
+        RuleSelector::Mark { v6, .. } => header(v6, 0, 0, FR_ACT_TO_TBL),
     };
-    let mut a = Attributes(&mut body);
+    let mut a = AttributeWriter(&mut body);
     a.ne32(FRA_PRIORITY, rule.priority).ne32(FRA_TABLE, rule.table);
     match &rule.matches {
-        Matches::To(subnet) => a.address(FRA_DST, subnet.base()),
-        Matches::From(address) => a.address(FRA_SRC, *address),
-        Matches::FromPrecisely(address) => a.address(FRA_SRC, *address).ne32(FRA_SUPPRESS_PREFIXLEN, 0),
-        Matches::Mark { mark, link: None, .. } => a.ne32(FRA_FWMARK, *mark),
-        Matches::Mark { mark, link: Some(link), .. } => a.ne32(FRA_FWMARK, *mark).text(FRA_IIFNAME, link),
+        RuleSelector::To(subnet) => a.address(FRA_DST, subnet.base()),
+        RuleSelector::From(address) => a.address(FRA_SRC, *address),
+        RuleSelector::FromPrecisely(address) => a.address(FRA_SRC, *address).ne32(FRA_SUPPRESS_PREFIXLEN, 0),
+        RuleSelector::Mark { mark, link: None, .. } => a.ne32(FRA_FWMARK, *mark),
+        RuleSelector::Mark { mark, link: Some(link), .. } => a.ne32(FRA_FWMARK, *mark).text(FRA_IIFNAME, link),
     };
     body
 }
 
 fn table_route(table: u32, index: u32, gateway: IpAddr, protocol: u8) -> Vec<u8> {
     let mut body = route::header(gateway.is_ipv6(), 0, libc::RT_TABLE_UNSPEC, protocol, libc::RTN_UNICAST);
-    Attributes(&mut body).ne32(libc::RTA_TABLE, table).address(libc::RTA_GATEWAY, gateway).ne32(libc::RTA_OIF, index);
+    AttributeWriter(&mut body)
+        .ne32(libc::RTA_TABLE, table)
+        .address(libc::RTA_GATEWAY, gateway)
+        .ne32(libc::RTA_OIF, index);
     body
 }
 
 /// Returns the mark of the rule in `body`, if it has one and is at this priority.
 pub(super) fn mark_at(body: &[u8], priority: u32) -> Option<u32> {
-    let rest = body.get(HEADER..)?;
+    let rest = body.get(FIB_RULE_HEADER_LEN..)?;
     if read_ne32(find(rest, FRA_PRIORITY)?)? != priority {
         return None;
     }

@@ -13,17 +13,17 @@ use nix::sys::time::{TimeVal, TimeValLike};
 
 use super::attributes::attributes;
 
-const HEADER: usize = 16;
+const NLMSG_HEADER_LEN: usize = 16;
 /// The kernel sends lists in blocks of at most 32 KiB.
-const DUMP: usize = 32 * 1024;
+const DUMP_BUFFER_BYTES: usize = 32 * 1024;
 /// An acknowledgement consists of an error number, a header, and sometimes a message.
-const ACKNOWLEDGEMENT: usize = 4 * 1024;
+const ACK_BUFFER_BYTES: usize = 4 * 1024;
 /// Large enough to send a big firewall change at once.
 const SEND_BUFFER: usize = 8 << 20;
 
 /// The part of the kernel that a socket communicates with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Family {
+pub(crate) enum NetlinkFamily {
     Route,
     Netfilter,
     Generic,
@@ -31,19 +31,19 @@ pub(crate) enum Family {
 
 /// The kernel's rejection of one request in a batch.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct NetlinkError {
     pub(crate) errno: Errno,
     /// The kernel's own message, if it has sent one.
     pub(crate) words: Option<String>,
 }
 
-impl Refusal {
+impl NetlinkError {
     fn from_io(errno: Errno) -> Self {
         Self { errno, words: None }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for NetlinkError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.words {
             Some(words) => write!(f, "{} ({words})", self.errno.desc()),
@@ -52,10 +52,10 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for NetlinkError {}
 
-impl From<Refusal> for io::Error {
-    fn from(refusal: Refusal) -> Self {
+impl From<NetlinkError> for io::Error {
+    fn from(refusal: NetlinkError) -> Self {
         match refusal.words {
             None => refusal.errno.into(),
             Some(_) => Self::new(Self::from(refusal.errno).kind(), refusal),
@@ -68,12 +68,12 @@ impl From<Refusal> for io::Error {
 /// The kernel handles them in order. In rtnetlink they are independent of each other; in nfnetlink a batch with begin
 /// and end marks takes effect as a whole or not at all.
 #[derive(Debug, Default)]
-pub(crate) struct Batch {
+pub(crate) struct NetlinkBatch {
     bytes: Vec<u8>,
     starts: Vec<usize>,
 }
 
-impl Batch {
+impl NetlinkBatch {
     pub(crate) fn is_empty(&self) -> bool {
         self.starts.is_empty()
     }
@@ -111,19 +111,19 @@ impl Batch {
 }
 
 /// One message from the kernel.
-pub(super) struct Message<'a> {
+pub(super) struct NetlinkMessage<'a> {
     pub(super) kind: u16,
     flags: u16,
     sequence: u32,
     pub(super) body: &'a [u8],
 }
 
-pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
+pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = NetlinkMessage<'_>> {
     std::iter::from_fn(move || {
-        let header = bytes.first_chunk::<HEADER>()?;
+        let header = bytes.first_chunk::<NLMSG_HEADER_LEN>()?;
         let length = u32::from_ne_bytes([header[0], header[1], header[2], header[3]]) as usize;
-        let body = bytes.get(HEADER..length)?;
-        let message = Message {
+        let body = bytes.get(NLMSG_HEADER_LEN..length)?;
+        let message = NetlinkMessage {
             kind: u16::from_ne_bytes([header[4], header[5]]),
             flags: u16::from_ne_bytes([header[6], header[7]]),
             sequence: u32::from_ne_bytes([header[8], header[9], header[10], header[11]]),
@@ -136,23 +136,23 @@ pub(super) fn messages(mut bytes: &[u8]) -> impl Iterator<Item = Message<'_>> {
 
 /// A netlink socket. It stays in the network namespace in which it was opened.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(crate) struct NetlinkSocket {
     fd: OwnedFd,
     sequence: u32,
 }
 
-impl AsFd for Socket {
+impl AsFd for NetlinkSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
 }
 
-impl Socket {
-    pub(crate) fn open(family: Family) -> io::Result<Self> {
+impl NetlinkSocket {
+    pub(crate) fn open(family: NetlinkFamily) -> io::Result<Self> {
         let protocol = match family {
-            Family::Route => SockProtocol::NetlinkRoute,
-            Family::Netfilter => SockProtocol::NetlinkNetFilter,
-            Family::Generic => SockProtocol::NetlinkGeneric,
+            NetlinkFamily::Route => SockProtocol::NetlinkRoute,
+            NetlinkFamily::Netfilter => SockProtocol::NetlinkNetFilter,
+            NetlinkFamily::Generic => SockProtocol::NetlinkGeneric,
         };
         let fd = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
         // Kernels before 4.12 and 4.20 lack these options; then errors have no message and dumps cannot be filtered.
@@ -169,7 +169,7 @@ impl Socket {
                 )
             };
         }
-        if family == Family::Netfilter && setsockopt(&fd, sockopt::SndBufForce, &SEND_BUFFER).is_err() {
+        if family == NetlinkFamily::Netfilter && setsockopt(&fd, sockopt::SndBufForce, &SEND_BUFFER).is_err() {
             // Without the capability the kernel's limit applies; only very large changes need more.
             let _ = setsockopt(&fd, sockopt::SndBuf, &SEND_BUFFER);
         }
@@ -202,21 +202,25 @@ impl Socket {
     ///
     /// # Errors
     /// The index of the first request that was rejected, and the reason. Those after it have been tried too.
-    pub(crate) fn send(&mut self, batch: Batch) -> Result<(), (usize, Refusal)> {
+    pub(crate) fn send(&mut self, batch: NetlinkBatch) -> Result<(), (usize, NetlinkError)> {
         let last = batch.starts.len().saturating_sub(1);
-        self.send_answered(batch, last)
+        self.send_with_ack(batch, last)
     }
 
     /// Like [`send`](Self::send), but requests the answer for the request `answered`: the kernel never answers the end
     /// mark of an nfnetlink batch.
-    pub(crate) fn send_answered(&mut self, mut batch: Batch, answered: usize) -> Result<(), (usize, Refusal)> {
+    pub(crate) fn send_with_ack(
+        &mut self,
+        mut batch: NetlinkBatch,
+        answered: usize,
+    ) -> Result<(), (usize, NetlinkError)> {
         if batch.is_empty() {
             return Ok(());
         }
         batch.acknowledge(answered);
-        let first = self.transmit(&mut batch).map_err(|e| (0, Refusal::from_io(e)))?;
+        let first = self.transmit(&mut batch).map_err(|e| (0, NetlinkError::from_io(e)))?;
         let until = first.wrapping_add(answered as u32);
-        let mut buffer = [0; ACKNOWLEDGEMENT];
+        let mut buffer = [0; ACK_BUFFER_BYTES];
         let mut refused = None;
         let mut flags = MsgFlags::empty();
         loop {
@@ -224,7 +228,7 @@ impl Socket {
                 Ok(read) => read,
                 Err(Errno::EINTR) => continue,
                 Err(Errno::EAGAIN) if refused.is_some() => break,
-                Err(errno) => return Err((answered, Refusal::from_io(errno))),
+                Err(errno) => return Err((answered, NetlinkError::from_io(errno))),
             };
             let mut done = false;
             for message in messages(&buffer[..read]) {
@@ -253,19 +257,19 @@ impl Socket {
         flags: i32,
         body: impl FnOnce(&mut Vec<u8>),
         mut each: impl FnMut(u16, &[u8]),
-    ) -> Result<(), Refusal> {
-        let mut batch = Batch::default();
+    ) -> Result<(), NetlinkError> {
+        let mut batch = NetlinkBatch::default();
         batch.push(kind, flags, body);
         if flags & libc::NLM_F_DUMP != libc::NLM_F_DUMP {
             batch.acknowledge(0);
         }
-        let sequence = self.transmit(&mut batch).map_err(Refusal::from_io)?;
-        let mut buffer = vec![0; DUMP];
+        let sequence = self.transmit(&mut batch).map_err(NetlinkError::from_io)?;
+        let mut buffer = vec![0; DUMP_BUFFER_BYTES];
         loop {
             let read = match recv(self.fd.as_raw_fd(), &mut buffer, MsgFlags::empty()) {
                 Ok(read) => read,
                 Err(Errno::EINTR) => continue,
-                Err(errno) => return Err(Refusal::from_io(errno)),
+                Err(errno) => return Err(NetlinkError::from_io(errno)),
             };
             for message in messages(&buffer[..read]) {
                 if message.sequence != sequence {
@@ -281,7 +285,7 @@ impl Socket {
     }
 
     /// Numbers the requests, sends them and returns the first number.
-    fn transmit(&mut self, batch: &mut Batch) -> Result<u32, Errno> {
+    fn transmit(&mut self, batch: &mut NetlinkBatch) -> Result<u32, Errno> {
         let first = self.sequence;
         batch.number(first);
         self.sequence = first.wrapping_add(batch.starts.len() as u32);
@@ -293,16 +297,17 @@ impl Socket {
 
 /// Parses an answer (netlink(7)): an error number, then the request's header, and with extended answers also
 /// attributes, among them a message. Returns `None` if the request succeeded.
-fn refusal(message: &Message<'_>) -> Option<Refusal> {
-    const MESSAGE: u16 = 1;
-    const HAS_ATTRIBUTES: u16 = 0x200;
+fn refusal(message: &NetlinkMessage<'_>) -> Option<NetlinkError> {
+    const NLMSGERR_ATTR_MSG: u16 = 1;
+    const NLM_F_ACK_TLVS: u16 = 0x200;
     let code = i32::from_ne_bytes(message.body.first_chunk().copied()?);
     if code == 0 {
         return None;
     }
-    let rest = message.body.get(4 + HEADER..).filter(|_| message.flags & HAS_ATTRIBUTES != 0).unwrap_or_default();
+    let rest =
+        message.body.get(4 + NLMSG_HEADER_LEN..).filter(|_| message.flags & NLM_F_ACK_TLVS != 0).unwrap_or_default();
     let words = attributes(rest)
-        .find(|(kind, _)| *kind == MESSAGE)
+        .find(|(kind, _)| *kind == NLMSGERR_ATTR_MSG)
         .map(|(_, text)| String::from_utf8_lossy(text).trim_end_matches('\0').to_owned());
-    Some(Refusal { errno: Errno::from_raw(-code), words })
+    Some(NetlinkError { errno: Errno::from_raw(-code), words })
 }

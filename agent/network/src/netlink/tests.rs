@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use nix::errno::Errno;
 
-use super::attributes::Attributes;
-use super::{Batch, Matches, RoutingRule, Rtnl, address, link, neighbour, route, rule};
+use super::attributes::AttributeWriter;
+use super::{NetlinkBatch, RoutingRule, Rtnl, RuleSelector, address, link, neighbour, route, rule};
 use crate::mac::MacAddress;
 use crate::model::Overlay;
 use crate::netns;
@@ -20,8 +20,8 @@ fn in_namespace(test: fn(&mut Rtnl)) {
     netns::create(|| Rtnl::open().map(|mut rtnl| test(&mut rtnl))).unwrap();
 }
 
-fn send(rtnl: &mut Rtnl, requests: impl FnOnce(&mut Batch)) -> Result<(), Errno> {
-    let mut batch = Batch::default();
+fn send(rtnl: &mut Rtnl, requests: impl FnOnce(&mut NetlinkBatch)) -> Result<(), Errno> {
+    let mut batch = NetlinkBatch::default();
     requests(&mut batch);
     rtnl.send(batch).map_err(|(_, refusal)| refusal.errno)
 }
@@ -41,13 +41,13 @@ fn bridge(rtnl: &mut Rtnl) -> u32 {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn links_are_read_as_they_were_set() {
+fn link_settings_round_trip() {
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
         let found = rtnl.link_at(index).unwrap().unwrap();
         assert_eq!((&*found.name, found.mtu, found.mac, found.up, found.bridge), ("br0", 1400, Some(MAC), true, true));
         send(rtnl, |b| {
-            b.add_wire("one", "two");
+            b.add_local_veth("one", "two");
             b.set_master("one", index);
             b.set_port("one", true, true);
             b.set_alias("one", "web");
@@ -66,7 +66,7 @@ fn links_are_read_as_they_were_set() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn addresses_and_routes_are_read_as_they_were_set() {
+fn addresses_and_routes_round_trip() {
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
         send(rtnl, |b| {
@@ -89,22 +89,25 @@ fn addresses_and_routes_are_read_as_they_were_set() {
 #[test]
 #[ignore = "needs root; tests/run runs it"]
 fn tables_above_255_keep_their_number() {
-    const TABLE: u32 = 0x1_0007;
+    const LARGE_TABLE_ID: u32 = 0x1_0007;
     in_namespace(|rtnl| {
         let (index, gateway) = (bridge(rtnl), ip("10.1.2.1"));
-        let rule =
-            |table| RoutingRule { priority: 90, table, matches: Matches::Mark { v6: false, mark: 0x1234, link: None } };
+        let rule = |table| RoutingRule {
+            priority: 90,
+            table,
+            matches: RuleSelector::Mark { v6: false, mark: 0x1234, link: None },
+        };
         send(rtnl, |b| {
-            b.add_rule(&rule(TABLE));
-            b.set_table_route(TABLE, index, gateway);
+            b.add_rule(&rule(LARGE_TABLE_ID));
+            b.set_table_route(LARGE_TABLE_ID, index, gateway);
         })
         .unwrap();
         assert_eq!(rtnl.marked_rules(false, 90).unwrap(), [0x1234]);
         assert!(rtnl.marked_rules(false, 91).unwrap().is_empty());
         assert_eq!(send(rtnl, |b| b.delete_rule(&rule(7))), Err(Errno::ENOENT));
         assert_eq!(send(rtnl, |b| b.delete_table_route(7, index, gateway)), Err(Errno::ESRCH));
-        assert_eq!(send(rtnl, |b| b.delete_rule(&rule(TABLE))), Ok(()));
-        assert_eq!(send(rtnl, |b| b.delete_table_route(TABLE, index, gateway)), Ok(()));
+        assert_eq!(send(rtnl, |b| b.delete_rule(&rule(LARGE_TABLE_ID))), Ok(()));
+        assert_eq!(send(rtnl, |b| b.delete_table_route(LARGE_TABLE_ID, index, gateway)), Ok(()));
     });
 }
 
@@ -135,7 +138,7 @@ fn a_tunnel_listens_on_its_port_and_keeps_its_entries() {
 #[test]
 #[ignore = "needs root; tests/run runs it"]
 fn truncated_replies_are_skipped() {
-    type Parses = fn(&[u8]) -> bool;
+    type ReplyParser = fn(&[u8]) -> bool;
     in_namespace(|rtnl| {
         let index = bridge(rtnl);
         send(rtnl, |b| {
@@ -143,11 +146,11 @@ fn truncated_replies_are_skipped() {
             b.add_rule(&RoutingRule {
                 priority: 90,
                 table: 7,
-                matches: Matches::Mark { v6: false, mark: 1, link: None },
+                matches: RuleSelector::Mark { v6: false, mark: 1, link: None },
             });
         })
         .unwrap();
-        let parsers: [(u16, usize, Parses); 5] = [
+        let parsers: [(u16, usize, ReplyParser); 5] = [
             (libc::RTM_GETLINK, 16, |body| link::parse(body).is_some()),
             (libc::RTM_GETADDR, 8, |body| address::parse(body).is_some()),
             (libc::RTM_GETROUTE, 12, |body| route::host_route(body).is_some()),
@@ -171,17 +174,17 @@ fn truncated_replies_are_skipped() {
 #[test]
 fn unknown_attributes_are_ignored_and_malformed_values_are_rejected() {
     let mut body = link::named("br0");
-    Attributes(&mut body).bytes(0x3000, &[1, 2, 3]);
+    AttributeWriter(&mut body).bytes(0x3000, &[1, 2, 3]);
     // This sets `NLA_F_NESTED`, which the kernel may or may not do.
     link::put_kind(&mut body, "bridge", &|_| {});
     assert!(link::parse(&body).is_some_and(|link| link.name == "br0" && link.bridge));
-    Attributes(&mut body).ne16(libc::IFLA_MTU, 1500);
+    AttributeWriter(&mut body).ne16(libc::IFLA_MTU, 1500);
     assert_eq!(link::parse(&body), None);
 }
 
 #[test]
 fn a_link_whose_alias_is_not_unicode_is_found() {
     let mut body = link::named("br0");
-    Attributes(&mut body).bytes(libc::IFLA_IFALIAS, b"B\xfcro\0");
+    AttributeWriter(&mut body).bytes(libc::IFLA_IFALIAS, b"B\xfcro\0");
     assert!(link::parse(&body).is_some_and(|link| link.name == "br0" && link.alias.is_none()));
 }

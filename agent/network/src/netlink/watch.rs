@@ -8,41 +8,41 @@ use nix::sys::socket::{MsgFlags, recv};
 use tokio::io::unix::AsyncFd;
 
 use super::attributes::attributes;
-use super::socket::{Family, Socket, messages};
+use super::socket::{NetlinkFamily, NetlinkSocket, messages};
 
 /// `NFNLGRP_NFTABLES`
-const FIREWALL: libc::c_int = 7;
+const NFTABLES_GROUP: libc::c_int = 7;
 /// `RTNLGRP_IPV4_RULE`, `RTNLGRP_IPV6_RULE`, `RTNLGRP_IPV4_NETCONF`, `RTNLGRP_IPV6_NETCONF`
-const ROUTING: [libc::c_int; 4] = [8, 19, 24, 25];
+const ROUTING_GROUPS: [libc::c_int; 4] = [8, 19, 24, 25];
 /// The largest notification is a firewall rule.
-const BUFFER: usize = 64 * 1024;
+const NOTIFICATION_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Sockets that receive notifications of changes in one network namespace.
 #[derive(Debug)]
-pub(crate) struct Notes {
+pub(crate) struct NotificationSockets {
     firewall: OwnedFd,
     routing: OwnedFd,
 }
 
-impl Notes {
+impl NotificationSockets {
     /// Opens the sockets in the calling thread's network namespace.
     pub(crate) fn open() -> io::Result<Self> {
-        let firewall = Socket::open(Family::Netfilter)?.listen(&[FIREWALL])?;
-        Ok(Self { firewall, routing: Socket::open(Family::Route)?.listen(&ROUTING)? })
+        let firewall = NetlinkSocket::open(NetlinkFamily::Netfilter)?.listen(&[NFTABLES_GROUP])?;
+        Ok(Self { firewall, routing: NetlinkSocket::open(NetlinkFamily::Route)?.listen(&ROUTING_GROUPS)? })
     }
 }
 
-/// Waits for changes by others.
+/// Waits for changes made by other programs.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct NetlinkWatcher {
     firewall: AsyncFd<OwnedFd>,
     routing: AsyncFd<OwnedFd>,
     /// Our own table. Only its removal matters, because every published port changes it.
     table: String,
 }
 
-impl Watch {
-    pub(crate) fn new(notes: Notes, table: String) -> io::Result<Self> {
+impl NetlinkWatcher {
+    pub(crate) fn new(notes: NotificationSockets, table: String) -> io::Result<Self> {
         // The other constructor is unsafe because a type may return a wrong descriptor; `OwnedFd` returns its own.
         #[allow(deprecated)]
         let watched = AsyncFd::new;
@@ -59,7 +59,7 @@ impl Watch {
 }
 
 async fn wait(socket: &AsyncFd<OwnedFd>, matters: impl Fn(u16, &[u8]) -> bool) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER];
+    let mut buffer = vec![0; NOTIFICATION_BUFFER_BYTES];
     loop {
         let mut ready = socket.readable().await?;
         let mut changed = false;
@@ -83,8 +83,8 @@ async fn wait(socket: &AsyncFd<OwnedFd>, matters: impl Fn(u16, &[u8]) -> bool) -
 
 /// Returns whether our table was removed, or another table's chains or rules have changed.
 fn is_firewall(own: &str, kind: u16, body: &[u8]) -> bool {
-    const SUBSYSTEM: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
-    if kind >> 8 != SUBSYSTEM {
+    const NFTABLES_SUBSYSTEM_ID: u16 = libc::NFNL_SUBSYS_NFTABLES as u16;
+    if kind >> 8 != NFTABLES_SUBSYSTEM_ID {
         return false;
     }
     let kind = i32::from(kind & 0xff);
@@ -105,14 +105,13 @@ fn is_firewall(own: &str, kind: u16, body: &[u8]) -> bool {
 
 /// Returns whether a routing rule was removed, or the settings for all interfaces have changed.
 fn is_routing(kind: u16, body: &[u8]) -> bool {
-    /// `RTM_NEWNETCONF`
-    const SETTINGS: u16 = 80;
-    const INTERFACE: u16 = 1;
-    const ALL: i32 = -1;
+    const RTM_NEWNETCONF: u16 = 80;
+    const NETCONFA_IFINDEX: u16 = 1;
+    const NETCONFA_IFINDEX_ALL: i32 = -1;
     match kind {
         libc::RTM_DELRULE => true,
-        SETTINGS => attributes(body.get(4..).unwrap_or_default())
-            .any(|(kind, value)| kind == INTERFACE && value == ALL.to_ne_bytes()),
+        RTM_NEWNETCONF => attributes(body.get(4..).unwrap_or_default())
+            .any(|(kind, value)| kind == NETCONFA_IFINDEX && value == NETCONFA_IFINDEX_ALL.to_ne_bytes()),
         _ => false,
     }
 }

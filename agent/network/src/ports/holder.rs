@@ -5,14 +5,14 @@ use std::path::Path;
 
 use hoist_proto::spec::Protocol;
 
-use crate::error::Holder;
+use crate::error::ResourceHolder;
 
 /// Finds the process in /proc: first the socket, then its owner.
 ///
 /// The port is also in use if a socket is bound to all addresses, of either family: a socket on `::` also receives
 /// IPv4.
-pub(crate) fn find(address: IpAddr, port: u16, protocol: Protocol) -> Holder {
-    sockets(address, port, protocol).into_iter().find_map(owner).unwrap_or(Holder::Unknown)
+pub(crate) fn find(address: IpAddr, port: u16, protocol: Protocol) -> ResourceHolder {
+    sockets(address, port, protocol).into_iter().find_map(owner).unwrap_or(ResourceHolder::Unknown)
 }
 
 /// Returns the inodes of the matching sockets.
@@ -40,11 +40,11 @@ fn sockets(address: IpAddr, port: u16, protocol: Protocol) -> Vec<u64> {
 /// Parses a line of /proc/net/tcp (proc_net_tcp(5)); returns the local address, port and inode, or `None` for a
 /// connection.
 fn parse(line: &str, protocol: Protocol) -> Option<((IpAddr, u16), u64)> {
-    const LISTEN: &str = "0A";
+    const TCP_LISTEN_STATE: &str = "0A";
     let mut words = line.split_whitespace();
     let local = words.nth(1)?;
     let state = words.nth(1)?;
-    if protocol == Protocol::Tcp && state != LISTEN {
+    if protocol == Protocol::Tcp && state != TCP_LISTEN_STATE {
         return None;
     }
     let inode = words.nth(5)?.parse().ok()?;
@@ -62,7 +62,7 @@ fn parse(line: &str, protocol: Protocol) -> Option<((IpAddr, u16), u64)> {
     Some(((address, u16::from_str_radix(port, 16).ok()?), inode))
 }
 
-fn owner(inode: u64) -> Option<Holder> {
+fn owner(inode: u64) -> Option<ResourceHolder> {
     let wanted = format!("socket:[{inode}]");
     for entry in std::fs::read_dir("/proc").ok()?.flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|n| n.parse::<i32>().ok()) else { continue };
@@ -70,7 +70,7 @@ fn owner(inode: u64) -> Option<Holder> {
         let has = files.flatten().any(|f| std::fs::read_link(f.path()).is_ok_and(|link| link == Path::new(&wanted)));
         if has {
             let name = std::fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
-            return Some(Holder::Process { pid, name: name.trim().to_owned() });
+            return Some(ResourceHolder::Process { pid, name: name.trim().to_owned() });
         }
     }
     None
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_the_kernels_tables() {
+    fn proc_net_lines_are_parsed() {
         let line = "   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1";
         assert_eq!(parse(line, Protocol::Tcp), Some((("127.0.0.1".parse().unwrap(), 8080), 4711)));
         assert_eq!(parse(&line.replace(" 0A ", " 01 "), Protocol::Tcp), None);
@@ -92,10 +92,10 @@ mod tests {
     }
 
     #[test]
-    fn our_own_socket_is_found() {
+    fn port_holder_is_the_listening_process() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let holder = find("127.0.0.1".parse().unwrap(), port, Protocol::Tcp);
-        assert!(matches!(holder, Holder::Process { pid, .. } if pid == std::process::id() as i32), "{holder}");
+        assert!(matches!(holder, ResourceHolder::Process { pid, .. } if pid == std::process::id() as i32), "{holder}");
     }
 }

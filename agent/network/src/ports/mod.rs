@@ -5,4 +5,4 @@ mod relay;
 mod reservation;
 mod table;
 
-pub(crate) use table::{Ports, Target, has_ipv6};
+pub(crate) use table::{PortTarget, PublishedPortTable, has_ipv6};

@@ -24,19 +24,19 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use self::datagrams::Incoming;
-use crate::place::Place;
+use self::datagrams::PublishedUdpSocket;
+use crate::place::NetworkNamespaces;
 
 /// Maximum number of concurrent connections of one port; further ones wait.
-const CONNECTIONS: usize = 2048;
+const MAX_CONNECTIONS_PER_PORT: usize = 2048;
 /// The pause after a failure that would occur again immediately.
-const PAUSE: Duration = Duration::from_millis(50);
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A running relay, which stops when this is dropped.
 #[derive(Debug)]
-pub(super) struct Relay {
+pub(super) struct PortRelay {
     target: watch::Sender<SocketAddr>,
-    socket: Socket,
+    socket: RelaySocket,
     /// The relay's task, which is aborted when this is dropped.
     _task: JoinSet<()>,
 }
@@ -44,17 +44,17 @@ pub(super) struct Relay {
 /// The socket that reserves the port. The task also uses it, and only releases it some time after it was aborted, which
 /// is too late for the port's next user.
 #[derive(Debug)]
-enum Socket {
+enum RelaySocket {
     Tcp(Arc<TcpListener>),
-    Udp(Arc<Incoming>),
+    Udp(Arc<PublishedUdpSocket>),
     /// For an ordinary user's separate namespace.
     Callers(Arc<UdpSocket>),
 }
 
 /// The file that replaces the socket when it is closed.
-static NOTHING: OnceLock<OwnedFd> = OnceLock::new();
+static PLACEHOLDER_FD: OnceLock<OwnedFd> = OnceLock::new();
 
-impl Socket {
+impl RelaySocket {
     /// Closes the socket, even if others still use it.
     fn close(&self) {
         let descriptor = match self {
@@ -62,7 +62,7 @@ impl Socket {
             Self::Udp(incoming) => incoming.as_raw_fd(),
             Self::Callers(socket) => socket.as_raw_fd(),
         };
-        if let Some(nothing) = NOTHING.get() {
+        if let Some(nothing) = PLACEHOLDER_FD.get() {
             // SAFETY: both descriptors are open. The socket's stays ours until its last user drops it, and then closes
             // its replacement. Until then, all operations on it fail, as it is no longer a socket.
             unsafe { libc::dup3(nothing.as_raw_fd(), descriptor, libc::O_CLOEXEC) };
@@ -70,35 +70,40 @@ impl Socket {
     }
 }
 
-impl Drop for Relay {
+impl Drop for PortRelay {
     fn drop(&mut self) {
         self.socket.close();
     }
 }
 
-impl Relay {
+impl PortRelay {
     /// Returns whether there are relays for a protocol.
-    pub(super) fn carries(protocol: Protocol) -> bool {
+    pub(super) fn supports_protocol(protocol: Protocol) -> bool {
         protocol != Protocol::Sctp
     }
 
     /// Starts to forward what a socket receives. It must be bound and, for TCP, listening. Must be called within a
     /// tokio runtime.
-    pub(super) fn start(socket: OwnedFd, protocol: Protocol, target: SocketAddr, place: Place) -> io::Result<Self> {
-        if NOTHING.get().is_none() {
-            let _ = NOTHING.set(std::fs::File::open("/dev/null")?.into());
+    pub(super) fn start(
+        socket: OwnedFd,
+        protocol: Protocol,
+        target: SocketAddr,
+        place: NetworkNamespaces,
+    ) -> io::Result<Self> {
+        if PLACEHOLDER_FD.get().is_none() {
+            let _ = PLACEHOLDER_FD.set(std::fs::File::open("/dev/null")?.into());
         }
         let (sender, target) = watch::channel(target);
         let mut task = JoinSet::new();
         let socket = match protocol {
-            Protocol::Tcp => Socket::Tcp(Arc::new(TcpListener::from_std(socket.into())?)),
-            _ if place.is_own() => Socket::Callers(Arc::new(UdpSocket::from_std(socket.into())?)),
-            _ => Socket::Udp(Arc::new(Incoming::new(socket)?)),
+            Protocol::Tcp => RelaySocket::Tcp(Arc::new(TcpListener::from_std(socket.into())?)),
+            _ if place.is_rootless() => RelaySocket::Callers(Arc::new(UdpSocket::from_std(socket.into())?)),
+            _ => RelaySocket::Udp(Arc::new(PublishedUdpSocket::new(socket)?)),
         };
         match &socket {
-            Socket::Tcp(listener) => task.spawn(connections(listener.clone(), target, place)),
-            Socket::Udp(incoming) => task.spawn(datagrams::carry(incoming.clone(), target)),
-            Socket::Callers(socket) => task.spawn(callers::carry(socket.clone(), target, place)),
+            RelaySocket::Tcp(listener) => task.spawn(connections(listener.clone(), target, place)),
+            RelaySocket::Udp(incoming) => task.spawn(datagrams::relay_datagrams(incoming.clone(), target)),
+            RelaySocket::Callers(socket) => task.spawn(callers::relay_datagrams(socket.clone(), target, place)),
         };
         Ok(Self { target: sender, socket, _task: task })
     }
@@ -109,11 +114,11 @@ impl Relay {
     }
 }
 
-async fn connections(listener: Arc<TcpListener>, target: watch::Receiver<SocketAddr>, place: Place) {
+async fn connections(listener: Arc<TcpListener>, target: watch::Receiver<SocketAddr>, place: NetworkNamespaces) {
     let mut open = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept(), if open.len() < CONNECTIONS => accepted,
+            accepted = listener.accept(), if open.len() < MAX_CONNECTIONS_PER_PORT => accepted,
             Some(_) = open.join_next() => continue,
         };
         match accepted {
@@ -123,14 +128,14 @@ async fn connections(listener: Arc<TcpListener>, target: watch::Receiver<SocketA
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
 }
 
 /// Copies both directions of a connection, each until its own end.
-async fn connection(mut caller: TcpStream, from: SocketAddr, target: SocketAddr, place: Place) {
+async fn connection(mut caller: TcpStream, from: SocketAddr, target: SocketAddr, place: NetworkNamespaces) {
     let mut container = match place.dial(target, from).await {
         Ok(container) => container,
         Err(error) => {

@@ -3,7 +3,7 @@
 //! Packets do not pass through any process: the firewall's map sends them to the container before the kernel looks for
 //! a socket. Nevertheless, a socket is bound to the port. It prevents other processes from binding the port, where they
 //! would never receive a connection, and binding it is the only reliable way to find out whether the port is already in
-//! use. On an IPv6 address, the socket also belongs to a [`Relay`] for connections that the kernel cannot translate; on
+//! use. On an IPv6 address, the socket also belongs to a [`PortRelay`] for connections that the kernel cannot translate; on
 //! an IPv4 address, it has no other purpose.
 //!
 //! While no daemon is running, no socket is bound, but the firewall's map continues to work. If another process binds
@@ -20,29 +20,29 @@ use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, bind, listen, setsockopt, sockopt,
 };
 
-use super::relay::Relay;
-use crate::place::Place;
+use super::relay::PortRelay;
+use crate::place::NetworkNamespaces;
 
 /// A reserved port, which is released when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Reservation(Hold);
+pub(crate) struct PortReservation(ReservationHandle);
 
 #[derive(Debug)]
-enum Hold {
-    Socket(#[allow(dead_code, reason = "it is open, and that is all")] OwnedFd),
-    Relay(Relay),
+enum ReservationHandle {
+    Socket(#[allow(dead_code, reason = "only held to keep the port bound")] OwnedFd),
+    Relay(PortRelay),
     Nothing,
 }
 
 /// Why a port cannot be reserved.
 #[derive(Debug)]
-pub(crate) enum Refused {
+pub(crate) enum ReservationError {
     Taken,
     NotOurAddress,
     Other(io::Error),
 }
 
-impl Reservation {
+impl PortReservation {
     /// Reserves a port. If there is a `target`, the socket's connections are forwarded to it. Must be called within a
     /// tokio runtime.
     pub(crate) fn new(
@@ -50,38 +50,39 @@ impl Reservation {
         port: u16,
         protocol: Protocol,
         target: Option<SocketAddr>,
-        place: &Place,
-    ) -> Result<Self, Refused> {
-        if place.is_own() && !Relay::carries(protocol) {
-            return Err(Refused::Other(io::Error::other("only root can publish ports of this protocol")));
+        place: &NetworkNamespaces,
+    ) -> Result<Self, ReservationError> {
+        if place.is_rootless() && !PortRelay::supports_protocol(protocol) {
+            return Err(ReservationError::Other(io::Error::other("only root can publish ports of this protocol")));
         }
-        let target = target.filter(|_| Relay::carries(protocol));
+        let target = target.filter(|_| PortRelay::supports_protocol(protocol));
         let listens = target.is_some();
-        match (place.outside(move || bound(address, port, protocol, listens)), target) {
-            (Ok(socket), None) => Ok(Self(Hold::Socket(socket))),
+        match (place.run_on_host(move || bound(address, port, protocol, listens)), target) {
+            (Ok(socket), None) => Ok(Self(ReservationHandle::Socket(socket))),
             (Ok(socket), Some(target)) => {
-                let relay = Relay::start(socket, protocol, target, place.clone()).map_err(Refused::Other)?;
-                Ok(Self(Hold::Relay(relay)))
+                let relay =
+                    PortRelay::start(socket, protocol, target, place.clone()).map_err(ReservationError::Other)?;
+                Ok(Self(ReservationHandle::Relay(relay)))
             }
             // If the kernel does not support SCTP, no process of the host can use such a port.
             (Err(Errno::EPROTONOSUPPORT | Errno::ESOCKTNOSUPPORT), _) if protocol == Protocol::Sctp => {
-                Ok(Self(Hold::Nothing))
+                Ok(Self(ReservationHandle::Nothing))
             }
-            (Err(Errno::EADDRINUSE), _) => Err(Refused::Taken),
-            (Err(Errno::EADDRNOTAVAIL), _) => Err(Refused::NotOurAddress),
-            (Err(errno), _) => Err(Refused::Other(errno.into())),
+            (Err(Errno::EADDRINUSE), _) => Err(ReservationError::Taken),
+            (Err(Errno::EADDRNOTAVAIL), _) => Err(ReservationError::NotOurAddress),
+            (Err(errno), _) => Err(ReservationError::Other(errno.into())),
         }
     }
 
     /// Returns a value for a port without a socket, because another process has bound it. Only for ports that were
     /// already published by an earlier daemon.
     pub(crate) fn absent() -> Self {
-        Self(Hold::Nothing)
+        Self(ReservationHandle::Nothing)
     }
 
     /// Forwards new connections to another address from now on.
     pub(crate) fn redirect(&self, target: SocketAddr) {
-        if let Hold::Relay(relay) = &self.0 {
+        if let ReservationHandle::Relay(relay) = &self.0 {
             relay.redirect(target);
         }
     }

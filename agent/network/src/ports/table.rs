@@ -7,18 +7,18 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use hoist_proto::spec::{PortSpec, Protocol, PublishedPort};
 
 use super::holder;
-use super::relay::Relay;
-use super::reservation::{Refused, Reservation};
-use crate::error::{Error, Holder};
-use crate::place::Place;
+use super::relay::PortRelay;
+use super::reservation::{PortReservation, ReservationError};
+use crate::error::{Error, ResourceHolder};
+use crate::place::NetworkNamespaces;
 use crate::port_range::PortRange;
 
 /// Linux's default range of ephemeral ports.
-const EPHEMERAL: PortRange = PortRange { first: 32768, last: 60999 };
+const DEFAULT_EPHEMERAL_PORTS: PortRange = PortRange { first: 32768, last: 60999 };
 
 /// The destination of a container's ports, and the default address of the host.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Target {
+pub(crate) struct PortTarget {
     pub(crate) ipv4: Option<Ipv4Addr>,
     pub(crate) ipv6: Option<Ipv6Addr>,
     pub(crate) host_ip: Option<IpAddr>,
@@ -27,7 +27,7 @@ pub(crate) struct Target {
     pub(crate) carried: bool,
 }
 
-impl Target {
+impl PortTarget {
     /// Returns the container's address to which the firewall redirects connections to a host address: one of the same
     /// family.
     pub(crate) fn for_host(&self, host: IpAddr) -> Option<IpAddr> {
@@ -52,42 +52,42 @@ impl Target {
 }
 
 /// The parsed request for ports of one container.
-struct Wish<'a> {
+struct PortRequest<'a> {
     container: &'a str,
     addresses: Vec<IpAddr>,
     protocol: Protocol,
-    target: &'a Target,
+    target: &'a PortTarget,
 }
 
 #[derive(Debug)]
-struct Held {
+struct HeldPort {
     container: String,
     address: IpAddr,
     container_port: u16,
-    reservation: Reservation,
+    reservation: PortReservation,
 }
 
 /// The published ports of one daemon.
 #[derive(Debug)]
-pub(crate) struct Ports {
-    held: HashMap<(Protocol, u16), Vec<Held>>,
+pub(crate) struct PublishedPortTable {
+    held: HashMap<(Protocol, u16), Vec<HeldPort>>,
     dynamic: PortRange,
     next: u16,
     relays: bool,
-    place: Place,
+    place: NetworkNamespaces,
 }
 
-impl Ports {
+impl PublishedPortTable {
     /// Creates the table. `range` contains the ports for requests that do not name one; the default is the kernel's
     /// ephemeral range.
-    pub(crate) fn new(dynamic: Option<PortRange>, relays: bool, place: Place) -> Self {
-        let dynamic = dynamic.or_else(kernel_range).unwrap_or(EPHEMERAL);
-        Self { held: HashMap::new(), dynamic, next: dynamic.first, relays: relays || place.is_own(), place }
+    pub(crate) fn new(dynamic: Option<PortRange>, relays: bool, place: NetworkNamespaces) -> Self {
+        let dynamic = dynamic.or_else(kernel_range).unwrap_or(DEFAULT_EPHEMERAL_PORTS);
+        Self { held: HashMap::new(), dynamic, next: dynamic.first, relays: relays || place.is_rootless(), place }
     }
 
     /// Returns whether relays are used.
-    pub(crate) fn carries(&self, protocol: Protocol) -> bool {
-        self.relays && Relay::carries(protocol)
+    pub(crate) fn uses_relay(&self, protocol: Protocol) -> bool {
+        self.relays && PortRelay::supports_protocol(protocol)
     }
 
     /// Reserves either all requested ports or none.
@@ -95,7 +95,7 @@ impl Ports {
         &mut self,
         container: &str,
         requests: &[PortSpec],
-        target: &Target,
+        target: &PortTarget,
     ) -> Result<Vec<PublishedPort>, Error> {
         let mut taken = Vec::new();
         for request in requests {
@@ -108,16 +108,16 @@ impl Ports {
     }
 
     /// Reserves ports again that an earlier daemon has published, and that are still in the firewall's maps.
-    pub(crate) fn adopt(&mut self, container: &str, ports: &[PublishedPort], target: &Target) {
+    pub(crate) fn adopt(&mut self, container: &str, ports: &[PublishedPort], target: &PortTarget) {
         for port in ports {
             let to = target.relayed(port.host_ip, port.container_port).filter(|_| self.relays);
-            let taken = Reservation::new(port.host_ip, port.host_port, port.protocol, to, &self.place);
+            let taken = PortReservation::new(port.host_ip, port.host_port, port.protocol, to, &self.place);
             let reservation = taken.unwrap_or_else(|refused| {
                 let holder = find_holder(&self.place, port.host_ip, port.host_port, port.protocol);
                 tracing::warn!(?refused, %holder, container, "port {}/{} stays published", port.host_port, port.protocol);
-                Reservation::absent()
+                PortReservation::absent()
             });
-            let held = Held {
+            let held = HeldPort {
                 container: container.to_owned(),
                 address: port.host_ip,
                 container_port: port.container_port,
@@ -128,7 +128,7 @@ impl Ports {
     }
 
     /// Changes the destination of a container's ports.
-    pub(crate) fn redirect(&self, container: &str, ports: &[PublishedPort], target: &Target) {
+    pub(crate) fn redirect(&self, container: &str, ports: &[PublishedPort], target: &PortTarget) {
         for port in ports {
             let all = self.held.get(&(port.protocol, port.host_port)).into_iter().flatten();
             for held in all.filter(|held| held.container == container && held.address == port.host_ip) {
@@ -156,12 +156,12 @@ impl Ports {
         &mut self,
         container: &str,
         request: &PortSpec,
-        target: &Target,
+        target: &PortTarget,
         taken: &mut Vec<PublishedPort>,
     ) -> Result<(), Error> {
         let place = self.place.clone();
         let addresses = host_addresses(container, request, target, self.relays, &place)?;
-        let wish = Wish { container, addresses, protocol: request.protocol, target };
+        let wish = PortRequest { container, addresses, protocol: request.protocol, target };
         let mut publish = |host_port, container_port| {
             taken.extend(wish.addresses.iter().map(|host_ip| PublishedPort {
                 host_ip: *host_ip,
@@ -200,11 +200,17 @@ impl Ports {
 
     /// Reserves the first port that is free on all addresses, beginning at `start` and wrapping around at the end of
     /// the range.
-    fn find(&mut self, wish: &Wish<'_>, range: PortRange, start: u16, container_port: u16) -> Result<u16, Error> {
+    fn find(
+        &mut self,
+        wish: &PortRequest<'_>,
+        range: PortRange,
+        start: u16,
+        container_port: u16,
+    ) -> Result<u16, Error> {
         for port in (start..=range.last).chain(range.first..start) {
             match self.reserve(wish, port, container_port) {
                 Ok(()) => return Ok(port),
-                Err(Clash::Taken(..)) => {}
+                Err(PortConflict::Taken(..)) => {}
                 Err(clash) => return Err(clash.explain(port, wish.protocol, &self.place)),
             }
         }
@@ -212,27 +218,27 @@ impl Ports {
     }
 
     /// Reserves a port either on all addresses or on none.
-    fn reserve(&mut self, wish: &Wish<'_>, port: u16, container_port: u16) -> Result<(), Clash> {
+    fn reserve(&mut self, wish: &PortRequest<'_>, port: u16, container_port: u16) -> Result<(), PortConflict> {
         let mut taken = Vec::with_capacity(wish.addresses.len());
         for &address in &wish.addresses {
             if let Some(held) = self.holder(address, port, wish.protocol) {
-                return Err(Clash::Taken(address, Some(held.container.clone())));
+                return Err(PortConflict::Taken(address, Some(held.container.clone())));
             }
             let target = wish.target.relayed(address, container_port).filter(|_| self.relays);
-            match Reservation::new(address, port, wish.protocol, target, &self.place) {
+            match PortReservation::new(address, port, wish.protocol, target, &self.place) {
                 Ok(reservation) => {
-                    taken.push(Held { container: wish.container.to_owned(), address, container_port, reservation });
+                    taken.push(HeldPort { container: wish.container.to_owned(), address, container_port, reservation });
                 }
-                Err(Refused::Taken) => return Err(Clash::Taken(address, None)),
-                Err(Refused::NotOurAddress) => return Err(Clash::NotOurAddress(address)),
-                Err(Refused::Other(source)) => return Err(Clash::Other(address, source)),
+                Err(ReservationError::Taken) => return Err(PortConflict::Taken(address, None)),
+                Err(ReservationError::NotOurAddress) => return Err(PortConflict::NotOurAddress(address)),
+                Err(ReservationError::Other(source)) => return Err(PortConflict::Other(address, source)),
             }
         }
         self.held.entry((wish.protocol, port)).or_default().extend(taken);
         Ok(())
     }
 
-    fn holder(&self, address: IpAddr, port: u16, protocol: Protocol) -> Option<&Held> {
+    fn holder(&self, address: IpAddr, port: u16, protocol: Protocol) -> Option<&HeldPort> {
         self.held.get(&(protocol, port))?.iter().find(|held| {
             held.address.is_ipv6() == address.is_ipv6()
                 && (held.address == address || held.address.is_unspecified() || address.is_unspecified())
@@ -241,20 +247,20 @@ impl Ports {
 }
 
 /// Why a port cannot be reserved. Its current user is only determined if the error is shown.
-enum Clash {
+enum PortConflict {
     Taken(IpAddr, Option<String>),
     NotOurAddress(IpAddr),
     Other(IpAddr, io::Error),
 }
 
-impl Clash {
-    fn explain(self, port: u16, protocol: Protocol, place: &Place) -> Error {
+impl PortConflict {
+    fn explain(self, port: u16, protocol: Protocol, place: &NetworkNamespaces) -> Error {
         match self {
             Self::Taken(address, container) => Error::PortInUse {
                 address: SocketAddr::new(address, port),
                 protocol,
                 holder: match container {
-                    Some(container) => Holder::Container(container),
+                    Some(container) => ResourceHolder::Container(container),
                     None => find_holder(place, address, port, protocol),
                 },
             },
@@ -270,12 +276,12 @@ impl Clash {
 /// Returns the error for a port that only root can use.
 fn low_port(port: u16) -> io::Error {
     let remedy = format!("sysctl -w net.ipv4.ip_unprivileged_port_start={port}");
-    let text = format!("only root can use this port; an administrator can allow it to everybody with: {remedy}");
+    let text = format!("only root can use this port; an administrator can allow it for all users with: {remedy}");
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 
-fn find_holder(place: &Place, address: IpAddr, port: u16, protocol: Protocol) -> Holder {
-    place.outside(move || holder::find(address, port, protocol))
+fn find_holder(place: &NetworkNamespaces, address: IpAddr, port: u16, protocol: Protocol) -> ResourceHolder {
+    place.run_on_host(move || holder::find(address, port, protocol))
 }
 
 /// Returns the host's addresses for a request: those from which the container can be reached, through the firewall or a
@@ -283,11 +289,11 @@ fn find_holder(place: &Place, address: IpAddr, port: u16, protocol: Protocol) ->
 fn host_addresses(
     container: &str,
     request: &PortSpec,
-    target: &Target,
+    target: &PortTarget,
     relays: bool,
-    place: &Place,
+    place: &NetworkNamespaces,
 ) -> Result<Vec<IpAddr>, Error> {
-    let relays = relays && Relay::carries(request.protocol);
+    let relays = relays && PortRelay::supports_protocol(request.protocol);
     let leads = |host: IpAddr| {
         target.for_host(host).is_some() || relays && target.relayed(host, request.container_port.0).is_some()
     };
@@ -307,7 +313,7 @@ fn host_addresses(
             let mut all = Vec::new();
             all.extend(target.ipv4.map(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED)));
             let any6 = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
-            all.extend((target.for_host(any6).is_some() || leads(any6) && place.outside(has_ipv6)).then_some(any6));
+            all.extend((target.for_host(any6).is_some() || leads(any6) && place.run_on_host(has_ipv6)).then_some(any6));
             if all.is_empty() { Err(Error::NotPublishable(container.to_owned())) } else { Ok(all) }
         }
     }

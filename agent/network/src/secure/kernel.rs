@@ -4,84 +4,86 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::key::{NodeKey, PrivateKey};
-use crate::netlink::{Attributes, Generic, attributes};
+use crate::netlink::{AttributeWriter, GenericNetlinkSocket, attributes};
 
-const FAMILY: &str = "wireguard";
-const GET_DEVICE: u8 = 0;
-const SET_DEVICE: u8 = 1;
+const WG_GENL_NAME: &str = "wireguard";
+const WG_CMD_GET_DEVICE: u8 = 0;
+const WG_CMD_SET_DEVICE: u8 = 1;
 
 mod device {
-    pub(super) const NAME: u16 = 2;
-    pub(super) const PRIVATE_KEY: u16 = 3;
-    pub(super) const LISTEN_PORT: u16 = 6;
-    pub(super) const PEERS: u16 = 8;
+    pub(super) const WGDEVICE_A_IFNAME: u16 = 2;
+    pub(super) const WGDEVICE_A_PRIVATE_KEY: u16 = 3;
+    pub(super) const WGDEVICE_A_LISTEN_PORT: u16 = 6;
+    pub(super) const WGDEVICE_A_PEERS: u16 = 8;
 }
 
 mod peer {
-    pub(super) const PUBLIC_KEY: u16 = 1;
-    pub(super) const FLAGS: u16 = 3;
-    pub(super) const ENDPOINT: u16 = 4;
-    pub(super) const KEEPALIVE: u16 = 5;
-    pub(super) const ALLOWED_IPS: u16 = 9;
+    pub(super) const WGPEER_A_PUBLIC_KEY: u16 = 1;
+    pub(super) const WGPEER_A_FLAGS: u16 = 3;
+    pub(super) const WGPEER_A_ENDPOINT: u16 = 4;
+    pub(super) const WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL: u16 = 5;
+    pub(super) const WGPEER_A_ALLOWEDIPS: u16 = 9;
 
-    pub(super) const REMOVE: u32 = 1;
-    pub(super) const REPLACE_ALLOWED_IPS: u32 = 2;
-    pub(super) const UPDATE_ONLY: u32 = 4;
+    pub(super) const WGPEER_F_REMOVE_ME: u32 = 1;
+    pub(super) const WGPEER_F_REPLACE_ALLOWEDIPS: u32 = 2;
+    pub(super) const WGPEER_F_UPDATE_ONLY: u32 = 4;
 }
 
 mod allowed {
-    pub(super) const FAMILY: u16 = 1;
-    pub(super) const ADDRESS: u16 = 2;
-    pub(super) const PREFIX: u16 = 3;
+    pub(super) const WGALLOWEDIP_A_FAMILY: u16 = 1;
+    pub(super) const WGALLOWEDIP_A_IPADDR: u16 = 2;
+    pub(super) const WGALLOWEDIP_A_CIDR_MASK: u16 = 3;
 }
 
 /// Maximum number of peers in one request, because the size of attributes is limited.
-const BATCH: usize = 128;
+const MAX_PEERS_PER_REQUEST: usize = 128;
 
 /// A WireGuard interface of the kernel.
 #[derive(Debug)]
-pub(super) struct Kernel {
-    generic: Generic,
+pub(super) struct KernelWireGuard {
+    generic: GenericNetlinkSocket,
     name: String,
 }
 
 /// The settings of an interface.
-pub(super) struct Device {
+pub(super) struct WireGuardDeviceConfig {
     pub(super) key: PrivateKey,
     pub(super) port: u16,
     pub(super) peers: Vec<NodeKey>,
 }
 
-impl Kernel {
+impl KernelWireGuard {
     /// Opens the interface with this name in the calling thread's namespace.
     pub(super) fn open(name: &str) -> io::Result<Self> {
-        Ok(Self { generic: Generic::open(FAMILY)?, name: name.to_owned() })
+        Ok(Self { generic: GenericNetlinkSocket::open(WG_GENL_NAME)?, name: name.to_owned() })
     }
 
     pub(super) fn set_up(&mut self, key: &PrivateKey, port: u16) -> io::Result<()> {
         let name = self.name.clone();
-        self.generic.change(SET_DEVICE, |a| {
-            a.text(device::NAME, &name).bytes(device::PRIVATE_KEY, key.secret().as_bytes());
-            a.bytes(device::LISTEN_PORT, &port.to_ne_bytes());
+        self.generic.change(WG_CMD_SET_DEVICE, |a| {
+            a.text(device::WGDEVICE_A_IFNAME, &name).bytes(device::WGDEVICE_A_PRIVATE_KEY, key.secret().as_bytes());
+            a.bytes(device::WGDEVICE_A_LISTEN_PORT, &port.to_ne_bytes());
         })?;
         Ok(())
     }
 
     /// Returns the interface's settings; `None` if it has no key.
-    pub(super) fn read(&mut self) -> io::Result<Option<Device>> {
+    pub(super) fn read(&mut self) -> io::Result<Option<WireGuardDeviceConfig>> {
         let (mut key, mut port, mut peers) = (None, 0, Vec::new());
         let name = self.name.clone();
         self.generic.dump(
-            GET_DEVICE,
-            |a| _ = a.text(device::NAME, &name),
+            WG_CMD_GET_DEVICE,
+            |a| _ = a.text(device::WGDEVICE_A_IFNAME, &name),
             |answer| {
                 for (kind, value) in attributes(answer) {
                     match kind {
-                        device::PRIVATE_KEY => key = value.first_chunk().copied(),
-                        device::LISTEN_PORT => port = value.first_chunk().map_or(0, |p| u16::from_ne_bytes(*p)),
-                        device::PEERS => {
+                        device::WGDEVICE_A_PRIVATE_KEY => key = value.first_chunk().copied(),
+                        device::WGDEVICE_A_LISTEN_PORT => {
+                            port = value.first_chunk().map_or(0, |p| u16::from_ne_bytes(*p))
+                        }
+                        device::WGDEVICE_A_PEERS => {
                             let all = attributes(value).filter_map(|(_, one)| {
-                                let (_, key) = attributes(one).find(|(kind, _)| *kind == peer::PUBLIC_KEY)?;
+                                let (_, key) = attributes(one).find(|(kind, _)| *kind == peer::WGPEER_A_PUBLIC_KEY)?;
                                 key.first_chunk().copied().map(NodeKey::from_bytes)
                             });
                             peers.extend(all);
@@ -91,21 +93,22 @@ impl Kernel {
                 }
             },
         )?;
-        Ok(key.map(|key| Device { key: PrivateKey::from_bytes(key), port, peers }))
+        Ok(key.map(|key| WireGuardDeviceConfig { key: PrivateKey::from_bytes(key), port, peers }))
     }
 
     /// Adds peers, or changes their endpoints.
     pub(super) fn set_peers(&mut self, peers: &[(NodeKey, SocketAddr)]) -> io::Result<()> {
         self.change_peers(peers, |a, (key, endpoint)| {
-            let one = |a: &mut Attributes<'_>, keepalive: u16| {
-                a.bytes(peer::PUBLIC_KEY, key.bytes());
-                a.bytes(peer::FLAGS, &peer::REPLACE_ALLOWED_IPS.to_ne_bytes());
-                a.bytes(peer::ENDPOINT, &socket_address(*endpoint));
-                a.bytes(peer::KEEPALIVE, &keepalive.to_ne_bytes());
-                a.nest(peer::ALLOWED_IPS, |a| {
+            let one = |a: &mut AttributeWriter<'_>, keepalive: u16| {
+                a.bytes(peer::WGPEER_A_PUBLIC_KEY, key.bytes());
+                a.bytes(peer::WGPEER_A_FLAGS, &peer::WGPEER_F_REPLACE_ALLOWEDIPS.to_ne_bytes());
+                a.bytes(peer::WGPEER_A_ENDPOINT, &socket_address(*endpoint));
+                a.bytes(peer::WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL, &keepalive.to_ne_bytes());
+                a.nest(peer::WGPEER_A_ALLOWEDIPS, |a| {
                     a.nest(0, |a| {
-                        a.bytes(allowed::FAMILY, &(libc::AF_INET6 as u16).to_ne_bytes());
-                        a.bytes(allowed::ADDRESS, &key.inner().octets()).bytes(allowed::PREFIX, &[128]);
+                        a.bytes(allowed::WGALLOWEDIP_A_FAMILY, &(libc::AF_INET6 as u16).to_ne_bytes());
+                        a.bytes(allowed::WGALLOWEDIP_A_IPADDR, &key.tunnel_address().octets())
+                            .bytes(allowed::WGALLOWEDIP_A_CIDR_MASK, &[128]);
                     });
                 });
             };
@@ -119,17 +122,18 @@ impl Kernel {
     pub(super) fn remove_peers(&mut self, peers: &[NodeKey]) -> io::Result<()> {
         self.change_peers(peers, |a, key| {
             a.nest(0, |a| {
-                let flags = peer::REMOVE | peer::UPDATE_ONLY;
-                a.bytes(peer::PUBLIC_KEY, key.bytes()).bytes(peer::FLAGS, &flags.to_ne_bytes());
+                let flags = peer::WGPEER_F_REMOVE_ME | peer::WGPEER_F_UPDATE_ONLY;
+                a.bytes(peer::WGPEER_A_PUBLIC_KEY, key.bytes()).bytes(peer::WGPEER_A_FLAGS, &flags.to_ne_bytes());
             });
         })
     }
 
-    fn change_peers<T>(&mut self, peers: &[T], one: impl Fn(&mut Attributes<'_>, &T)) -> io::Result<()> {
-        for some in peers.chunks(BATCH) {
+    fn change_peers<T>(&mut self, peers: &[T], one: impl Fn(&mut AttributeWriter<'_>, &T)) -> io::Result<()> {
+        for some in peers.chunks(MAX_PEERS_PER_REQUEST) {
             let name = self.name.clone();
-            self.generic.change(SET_DEVICE, |a| {
-                a.text(device::NAME, &name).nest(device::PEERS, |a| some.iter().for_each(|peer| one(a, peer)));
+            self.generic.change(WG_CMD_SET_DEVICE, |a| {
+                a.text(device::WGDEVICE_A_IFNAME, &name)
+                    .nest(device::WGDEVICE_A_PEERS, |a| some.iter().for_each(|peer| one(a, peer)));
             })?;
         }
         Ok(())

@@ -18,36 +18,36 @@ use std::path::Path;
 
 use nix::errno::Errno;
 
-use self::kernel::Kernel;
-use self::user::User;
+use self::kernel::KernelWireGuard;
+use self::user::UserspaceWireGuard;
 use crate::key::{NodeKey, PrivateKey};
 
-use crate::netlink::{Batch, Rtnl};
+use crate::netlink::{NetlinkBatch, Rtnl};
 use crate::netns;
 
 /// The size of the headers that WireGuard adds to a packet: IP, UDP, its own, and the authentication tag.
-const AROUND_IPV4: u32 = 20 + 8 + 32;
-const AROUND_IPV6: u32 = 40 + 8 + 32;
+const WIREGUARD_OVERHEAD_IPV4: u32 = 20 + 8 + 32;
+const WIREGUARD_OVERHEAD_IPV6: u32 = 40 + 8 + 32;
 /// The interface's name in the tunnel's namespace.
-const LINK: &str = "wg0";
+const WIREGUARD_LINK: &str = "wg0";
 
 /// Returns the MTU inside a tunnel whose headers have this size.
 ///
 /// The kernel turns IPv6 off on links below 1280 bytes. So on a narrow path, such as a VPN, the tunnel keeps that size,
 /// and relies on fragments and on the discovery of the path's MTU for the largest packets.
 pub(crate) fn inner_mtu(outer: u32, headers: u32) -> u32 {
-    const IPV6_MINIMUM: u32 = 1280;
-    outer.saturating_sub(headers).max(IPV6_MINIMUM)
+    const IPV6_MIN_MTU: u32 = 1280;
+    outer.saturating_sub(headers).max(IPV6_MIN_MTU)
 }
 
 /// Returns by how much the tunnel reduces the MTU, if packets are sent from this address.
-pub(crate) fn around(local: IpAddr) -> u32 {
-    if local.is_ipv6() { AROUND_IPV6 } else { AROUND_IPV4 }
+pub(crate) fn wireguard_overhead(local: IpAddr) -> u32 {
+    if local.is_ipv6() { WIREGUARD_OVERHEAD_IPV6 } else { WIREGUARD_OVERHEAD_IPV4 }
 }
 
 /// This machine's settings for the tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ends {
+pub(crate) struct TunnelConfig {
     /// The machine's address to which others send.
     pub(crate) local: IpAddr,
     /// The UDP port, which is the same on all machines.
@@ -60,7 +60,7 @@ pub(crate) struct Ends {
 
 /// The tunnel to all machines that share an encrypted network with this one.
 #[derive(Debug)]
-pub(crate) struct Secure {
+pub(crate) struct EncryptedTunnel {
     pub(crate) namespace: File,
     /// A socket in the tunnel's namespace.
     pub(crate) rtnl: Rtnl,
@@ -68,8 +68,8 @@ pub(crate) struct Secure {
     port: u16,
     /// The address to which packets must be sent; the kernel accepts packets to any address.
     local: Option<IpAddr>,
-    link: Link,
-    peers: BTreeMap<NodeKey, Far>,
+    link: WireGuardBackend,
+    peers: BTreeMap<NodeKey, RemoteMachine>,
     /// Peers from an earlier daemon that the kernel still has, and that were not reported yet.
     stale: BTreeSet<NodeKey>,
     /// Whether this daemon has created it. Links that an earlier daemon has created use another tunnel, and must be
@@ -78,27 +78,27 @@ pub(crate) struct Secure {
 }
 
 #[derive(Debug)]
-enum Link {
-    Kernel(Kernel),
-    User(User),
+enum WireGuardBackend {
+    Kernel(KernelWireGuard),
+    User(UserspaceWireGuard),
 }
 
 /// Another machine.
 #[derive(Debug)]
-struct Far {
+struct RemoteMachine {
     address: IpAddr,
     /// The number of known containers on it.
     count: usize,
 }
 
-impl Secure {
+impl EncryptedTunnel {
     /// Takes over the tunnel and key of an earlier daemon, if the kernel handles the encryption.
     pub(crate) fn adopt(pin: &Path) -> io::Result<Option<(Self, PrivateKey)>> {
         let namespace = File::open(pin)?;
-        let (rtnl, kernel) = netns::within(namespace.as_fd(), || {
+        let (rtnl, kernel) = netns::run_in_namespace(namespace.as_fd(), || {
             let mut rtnl = Rtnl::open()?;
-            let kernel = match rtnl.link(LINK)? {
-                Some(_) => Some(Kernel::open(LINK)?),
+            let kernel = match rtnl.link(WIREGUARD_LINK)? {
+                Some(_) => Some(KernelWireGuard::open(WIREGUARD_LINK)?),
                 None => None,
             };
             Ok((rtnl, kernel))
@@ -111,7 +111,7 @@ impl Secure {
             own: device.key.public(),
             port: device.port,
             local: None,
-            link: Link::Kernel(kernel),
+            link: WireGuardBackend::Kernel(kernel),
             peers: BTreeMap::new(),
             stale: device.peers.into_iter().collect(),
             fresh: false,
@@ -121,24 +121,24 @@ impl Secure {
 
     /// Creates the tunnel and pins its namespace. `host` is a socket in the machine's namespace, which must be that of
     /// the calling thread.
-    pub(crate) fn make(host: &mut Rtnl, key: &PrivateKey, ends: Ends, pin: &Path) -> io::Result<Self> {
+    pub(crate) fn create_tunnel(host: &mut Rtnl, key: &PrivateKey, ends: TunnelConfig, pin: &Path) -> io::Result<Self> {
         let (namespace, rtnl) = netns::create(|| {
             let mut rtnl = Rtnl::open()?;
-            let mut batch = Batch::default();
+            let mut batch = NetlinkBatch::default();
             batch.set_up("lo");
             rtnl.send(batch).map_err(|(_, refusal)| refusal)?;
             Ok(rtnl)
         })?;
-        let by_kernel = ends.by_kernel && make_kernels(host, &namespace)?;
+        let by_kernel = ends.by_kernel && create_kernel_interface(host, &namespace)?;
         let link = if by_kernel {
-            let mut kernel = netns::within(namespace.as_fd(), || Kernel::open(LINK))?;
+            let mut kernel = netns::run_in_namespace(namespace.as_fd(), || KernelWireGuard::open(WIREGUARD_LINK))?;
             kernel.set_up(key, ends.port)?;
-            Link::Kernel(kernel)
+            WireGuardBackend::Kernel(kernel)
         } else {
-            let device = netns::within(namespace.as_fd(), || user::device(LINK))?;
-            let user =
-                User::start(device, key, SocketAddr::new(ends.local, ends.port)).map_err(|e| taken(e, ends.port))?;
-            Link::User(user)
+            let device = netns::run_in_namespace(namespace.as_fd(), || user::device(WIREGUARD_LINK))?;
+            let user = UserspaceWireGuard::start(device, key, SocketAddr::new(ends.local, ends.port))
+                .map_err(|e| taken(e, ends.port))?;
+            WireGuardBackend::User(user)
         };
         let own = key.public();
         let (peers, stale) = (BTreeMap::new(), BTreeSet::new());
@@ -150,33 +150,33 @@ impl Secure {
     }
 
     /// Returns whether the tunnel has these settings, after changing those that can be changed.
-    pub(crate) fn fits(&mut self, ends: Ends) -> io::Result<bool> {
+    pub(crate) fn try_reconfigure(&mut self, ends: TunnelConfig) -> io::Result<bool> {
         if self.port != ends.port || self.local.is_some_and(|local| local != ends.local) {
             return Ok(false);
         }
         self.bring_up(ends).map(|()| true)
     }
 
-    pub(crate) fn own(&self) -> NodeKey {
+    pub(crate) fn local_key(&self) -> NodeKey {
         self.own
     }
 
-    fn bring_up(&mut self, ends: Ends) -> io::Result<()> {
+    fn bring_up(&mut self, ends: TunnelConfig) -> io::Result<()> {
         let missing = || io::Error::other("the tunnel's interface was removed");
-        let index = self.rtnl.link(LINK)?.ok_or_else(missing)?.index;
-        netns::within(self.namespace.as_fd(), || {
-            let directory = format!("/proc/sys/net/ipv6/conf/{LINK}");
+        let index = self.rtnl.link(WIREGUARD_LINK)?.ok_or_else(missing)?.index;
+        netns::run_in_namespace(self.namespace.as_fd(), || {
+            let directory = format!("/proc/sys/net/ipv6/conf/{WIREGUARD_LINK}");
             std::fs::write(format!("{directory}/disable_ipv6"), "0").map_err(|error| {
                 io::Error::new(error.kind(), format!("encrypted networks need IPv6 in the kernel: {error}"))
             })
         })?;
-        let mut batch = Batch::default();
-        batch.no_automatic_ipv6(LINK);
-        batch.set_mtu(LINK, inner_mtu(ends.outer_mtu, around(ends.local)));
-        batch.add_address(index, self.own.inner().into(), 128);
-        batch.set_up(LINK);
+        let mut batch = NetlinkBatch::default();
+        batch.no_automatic_ipv6(WIREGUARD_LINK);
+        batch.set_mtu(WIREGUARD_LINK, inner_mtu(ends.outer_mtu, wireguard_overhead(ends.local)));
+        batch.add_address(index, self.own.tunnel_address().into(), 128);
+        batch.set_up(WIREGUARD_LINK);
         self.rtnl.send(batch).map_err(|(_, refusal)| taken(refusal.into(), ends.port))?;
-        let mut batch = Batch::default();
+        let mut batch = NetlinkBatch::default();
         // Routes all inner addresses to the tunnel, as nothing else uses this namespace.
         batch.set_link_route(index, [0xfd, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0].into(), 8);
         self.rtnl.send(batch).map_err(|(_, refusal)| refusal.into())
@@ -188,7 +188,7 @@ impl Secure {
         for (key, address) in come.iter().filter(|(key, _)| *key != self.own) {
             let far = self.peers.entry(*key).or_insert_with(|| {
                 changed.insert(*key);
-                Far { address: *address, count: 0 }
+                RemoteMachine { address: *address, count: 0 }
             });
             far.count += 1;
             if far.address != *address {
@@ -218,7 +218,7 @@ impl Secure {
     }
 }
 
-impl Link {
+impl WireGuardBackend {
     fn set_peers(&mut self, peers: &[(NodeKey, SocketAddr)]) -> io::Result<()> {
         match self {
             Self::Kernel(kernel) => kernel.set_peers(peers),
@@ -242,9 +242,9 @@ impl Link {
 
 /// Creates the kernel's interface in `namespace`; returns false if the kernel has no WireGuard. Its encrypted packets
 /// are sent and received in the namespace in which it was created.
-fn make_kernels(host: &mut Rtnl, namespace: &File) -> io::Result<bool> {
-    let mut batch = Batch::default();
-    batch.add_wireguard(LINK, namespace.as_fd());
+fn create_kernel_interface(host: &mut Rtnl, namespace: &File) -> io::Result<bool> {
+    let mut batch = NetlinkBatch::default();
+    batch.add_wireguard(WIREGUARD_LINK, namespace.as_fd());
     match host.send(batch) {
         Ok(()) => Ok(true),
         Err((_, refusal)) if refusal.errno == Errno::EOPNOTSUPP => Ok(false),

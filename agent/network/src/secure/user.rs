@@ -23,72 +23,72 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use crate::key::{NodeKey, PrivateKey};
 
 /// The maximum size of datagrams and packets.
-const LARGEST: usize = 65535;
+const MAX_PACKET_BYTES: usize = 65535;
 /// An upper limit for the size that encryption adds to a packet.
-const ROOM: usize = 256;
+const MAX_ENCRYPTION_OVERHEAD: usize = 256;
 /// The messages that start a session have 148 bytes.
-const LARGEST_HANDSHAKE: usize = 256;
+const MAX_HANDSHAKE_BYTES: usize = 256;
 /// How often the protocol's timers are checked.
-const TICK: Duration = Duration::from_millis(250);
+const TIMER_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum number of packets that are processed before anything else is checked.
-const AT_ONCE: usize = 64;
+const MAX_PACKETS_PER_BATCH: usize = 64;
 /// If more sessions than this are started in a second, other machines must prove their address first.
-const HANDSHAKES: u64 = 1000;
+const HANDSHAKE_RATE_LIMIT: u64 = 1000;
 
 /// A running tunnel, which ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct User {
-    shared: Arc<Shared>,
+pub(super) struct UserspaceWireGuard {
+    shared: Arc<TunnelShared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-struct Shared {
+struct TunnelShared {
     device: File,
     socket: UdpSocket,
     stop: OwnedFd,
     key: PrivateKey,
     public: x25519::PublicKey,
     limiter: Arc<RateLimiter>,
-    peers: RwLock<Peers>,
+    peers: RwLock<WireGuardPeerTable>,
 }
 
-impl std::fmt::Debug for Shared {
+impl std::fmt::Debug for TunnelShared {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Shared").field("socket", &self.socket).finish_non_exhaustive()
     }
 }
 
 #[derive(Default)]
-struct Peers {
-    by_key: HashMap<NodeKey, Arc<Peer>>,
-    by_address: HashMap<Ipv6Addr, Arc<Peer>>,
-    by_index: HashMap<u32, Arc<Peer>>,
+struct WireGuardPeerTable {
+    by_key: HashMap<NodeKey, Arc<WireGuardPeer>>,
+    by_address: HashMap<Ipv6Addr, Arc<WireGuardPeer>>,
+    by_index: HashMap<u32, Arc<WireGuardPeer>>,
     last: u32,
 }
 
-struct Peer {
+struct WireGuardPeer {
     key: NodeKey,
     /// Identifies the peer in responses, with 24 bits.
     index: u32,
     /// The only address from which it may send.
     inner: Ipv6Addr,
-    state: Mutex<State>,
+    state: Mutex<PeerSession>,
 }
 
-struct State {
+struct PeerSession {
     tunnel: Tunn,
     endpoint: SocketAddr,
 }
 
-impl Peer {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl WireGuardPeer {
+    fn lock(&self) -> MutexGuard<'_, PeerSession> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// The result of waiting.
 #[derive(PartialEq, Eq)]
-enum Awaited {
+enum PollOutcome {
     Packet,
     Time,
     End,
@@ -118,23 +118,26 @@ pub(super) fn device(name: &str) -> io::Result<File> {
     Ok(file)
 }
 
-impl User {
+impl UserspaceWireGuard {
     /// Starts the threads. `device` is a TUN device; the socket is bound in the calling thread's network namespace.
     pub(super) fn start(device: File, key: &PrivateKey, local: SocketAddr) -> io::Result<Self> {
         let socket = UdpSocket::bind(local)?;
         socket.set_nonblocking(true)?;
         let public = x25519::PublicKey::from(key.secret());
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TunnelShared {
             device,
             socket,
             stop: eventfd(0, EventfdFlags::CLOEXEC)?,
             key: key.clone(),
             public,
-            limiter: Arc::new(RateLimiter::new(&public, HANDSHAKES)),
-            peers: RwLock::new(Peers { last: crate::ident::random_u32(), ..Peers::default() }),
+            limiter: Arc::new(RateLimiter::new(&public, HANDSHAKE_RATE_LIMIT)),
+            peers: RwLock::new(WireGuardPeerTable {
+                last: crate::ident::random_u32(),
+                ..WireGuardPeerTable::default()
+            }),
         });
         let mut user = Self { shared, threads: Vec::new() };
-        for (name, run) in [("sealing", outgoing as fn(&Shared)), ("opening", incoming)] {
+        for (name, run) in [("sealing", outgoing as fn(&TunnelShared)), ("opening", incoming)] {
             let shared = user.shared.clone();
             user.threads.push(std::thread::Builder::new().name(name.into()).spawn(move || run(&shared))?);
         }
@@ -143,7 +146,7 @@ impl User {
 
     /// Adds peers, or changes their endpoints.
     pub(super) fn set_peers(&self, peers: &[(NodeKey, SocketAddr)]) {
-        let mut buffer = [0; LARGEST_HANDSHAKE];
+        let mut buffer = [0; MAX_HANDSHAKE_BYTES];
         for (key, endpoint) in peers {
             let mut all = self.shared.peers.write().unwrap_or_else(PoisonError::into_inner);
             if let Some(peer) = all.by_key.get(key) {
@@ -152,8 +155,8 @@ impl User {
             }
             let index = all.next();
             let tunnel = self.shared.tunnel(key, index);
-            let state = Mutex::new(State { tunnel, endpoint: *endpoint });
-            let peer = Arc::new(Peer { key: *key, index, inner: key.inner(), state });
+            let state = Mutex::new(PeerSession { tunnel, endpoint: *endpoint });
+            let peer = Arc::new(WireGuardPeer { key: *key, index, inner: key.tunnel_address(), state });
             all.by_key.insert(*key, peer.clone());
             all.by_address.insert(peer.inner, peer.clone());
             all.by_index.insert(index, peer.clone());
@@ -179,7 +182,7 @@ impl User {
     }
 }
 
-impl Drop for User {
+impl Drop for UserspaceWireGuard {
     fn drop(&mut self) {
         let _ = rustix::io::write(&self.shared.stop, &1_u64.to_ne_bytes());
         for thread in self.threads.drain(..) {
@@ -188,7 +191,7 @@ impl Drop for User {
     }
 }
 
-impl Peers {
+impl WireGuardPeerTable {
     /// Returns an unused index with 24 bits.
     fn next(&mut self) -> u32 {
         loop {
@@ -200,13 +203,16 @@ impl Peers {
     }
 }
 
-impl Shared {
+impl TunnelShared {
     fn tunnel(&self, key: &NodeKey, index: u32) -> Tunn {
         let (own, other) = (self.key.secret().clone(), x25519::PublicKey::from(*key.bytes()));
         Tunn::new(own, other, None, None, index, Some(self.limiter.clone()))
     }
 
-    fn find(&self, which: impl FnOnce(&Peers) -> Option<&Arc<Peer>>) -> Option<Arc<Peer>> {
+    fn find(
+        &self,
+        which: impl FnOnce(&WireGuardPeerTable) -> Option<&Arc<WireGuardPeer>>,
+    ) -> Option<Arc<WireGuardPeer>> {
         which(&self.peers.read().unwrap_or_else(PoisonError::into_inner)).cloned()
     }
 
@@ -217,17 +223,17 @@ impl Shared {
         }
     }
 
-    fn wait(&self, on: BorrowedFd<'_>, until: Option<Instant>) -> Awaited {
+    fn wait(&self, on: BorrowedFd<'_>, until: Option<Instant>) -> PollOutcome {
         loop {
             let mut both = [PollFd::from_borrowed_fd(on, PollFlags::IN), PollFd::new(&self.stop, PollFlags::IN)];
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let left = left.and_then(|left| Timespec::try_from(left).ok());
             match poll(&mut both, left.as_ref()) {
                 Err(rustix::io::Errno::INTR) => {}
-                Err(_) => return Awaited::End,
-                Ok(_) if !both[1].revents().is_empty() => return Awaited::End,
-                Ok(0) => return Awaited::Time,
-                Ok(_) => return Awaited::Packet,
+                Err(_) => return PollOutcome::End,
+                Ok(_) if !both[1].revents().is_empty() => return PollOutcome::End,
+                Ok(0) => return PollOutcome::Time,
+                Ok(_) => return PollOutcome::Packet,
             }
         }
     }
@@ -280,7 +286,7 @@ impl Shared {
 
     fn tick(&self, out: &mut [u8]) {
         self.limiter.reset_count();
-        let all: Vec<Arc<Peer>> =
+        let all: Vec<Arc<WireGuardPeer>> =
             self.peers.read().unwrap_or_else(PoisonError::into_inner).by_key.values().cloned().collect();
         for peer in all {
             let mut state = peer.lock();
@@ -296,10 +302,10 @@ impl Shared {
     }
 }
 
-fn outgoing(shared: &Shared) {
-    let (mut packet, mut out) = (vec![0; LARGEST], vec![0; LARGEST + ROOM]);
-    while shared.wait(shared.device.as_fd(), None) == Awaited::Packet {
-        for _ in 0..AT_ONCE {
+fn outgoing(shared: &TunnelShared) {
+    let (mut packet, mut out) = (vec![0; MAX_PACKET_BYTES], vec![0; MAX_PACKET_BYTES + MAX_ENCRYPTION_OVERHEAD]);
+    while shared.wait(shared.device.as_fd(), None) == PollOutcome::Packet {
+        for _ in 0..MAX_PACKETS_PER_BATCH {
             match (&shared.device).read(&mut packet) {
                 Ok(length) => shared.seal(&packet[..length], &mut out),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -313,11 +319,11 @@ fn outgoing(shared: &Shared) {
     }
 }
 
-fn incoming(shared: &Shared) {
-    let (mut datagram, mut out) = (vec![0; LARGEST], vec![0; LARGEST + ROOM]);
-    let mut tick = Instant::now() + TICK;
-    while shared.wait(shared.socket.as_fd(), Some(tick)) != Awaited::End {
-        for _ in 0..AT_ONCE {
+fn incoming(shared: &TunnelShared) {
+    let (mut datagram, mut out) = (vec![0; MAX_PACKET_BYTES], vec![0; MAX_PACKET_BYTES + MAX_ENCRYPTION_OVERHEAD]);
+    let mut tick = Instant::now() + TIMER_INTERVAL;
+    while shared.wait(shared.socket.as_fd(), Some(tick)) != PollOutcome::End {
+        for _ in 0..MAX_PACKETS_PER_BATCH {
             match shared.socket.recv_from(&mut datagram) {
                 Ok((length, from)) => shared.open(&datagram[..length], from, &mut out),
                 // An error from an earlier packet is only returned once; received packets are still there.
@@ -327,7 +333,7 @@ fn incoming(shared: &Shared) {
         }
         if Instant::now() >= tick {
             shared.tick(&mut out);
-            tick = Instant::now() + TICK;
+            tick = Instant::now() + TIMER_INTERVAL;
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Datagrams of containers to other machines: read from the uplink's far end, sent by a socket of the host for each
-//! conversation, and the answers written back as packets.
+//! Relays containers' outbound datagrams: reads them from the uplink's far end, sends them through one host socket per
+//! flow, and writes the responses back as packets.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,28 +18,27 @@ use tokio::task::JoinSet;
 
 use crate::mac::MacAddress;
 
-/// The largest packet.
-const LARGEST: usize = 65535;
-/// Both link addresses and the protocol.
-const LINK_HEADER: usize = 14;
-const IP_HEADER: usize = 20;
-const UDP_HEADER: usize = 8;
-const UDP: u8 = 17;
-/// Maximum number of concurrent conversations; datagrams of further ones are dropped.
-const CONVERSATIONS: usize = 4096;
-/// A conversation without datagrams for this long is forgotten, as with connection tracking.
-const IDLE: Duration = Duration::from_secs(120);
-const PAUSE: Duration = Duration::from_millis(50);
+const MAX_PACKET_BYTES: usize = 65535;
+/// The Ethernet header: both MAC addresses and the protocol.
+const ETHERNET_HEADER_LEN: usize = 14;
+const IP_HEADER_LEN: usize = 20;
+const UDP_HEADER_LEN: usize = 8;
+const UDP_PROTOCOL: u8 = 17;
+/// Maximum number of concurrent flows; datagrams of further ones are dropped.
+const MAX_UDP_FLOWS: usize = 4096;
+/// A flow without datagrams for this long expires, as with connection tracking.
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A socket for the packets of one link.
 #[derive(Debug)]
-pub(super) struct End {
+pub(super) struct UplinkPacketSocket {
     socket: OwnedFd,
-    /// The header of answers.
-    header: [u8; LINK_HEADER],
+    /// The Ethernet header of responses.
+    header: [u8; ETHERNET_HEADER_LEN],
 }
 
-impl End {
+impl UplinkPacketSocket {
     /// Opens the far end of the uplink, given by its index and the link addresses of both ends, in the calling thread's
     /// namespace.
     pub(super) fn open(link: u32, near: MacAddress, far: MacAddress) -> io::Result<Self> {
@@ -57,7 +56,7 @@ impl End {
         let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
         // SAFETY: the address lives over the call, and its length is given.
         Errno::result(unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length) })?;
-        let mut header = [0; LINK_HEADER];
+        let mut header = [0; ETHERNET_HEADER_LEN];
         header[..6].copy_from_slice(&near.0);
         header[6..12].copy_from_slice(&far.0);
         header[12..].copy_from_slice(&(libc::ETH_P_IP as u16).to_be_bytes());
@@ -65,20 +64,20 @@ impl End {
     }
 }
 
-/// The far end, and a buffer for answers, one at a time.
+/// The uplink's far end, and a buffer for one response at a time.
 #[derive(Debug)]
-pub(super) struct Device {
+pub(super) struct UplinkDevice {
     socket: AsyncFd<OwnedFd>,
     answer: Mutex<Vec<u8>>,
 }
 
-impl Device {
-    pub(super) fn new(end: End) -> io::Result<Arc<Self>> {
+impl UplinkDevice {
+    pub(super) fn new(end: UplinkPacketSocket) -> io::Result<Arc<Self>> {
         // The other constructor is unsafe because a type may return a wrong descriptor; `OwnedFd` returns its own.
         #[allow(deprecated)]
         let socket = AsyncFd::new(end.socket)?;
-        let mut answer = vec![0; LINK_HEADER + LARGEST];
-        answer[..LINK_HEADER].copy_from_slice(&end.header);
+        let mut answer = vec![0; ETHERNET_HEADER_LEN + MAX_PACKET_BYTES];
+        answer[..ETHERNET_HEADER_LEN].copy_from_slice(&end.header);
         Ok(Arc::new(Self { socket, answer: Mutex::new(answer) }))
     }
 
@@ -87,33 +86,33 @@ impl Device {
         self.socket.async_io(Interest::READABLE, receive).await
     }
 
-    /// Passes an answer that is ready on to the container. One that does not fit is lost, as datagrams are.
-    fn answer(&self, conversation: Conversation, from: &UdpSocket) -> io::Result<()> {
+    /// Forwards a pending response to the container. One that does not fit is dropped, as UDP allows.
+    fn answer(&self, conversation: UdpFlowKey, from: &UdpSocket) -> io::Result<()> {
         let mut buffer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
-        let data = LINK_HEADER + IP_HEADER + UDP_HEADER;
+        let data = ETHERNET_HEADER_LEN + IP_HEADER_LEN + UDP_HEADER_LEN;
         let length = from.try_recv(&mut buffer[data..])?;
-        headers(&mut buffer[LINK_HEADER..data + length], conversation.to, conversation.from);
+        headers(&mut buffer[ETHERNET_HEADER_LEN..data + length], conversation.to, conversation.from);
         Ok(rustix::net::send(self.socket.get_ref(), &buffer[..data + length], SendFlags::DONTWAIT).map(drop)?)
     }
 }
 
-/// The two ends of a conversation, as the container sees them.
+/// The two ends of a UDP flow, as the container sees them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Conversation {
+struct UdpFlowKey {
     from: SocketAddrV4,
     to: SocketAddrV4,
 }
 
-/// The host's socket for a conversation, and whether the container has sent something lately.
-struct Socket {
+/// The host's socket for a flow, and whether the container has sent something recently.
+struct UdpFlowSocket {
     socket: Arc<UdpSocket>,
     used: Arc<AtomicBool>,
 }
 
-pub(super) async fn carry(device: Arc<Device>) {
-    let mut buffer = vec![0; LINK_HEADER + LARGEST];
-    let mut known: HashMap<Conversation, Socket> = HashMap::new();
-    let mut answers: JoinSet<Conversation> = JoinSet::new();
+pub(super) async fn relay_datagrams(device: Arc<UplinkDevice>) {
+    let mut buffer = vec![0; ETHERNET_HEADER_LEN + MAX_PACKET_BYTES];
+    let mut known: HashMap<UdpFlowKey, UdpFlowSocket> = HashMap::new();
+    let mut answers: JoinSet<UdpFlowKey> = JoinSet::new();
     loop {
         let read = tokio::select! {
             read = device.read(&mut buffer) => read,
@@ -125,10 +124,10 @@ pub(super) async fn carry(device: Arc<Device>) {
             }
         };
         let Ok(length) = read else {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
             continue;
         };
-        let Some((conversation, datagram)) = parse(buffer.get(LINK_HEADER..length).unwrap_or_default()) else {
+        let Some((conversation, datagram)) = parse(buffer.get(ETHERNET_HEADER_LEN..length).unwrap_or_default()) else {
             continue;
         };
         if let Some(there) = known.get(&conversation) {
@@ -136,7 +135,7 @@ pub(super) async fn carry(device: Arc<Device>) {
             let _ = there.socket.try_send(datagram);
             continue;
         }
-        if known.len() >= CONVERSATIONS {
+        if known.len() >= MAX_UDP_FLOWS {
             continue;
         }
         match begin(conversation.to).await {
@@ -144,7 +143,7 @@ pub(super) async fn carry(device: Arc<Device>) {
                 let _ = socket.send(datagram).await;
                 let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
                 answers.spawn(answer(device.clone(), conversation, socket.clone(), used.clone()));
-                known.insert(conversation, Socket { socket, used });
+                known.insert(conversation, UdpFlowSocket { socket, used });
             }
             Err(error) => tracing::debug!(%error, to = %conversation.to, "cannot send a container's datagram"),
         }
@@ -157,15 +156,15 @@ async fn begin(to: SocketAddrV4) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Passes answers on until neither end has sent anything for a while.
+/// Forwards responses until neither end has sent anything for a while.
 async fn answer(
-    device: Arc<Device>,
-    conversation: Conversation,
+    device: Arc<UplinkDevice>,
+    conversation: UdpFlowKey,
     socket: Arc<UdpSocket>,
     used: Arc<AtomicBool>,
-) -> Conversation {
+) -> UdpFlowKey {
     loop {
-        match tokio::time::timeout(IDLE, socket.readable()).await {
+        match tokio::time::timeout(UDP_IDLE_TIMEOUT, socket.readable()).await {
             Err(_) if used.swap(false, Ordering::Relaxed) => {}
             Err(_) | Ok(Err(_)) => return conversation,
             Ok(Ok(())) => drop(device.answer(conversation, &socket)),
@@ -173,20 +172,21 @@ async fn answer(
     }
 }
 
-/// Reads a UDP packet of IPv4; returns `None` for all others, and for fragments, of which the kernel makes none here.
-fn parse(packet: &[u8]) -> Option<(Conversation, &[u8])> {
+/// Parses an IPv4 UDP packet; returns `None` for all others, and for fragments, which the kernel does not create on
+/// this link.
+fn parse(packet: &[u8]) -> Option<(UdpFlowKey, &[u8])> {
     let number = |at: usize| Some(u16::from_be_bytes(*packet.get(at..)?.first_chunk()?));
     let address = |at: usize| Some(Ipv4Addr::from(*packet.get(at..)?.first_chunk::<4>()?));
     let first = *packet.first()?;
     let header = usize::from(first & 0x0f) * 4;
     let is_fragment = number(6)? & 0x3fff != 0;
-    if first >> 4 != 4 || *packet.get(9)? != UDP || is_fragment {
+    if first >> 4 != 4 || *packet.get(9)? != UDP_PROTOCOL || is_fragment {
         return None;
     }
     let from = SocketAddrV4::new(address(12)?, number(header)?);
     let to = SocketAddrV4::new(address(16)?, number(header + 2)?);
     let end = header + usize::from(number(header + 4)?);
-    Some((Conversation { from, to }, packet.get(header + UDP_HEADER..end)?))
+    Some((UdpFlowKey { from, to }, packet.get(header + UDP_HEADER_LEN..end)?))
 }
 
 /// Writes both headers of a packet whose data is already in place.
@@ -194,8 +194,8 @@ fn headers(packet: &mut [u8], from: SocketAddrV4, to: SocketAddrV4) {
     const VERSION_AND_LENGTH: u8 = 0x45;
     const TIME_TO_LIVE: u8 = 64;
     let length = u16::try_from(packet.len()).unwrap_or(u16::MAX);
-    let mut ip = [0; IP_HEADER];
-    (ip[0], ip[8], ip[9]) = (VERSION_AND_LENGTH, TIME_TO_LIVE, UDP);
+    let mut ip = [0; IP_HEADER_LEN];
+    (ip[0], ip[8], ip[9]) = (VERSION_AND_LENGTH, TIME_TO_LIVE, UDP_PROTOCOL);
     ip[2..4].copy_from_slice(&length.to_be_bytes());
     ip[12..16].copy_from_slice(&from.ip().octets());
     ip[16..20].copy_from_slice(&to.ip().octets());
@@ -204,12 +204,12 @@ fn headers(packet: &mut [u8], from: SocketAddrV4, to: SocketAddrV4) {
     let checksum = !((sum & 0xffff) + (sum >> 16)) as u16;
     ip[10..12].copy_from_slice(&checksum.to_be_bytes());
     // A checksum of zero means that there is none: the packet does not leave this machine.
-    let mut udp = [0; UDP_HEADER];
+    let mut udp = [0; UDP_HEADER_LEN];
     udp[0..2].copy_from_slice(&from.port().to_be_bytes());
     udp[2..4].copy_from_slice(&to.port().to_be_bytes());
-    udp[4..6].copy_from_slice(&length.saturating_sub(IP_HEADER as u16).to_be_bytes());
-    packet[..IP_HEADER].copy_from_slice(&ip);
-    packet[IP_HEADER..IP_HEADER + UDP_HEADER].copy_from_slice(&udp);
+    udp[4..6].copy_from_slice(&length.saturating_sub(IP_HEADER_LEN as u16).to_be_bytes());
+    packet[..IP_HEADER_LEN].copy_from_slice(&ip);
+    packet[IP_HEADER_LEN..IP_HEADER_LEN + UDP_HEADER_LEN].copy_from_slice(&udp);
 }
 
 #[cfg(test)]
@@ -217,14 +217,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read() {
+    fn udp_packet_headers_round_trip() {
         let (from, to) =
             (SocketAddrV4::new([10, 1, 2, 3].into(), 53), SocketAddrV4::new([172, 17, 0, 2].into(), 40000));
-        let mut packet = [&[0; IP_HEADER + UDP_HEADER][..], b"answer"].concat();
+        let mut packet = [&[0; IP_HEADER_LEN + UDP_HEADER_LEN][..], b"answer"].concat();
         headers(&mut packet, from, to);
-        assert_eq!(parse(&packet), Some((Conversation { from, to }, &b"answer"[..])));
+        assert_eq!(parse(&packet), Some((UdpFlowKey { from, to }, &b"answer"[..])));
         // The sum over a correct header, with its checksum, has all bits set.
-        let words = packet[..IP_HEADER].chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
+        let words =
+            packet[..IP_HEADER_LEN].chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]])));
         let sum: u32 = words.sum();
         assert_eq!((sum & 0xffff) + (sum >> 16), 0xffff);
         packet[9] = 6;

@@ -9,24 +9,24 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// Maximum number of concurrent connections; further ones wait.
-const CONNECTIONS: usize = 16384;
+const MAX_OUTBOUND_CONNECTIONS: usize = 16384;
 /// The pause after a failure that would occur again immediately.
-const PAUSE: Duration = Duration::from_millis(50);
+const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 /// The buffer size of each direction in bytes.
-const BUFFER: usize = 128 << 10;
+const COPY_BUFFER_BYTES: usize = 128 << 10;
 
-pub(super) async fn carry(listener: TcpListener) {
+pub(super) async fn relay_connections(listener: TcpListener) {
     let mut open = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = listener.accept(), if open.len() < CONNECTIONS => accepted,
+            accepted = listener.accept(), if open.len() < MAX_OUTBOUND_CONNECTIONS => accepted,
             Some(_) = open.join_next() => continue,
         };
         match accepted {
             Ok((container, _)) => drop(open.spawn(connection(container))),
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a container's connection");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
@@ -41,7 +41,13 @@ async fn connection(mut container: TcpStream) {
     match TcpStream::connect(to).await {
         Ok(mut outside) => {
             let _ = (container.set_nodelay(true), outside.set_nodelay(true));
-            let _ = tokio::io::copy_bidirectional_with_sizes(&mut container, &mut outside, BUFFER, BUFFER).await;
+            let _ = tokio::io::copy_bidirectional_with_sizes(
+                &mut container,
+                &mut outside,
+                COPY_BUFFER_BYTES,
+                COPY_BUFFER_BYTES,
+            )
+            .await;
         }
         Err(error) => {
             tracing::debug!(%error, %to, "a container's connection failed");

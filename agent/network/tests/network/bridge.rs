@@ -2,19 +2,19 @@
 
 use hoist_network::{AttachRequest, NetworkSpec};
 
-use crate::support::{Inside, ask, machine, on, port};
+use crate::support::{TestNamespace, ask, machine, on, port};
 
 #[test]
-fn containers_reach_each_other_the_outside_and_are_reached() {
+fn bridge_carries_internal_outbound_and_inbound_traffic() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         let before = machine.traces();
         let request = AttachRequest { ports: vec![port("8080:80"), port("127.0.0.1:8081:80")], ..on("bridge", "web") };
         let web = networks.attach("c-web", request).await.unwrap();
         let client = networks.attach("c-client", on("bridge", "client")).await.unwrap();
         assert_eq!(web.endpoints[0].ipv4.unwrap().0.to_string(), "172.17.0.2");
-        let (inside, client) = (Inside::new(&web.sandbox.path), Inside::new(&client.sandbox.path));
+        let (inside, client) = (TestNamespace::new(&web.sandbox.path), TestNamespace::new(&client.sandbox.path));
         inside.serve_tcp("0.0.0.0:80");
         outside.serve_tcp("0.0.0.0:80");
 
@@ -36,9 +36,9 @@ fn containers_reach_each_other_the_outside_and_are_reached() {
 }
 
 #[test]
-fn networks_are_kept_apart() {
+fn networks_are_isolated_from_each_other() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         outside.ip("route add 172.16.0.0/12 via 198.51.100.1");
         let networks = machine.networks().await;
         let spec = |name: &str, internal| NetworkSpec { name: name.into(), internal, ..NetworkSpec::default() };
@@ -51,7 +51,7 @@ fn networks_are_kept_apart() {
                 ..on(network, container)
             };
             let attached = networks.attach(container, request).await.unwrap();
-            let inside = Inside::new(&attached.sandbox.path);
+            let inside = TestNamespace::new(&attached.sandbox.path);
             inside.serve_tcp("0.0.0.0:80");
             all.push((inside, format!("{}:80", attached.endpoints[0].ipv4.unwrap().0)));
         }

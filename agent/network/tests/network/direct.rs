@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use hoist_network::{AttachRequest, IpamPool, NetworkSpec, Options};
+use hoist_network::{AttachRequest, IpamPool, NetworkSpec, NetworksConfig};
 
-use crate::support::{self, Inside, connect, ip, machine, on, port};
+use crate::support::{self, TestNamespace, connect, ip, machine, on, port};
 
 fn wired(name: &str, parent: &str, mode: &str, subnet: &str) -> NetworkSpec {
     let mut spec = NetworkSpec { name: name.into(), driver: "macvlan".into(), ..NetworkSpec::default() };
@@ -22,10 +22,10 @@ fn try_ip(arguments: &str) -> bool {
 }
 
 #[test]
-fn containers_are_on_the_hosts_wire_and_stay_there() {
+fn macvlan_containers_join_the_host_lan_and_survive_daemon_restart() {
     machine(async |machine| {
         // The machine at the other end of the wire is the subnet's router.
-        let router = Inside::neighbour("192.0.2.9/24", "192.0.2.1/24");
+        let router = TestNamespace::neighbour("192.0.2.9/24", "192.0.2.1/24");
         router.serve_tcp("0.0.0.0:80");
         let links = ip("-o link");
         let wire = links.lines().find_map(|l| l.split(": ").nth(1)?.strip_prefix('w')?.split('@').next()).unwrap();
@@ -38,7 +38,7 @@ fn containers_are_on_the_hosts_wire_and_stay_there() {
         spec.ipam.pools[0].gateway = Some("192.0.2.1".parse().unwrap());
         networks.create(spec).await.unwrap();
         let attached = networks.attach("a", on("lan", "a")).await.unwrap();
-        let (a, endpoint) = (Inside::new(&attached.sandbox.path), &attached.endpoints[0]);
+        let (a, endpoint) = (TestNamespace::new(&attached.sandbox.path), &attached.endpoints[0]);
         assert_eq!(endpoint.ipv4.unwrap().0.to_string(), "192.0.2.64");
         assert_eq!((endpoint.host_interface.as_deref(), endpoint.interface.as_deref()), (None, Some("eth0")));
         let shown = a.ip("-d link show eth0");
@@ -52,7 +52,7 @@ fn containers_are_on_the_hosts_wire_and_stay_there() {
         both.networks.push(connect("back", &["b"]));
         both.ports = vec![port("8080:80")];
         let attached = networks.attach("b", both).await.unwrap();
-        let b = Inside::new(&attached.sandbox.path);
+        let b = TestNamespace::new(&attached.sandbox.path);
         b.serve_tcp("0.0.0.0:80");
         assert!(a.ask("192.0.2.65:80").is_ok(), "containers of one wire reach each other");
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "172.18.0.1");
@@ -68,7 +68,7 @@ fn containers_are_on_the_hosts_wire_and_stay_there() {
         assert!(a.ask("192.0.2.65:80").is_ok());
         // The container can be disconnected and connected again while it runs.
         networks.disconnect("c", "lan").await.unwrap();
-        assert!(!Inside::new(&attached.sandbox.path).ip("-o link").contains("macvlan"));
+        assert!(!TestNamespace::new(&attached.sandbox.path).ip("-o link").contains("macvlan"));
         let again = networks.connect("c", connect("lan", &["c"])).await.unwrap();
         assert!(again.ipv4.is_some());
         let text = networks.remove("lan").await.unwrap_err().to_string();
@@ -83,7 +83,7 @@ fn containers_are_on_the_hosts_wire_and_stay_there() {
 }
 
 #[test]
-fn parents_are_made_and_go_and_modes_are_kept() {
+fn macvlan_parents_are_created_and_removed_and_modes_apply() {
     machine(async |machine| {
         ip("link add wire type veth peer name far");
         ip("link set wire up");
@@ -97,7 +97,7 @@ fn parents_are_made_and_go_and_modes_are_kept() {
         let shown = ip(&format!("-d link show {parent}"));
         assert!(!tagging || shown.contains("vlan protocol 802.1Q id 50"), "{shown}");
         let a = networks.attach("a", on("tagged", "a")).await.unwrap();
-        let inside = Inside::new(&a.sandbox.path);
+        let inside = TestNamespace::new(&a.sandbox.path);
         assert!(inside.ip("-d link show eth0").contains("macvlan mode vepa"));
         // If the parent interface is removed, the next daemon creates it again.
         networks.release("a").await.unwrap();
@@ -115,7 +115,7 @@ fn parents_are_made_and_go_and_modes_are_kept() {
             networks.attach("a", on("alone", "a")).await.unwrap(),
             networks.attach("b", on("alone", "b")).await.unwrap(),
         );
-        let (a, b) = (Inside::new(&a.sandbox.path), Inside::new(&b.sandbox.path));
+        let (a, b) = (TestNamespace::new(&a.sandbox.path), TestNamespace::new(&b.sandbox.path));
         a.serve_tcp("0.0.0.0:80");
         assert_eq!(b.ask("10.51.0.2:80").unwrap(), "10.51.0.3");
         assert!(!a.ip("route").contains("default"));
@@ -133,7 +133,7 @@ fn parents_are_made_and_go_and_modes_are_kept() {
         }
         insta::assert_snapshot!(said.join("\n"), @r#"
         interface name "nowhere" cannot be used: there is no such interface on this machine, and it is not a sub-interface such as eth0.50
-        interface name "nowhere.7" cannot be used: the interface that it would be a sub-interface of is missing
+        interface name "nowhere.7" cannot be used: the base interface of this sub-interface does not exist
         driver option parent="lo": the loopback interface cannot be a parent
         driver option macvlan_mode="sideways": expected bridge, private, vepa or passthru
         subnet 10.52.0.0/25 overlaps 10.52.0.0/24 of network private
@@ -149,7 +149,7 @@ fn parents_are_made_and_go_and_modes_are_kept() {
         }
         networks.create(wired("through", "wire", "passthru", "10.53.0.0/24")).await.unwrap();
         let a = networks.attach("a", on("through", "a")).await.unwrap();
-        assert!(Inside::new(&a.sandbox.path).ip("-d link show eth0").contains("macvlan mode passthru"));
+        assert!(TestNamespace::new(&a.sandbox.path).ip("-d link show eth0").contains("macvlan mode passthru"));
         networks.release("a").await.unwrap();
         networks.remove("through").await.unwrap();
         assert_eq!(machine.traces(), before);
@@ -157,7 +157,7 @@ fn parents_are_made_and_go_and_modes_are_kept() {
 }
 
 #[test]
-fn networks_are_made_from_a_configuration() {
+fn network_is_created_from_config_only_network() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let mut config = NetworkSpec { name: "config".into(), config_only: true, ..NetworkSpec::default() };
@@ -177,7 +177,7 @@ fn networks_are_made_from_a_configuration() {
         drop(networks);
         let networks = machine.networks().await;
         let a = networks.attach("a", on("made", "a")).await.unwrap();
-        assert!(Inside::new(&a.sandbox.path).ip("link show eth0").contains("mtu 1400"));
+        assert!(TestNamespace::new(&a.sandbox.path).ip("link show eth0").contains("mtu 1400"));
         let mut said = vec![networks.attach("b", on("config", "b")).await.unwrap_err().to_string()];
         said.push(networks.remove("config").await.unwrap_err().to_string());
         let mut own = from("x", "config");
@@ -203,10 +203,10 @@ fn networks_are_made_from_a_configuration() {
 }
 
 #[test]
-fn the_default_network_follows_the_settings() {
+fn default_network_follows_daemon_settings() {
     machine(async |machine| {
         drop(machine.networks().await);
-        let options = || Options {
+        let options = || NetworksConfig {
             default_subnets: vec!["10.80.0.0/16".parse().unwrap()],
             default_ranges: vec!["10.80.5.0/24".parse().unwrap()],
             default_routers: vec!["10.80.9.9".parse().unwrap()],
@@ -220,7 +220,7 @@ fn the_default_network_follows_the_settings() {
         let networks = hoist_network::Networks::open(options()).await.unwrap();
         let attached = networks.attach("a", on("bridge", "a")).await.unwrap();
         assert!(attached.endpoints[0].ipv4.unwrap().0.to_string().starts_with("10.80.5."));
-        assert!(Inside::new(&attached.sandbox.path).ip("route").contains("default via 10.80.9.9"));
+        assert!(TestNamespace::new(&attached.sandbox.path).ip("route").contains("default via 10.80.9.9"));
         let made = networks.create(NetworkSpec { name: "other".into(), ..NetworkSpec::default() }).await.unwrap();
         assert_eq!(made.spec.options["com.docker.network.driver.mtu"], "1300");
         drop(networks);
@@ -274,9 +274,9 @@ fn ipvlan_network_needs_valid_options_and_kernel_support() {
 
 #[test]
 #[ignore = "needs a kernel with ipvlan; tests/run --vm runs it"]
-fn containers_may_share_the_wires_address() {
+fn ipvlan_containers_share_the_parent_mac_address() {
     machine(async |machine| {
-        let router = Inside::neighbour("192.0.2.9/24", "192.0.2.1/24");
+        let router = TestNamespace::neighbour("192.0.2.9/24", "192.0.2.1/24");
         router.serve_tcp("0.0.0.0:80");
         let links = ip("-o link");
         let wire = links.lines().find_map(|l| l.split(": ").nth(1)?.strip_prefix('w')?.split('@').next()).unwrap();
@@ -289,12 +289,12 @@ fn containers_may_share_the_wires_address() {
         spec.ipam.pools[0].gateway = Some("192.0.2.1".parse().unwrap());
         networks.create(spec).await.unwrap();
         let attached = networks.attach("a", on("lan", "a")).await.unwrap();
-        let a = Inside::new(&attached.sandbox.path);
+        let a = TestNamespace::new(&attached.sandbox.path);
         assert!(a.ip("-d link show eth0").contains("ipvlan  mode l2"), "{}", a.ip("-d link show eth0"));
         assert!(ip(&format!("link show {wire}")).contains(&attached.endpoints[0].mac.unwrap().to_string()));
         assert_eq!(a.ask("192.0.2.1:80").unwrap(), "192.0.2.64", "seen by the router as itself");
         let attached = networks.attach("b", on("lan", "b")).await.unwrap();
-        Inside::new(&attached.sandbox.path).serve_tcp("0.0.0.0:80");
+        TestNamespace::new(&attached.sandbox.path).serve_tcp("0.0.0.0:80");
         assert!(a.ask("192.0.2.65:80").is_ok(), "containers of one wire reach each other");
         let mut own = on("lan", "c");
         own.networks[0].mac = Some("02:00:00:00:00:01".parse().unwrap());
@@ -311,7 +311,7 @@ fn containers_may_share_the_wires_address() {
         // In mode l3, the host routes between the subnets, and no ARP is needed.
         networks.create(shared("routed", "l3", "10.7.0.0/24")).await.unwrap();
         let attached = networks.attach("a", on("routed", "a")).await.unwrap();
-        let a = Inside::new(&attached.sandbox.path);
+        let a = TestNamespace::new(&attached.sandbox.path);
         router.ip("route add 10.7.0.0/24 via 192.0.2.9");
         assert_eq!(a.ask("192.0.2.1:80").unwrap(), attached.endpoints[0].ipv4.unwrap().0.to_string());
         networks.release("a").await.unwrap();

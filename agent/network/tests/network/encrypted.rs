@@ -5,21 +5,22 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use hoist_network::{
-    AttachRequest, ConnectRequest, IpamPool, Network, NetworkSpec, Networks, NodeKey, Options, Overlay, Peer, Sandbox,
+    AttachRequest, ConnectRequest, IpamPool, Network, NetworkSpec, Networks, NetworksConfig, NodeKey, Overlay,
+    OverlayPeer, Sandbox,
 };
 
 use crate::support::{
-    self, Inside, Machine, connect,
-    line::Line,
+    self, TestMachine, TestNamespace, connect,
+    line::PacketCapture,
     machine,
-    other::{FAR, NEAR, Other},
+    other::{LOCAL_NODE_IP, REMOTE_NODE_IP, RemoteTestMachine},
 };
 
 /// The port of plain VXLAN; encrypted packets use the next one.
-const PORT: u16 = 4790;
-const NEAR6: &str = "2001:db8::1";
-const FAR6: &str = "2001:db8::2";
-const SECRET: &str = "a word that nobody on the line may read";
+const VXLAN_TEST_PORT: u16 = 4790;
+const LOCAL_NODE_IPV6: &str = "2001:db8::1";
+const REMOTE_NODE_IPV6: &str = "2001:db8::2";
+const SECRET_PAYLOAD: &str = "a word that nobody on the line may read";
 
 fn spec(encrypted: bool) -> NetworkSpec {
     let config = |subnet: &str| IpamPool { subnet: Some(subnet.into()), ..IpamPool::default() };
@@ -33,7 +34,7 @@ fn spec(encrypted: bool) -> NetworkSpec {
 }
 
 fn overlay(local: &str) -> Overlay {
-    Overlay { vni: 4097, port: PORT, local: local.parse().unwrap(), mesh: false }
+    Overlay { vni: 4097, port: VXLAN_TEST_PORT, local: local.parse().unwrap(), mesh: false }
 }
 
 fn at(name: &str, last: u8) -> AttachRequest {
@@ -45,9 +46,9 @@ fn at(name: &str, last: u8) -> AttachRequest {
     AttachRequest { networks: vec![request], ..AttachRequest::default() }
 }
 
-fn peer(name: &str, node: &str, key: Option<NodeKey>, last: u8) -> Peer {
+fn peer(name: &str, node: &str, key: Option<NodeKey>, last: u8) -> OverlayPeer {
     let addresses: [String; 2] = [format!("10.20.3.{last}"), format!("fd00:20::{last}")];
-    Peer {
+    OverlayPeer {
         id: format!("task-{name}"),
         node: Some(node.parse().unwrap()),
         key,
@@ -62,18 +63,18 @@ fn peer(name: &str, node: &str, key: Option<NodeKey>, last: u8) -> Peer {
     }
 }
 
-fn inside(sandbox: &Sandbox) -> Inside {
-    Inside::new(&sandbox.path)
+fn inside(sandbox: &Sandbox) -> TestNamespace {
+    TestNamespace::new(&sandbox.path)
 }
 
 /// Returns the tunnel's namespace.
-fn tunnel(machine: &Machine) -> Option<Inside> {
+fn tunnel(machine: &TestMachine) -> Option<TestNamespace> {
     let path = machine.root.join("run/netns/.encrypted");
-    path.exists().then(|| Inside::new(&path))
+    path.exists().then(|| TestNamespace::new(&path))
 }
 
 /// Returns whether the kernel encrypts the packets.
-fn by_kernel(machine: &Machine) -> bool {
+fn by_kernel(machine: &TestMachine) -> bool {
     tunnel(machine).unwrap().ip("-d link show wg0").contains("wireguard")
 }
 
@@ -84,22 +85,22 @@ fn is_in_kernel() -> bool {
 }
 
 /// Two daemons with containers on one network. The other machine's packets are always encrypted in its own process.
-struct Two {
+struct TwoNodeFixture {
     networks: Networks,
-    other: Other,
-    near: Inside,
-    far: Inside,
+    other: RemoteTestMachine,
+    near: TestNamespace,
+    far: TestNamespace,
 }
 
-impl Two {
-    async fn new(machine: &Machine, encrypted: bool) -> Self {
-        let other = Other::with(machine.root.join("other"), in_process);
+impl TwoNodeFixture {
+    async fn new(machine: &TestMachine, encrypted: bool) -> Self {
+        let other = RemoteTestMachine::with(machine.root.join("other"), in_process);
         Self::of(machine.networks().await, other, encrypted).await
     }
 
-    async fn of(networks: Networks, other: Other, encrypted: bool) -> Self {
-        networks.create_overlay(spec(encrypted), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(encrypted), overlay(FAR))).unwrap();
+    async fn of(networks: Networks, other: RemoteTestMachine, encrypted: bool) -> Self {
+        networks.create_overlay(spec(encrypted), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(encrypted), overlay(REMOTE_NODE_IP))).unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
         Self { networks, other, near, far }
@@ -112,11 +113,14 @@ impl Two {
 
     async fn tell_near(&self, with_key: bool) {
         let key = self.other.on(self.other.networks.node_key());
-        self.networks.replace_peers("wide", vec![peer("far", FAR, with_key.then_some(key), 3)]).await.unwrap();
+        self.networks
+            .replace_peers("wide", vec![peer("far", REMOTE_NODE_IP, with_key.then_some(key), 3)])
+            .await
+            .unwrap();
     }
 
     async fn tell_far(&self) {
-        let all = vec![peer("near", NEAR, Some(self.networks.node_key().await), 2)];
+        let all = vec![peer("near", LOCAL_NODE_IP, Some(self.networks.node_key().await), 2)];
         self.other.on(self.other.networks.replace_peers("wide", all)).unwrap();
     }
 
@@ -126,7 +130,7 @@ impl Two {
         let sender = self.near.run(|| {
             let mut stream =
                 TcpStream::connect_timeout(&"10.20.3.3:99".parse().unwrap(), Duration::from_secs(20)).unwrap();
-            stream.write_all(SECRET.as_bytes()).unwrap();
+            stream.write_all(SECRET_PAYLOAD.as_bytes()).unwrap();
             stream
         });
         let (mut stream, _) = listener.accept().unwrap();
@@ -137,28 +141,29 @@ impl Two {
     }
 }
 
-fn in_process(options: &mut Options) {
+fn in_process(options: &mut NetworksConfig) {
     options.kernel_wireguard = false;
 }
 
 #[test]
-fn what_containers_say_to_each_other_is_not_to_be_read_on_the_line() {
+fn container_traffic_is_encrypted_on_the_wire() {
     machine(async |machine| {
-        let (networks, other) = (machine.networks().await, Other::with(machine.root.join("other"), in_process));
+        let (networks, other) =
+            (machine.networks().await, RemoteTestMachine::with(machine.root.join("other"), in_process));
         let before = machine.traces();
-        let two = Two::of(networks, other, true).await;
+        let two = TwoNodeFixture::of(networks, other, true).await;
         assert_eq!(by_kernel(&machine), is_in_kernel());
         two.near.serve_tcp("[::]:80");
         two.far.serve_tcp("[::]:80");
-        let line = Line::listen(&two.other.inside, "eth0");
+        let line = PacketCapture::listen(&two.other.inside, "eth0");
         two.tell().await;
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
         assert_eq!(two.far.ask("10.20.3.2:80").unwrap(), "::ffff:10.20.3.3");
         assert_eq!(two.near.ask("[fd00:20::3]:80").unwrap(), "fd00:20::2");
-        assert_eq!(two.send_secret(), SECRET);
-        assert!(line.heard(PORT + 1));
-        assert!(!line.carried(SECRET.as_bytes()));
-        assert_eq!(line.datagrams(PORT), 0, "no packet of VXLAN itself");
+        assert_eq!(two.send_secret(), SECRET_PAYLOAD);
+        assert!(line.heard(VXLAN_TEST_PORT + 1));
+        assert!(!line.carried(SECRET_PAYLOAD.as_bytes()));
+        assert_eq!(line.datagrams(VXLAN_TEST_PORT), 0, "no packet of VXLAN itself");
         // 1500, minus 60 for WireGuard and 70 for VXLAN over IPv6.
         assert!(two.near.ip("link show eth0").contains("mtu 1370"));
         assert_eq!(transfer(&two.near, &two.far, 3 << 20), 3 << 20);
@@ -175,7 +180,7 @@ fn what_containers_say_to_each_other_is_not_to_be_read_on_the_line() {
 }
 
 /// Sends this many bytes; returns how many arrive.
-fn transfer(from: &Inside, to: &Inside, bytes: usize) -> usize {
+fn transfer(from: &TestNamespace, to: &TestNamespace, bytes: usize) -> usize {
     let listener = to.run(|| TcpListener::bind("10.20.3.3:98").unwrap());
     let mut stream = from.run(|| TcpStream::connect("10.20.3.3:98").unwrap());
     let sender = std::thread::spawn(move || stream.write_all(&vec![7; bytes]).unwrap());
@@ -208,19 +213,22 @@ fn forged(text: &str) -> Vec<u8> {
 }
 
 /// Adds IPv6 addresses to both ends of the wire.
-fn speak_ipv6(other: &Other) {
-    other.inside.ip(&format!("-6 addr add {FAR6}/64 dev eth0 nodad"));
+fn speak_ipv6(other: &RemoteTestMachine) {
+    other.inside.ip(&format!("-6 addr add {REMOTE_NODE_IPV6}/64 dev eth0 nodad"));
     let wires = support::ip("-br -4 addr");
-    let wire = wires.lines().find(|line| line.contains(NEAR)).unwrap().split(['@', ' ']).next().unwrap();
-    support::ip(&format!("-6 addr add {NEAR6}/64 dev {wire} nodad"));
+    let wire = wires.lines().find(|line| line.contains(LOCAL_NODE_IP)).unwrap().split(['@', ' ']).next().unwrap();
+    support::ip(&format!("-6 addr add {LOCAL_NODE_IPV6}/64 dev {wire} nodad"));
 }
 
 /// Sends forged packets from the near machine to several addresses of the far one; returns those that its container
 /// receives.
-fn delivered(two: &Two) -> Vec<String> {
+fn delivered(two: &TwoNodeFixture) -> Vec<String> {
     let socket = two.far.run(|| UdpSocket::bind("10.20.3.3:7777").unwrap());
     speak_ipv6(&two.other);
-    for (to, text) in [(format!("{FAR}:{PORT}"), "by IPv4"), (format!("[{FAR6}]:{PORT}"), "by IPv6")] {
+    for (to, text) in [
+        (format!("{REMOTE_NODE_IP}:{VXLAN_TEST_PORT}"), "by IPv4"),
+        (format!("[{REMOTE_NODE_IPV6}]:{VXLAN_TEST_PORT}"), "by IPv6"),
+    ] {
         let to: SocketAddr = to.parse().unwrap();
         let any: SocketAddr = if to.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" }.parse().unwrap();
         UdpSocket::bind(any).unwrap().send_to(&forged(text), to).unwrap();
@@ -236,9 +244,9 @@ fn delivered(two: &Two) -> Vec<String> {
 }
 
 #[test]
-fn packets_that_come_in_the_clear_do_not_get_in() {
+fn unencrypted_packets_are_dropped() {
     machine(async |machine| {
-        let two = Two::new(&machine, true).await;
+        let two = TwoNodeFixture::new(&machine, true).await;
         two.tell().await;
         two.far.serve_tcp("[::]:80");
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
@@ -247,30 +255,31 @@ fn packets_that_come_in_the_clear_do_not_get_in() {
     });
     // On a network without encryption, the same packet is accepted.
     machine(async |machine| {
-        let two = Two::new(&machine, false).await;
+        let two = TwoNodeFixture::new(&machine, false).await;
         two.tell().await;
         assert_eq!(delivered(&two), ["by IPv4"]);
-        let line = Line::listen(&two.other.inside, "eth0");
-        assert_eq!(two.send_secret(), SECRET);
-        assert!(line.heard(PORT));
-        assert!(line.carries(SECRET.as_bytes()), "the line is heard");
+        let line = PacketCapture::listen(&two.other.inside, "eth0");
+        assert_eq!(two.send_secret(), SECRET_PAYLOAD);
+        assert!(line.heard(VXLAN_TEST_PORT));
+        assert!(line.carries(SECRET_PAYLOAD.as_bytes()), "the line is heard");
         two.other.end();
     });
 }
 
 #[test]
-fn a_line_of_ipv6_carries_it_too() {
+fn encrypted_network_works_over_ipv6_underlay() {
     machine(async |machine| {
-        let (networks, other) = (machine.networks().await, Other::with(machine.root.join("other"), in_process));
+        let (networks, other) =
+            (machine.networks().await, RemoteTestMachine::with(machine.root.join("other"), in_process));
         speak_ipv6(&other);
-        networks.create_overlay(spec(true), overlay(NEAR6)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(true), overlay(FAR6))).unwrap();
+        networks.create_overlay(spec(true), overlay(LOCAL_NODE_IPV6)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(true), overlay(REMOTE_NODE_IPV6))).unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
         far.serve_tcp("[::]:80");
         let keys = (networks.node_key().await, other.on(other.networks.node_key()));
-        networks.replace_peers("wide", vec![peer("far", FAR6, Some(keys.1), 3)]).await.unwrap();
-        other.on(other.networks.replace_peers("wide", vec![peer("near", NEAR6, Some(keys.0), 2)])).unwrap();
+        networks.replace_peers("wide", vec![peer("far", REMOTE_NODE_IPV6, Some(keys.1), 3)]).await.unwrap();
+        other.on(other.networks.replace_peers("wide", vec![peer("near", LOCAL_NODE_IPV6, Some(keys.0), 2)])).unwrap();
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
         assert!(near.ip("link show eth0").contains("mtu 1350"));
         assert_eq!(transfer(&near, &far, 1 << 20), 1 << 20);
@@ -281,12 +290,12 @@ fn a_line_of_ipv6_carries_it_too() {
 #[test]
 fn nothing_is_sent_to_a_machine_without_a_key() {
     machine(async |machine| {
-        let two = Two::new(&machine, true).await;
+        let two = TwoNodeFixture::new(&machine, true).await;
         two.far.serve_tcp("[::]:80");
-        let line = Line::listen(&two.other.inside, "eth0");
+        let line = PacketCapture::listen(&two.other.inside, "eth0");
         two.tell_near(false).await;
         assert!(!two.near.reaches("10.20.3.3:80"));
-        assert_eq!((line.datagrams(PORT), line.datagrams(PORT + 1)), (0, 0));
+        assert_eq!((line.datagrams(VXLAN_TEST_PORT), line.datagrams(VXLAN_TEST_PORT + 1)), (0, 0));
         // The peer gets a key later.
         two.tell().await;
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
@@ -298,24 +307,28 @@ fn nothing_is_sent_to_a_machine_without_a_key() {
 }
 
 #[test]
-fn the_key_and_the_sessions_of_the_kernel_outlive_the_daemon_and_those_of_the_process_end_with_it() {
+fn kernel_tunnel_survives_daemon_restart_but_userspace_tunnel_does_not() {
     machine(async |machine| {
-        let two = Two::new(&machine, true).await;
+        let two = TwoNodeFixture::new(&machine, true).await;
         two.far.serve_tcp("[::]:80");
         let stale =
             peer("stale", "198.51.100.9", Some("AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=".parse().unwrap()), 9);
         two.networks.change_peers("wide", vec![stale], Vec::new()).await.unwrap();
         let key = two.other.on(two.other.networks.node_key());
-        two.networks.change_peers("wide", vec![peer("far", FAR, Some(key), 3)], Vec::new()).await.unwrap();
+        two.networks.change_peers("wide", vec![peer("far", REMOTE_NODE_IP, Some(key), 3)], Vec::new()).await.unwrap();
         two.tell_far().await;
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
         let (kernel, before) = (by_kernel(&machine), two.networks.node_key().await);
-        let Two { networks, other, near, far } = two;
+        let TwoNodeFixture { networks, other, near, far } = two;
         drop(networks);
         if !kernel {
-            let line = Line::listen(&other.inside, "eth0");
+            let line = PacketCapture::listen(&other.inside, "eth0");
             assert!(!near.reaches("10.20.3.3:80"));
-            assert_eq!((line.datagrams(PORT), line.datagrams(PORT + 1)), (0, 0), "nothing is sent without a tunnel");
+            assert_eq!(
+                (line.datagrams(VXLAN_TEST_PORT), line.datagrams(VXLAN_TEST_PORT + 1)),
+                (0, 0),
+                "nothing is sent without a tunnel"
+            );
         }
 
         let networks = machine.networks().await;
@@ -325,14 +338,14 @@ fn the_key_and_the_sessions_of_the_kernel_outlive_the_daemon_and_those_of_the_pr
             assert_eq!(near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2", "before a manager has said anything");
             assert!(peers(&machine).contains("198.51.100.9"));
         }
-        let two = Two { networks, other, near, far };
+        let two = TwoNodeFixture { networks, other, near, far };
         two.tell().await;
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
         if kernel {
             assert!(!peers(&machine).contains("198.51.100.9"), "whom nobody tells of any more is gone");
         }
         // This also happens if the daemon was killed while it removed the last network.
-        let Two { networks, other, .. } = two;
+        let TwoNodeFixture { networks, other, .. } = two;
         networks.release("c-near").await.unwrap();
         drop(networks);
         for network in std::fs::read_dir(machine.root.join("data/networks")).unwrap().flatten() {
@@ -350,30 +363,31 @@ fn the_key_and_the_sessions_of_the_kernel_outlive_the_daemon_and_those_of_the_pr
 }
 
 /// Returns the peers of the kernel's WireGuard.
-fn peers(machine: &Machine) -> String {
+fn peers(machine: &TestMachine) -> String {
     tunnel(machine).unwrap().run(|| support::run("wg", "show wg0 endpoints"))
 }
 
 #[test]
 fn several_networks_share_one_tunnel() {
     machine(async |machine| {
-        let two = Two::new(&machine, true).await;
+        let two = TwoNodeFixture::new(&machine, true).await;
         two.tell().await;
         let mut second = spec(true);
         second.name = "second".into();
         second.ipam.pools = vec![IpamPool { subnet: Some("10.30.0.0/24".into()), ..IpamPool::default() }];
         second.enable_ipv6 = false;
         let ends = |local: &str| Overlay { vni: 4098, ..overlay(local) };
-        let made: Network = two.networks.create_overlay(second.clone(), ends(NEAR)).await.unwrap();
+        let made: Network = two.networks.create_overlay(second.clone(), ends(LOCAL_NODE_IP)).await.unwrap();
         assert!(made.is_encrypted());
-        two.other.on(two.other.networks.create_overlay(second.clone(), ends(FAR))).unwrap();
+        two.other.on(two.other.networks.create_overlay(second.clone(), ends(REMOTE_NODE_IP))).unwrap();
         let key = two.other.on(two.other.networks.node_key());
-        let far = Peer { addresses: vec![IpAddr::from([10, 30, 0, 3])], ..peer("far", FAR, Some(key), 3) };
+        let far =
+            OverlayPeer { addresses: vec![IpAddr::from([10, 30, 0, 3])], ..peer("far", REMOTE_NODE_IP, Some(key), 3) };
         two.networks.change_peers("second", vec![far], Vec::new()).await.unwrap();
         two.networks.remove("second").await.unwrap();
         two.far.serve_tcp("[::]:80");
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2", "the other network still needs it");
-        let port = Overlay { vni: 4098, port: 5000, ..overlay(NEAR) };
+        let port = Overlay { vni: 4098, port: 5000, ..overlay(LOCAL_NODE_IP) };
         let refused = two.networks.create_overlay(second, port).await.unwrap_err().to_string();
         insta::assert_snapshot!(refused, @"network second cannot span machines here: the encrypted packets of network wide use another address than 198.51.100.1 or another UDP port than 5001");
         two.other.end();
@@ -383,10 +397,10 @@ fn several_networks_share_one_tunnel() {
 /// Not a test: `cargo test --release --test network throughput -- --ignored --nocapture` prints the throughput.
 #[test]
 #[ignore = "a measurement"]
-fn throughput() {
+fn measure_overlay_throughput() {
     for encrypted in [false, true, false, true] {
         machine(async move |machine| {
-            let two = Two::new(&machine, encrypted).await;
+            let two = TwoNodeFixture::new(&machine, encrypted).await;
             two.tell().await;
             transfer(&two.near, &two.far, 1 << 20);
             let (start, bytes) = (Instant::now(), if encrypted { 1_usize << 30 } else { 4 << 30 });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use hoist_network::{AttachRequest, IpamPool, NetworkSpec, Networks, Overlay};
 
-use crate::support::{self, Inside, machine, on, port, run};
+use crate::support::{self, TestNamespace, machine, on, port, run};
 
 /// Returns whether a condition becomes true within a few seconds.
 fn soon(mut what: impl FnMut() -> bool) -> bool {
@@ -19,17 +19,17 @@ fn soon(mut what: impl FnMut() -> bool) -> bool {
     false
 }
 
-async fn web(networks: &Networks, container: &str, network: &str, published: &str) -> Inside {
+async fn web(networks: &Networks, container: &str, network: &str, published: &str) -> TestNamespace {
     let request = AttachRequest { ports: vec![port(published)], ..on(network, container) };
-    let inside = Inside::new(&networks.attach(container, request).await.unwrap().sandbox.path);
+    let inside = TestNamespace::new(&networks.attach(container, request).await.unwrap().sandbox.path);
     inside.serve_tcp("0.0.0.0:80");
     inside
 }
 
 #[test]
-fn iptables_lets_containers_pass_whoever_started_first() {
+fn iptables_accepts_container_traffic_in_any_start_order() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         outside.serve_tcp("0.0.0.0:80");
         // As ufw and Docker set it up before the daemon starts.
         run("iptables", "-N DOCKER-USER");
@@ -72,9 +72,9 @@ fn iptables_lets_containers_pass_whoever_started_first() {
 }
 
 #[test]
-fn forwarding_is_switched_on_again() {
+fn disabled_ip_forwarding_is_reenabled() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         web(&networks, "a", "bridge", "8080:80").await;
         run("sysctl", "-w net.ipv4.ip_forward=0");
@@ -83,9 +83,9 @@ fn forwarding_is_switched_on_again() {
 }
 
 #[test]
-fn routing_rules_of_the_mesh_outlast_network_managers() {
+fn mesh_routing_rules_survive_network_managers() {
     machine(async |machine| {
-        let _outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let _outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         let mut spec = NetworkSpec { name: "ingress".into(), driver: "overlay".into(), ..NetworkSpec::default() };
         let gateway = Some("10.255.0.2".parse().unwrap());
@@ -101,9 +101,9 @@ fn routing_rules_of_the_mesh_outlast_network_managers() {
 }
 
 #[test]
-fn a_firewall_that_is_not_iptables_is_told_with_its_remedy() {
+fn blocking_nftables_firewall_is_reported_with_its_remedy() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         web(&networks, "a", "bridge", "8080:80").await;
         run("nft", "add table inet mine");
@@ -124,7 +124,7 @@ fn a_firewall_that_is_not_iptables_is_told_with_its_remedy() {
 #[test]
 fn legacy_iptables_that_drops_forwarded_packets_is_reported_with_its_remedy() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         web(&networks, "a", "bridge", "8080:80").await;
         run("iptables-legacy", "-P FORWARD DROP");

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use hoist_network::{
-    AttachRequest, ConnectRequest, IpamPool, MeshPort, NetworkSpec, Overlay, Peer, Protocol, VirtualService,
+    AttachRequest, ConnectRequest, IpamPool, MeshPort, NetworkSpec, Overlay, OverlayPeer, Protocol, VirtualService,
 };
 use hoist_proto::id::NetworkId;
 
 use crate::support::{
-    self, Inside, connect, machine, nft,
-    other::{FAR, NEAR, Other},
+    self, TestNamespace, connect, machine, nft,
+    other::{LOCAL_NODE_IP, REMOTE_NODE_IP, RemoteTestMachine},
     run,
 };
 
-const NEAR_ON_MESH: &str = "10.255.0.2";
-const FAR_ON_MESH: &str = "10.255.0.3";
+const LOCAL_MESH_ADDRESS: &str = "10.255.0.2";
+const REMOTE_MESH_ADDRESS: &str = "10.255.0.3";
 /// The id of the service `web`.
-const WEB: &str = "webwebwebwebwebwebwebwebw";
+const WEB_SERVICE_ID: &str = "webwebwebwebwebwebwebwebw";
 
 /// Returns this machine's part of the mesh's network.
 fn spec(own: &str) -> NetworkSpec {
@@ -31,8 +31,8 @@ fn overlay(local: &str) -> Overlay {
     Overlay { vni: 4096, port: 4791, local: local.parse().unwrap(), mesh: true }
 }
 
-fn a_machine(node: &str, own: &str) -> Peer {
-    Peer {
+fn a_machine(node: &str, own: &str) -> OverlayPeer {
+    OverlayPeer {
         id: format!("node-{node}"),
         node: Some(node.parse().unwrap()),
         key: None,
@@ -47,15 +47,15 @@ fn a_machine(node: &str, own: &str) -> Peer {
     }
 }
 
-fn task(name: &str, node: Option<(&str, &str)>, address: &str) -> Peer {
-    Peer {
+fn task(name: &str, node: Option<(&str, &str)>, address: &str) -> OverlayPeer {
+    OverlayPeer {
         id: name.into(),
         node: node.map(|(node, _)| node.parse().unwrap()),
         key: None,
         mac: None,
         addresses: vec![address.parse().unwrap()],
         names: Vec::new(),
-        service: Some(WEB.into()),
+        service: Some(WEB_SERVICE_ID.into()),
         via: node.map(|(_, via)| via.parse().unwrap()),
         serving: true,
         starting: false,
@@ -66,7 +66,7 @@ fn task(name: &str, node: Option<(&str, &str)>, address: &str) -> Peer {
 fn web() -> VirtualService {
     let port = |protocol| MeshPort { protocol, published: 8080, target: 80 };
     VirtualService {
-        service: WEB.parse().unwrap(),
+        service: WEB_SERVICE_ID.parse().unwrap(),
         network: NetworkId::random(),
         addresses: Vec::new(),
         names: Vec::new(),
@@ -85,29 +85,30 @@ fn on_mesh(address: &str, gw_priority: i64) -> AttachRequest {
 }
 
 #[test]
-fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
+fn mesh_port_reaches_tasks_on_all_nodes_and_keeps_client_address() {
     machine(async |machine| {
-        let other = Other::new(machine.root.join("other"));
-        let client = Inside::neighbour("203.0.113.1/24", "203.0.113.9/24");
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        let client = TestNamespace::neighbour("203.0.113.1/24", "203.0.113.9/24");
         let networks = machine.networks().await;
         let before = machine.traces();
         let rules_before = run("ip", "rule");
-        networks.create_overlay(spec(NEAR_ON_MESH), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(FAR_ON_MESH), overlay(FAR))).unwrap();
-        let near = Inside::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
+        networks.create_overlay(spec(LOCAL_MESH_ADDRESS), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(REMOTE_MESH_ADDRESS), overlay(REMOTE_NODE_IP))).unwrap();
+        let near =
+            TestNamespace::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
         let far = other.on(other.networks.attach("c-far", on_mesh("10.255.0.11", 1))).unwrap();
-        let far = Inside::new(&far.sandbox.path);
+        let far = TestNamespace::new(&far.sandbox.path);
         far.serve_tcp("0.0.0.0:80");
         far.serve_udp("0.0.0.0:80");
         near.serve_text("0.0.0.0:80", "near");
 
         networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
         assert_eq!(client.ask("203.0.113.1:8080").unwrap_err(), "connection refused", "no task yet");
-        let here = (NEAR, NEAR_ON_MESH);
-        let there = (FAR, FAR_ON_MESH);
-        let all = vec![a_machine(FAR, FAR_ON_MESH), task("far", Some(there), "10.255.0.11")];
+        let here = (LOCAL_NODE_IP, LOCAL_MESH_ADDRESS);
+        let there = (REMOTE_NODE_IP, REMOTE_MESH_ADDRESS);
+        let all = vec![a_machine(REMOTE_NODE_IP, REMOTE_MESH_ADDRESS), task("far", Some(there), "10.255.0.11")];
         networks.change_peers("ingress", all.clone(), Vec::new()).await.unwrap();
-        let theirs = vec![a_machine(NEAR, NEAR_ON_MESH), task("near", Some(here), "10.255.0.10")];
+        let theirs = vec![a_machine(LOCAL_NODE_IP, LOCAL_MESH_ADDRESS), task("near", Some(here), "10.255.0.10")];
         other.on(other.networks.change_services("ingress", vec![web()], Vec::new())).unwrap();
         other.on(other.networks.change_peers("ingress", theirs, Vec::new())).unwrap();
 
@@ -115,19 +116,19 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
         assert_eq!(client.ask("203.0.113.1:8080").unwrap(), "203.0.113.9");
         assert_eq!(client.ask_udp("203.0.113.1:8080").unwrap(), "203.0.113.9");
         // From this machine itself, through each of its addresses. The task sees the machine as its client.
-        assert_eq!(support::ask("127.0.0.1:8080").unwrap(), NEAR_ON_MESH);
+        assert_eq!(support::ask("127.0.0.1:8080").unwrap(), LOCAL_MESH_ADDRESS);
         assert_eq!(support::ask("203.0.113.1:8080").unwrap(), "203.0.113.1");
         // From a container that is not connected to the mesh.
         let request = AttachRequest { networks: vec![connect("bridge", &["b"])], ..AttachRequest::default() };
-        let plain = Inside::new(&networks.attach("c-plain", request).await.unwrap().sandbox.path);
-        assert_eq!(plain.ask("203.0.113.1:8080").unwrap(), NEAR_ON_MESH);
+        let plain = TestNamespace::new(&networks.attach("c-plain", request).await.unwrap().sandbox.path);
+        assert_eq!(plain.ask("203.0.113.1:8080").unwrap(), LOCAL_MESH_ADDRESS);
         // Containers can still reach other machines and each other.
         client.serve_tcp("0.0.0.0:81");
         assert_eq!(near.ask("203.0.113.9:81").unwrap(), "203.0.113.1");
         assert_eq!(near.ask("10.255.0.11:80").unwrap(), "10.255.0.10");
 
         // The other machine's port leads to tasks here.
-        other.inside.run(|| assert_eq!(support::ask(&format!("{FAR}:8080")).unwrap(), "near"));
+        other.inside.run(|| assert_eq!(support::ask(&format!("{REMOTE_NODE_IP}:8080")).unwrap(), "near"));
         // Connections go to both tasks once both serve, and only to those that serve.
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
         let answers = || {
@@ -136,7 +137,7 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
             all.into_iter().collect::<Vec<_>>().join(" ")
         };
         assert_eq!(answers(), "203.0.113.9 near");
-        let leaving = Peer { serving: false, ..task("far", Some(there), "10.255.0.11") };
+        let leaving = OverlayPeer { serving: false, ..task("far", Some(there), "10.255.0.11") };
         networks.change_peers("ingress", vec![leaving], Vec::new()).await.unwrap();
         assert_eq!(answers(), "near");
         networks.change_peers("ingress", vec![task("far", Some(there), "10.255.0.11")], Vec::new()).await.unwrap();
@@ -153,7 +154,7 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
         networks.replace_services("ingress", vec![web()]).await.unwrap();
         assert_eq!(answers(), "203.0.113.9 near");
 
-        networks.change_services("ingress", Vec::new(), vec![WEB.into()]).await.unwrap();
+        networks.change_services("ingress", Vec::new(), vec![WEB_SERVICE_ID.into()]).await.unwrap();
         assert_eq!(client.ask("203.0.113.1:8080").unwrap_err(), "connection refused");
         assert!(!nft().contains("mesh-tcp-8080"), "{}", nft());
         assert!(std::net::TcpListener::bind("0.0.0.0:8080").is_ok());
@@ -168,28 +169,33 @@ fn a_port_leads_to_tasks_of_every_machine_who_see_their_caller() {
 }
 
 #[test]
-fn what_the_cluster_has_removed_meanwhile_is_closed_once_the_next_daemon_is_told() {
+fn stale_mesh_ports_are_closed_after_restart_and_resync() {
     machine(async |machine| {
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(NEAR_ON_MESH), overlay(NEAR)).await.unwrap();
-        let near = Inside::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
+        networks.create_overlay(spec(LOCAL_MESH_ADDRESS), overlay(LOCAL_NODE_IP)).await.unwrap();
+        let near =
+            TestNamespace::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
         near.serve_text("0.0.0.0:80", "task");
         let (rules, table) = (run("ip", "rule"), nft());
-        let peers = vec![a_machine(FAR, FAR_ON_MESH), task("near", None, "10.255.0.10")];
+        let peers = vec![a_machine(REMOTE_NODE_IP, REMOTE_MESH_ADDRESS), task("near", None, "10.255.0.10")];
         networks.change_peers("ingress", peers, Vec::new()).await.unwrap();
         networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
-        assert!(nft().contains(FAR) && !table.contains(FAR));
+        assert!(nft().contains(REMOTE_NODE_IP) && !table.contains(REMOTE_NODE_IP));
         drop(networks);
         let networks = machine.networks().await;
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "task");
-        assert!(nft().contains(FAR), "calls that the other machine passes on find their way back");
+        assert!(nft().contains(REMOTE_NODE_IP), "calls that the other machine passes on find their way back");
 
         networks.replace_peers("ingress", Vec::new()).await.unwrap();
         networks.replace_services("ingress", Vec::new()).await.unwrap();
         let is_closed = || {
             assert_eq!(support::ask("127.0.0.1:8080").unwrap_err(), "connection refused");
-            assert!(std::net::TcpListener::bind("0.0.0.0:8080").is_ok() && !nft().contains(FAR), "{}", nft());
+            assert!(
+                std::net::TcpListener::bind("0.0.0.0:8080").is_ok() && !nft().contains(REMOTE_NODE_IP),
+                "{}",
+                nft()
+            );
             assert_eq!(run("ip", "rule"), rules);
         };
         is_closed();
@@ -201,12 +207,13 @@ fn what_the_cluster_has_removed_meanwhile_is_closed_once_the_next_daemon_is_told
 }
 
 #[test]
-fn a_port_that_somebody_has_is_theirs_until_they_let_go() {
+fn mesh_port_in_use_is_published_only_after_release() {
     machine(async |machine| {
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(NEAR_ON_MESH), overlay(NEAR)).await.unwrap();
-        let near = Inside::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
+        networks.create_overlay(spec(LOCAL_MESH_ADDRESS), overlay(LOCAL_NODE_IP)).await.unwrap();
+        let near =
+            TestNamespace::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
         near.serve_text("0.0.0.0:80", "task");
         let holder = std::net::TcpListener::bind("0.0.0.0:8080").unwrap();
         networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
@@ -216,7 +223,7 @@ fn a_port_that_somebody_has_is_theirs_until_they_let_go() {
         });
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "holder");
         // The listener is closed by now, so the next change publishes the port.
-        let again = Peer { serving: false, ..task("near", None, "10.255.0.10") };
+        let again = OverlayPeer { serving: false, ..task("near", None, "10.255.0.10") };
         networks.change_peers("ingress", vec![again], Vec::new()).await.unwrap();
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "task");
@@ -232,39 +239,42 @@ fn of_both(own4: &str, own6: &str) -> NetworkSpec {
     spec
 }
 
-fn with_ipv6(peer: Peer, address: &str) -> Peer {
+fn with_ipv6(peer: OverlayPeer, address: &str) -> OverlayPeer {
     let addresses = [peer.addresses, vec![address.parse().unwrap()]].concat();
-    Peer { addresses, ..peer }
+    OverlayPeer { addresses, ..peer }
 }
 
 #[test]
-fn a_port_is_called_by_ipv6_and_the_caller_is_seen() {
+fn mesh_port_accepts_ipv6_and_keeps_client_address() {
     machine(async |machine| {
-        let other = Other::new(machine.root.join("other"));
-        let client = Inside::neighbour("2001:db8:9::1/64", "2001:db8:9::9/64");
+        let other = RemoteTestMachine::new(machine.root.join("other"));
+        let client = TestNamespace::neighbour("2001:db8:9::1/64", "2001:db8:9::9/64");
         client.ip("route add default via 2001:db8:9::1");
         let networks = machine.networks().await;
         let (before, rules_before) = (machine.traces(), run("ip", "-6 rule"));
-        networks.create_overlay(of_both(NEAR_ON_MESH, "fd55::2"), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(of_both(FAR_ON_MESH, "fd55::3"), overlay(FAR))).unwrap();
+        networks.create_overlay(of_both(LOCAL_MESH_ADDRESS, "fd55::2"), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other
+            .on(other.networks.create_overlay(of_both(REMOTE_MESH_ADDRESS, "fd55::3"), overlay(REMOTE_NODE_IP)))
+            .unwrap();
         let both = |v4: &str, v6: &str| {
             let mut request = on_mesh(v4, 1);
             request.networks[0].ipv6 = Some(v6.parse().unwrap());
             request
         };
-        let near = Inside::new(&networks.attach("c-near", both("10.255.0.10", "fd55::10")).await.unwrap().sandbox.path);
+        let near =
+            TestNamespace::new(&networks.attach("c-near", both("10.255.0.10", "fd55::10")).await.unwrap().sandbox.path);
         let far = other.on(other.networks.attach("c-far", both("10.255.0.11", "fd55::11"))).unwrap();
-        let far = Inside::new(&far.sandbox.path);
+        let far = TestNamespace::new(&far.sandbox.path);
         far.serve_tcp("[::]:80");
         far.serve_udp("[::]:80");
         near.serve_text("[::]:80", "near");
 
-        let (here, there) = ((NEAR, NEAR_ON_MESH), (FAR, FAR_ON_MESH));
-        let far_machine = with_ipv6(a_machine(FAR, FAR_ON_MESH), "fd55::3");
+        let (here, there) = ((LOCAL_NODE_IP, LOCAL_MESH_ADDRESS), (REMOTE_NODE_IP, REMOTE_MESH_ADDRESS));
+        let far_machine = with_ipv6(a_machine(REMOTE_NODE_IP, REMOTE_MESH_ADDRESS), "fd55::3");
         let far_task = with_ipv6(task("far", Some(there), "10.255.0.11"), "fd55::11");
         networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
         networks.change_peers("ingress", vec![far_machine.clone(), far_task.clone()], Vec::new()).await.unwrap();
-        let near_machine = with_ipv6(a_machine(NEAR, NEAR_ON_MESH), "fd55::2");
+        let near_machine = with_ipv6(a_machine(LOCAL_NODE_IP, LOCAL_MESH_ADDRESS), "fd55::2");
         let near_task = with_ipv6(task("near", Some(here), "10.255.0.10"), "fd55::10");
         other.on(other.networks.change_services("ingress", vec![web()], Vec::new())).unwrap();
         other.on(other.networks.change_peers("ingress", vec![near_machine, near_task], Vec::new())).unwrap();
@@ -275,8 +285,8 @@ fn a_port_is_called_by_ipv6_and_the_caller_is_seen() {
         assert_eq!(client.ask_udp("[2001:db8:9::1]:8080").unwrap(), "2001:db8:9::9");
         // Through this machine itself. Connections to `::1` are forwarded over IPv4, with the machine as the client.
         assert_eq!(support::ask("[2001:db8:9::1]:8080").unwrap(), "2001:db8:9::1");
-        assert_eq!(support::ask("[::1]:8080").unwrap(), format!("::ffff:{NEAR_ON_MESH}"));
-        assert_eq!(support::ask("127.0.0.1:8080").unwrap(), format!("::ffff:{NEAR_ON_MESH}"));
+        assert_eq!(support::ask("[::1]:8080").unwrap(), format!("::ffff:{LOCAL_MESH_ADDRESS}"));
+        assert_eq!(support::ask("127.0.0.1:8080").unwrap(), format!("::ffff:{LOCAL_MESH_ADDRESS}"));
         other.inside.run(|| assert_eq!(support::ask("[::1]:8080").unwrap(), "near"));
 
         // Connections go to both tasks once both serve. A task without IPv6 only receives connections over IPv4.
@@ -299,7 +309,7 @@ fn a_port_is_called_by_ipv6_and_the_caller_is_seen() {
         networks.replace_peers("ingress", vec![far_machine, far_task, own]).await.unwrap();
         assert_eq!(answers("[2001:db8:9::1]:8080"), "2001:db8:9::9 near");
 
-        networks.change_services("ingress", Vec::new(), vec![WEB.into()]).await.unwrap();
+        networks.change_services("ingress", Vec::new(), vec![WEB_SERVICE_ID.into()]).await.unwrap();
         assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap_err(), "connection refused");
         assert!(!nft().contains("mesh6-tcp-8080"), "{}", nft());
         networks.release("c-near").await.unwrap();
@@ -311,17 +321,18 @@ fn a_port_is_called_by_ipv6_and_the_caller_is_seen() {
 }
 
 #[test]
-fn a_mesh_of_ipv4_alone_answers_calls_by_ipv6_too() {
+fn ipv4_only_mesh_accepts_ipv6_connections() {
     machine(async |machine| {
-        let client = Inside::neighbour("2001:db8:9::1/64", "2001:db8:9::9/64");
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let client = TestNamespace::neighbour("2001:db8:9::1/64", "2001:db8:9::9/64");
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(NEAR_ON_MESH), overlay(NEAR)).await.unwrap();
-        let near = Inside::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
+        networks.create_overlay(spec(LOCAL_MESH_ADDRESS), overlay(LOCAL_NODE_IP)).await.unwrap();
+        let near =
+            TestNamespace::new(&networks.attach("c-near", on_mesh("10.255.0.10", -1)).await.unwrap().sandbox.path);
         near.serve_tcp("0.0.0.0:80");
         networks.change_services("ingress", vec![web()], Vec::new()).await.unwrap();
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
-        assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap(), NEAR_ON_MESH, "in the machine's name");
-        assert_eq!(support::ask("[::1]:8080").unwrap(), NEAR_ON_MESH);
+        assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap(), LOCAL_MESH_ADDRESS, "in the machine's name");
+        assert_eq!(support::ask("[::1]:8080").unwrap(), LOCAL_MESH_ADDRESS);
     });
 }

@@ -9,9 +9,9 @@ use hickory_proto::rr::rdata::{A, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hoist_network::{AttachRequest, DnsConfig, NetworkSpec};
 
-use crate::support::{Inside, connect, machine, on};
+use crate::support::{TestNamespace, connect, machine, on};
 
-const SERVER: &str = "127.0.0.11:53";
+const RESOLVER_ENDPOINT: &str = "127.0.0.11:53";
 
 fn query(name: &str, kind: RecordType) -> Vec<u8> {
     let mut message = Message::query();
@@ -33,7 +33,7 @@ fn show(reply: &[u8]) -> String {
 
 fn udp(name: &str, kind: RecordType) -> String {
     let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-    socket.connect(SERVER).unwrap();
+    socket.connect(RESOLVER_ENDPOINT).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(6))).unwrap();
     socket.send(&query(name, kind)).unwrap();
     let mut reply = [0; 4096];
@@ -44,7 +44,7 @@ fn udp(name: &str, kind: RecordType) -> String {
 }
 
 fn tcp(name: &str, kind: RecordType) -> String {
-    let mut stream = TcpStream::connect(SERVER).unwrap();
+    let mut stream = TcpStream::connect(RESOLVER_ENDPOINT).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(6))).unwrap();
     let query = query(name, kind);
     stream.write_all(&(query.len() as u16).to_be_bytes()).unwrap();
@@ -101,7 +101,7 @@ fn name_server(address: &'static str) {
 }
 
 #[test]
-fn names_aliases_and_services_are_answered() {
+fn dns_resolves_names_aliases_and_services() {
     machine(async |machine| {
         let networks = machine.networks().await;
         networks.create(NetworkSpec { name: "app".into(), ..NetworkSpec::default() }).await.unwrap();
@@ -113,7 +113,7 @@ fn names_aliases_and_services_are_answered() {
         attach("1111", &["app-web-1"], &["web", "1111"]).await;
         attach("2222", &["app-web-2"], &["web"]).await;
         let asker = attach("3333", &["app-asker-1"], &[]).await;
-        let inside = Inside::new(&asker.sandbox.path);
+        let inside = TestNamespace::new(&asker.sandbox.path);
         let ask = |name: &'static str, kind| inside.run(move || (udp(name, kind), tcp(name, kind)));
         let both = |text: &str| (text.to_owned(), text.to_owned());
 
@@ -137,17 +137,17 @@ fn names_aliases_and_services_are_answered() {
 }
 
 #[test]
-fn the_next_daemon_answers_at_once_at_the_same_address() {
+fn dns_works_at_the_same_address_after_daemon_restart() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let asker = networks.attach("1111", on("bridge", "asker")).await.unwrap();
         networks.attach("2222", on("bridge", "web")).await.unwrap();
         networks.set_healthy("2222", false).await.unwrap();
-        let inside = Inside::new(&asker.sandbox.path);
+        let inside = TestNamespace::new(&asker.sandbox.path);
         assert_eq!(inside.run(|| udp("web.", RecordType::A)), "[172.17.0.3]");
         drop(networks);
         // The sockets are closed when the old daemon's last task ends.
-        while inside.run(|| TcpStream::connect(SERVER).is_ok()) {
+        while inside.run(|| TcpStream::connect(RESOLVER_ENDPOINT).is_ok()) {
             tokio::task::yield_now().await;
         }
         assert_eq!(inside.run(|| udp("web.", RecordType::A)), "ConnectionRefused", "at once, not after a wait");
@@ -162,15 +162,15 @@ fn the_next_daemon_answers_at_once_at_the_same_address() {
 }
 
 #[test]
-fn the_rest_is_forwarded() {
+fn dns_forwards_external_names_upstream() {
     machine(async |machine| {
         name_server("127.0.0.1:53");
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         outside.run(|| name_server("198.51.100.2:53"));
         let networks = machine.networks().await;
         networks.create(NetworkSpec { name: "back".into(), internal: true, ..NetworkSpec::default() }).await.unwrap();
         let plain = networks.attach("plain", on("bridge", "plain")).await.unwrap();
-        let plain = Inside::new(&plain.sandbox.path);
+        let plain = TestNamespace::new(&plain.sandbox.path);
         assert_eq!(plain.run(|| udp("www.example.", RecordType::A)), "[192.0.2.7]", "the host's, on its loopback");
         assert_eq!(plain.run(|| tcp("www.example.", RecordType::A)), "[192.0.2.7]");
         assert_eq!(plain.run(|| udp("missing.example.", RecordType::A)), "NXDomain");
@@ -179,7 +179,7 @@ fn the_rest_is_forwarded() {
 
         let dns = |server: &str| DnsConfig { servers: vec![server.parse().unwrap()], ..DnsConfig::default() };
         let request = AttachRequest { dns: dns("198.51.100.2"), ..on("bridge", "own") };
-        let own = Inside::new(&networks.attach("own", request).await.unwrap().sandbox.path);
+        let own = TestNamespace::new(&networks.attach("own", request).await.unwrap().sandbox.path);
         assert_eq!(own.run(|| udp("www.example.", RecordType::A)), "[192.0.2.7]", "a given one");
         networks.set_resolver("own", dns("127.0.0.1")).await.unwrap();
         assert_eq!(own.run(|| udp("www.example.", RecordType::A)), "ServFail", "nobody in the container");
@@ -187,7 +187,7 @@ fn the_rest_is_forwarded() {
         assert_eq!(own.run(|| udp("www.example.", RecordType::A)), "[192.0.2.7]", "its own");
 
         let hidden = networks.attach("hidden", on("back", "hidden")).await.unwrap();
-        let hidden = Inside::new(&hidden.sandbox.path);
+        let hidden = TestNamespace::new(&hidden.sandbox.path);
         assert_eq!(hidden.run(|| udp("www.example.", RecordType::A)), "NXDomain", "nothing from an internal network");
         networks.connect("hidden", connect("bridge", &["hidden"])).await.unwrap();
         assert_eq!(hidden.run(|| udp("www.example.", RecordType::A)), "[192.0.2.7]");
@@ -197,13 +197,13 @@ fn the_rest_is_forwarded() {
 }
 
 #[test]
-fn nonsense_is_answered_as_such_or_not_at_all() {
+fn malformed_dns_queries_get_an_error_or_no_reply() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let plain = networks.attach("plain", on("bridge", "plain")).await.unwrap();
-        Inside::new(&plain.sandbox.path).run(|| {
+        TestNamespace::new(&plain.sandbox.path).run(|| {
             let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-            socket.connect(SERVER).unwrap();
+            socket.connect(RESOLVER_ENDPOINT).unwrap();
             socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
             let mut reply = [0; 512];
             socket.send(b"x").unwrap();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Options};
+use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, NetworksConfig};
 
-use crate::support::{self, Inside, connect, ip, machine, on, port};
+use crate::support::{self, TestNamespace, connect, ip, machine, on, port};
 
 fn named(name: &str) -> NetworkSpec {
     NetworkSpec { name: name.into(), ..NetworkSpec::default() }
@@ -19,7 +19,7 @@ fn option(spec: &mut NetworkSpec, name: &str, value: &str) {
 }
 
 #[test]
-fn what_a_container_asks_for_it_gets() {
+fn requested_endpoint_settings_are_applied() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let mut spec = named("front");
@@ -49,7 +49,7 @@ fn what_a_container_asks_for_it_gets() {
         let attached = networks.attach("a", request).await.unwrap();
         let names: Vec<_> = attached.endpoints.iter().map(|e| e.interface.clone().unwrap()).collect();
         assert_eq!(names, ["eth0", "wan"], "connected by priority");
-        let inside = Inside::new(&attached.sandbox.path);
+        let inside = TestNamespace::new(&attached.sandbox.path);
         let wan = inside.ip("addr show wan");
         for part in ["mtu 1400", "02:aa:bb:cc:dd:ee", "10.5.1.7/16", "169.254.7.7/32", "fd00:5::77/64"] {
             assert!(wan.contains(part), "{part}: {wan}");
@@ -70,7 +70,7 @@ fn what_a_container_asks_for_it_gets() {
 }
 
 #[test]
-fn containers_of_one_network_can_be_kept_apart() {
+fn disabling_icc_isolates_containers_on_one_network() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let mut spec = named("apart");
@@ -79,7 +79,7 @@ fn containers_of_one_network_can_be_kept_apart() {
         let request = AttachRequest { ports: vec![port("8080:80")], ..on("apart", "a") };
         let a = networks.attach("a", request).await.unwrap();
         let b = networks.attach("b", on("apart", "b")).await.unwrap();
-        let (a, b) = (Inside::new(&a.sandbox.path), Inside::new(&b.sandbox.path));
+        let (a, b) = (TestNamespace::new(&a.sandbox.path), TestNamespace::new(&b.sandbox.path));
         a.serve_tcp("0.0.0.0:80");
         assert!(!b.reaches("172.18.0.2:80"));
         // Past the bridge, through the host: this is controlled by the firewall.
@@ -90,9 +90,9 @@ fn containers_of_one_network_can_be_kept_apart() {
 }
 
 #[test]
-fn a_network_without_masquerade_shows_its_addresses() {
+fn network_without_masquerade_keeps_source_addresses() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         outside.ip("route add 10.6.0.0/16 via 198.51.100.1");
         outside.serve_tcp("0.0.0.0:80");
         let networks = machine.networks().await;
@@ -101,12 +101,12 @@ fn a_network_without_masquerade_shows_its_addresses() {
         option(&mut spec, "bridge.enable_ip_masquerade", "false");
         networks.create(spec).await.unwrap();
         let a = networks.attach("a", on("plain", "a")).await.unwrap();
-        assert_eq!(Inside::new(&a.sandbox.path).ask("198.51.100.2:80").unwrap(), "10.6.0.2");
+        assert_eq!(TestNamespace::new(&a.sandbox.path).ask("198.51.100.2:80").unwrap(), "10.6.0.2");
     });
 }
 
 #[test]
-fn a_persons_own_bridge_is_used_and_left_alone() {
+fn existing_bridge_is_used_and_not_removed() {
     machine(async |machine| {
         ip("link add mine type bridge");
         ip("addr add 10.7.0.1/24 dev mine");
@@ -137,7 +137,7 @@ fn a_persons_own_bridge_is_used_and_left_alone() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_leaves_nothing() {
+fn invalid_requests_are_rejected_without_leftovers() {
     machine(async |machine| {
         ip("link add lan type bridge");
         ip("addr add 10.44.0.1/24 dev lan");
@@ -219,10 +219,10 @@ fn what_cannot_be_is_refused_and_leaves_nothing() {
 }
 
 #[test]
-fn a_full_network_says_so() {
+fn address_exhaustion_is_reported() {
     machine(async |machine| {
         let mut options = machine.options();
-        options.pools = vec![hoist_network::Pool { base: "10.0.0.0/28".parse().unwrap(), size: 29 }];
+        options.pools = vec![hoist_network::SubnetPool { base: "10.0.0.0/28".parse().unwrap(), size: 29 }];
         let networks = hoist_network::Networks::open(options).await.unwrap();
         for n in 0..5 {
             networks.attach(&format!("c{n}"), on("bridge", "x")).await.unwrap();
@@ -246,12 +246,12 @@ fn a_full_network_says_so() {
 }
 
 #[test]
-fn none_and_nothing_have_a_loopback_interface_only() {
+fn none_network_and_no_network_give_only_loopback() {
     machine(async |machine| {
         let networks = machine.networks().await;
         for (container, request) in [("a", on("none", "a")), ("b", AttachRequest::default())] {
             let attached = networks.attach(container, request).await.unwrap();
-            let links = Inside::new(&attached.sandbox.path).ip("-o link");
+            let links = TestNamespace::new(&attached.sandbox.path).ip("-o link");
             assert_eq!(links.lines().count(), 1, "{links}");
             assert!(links.contains("lo: <LOOPBACK,UP,LOWER_UP>"));
             assert_eq!(networks.sandbox(container).await.unwrap(), attached.sandbox);
@@ -267,7 +267,11 @@ fn two_daemons_share_a_machine() {
         let networks = machine.networks().await;
         let other = |instance: &str| {
             let roots = (machine.root.join("data2"), machine.root.join("run2"));
-            Options { instance: instance.into(), dns: machine.options().dns, ..Options::new(roots.0, roots.1) }
+            NetworksConfig {
+                instance: instance.into(),
+                dns: machine.options().dns,
+                ..NetworksConfig::new(roots.0, roots.1)
+            }
         };
         assert_eq!(
             hoist_network::Networks::open(other("too/long")).await.err().unwrap().to_string(),
@@ -291,8 +295,8 @@ fn two_daemons_share_a_machine() {
             let begin = format!("port {address}/tcp is already in use by ");
             assert!(error.starts_with(&begin) && error.ends_with(&holder), "{error}");
         }
-        Inside::new(&one.sandbox.path).serve_tcp("0.0.0.0:80");
-        Inside::new(&two.sandbox.path).serve_tcp("0.0.0.0:80");
+        TestNamespace::new(&one.sandbox.path).serve_tcp("0.0.0.0:80");
+        TestNamespace::new(&two.sandbox.path).serve_tcp("0.0.0.0:80");
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "172.17.0.1");
         assert_eq!(support::ask("127.0.0.1:8081").unwrap(), "172.18.0.1");
         second.reconcile(&[]).await.unwrap();
@@ -301,13 +305,13 @@ fn two_daemons_share_a_machine() {
 }
 
 #[test]
-fn the_hosts_own_firewall_is_heard() {
+fn host_firewall_rules_apply_to_containers() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         let request = AttachRequest { ports: vec![port("8080:80"), port("8081:81")], ..on("bridge", "a") };
         let a = networks.attach("a", request).await.unwrap();
-        let a = Inside::new(&a.sandbox.path);
+        let a = TestNamespace::new(&a.sandbox.path);
         a.serve_tcp("0.0.0.0:80");
         a.serve_tcp("0.0.0.0:81");
         assert!(outside.ask("198.51.100.1:8080").is_ok() && networks.warnings().await.is_empty());
@@ -325,9 +329,9 @@ fn the_hosts_own_firewall_is_heard() {
 }
 
 #[test]
-fn datagrams_follow_the_new_container() {
+fn existing_udp_flow_reaches_newly_published_container() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         let networks = machine.networks().await;
         let client = outside.run(|| std::net::UdpSocket::bind("198.51.100.2:4000").unwrap());
         client.connect("198.51.100.1:5353").unwrap();
@@ -339,7 +343,7 @@ fn datagrams_follow_the_new_container() {
         for container in ["a", "b"] {
             let request = AttachRequest { ports: vec![port("5353:53/udp")], ..on("bridge", container) };
             let attached = networks.attach(container, request).await.unwrap();
-            let inside = Inside::new(&attached.sandbox.path);
+            let inside = TestNamespace::new(&attached.sandbox.path);
             inside.serve_udp("0.0.0.0:53");
             client.send(b"?").unwrap();
             let length = client.recv(&mut buffer).unwrap();

@@ -2,17 +2,19 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use hoist_network::{AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Overlay, Peer, Sandbox, VirtualService};
+use hoist_network::{
+    AttachRequest, ConnectRequest, IpamPool, NetworkSpec, Overlay, OverlayPeer, Sandbox, VirtualService,
+};
 use hoist_proto::id::NetworkId;
 
 use crate::support::{
-    self, Inside, connect, machine,
-    other::{FAR, NEAR, Other},
+    self, TestNamespace, connect, machine,
+    other::{LOCAL_NODE_IP, REMOTE_NODE_IP, RemoteTestMachine},
     run,
 };
 
 /// The id of the service `web`.
-const WEB: &str = "webwebwebwebwebwebwebwebw";
+const WEB_SERVICE_ID: &str = "webwebwebwebwebwebwebwebw";
 
 fn spec() -> NetworkSpec {
     let config = |subnet: &str| IpamPool { subnet: Some(subnet.into()), ..IpamPool::default() };
@@ -35,9 +37,9 @@ fn at(name: &str, last: u8) -> AttachRequest {
     AttachRequest { networks: vec![request], ..AttachRequest::default() }
 }
 
-fn peer(name: &str, node: &str, last: u8) -> Peer {
+fn peer(name: &str, node: &str, last: u8) -> OverlayPeer {
     let addresses: [String; 2] = [format!("10.20.3.{last}"), format!("fd00:20::{last}")];
-    Peer {
+    OverlayPeer {
         id: format!("task-{name}"),
         node: Some(node.parse().unwrap()),
         key: None,
@@ -52,12 +54,12 @@ fn peer(name: &str, node: &str, last: u8) -> Peer {
     }
 }
 
-fn inside(sandbox: &Sandbox) -> Inside {
-    Inside::new(&sandbox.path)
+fn inside(sandbox: &Sandbox) -> TestNamespace {
+    TestNamespace::new(&sandbox.path)
 }
 
 /// Returns the addresses from the container's name server, sorted.
-fn resolve(inside: &Inside, name: &str) -> String {
+fn resolve(inside: &TestNamespace, name: &str) -> String {
     use hickory_proto::op::{Message, Query};
     use hickory_proto::rr::{Name, RData, RecordType};
     inside.run(|| {
@@ -87,19 +89,19 @@ fn resolve(inside: &Inside, name: &str) -> String {
 #[test]
 fn containers_of_two_machines_reach_each_other_by_address_and_name() {
     machine(async |machine| {
-        let other = Other::new(machine.root.join("other"));
+        let other = RemoteTestMachine::new(machine.root.join("other"));
         let networks = machine.networks().await;
         let before = machine.traces();
-        networks.create_overlay(spec(), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(), overlay(FAR))).unwrap();
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
         near.serve_tcp("[::]:80");
         far.serve_tcp("[::]:80");
         assert!(!near.reaches("10.20.3.3:80"), "nobody has told of it");
 
-        networks.change_peers("wide", vec![peer("far", FAR, 3)], Vec::new()).await.unwrap();
-        other.on(other.networks.change_peers("wide", vec![peer("near", NEAR, 2)], Vec::new())).unwrap();
+        networks.change_peers("wide", vec![peer("far", REMOTE_NODE_IP, 3)], Vec::new()).await.unwrap();
+        other.on(other.networks.change_peers("wide", vec![peer("near", LOCAL_NODE_IP, 2)], Vec::new())).unwrap();
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
         assert_eq!(far.ask("10.20.3.2:80").unwrap(), "::ffff:10.20.3.3");
         assert_eq!(near.ask("[fd00:20::3]:80").unwrap(), "fd00:20::2");
@@ -124,28 +126,28 @@ fn containers_of_two_machines_reach_each_other_by_address_and_name() {
 }
 
 #[test]
-fn what_a_daemon_told_the_kernel_outlives_it_and_is_corrected_by_the_next() {
+fn overlay_kernel_state_survives_restart_and_is_reconciled() {
     machine(async |machine| {
-        let other = Other::new(machine.root.join("other"));
+        let other = RemoteTestMachine::new(machine.root.join("other"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(), overlay(FAR))).unwrap();
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
         far.serve_tcp("0.0.0.0:80");
         let stale = peer("stale", "198.51.100.9", 9);
-        networks.change_peers("wide", vec![peer("far", FAR, 3), stale], Vec::new()).await.unwrap();
-        other.on(other.networks.change_peers("wide", vec![peer("near", NEAR, 2)], Vec::new())).unwrap();
+        networks.change_peers("wide", vec![peer("far", REMOTE_NODE_IP, 3), stale], Vec::new()).await.unwrap();
+        other.on(other.networks.change_peers("wide", vec![peer("near", LOCAL_NODE_IP, 2)], Vec::new())).unwrap();
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "10.20.3.2");
         drop(networks);
 
         let networks = machine.networks().await;
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "10.20.3.2", "before a manager has said anything");
-        networks.replace_peers("wide", vec![peer("far", FAR, 3)]).await.unwrap();
+        networks.replace_peers("wide", vec![peer("far", REMOTE_NODE_IP, 3)]).await.unwrap();
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "10.20.3.2");
         assert_eq!(resolve(&near, "web."), "10.20.3.3");
         let told = run("bridge", "fdb show");
-        assert!(told.contains(FAR) && !told.contains("198.51.100.9"), "{told}");
+        assert!(told.contains(REMOTE_NODE_IP) && !told.contains("198.51.100.9"), "{told}");
 
         networks.replace_peers("wide", Vec::new()).await.unwrap();
         assert!(!near.reaches("10.20.3.3:80"));
@@ -156,19 +158,19 @@ fn what_a_daemon_told_the_kernel_outlives_it_and_is_corrected_by_the_next() {
 }
 
 /// Returns a task of service `web`; it is on this machine if `node` is `None`.
-fn task(name: &str, node: Option<&str>, last: u8) -> Peer {
-    Peer {
+fn task(name: &str, node: Option<&str>, last: u8) -> OverlayPeer {
+    OverlayPeer {
         node: node.map(|node| node.parse().unwrap()),
         names: vec![name.into(), "tasks.web".into()],
-        service: Some(WEB.into()),
-        ..peer(name, FAR, last)
+        service: Some(WEB_SERVICE_ID.into()),
+        ..peer(name, REMOTE_NODE_IP, last)
     }
 }
 
 fn web() -> VirtualService {
     let addresses = ["10.20.3.200", "fd00:20::200"].map(|a| a.parse().unwrap()).into();
     VirtualService {
-        service: WEB.parse().unwrap(),
+        service: WEB_SERVICE_ID.parse().unwrap(),
         network: NetworkId::random(),
         addresses,
         names: vec!["web".into()],
@@ -176,25 +178,25 @@ fn web() -> VirtualService {
     }
 }
 
-/// Connects this many times; returns who has responded.
-fn answers(inside: &Inside, address: &str) -> String {
+/// Connects this many times; returns which servers responded.
+fn answers(inside: &TestNamespace, address: &str) -> String {
     let all: BTreeSet<String> = (0..40).map(|_| inside.ask(address).unwrap_or_else(|why| why)).collect();
     all.into_iter().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn a_virtual_address_leads_to_whoever_serves_on_whichever_machine() {
+fn virtual_ip_reaches_serving_tasks_on_any_node() {
     machine(async |machine| {
-        let other = Other::new(machine.root.join("other"));
+        let other = RemoteTestMachine::new(machine.root.join("other"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(), overlay(NEAR)).await.unwrap();
-        other.on(other.networks.create_overlay(spec(), overlay(FAR))).unwrap();
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        other.on(other.networks.create_overlay(spec(), overlay(REMOTE_NODE_IP))).unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         let far = inside(&other.on(other.networks.attach("c-far", at("far", 3))).unwrap().sandbox);
         near.serve_text("[::]:80", "near");
         far.serve_text("[::]:80", "far");
         far.serve_tcp("[::]:81");
-        let here = vec![peer("near", NEAR, 2), peer("late", NEAR, 4)];
+        let here = vec![peer("near", LOCAL_NODE_IP, 2), peer("late", LOCAL_NODE_IP, 4)];
         other.on(other.networks.change_peers("wide", here, Vec::new())).unwrap();
 
         networks.change_services("wide", vec![web()], Vec::new()).await.unwrap();
@@ -202,7 +204,7 @@ fn a_virtual_address_leads_to_whoever_serves_on_whichever_machine() {
         assert_eq!(near.ask("10.20.3.200:80").unwrap_err(), "connection refused", "nobody stands behind it yet");
         assert_eq!(near.ask("[fd00:20::200]:80").unwrap_err(), "connection refused");
 
-        let both = vec![task("far", Some(FAR), 3), task("near", None, 2)];
+        let both = vec![task("far", Some(REMOTE_NODE_IP), 3), task("near", None, 2)];
         networks.change_peers("wide", both.clone(), Vec::new()).await.unwrap();
         assert_eq!(answers(&near, "10.20.3.200:80"), "far near");
         assert_eq!(answers(&near, "[fd00:20::200]:80"), "far near");
@@ -213,14 +215,17 @@ fn a_virtual_address_leads_to_whoever_serves_on_whichever_machine() {
 
         // A task that is about to stop gets no new connections, and keeps the existing ones.
         let mut held = near.connect("10.20.3.3:82", "10.20.3.200:82", &far);
-        let leaving = Peer { serving: false, ..task("far", Some(FAR), 3) };
+        let leaving = OverlayPeer { serving: false, ..task("far", Some(REMOTE_NODE_IP), 3) };
         networks.change_peers("wide", vec![leaving], Vec::new()).await.unwrap();
         assert_eq!(answers(&near, "10.20.3.200:80"), "near");
         assert_eq!(held.echo("still there"), "still there");
         assert_eq!(near.ask("10.20.3.3:80").unwrap(), "far", "by its own address");
 
         // The task sees the client's own address.
-        networks.change_peers("wide", vec![task("far", Some(FAR), 3)], vec!["task-near".into()]).await.unwrap();
+        networks
+            .change_peers("wide", vec![task("far", Some(REMOTE_NODE_IP), 3)], vec!["task-near".into()])
+            .await
+            .unwrap();
         assert_eq!(near.ask("10.20.3.200:81").unwrap(), "::ffff:10.20.3.2");
 
         // The next daemon gets the same information again, with a correction.
@@ -231,7 +236,7 @@ fn a_virtual_address_leads_to_whoever_serves_on_whichever_machine() {
         networks.replace_peers("wide", both).await.unwrap();
         assert_eq!(answers(&near, "10.20.3.200:80"), "far near");
         assert_eq!(resolve(&near, "web."), "10.20.3.200");
-        networks.change_services("wide", Vec::new(), vec![WEB.into()]).await.unwrap();
+        networks.change_services("wide", Vec::new(), vec![WEB_SERVICE_ID.into()]).await.unwrap();
         assert!(!near.reaches("10.20.3.200:80"), "it is nobody's");
         assert_eq!(resolve(&near, "web."), "");
         assert!(near.run(support::nft).contains("table inet hoist-services"));
@@ -241,37 +246,40 @@ fn a_virtual_address_leads_to_whoever_serves_on_whichever_machine() {
 }
 
 #[test]
-fn a_link_that_comes_after_the_daemon_is_used_all_the_same() {
+fn overlay_uses_link_that_appears_after_daemon_start() {
     machine(async |machine| {
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(), overlay(NEAR)).await.unwrap();
-        assert!(!networks.revive("wide").await.unwrap(), "it works");
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        assert!(!networks.retry_create("wide").await.unwrap(), "it works");
         drop(networks);
         let links = support::ip("-br addr");
-        let wire =
-            links.lines().find(|line| line.contains(NEAR)).and_then(|line| line.split(['@', ' ']).next()).unwrap();
-        support::ip(&format!("addr del {NEAR}/24 dev {wire}"));
+        let wire = links
+            .lines()
+            .find(|line| line.contains(LOCAL_NODE_IP))
+            .and_then(|line| line.split(['@', ' ']).next())
+            .unwrap();
+        support::ip(&format!("addr del {LOCAL_NODE_IP}/24 dev {wire}"));
         let networks = machine.networks().await;
         let error = networks.attach("c-near", at("near", 2)).await.unwrap_err().to_string();
         assert!(error.contains("no interface of this machine has the address 198.51.100.1"), "{error}");
-        assert!(networks.revive("wide").await.is_err());
-        support::ip(&format!("addr add {NEAR}/24 dev {wire}"));
-        assert!(networks.revive("wide").await.unwrap());
-        networks.replace_peers("wide", vec![peer("far", FAR, 3)]).await.unwrap();
+        assert!(networks.retry_create("wide").await.is_err());
+        support::ip(&format!("addr add {LOCAL_NODE_IP}/24 dev {wire}"));
+        assert!(networks.retry_create("wide").await.unwrap());
+        networks.replace_peers("wide", vec![peer("far", REMOTE_NODE_IP, 3)]).await.unwrap();
         let near = inside(&networks.attach("c-near", at("near", 2)).await.unwrap().sandbox);
         assert_eq!(resolve(&near, "far."), "10.20.3.3");
     });
 }
 
 #[test]
-fn thousands_of_peers_come_and_go() {
+fn thousands_of_peers_are_added_and_removed() {
     machine(async |machine| {
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
-        networks.create_overlay(spec(), overlay(NEAR)).await.unwrap();
-        let many: Vec<Peer> = (0..3000_u32)
-            .map(|n| Peer {
+        networks.create_overlay(spec(), overlay(LOCAL_NODE_IP)).await.unwrap();
+        let many: Vec<OverlayPeer> = (0..3000_u32)
+            .map(|n| OverlayPeer {
                 id: n.to_string(),
                 node: Some(IpAddr::from([198, 51, 100, 2 + (n % 200) as u8])),
                 key: None,
@@ -296,17 +304,17 @@ fn thousands_of_peers_come_and_go() {
 }
 
 #[test]
-fn what_cannot_span_machines_is_refused_with_the_reason() {
+fn invalid_overlay_requests_are_rejected_with_a_reason() {
     machine(async |machine| {
-        let _wire = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+        let _wire = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let networks = machine.networks().await;
         let mut encrypted = spec();
         encrypted.options.insert("encrypted".into(), "perhaps".into());
         let refusals = [
             networks.create(spec()).await.unwrap_err(),
             networks.create_overlay(spec(), overlay("203.0.113.1")).await.unwrap_err(),
-            networks.create_overlay(spec(), Overlay { vni: 1 << 24, ..overlay(NEAR) }).await.unwrap_err(),
-            networks.create_overlay(encrypted, overlay(NEAR)).await.unwrap_err(),
+            networks.create_overlay(spec(), Overlay { vni: 1 << 24, ..overlay(LOCAL_NODE_IP) }).await.unwrap_err(),
+            networks.create_overlay(encrypted, overlay(LOCAL_NODE_IP)).await.unwrap_err(),
             networks.change_peers("bridge", Vec::new(), Vec::new()).await.unwrap_err(),
         ];
         let refusals: Vec<String> = refusals.iter().map(ToString::to_string).collect();

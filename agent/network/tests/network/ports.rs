@@ -4,7 +4,7 @@ use std::net::{TcpListener, UdpSocket};
 
 use hoist_network::{AttachRequest, IpamPool, NetworkSpec, PublishedPort};
 
-use crate::support::{self, Inside, ask, ask_udp, connect, ip, machine, nft, on, port};
+use crate::support::{self, TestNamespace, ask, ask_udp, connect, ip, machine, nft, on, port};
 
 fn show(ports: &[PublishedPort]) -> String {
     let show = |p: &PublishedPort| format!("{}:{}->{}/{}", p.host_ip, p.host_port, p.container_port, p.protocol);
@@ -12,7 +12,7 @@ fn show(ports: &[PublishedPort]) -> String {
 }
 
 #[test]
-fn ranges_addresses_and_free_ports() {
+fn publish_supports_ranges_host_addresses_and_dynamic_ports() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let publish = async |container: &str, ports: &[&str]| {
@@ -47,7 +47,7 @@ fn ranges_addresses_and_free_ports() {
         );
         assert_eq!(
             publish("x", &["8090-8092:1-2"]).await.unwrap_err(),
-            "host ports 8090-8092 do not fit container ports 1-2: ranges must have the same length"
+            "host ports 8090-8092 do not match container ports 1-2: ranges must have the same length"
         );
         assert_eq!(
             publish("x", &["203.0.113.9:80:80"]).await.unwrap_err(),
@@ -66,7 +66,7 @@ fn ranges_addresses_and_free_ports() {
 }
 
 #[test]
-fn ports_of_the_hosts_processes_stay_theirs() {
+fn port_used_by_host_process_cannot_be_published() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let tcp = TcpListener::bind("0.0.0.0:8080").unwrap();
@@ -92,9 +92,9 @@ fn ports_of_the_hosts_processes_stay_theirs() {
 }
 
 #[test]
-fn udp_and_ipv6_are_carried_too() {
+fn published_ports_work_over_udp_and_ipv6() {
     machine(async |machine| {
-        let outside = Inside::neighbour("198.51.100.1/24", "198.51.100.2/24");
+        let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         ip("addr add 2001:db8::1/64 dev lo nodad");
         let networks = machine.networks().await;
         let spec = NetworkSpec { name: "six".into(), enable_ipv6: true, ..NetworkSpec::default() };
@@ -102,9 +102,9 @@ fn udp_and_ipv6_are_carried_too() {
         let ports = vec![port("5353:53/udp"), port("8080:80")];
         let attached = networks.attach("a", AttachRequest { ports, ..on("six", "a") }).await.unwrap();
         assert_eq!(show(&attached.ports), "0.0.0.0:5353->53/udp :::5353->53/udp 0.0.0.0:8080->80/tcp :::8080->80/tcp");
-        let inside = Inside::new(&attached.sandbox.path);
+        let inside = TestNamespace::new(&attached.sandbox.path);
         let client = networks.attach("b", on("six", "b")).await.unwrap();
-        let client = Inside::new(&client.sandbox.path);
+        let client = TestNamespace::new(&client.sandbox.path);
         inside.serve_udp("[::]:53");
         inside.serve_tcp("[::]:80");
         let six = attached.endpoints[0].ipv6.unwrap().0;
@@ -131,7 +131,7 @@ fn udp_and_ipv6_are_carried_too() {
 
 /// Connections that the kernel cannot translate are forwarded by the daemon, and also by the next one.
 #[test]
-fn ipv6_reaches_containers_that_have_none() {
+fn ipv6_clients_reach_ipv4_only_containers() {
     machine(async |machine| {
         ip("addr add 2001:db8::1/64 dev lo nodad");
         ip("addr add 2001:db8::2/64 dev lo nodad");
@@ -146,7 +146,7 @@ fn ipv6_reaches_containers_that_have_none() {
             "0.0.0.0:8080->80/tcp :::8080->80/tcp 0.0.0.0:5353->53/udp :::5353->53/udp ::1:8081->80/tcp \
              2001:db8::2:8082->80/tcp"
         );
-        let inside = Inside::new(&attached.sandbox.path);
+        let inside = TestNamespace::new(&attached.sandbox.path);
         inside.serve_udp("0.0.0.0:53");
         inside.serve_tcp("0.0.0.0:80");
         let all = |gateway: &str| {
@@ -177,7 +177,7 @@ fn ipv6_reaches_containers_that_have_none() {
 }
 
 #[test]
-fn a_network_may_have_ipv6_alone() {
+fn ipv6_only_network_works() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let spec = NetworkSpec { name: "six".into(), enable_ipv4: false, enable_ipv6: true, ..NetworkSpec::default() };
@@ -187,7 +187,7 @@ fn a_network_may_have_ipv6_alone() {
         assert_eq!(show(&a.ports), ":::8080->80/tcp");
         let endpoint = &a.endpoints[0];
         assert!(endpoint.ipv4.is_none() && endpoint.gateway4.is_none());
-        let inside = Inside::new(&a.sandbox.path);
+        let inside = TestNamespace::new(&a.sandbox.path);
         inside.serve_tcp("[::]:80");
         let gateway = endpoint.gateway6.unwrap();
         assert_eq!(ask(&format!("[{gateway}]:8080")).unwrap(), gateway.to_string());
@@ -196,7 +196,7 @@ fn a_network_may_have_ipv6_alone() {
 }
 
 #[test]
-fn ports_follow_the_network_that_leads_out() {
+fn published_ports_follow_the_gateway_network() {
     machine(async |machine| {
         let networks = machine.networks().await;
         for name in ["one", "two"] {
@@ -204,7 +204,7 @@ fn ports_follow_the_network_that_leads_out() {
         }
         let request = AttachRequest { ports: vec![port("8080:80")], ..on("two", "a") };
         let attached = networks.attach("a", request).await.unwrap();
-        let inside = Inside::new(&attached.sandbox.path);
+        let inside = TestNamespace::new(&attached.sandbox.path);
         inside.serve_tcp("0.0.0.0:80");
         assert_eq!(ask("127.0.0.1:8080").unwrap(), "172.19.0.1");
         networks.connect("a", connect("one", &["a"])).await.unwrap();
@@ -218,7 +218,7 @@ fn ports_follow_the_network_that_leads_out() {
 }
 
 #[test]
-fn host_binding_and_internal_networks() {
+fn publishing_respects_host_binding_and_internal_networks() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let mut spec = NetworkSpec { name: "local".into(), ..NetworkSpec::default() };
@@ -232,14 +232,14 @@ fn host_binding_and_internal_networks() {
         let request = AttachRequest { ports: vec![port("8081:80")], ..on("back", "b") };
         assert_eq!(
             networks.attach("b", request).await.unwrap_err().to_string(),
-            "ports of container b cannot be published: it is on no bridge network that leads out"
+            "ports of container b cannot be published: it is on no bridge network with external access"
         );
         assert!(networks.endpoints_of("b").await.is_empty());
     });
 }
 
 #[test]
-fn an_emptied_ruleset_is_written_again() {
+fn flushed_ruleset_is_restored() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let request = AttachRequest { ports: vec![port("8080:80")], ..on("bridge", "a") };

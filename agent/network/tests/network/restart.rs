@@ -10,7 +10,7 @@ use std::{
 
 use hoist_network::{AttachRequest, NetworkSpec};
 
-use crate::support::{self, Inside, Machine, ask, connect, ip, machine, nft, on, port};
+use crate::support::{self, TestMachine, TestNamespace, ask, connect, ip, machine, nft, on, port};
 
 /// Returns all links, addresses and rules of this namespace, except for prepared sandboxes.
 fn kernel() -> String {
@@ -25,20 +25,20 @@ fn kernel() -> String {
     format!("{}\n{}\n{}", links.join("\n"), ports.lines().count(), rules.join("\n"))
 }
 
-async fn spec(machine: &Machine) -> (hoist_network::Networks, Inside) {
+async fn spec(machine: &TestMachine) -> (hoist_network::Networks, TestNamespace) {
     let networks = machine.networks().await;
     let spec = NetworkSpec { name: "app".into(), enable_ipv6: true, ..NetworkSpec::default() };
     networks.create(spec).await.unwrap();
     let mut request = AttachRequest { ports: vec![port("8080:80")], ..on("app", "web") };
     request.networks.push(connect("bridge", &["web"]));
     let attached = networks.attach("web", request).await.unwrap();
-    let inside = Inside::new(&attached.sandbox.path);
+    let inside = TestNamespace::new(&attached.sandbox.path);
     inside.serve_tcp("0.0.0.0:80");
     (networks, inside)
 }
 
 #[test]
-fn a_bridge_that_somebody_removed_is_made_again() {
+fn deleted_bridge_is_recreated() {
     machine(async |machine| {
         let (networks, _inside) = spec(&machine).await;
         let before = ip("-o addr show type bridge");
@@ -51,7 +51,7 @@ fn a_bridge_that_somebody_removed_is_made_again() {
         let third = networks.attach("third", on("app", "third")).await.unwrap();
         // Its containers are connected to it again, and can be reached.
         for sandbox in [&other.sandbox, &third.sandbox] {
-            let inside = Inside::new(&sandbox.path);
+            let inside = TestNamespace::new(&sandbox.path);
             let web = if sandbox == &other.sandbox { "172.17.0.2:80" } else { "172.18.0.2:80" };
             assert!(inside.reaches(web), "{web} from {}", inside.ip("-o -4 addr"));
         }
@@ -63,7 +63,7 @@ fn a_bridge_that_somebody_removed_is_made_again() {
 }
 
 #[test]
-fn the_next_daemon_finds_everything() {
+fn restarted_daemon_restores_all_network_state() {
     machine(async |machine| {
         let (networks, inside) = spec(&machine).await;
         let (state, before) = (kernel(), networks.endpoints_of("web").await);
@@ -92,7 +92,7 @@ fn the_next_daemon_finds_everything() {
 }
 
 #[test]
-fn ports_answer_while_the_next_daemon_starts() {
+fn published_ports_work_during_daemon_restart() {
     machine(async |machine| {
         let (networks, _inside) = spec(&machine).await;
         let others: Vec<String> = (0..20).map(|number| format!("other{number}")).collect();
@@ -118,7 +118,7 @@ fn ports_answer_while_the_next_daemon_starts() {
 }
 
 #[test]
-fn what_died_with_the_daemon_is_cleared_away() {
+fn leftovers_of_a_killed_daemon_are_removed() {
     machine(async |machine| {
         let networks = machine.networks().await;
         let clean = machine.traces();
@@ -142,7 +142,7 @@ fn what_died_with_the_daemon_is_cleared_away() {
 }
 
 #[test]
-fn after_a_start_of_the_machine_networks_are_made_again() {
+fn networks_are_recreated_after_reboot() {
     machine(async |machine| {
         let (networks, _) = spec(&machine).await;
         networks.release("web").await.unwrap();

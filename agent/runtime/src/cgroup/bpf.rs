@@ -6,12 +6,12 @@ use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags};
 
-use super::devices::{ALL, Kind, Rule};
+use super::devices::{ACCESS_ALL, DeviceAccessRule, DeviceNodeKind};
 
 /// One BPF instruction, laid out as the kernel expects it.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Insn {
+pub(super) struct BpfInstruction {
     code: u8,
     registers: u8,
     offset: i16,
@@ -28,15 +28,15 @@ const JEQ_K: u8 = 0x15;
 const JNE_X: u8 = 0x5d;
 const EXIT: u8 = 0x95;
 
-const fn insn(code: u8, dst: u8, src: u8, offset: i16, immediate: i32) -> Insn {
-    Insn { code, registers: src << 4 | dst, offset, immediate }
+const fn insn(code: u8, dst: u8, src: u8, offset: i16, immediate: i32) -> BpfInstruction {
+    BpfInstruction { code, registers: src << 4 | dst, offset, immediate }
 }
 
 /// Compiles a list of rules: the last rule that matches a request decides; if none matches, access is denied.
 ///
 /// Register 1 points to the request: access in the upper and type in the lower half of the first word, then the major
 /// and the minor number.
-pub(super) fn device_program(rules: &[Rule]) -> Vec<Insn> {
+pub(super) fn device_program(rules: &[DeviceAccessRule]) -> Vec<BpfInstruction> {
     let mut program = vec![
         insn(LDX_W, 2, 1, 0, 0),
         insn(MOV32_X, 3, 2, 0, 0),
@@ -47,7 +47,7 @@ pub(super) fn device_program(rules: &[Rule]) -> Vec<Insn> {
     ];
     for rule in rules.iter().rev() {
         program.extend(rule_code(rule));
-        if rule.kind.is_none() && rule.major.is_none() && rule.minor.is_none() && rule.access == ALL {
+        if rule.kind.is_none() && rule.major.is_none() && rule.minor.is_none() && rule.access == ACCESS_ALL {
             // This rule decides every request. The kernel refuses programs with unreachable instructions.
             return program;
         }
@@ -56,17 +56,17 @@ pub(super) fn device_program(rules: &[Rule]) -> Vec<Insn> {
     program
 }
 
-fn rule_code(rule: &Rule) -> Vec<Insn> {
+fn rule_code(rule: &DeviceAccessRule) -> Vec<BpfInstruction> {
     // Jumps to the end of the rule are filled in once its length is known.
     let mut code = Vec::new();
     if let Some(kind) = rule.kind {
         let number = match kind {
-            Kind::Block => 1,
-            Kind::Char => 2,
+            DeviceNodeKind::Block => 1,
+            DeviceNodeKind::Char => 2,
         };
         code.push(insn(JNE_K, 2, 0, 0, number));
     }
-    if rule.access != ALL {
+    if rule.access != ACCESS_ALL {
         code.push(insn(MOV32_X, 6, 3, 0, 0));
         code.push(insn(ALU32_AND_K, 6, 0, 0, rule.access.cast_signed()));
         code.push(if rule.allow {
@@ -105,7 +105,7 @@ const ALLOW_MULTI: u32 = 2;
 
 #[repr(C)]
 #[derive(Default)]
-struct LoadAttr {
+struct BpfLoadAttr {
     kind: u32,
     count: u32,
     instructions: u64,
@@ -120,7 +120,7 @@ struct LoadAttr {
 
 #[repr(C)]
 #[derive(Default)]
-struct AttachAttr {
+struct BpfAttachAttr {
     target: u32,
     program: u32,
     kind: u32,
@@ -129,7 +129,7 @@ struct AttachAttr {
 
 #[repr(C)]
 #[derive(Default)]
-struct QueryAttr {
+struct BpfQueryAttr {
     target: u32,
     kind: u32,
     query_flags: u32,
@@ -147,13 +147,13 @@ unsafe fn bpf<T>(command: libc::c_int, attr: &mut T) -> io::Result<libc::c_long>
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
-fn load(program: &[Insn]) -> io::Result<OwnedFd> {
-    let mut attr = LoadAttr {
+fn load(program: &[BpfInstruction]) -> io::Result<OwnedFd> {
+    let mut attr = BpfLoadAttr {
         kind: PROG_TYPE_CGROUP_DEVICE,
         count: program.len() as u32,
         instructions: program.as_ptr() as u64,
         license: c"Apache-2.0".as_ptr() as u64,
-        ..LoadAttr::default()
+        ..BpfLoadAttr::default()
     };
     attr.name[..13].copy_from_slice(b"hoist_devices");
     // SAFETY: `attr` is the beginning of the kernel's union for this command; its pointers refer to live data.
@@ -165,12 +165,12 @@ fn load(program: &[Insn]) -> io::Result<OwnedFd> {
 /// Returns the programs that are attached to a cgroup.
 fn attached(cgroup: RawFd) -> io::Result<Vec<OwnedFd>> {
     let mut ids = [0u32; 64];
-    let mut attr = QueryAttr {
+    let mut attr = BpfQueryAttr {
         target: cgroup as u32,
         kind: ATTACH_CGROUP_DEVICE,
         ids: ids.as_mut_ptr() as u64,
         count: ids.len() as u32,
-        ..QueryAttr::default()
+        ..BpfQueryAttr::default()
     };
     // SAFETY: `attr` has the form that the kernel expects, and `ids` has room for `count` numbers.
     unsafe { bpf(BPF_PROG_QUERY, &mut attr) }?;
@@ -188,13 +188,13 @@ fn attached(cgroup: RawFd) -> io::Result<Vec<OwnedFd>> {
 
 /// Attaches `program` to the cgroup `dir` before it detaches the previous programs, so that there are always rules in
 /// force.
-pub(super) fn replace_device_program(dir: &Path, program: &[Insn]) -> io::Result<()> {
+pub(super) fn replace_device_program(dir: &Path, program: &[BpfInstruction]) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let cgroup = rustix::fs::openat(CWD, dir, flags, Mode::empty())?;
     let target = cgroup.as_raw_fd();
     let old = attached(target)?;
     let new = load(program)?;
-    let mut attr = AttachAttr {
+    let mut attr = BpfAttachAttr {
         target: target as u32,
         program: new.as_raw_fd() as u32,
         kind: ATTACH_CGROUP_DEVICE,
@@ -203,7 +203,7 @@ pub(super) fn replace_device_program(dir: &Path, program: &[Insn]) -> io::Result
     // SAFETY: `attr` has the form that the kernel expects for this command.
     unsafe { bpf(BPF_PROG_ATTACH, &mut attr) }?;
     for program in old {
-        let mut attr = AttachAttr { program: program.as_raw_fd() as u32, flags: 0, ..attr };
+        let mut attr = BpfAttachAttr { program: program.as_raw_fd() as u32, flags: 0, ..attr };
         // SAFETY: as above.
         unsafe { bpf(BPF_PROG_DETACH, &mut attr) }?;
     }

@@ -5,17 +5,17 @@ use oci_spec::runtime::{LinuxDeviceCgroup, LinuxDeviceType};
 use super::{Cgroup, CgroupError, bpf, write};
 
 /// `r`, `w` and `m` as bits of the kernel's BPF interface.
-pub(super) const MKNOD: u32 = 1;
-pub(super) const READ: u32 = 2;
-pub(super) const WRITE: u32 = 4;
-pub(super) const ALL: u32 = MKNOD | READ | WRITE;
+pub(super) const ACCESS_MKNOD: u32 = 1;
+pub(super) const ACCESS_READ: u32 = 2;
+pub(super) const ACCESS_WRITE: u32 = 4;
+pub(super) const ACCESS_ALL: u32 = ACCESS_MKNOD | ACCESS_READ | ACCESS_WRITE;
 
 /// A rule that allows or denies access to a set of devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rule {
+pub(super) struct DeviceAccessRule {
     pub allow: bool,
     /// `b`, `c`, or both.
-    pub kind: Option<Kind>,
+    pub kind: Option<DeviceNodeKind>,
     /// `None` means any.
     pub major: Option<u32>,
     pub minor: Option<u32>,
@@ -23,23 +23,23 @@ pub(super) struct Rule {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DeviceNodeKind {
     Block,
     Char,
 }
 
-const fn char_device(major: u32, minor: Option<u32>) -> Rule {
-    Rule { allow: true, kind: Some(Kind::Char), major: Some(major), minor, access: ALL }
+const fn char_device(major: u32, minor: Option<u32>) -> DeviceAccessRule {
+    DeviceAccessRule { allow: true, kind: Some(DeviceNodeKind::Char), major: Some(major), minor, access: ACCESS_ALL }
 }
 
-const fn any_mknod(kind: Kind) -> Rule {
-    Rule { allow: true, kind: Some(kind), major: None, minor: None, access: MKNOD }
+const fn any_mknod(kind: DeviceNodeKind) -> DeviceAccessRule {
+    DeviceAccessRule { allow: true, kind: Some(kind), major: None, minor: None, access: ACCESS_MKNOD }
 }
 
 /// Rules that the default devices and terminals need. Nodes may be created for any device, but not opened.
-const DEFAULTS: [Rule; 11] = [
-    any_mknod(Kind::Char),
-    any_mknod(Kind::Block),
+const DEFAULT_DEVICE_RULES: [DeviceAccessRule; 11] = [
+    any_mknod(DeviceNodeKind::Char),
+    any_mknod(DeviceNodeKind::Block),
     char_device(1, Some(3)),
     char_device(1, Some(5)),
     char_device(1, Some(7)),
@@ -56,13 +56,13 @@ fn value(why: impl Into<String>) -> CgroupError {
 }
 
 /// Reads the rules of a spec and appends those that every container needs and the spec lacks.
-pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<Rule>, CgroupError> {
-    let mut rules = Vec::with_capacity(spec.len() + DEFAULTS.len());
+pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<DeviceAccessRule>, CgroupError> {
+    let mut rules = Vec::with_capacity(spec.len() + DEFAULT_DEVICE_RULES.len());
     for entry in spec {
         let kind = match entry.typ().unwrap_or(LinuxDeviceType::A) {
             LinuxDeviceType::A => None,
-            LinuxDeviceType::B => Some(Kind::Block),
-            LinuxDeviceType::C | LinuxDeviceType::U => Some(Kind::Char),
+            LinuxDeviceType::B => Some(DeviceNodeKind::Block),
+            LinuxDeviceType::C | LinuxDeviceType::U => Some(DeviceNodeKind::Char),
             LinuxDeviceType::P => return Err(value("a rule has type p, which is not a device")),
         };
         let number = |number: Option<i64>| match number {
@@ -72,15 +72,15 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<Rule>, CgroupError
             }
         };
         let access = match entry.access().as_deref() {
-            None | Some("") => ALL,
+            None | Some("") => ACCESS_ALL,
             Some(letters) => letters.chars().try_fold(0, |bits, letter| match letter {
-                'r' => Ok(bits | READ),
-                'w' => Ok(bits | WRITE),
-                'm' => Ok(bits | MKNOD),
+                'r' => Ok(bits | ACCESS_READ),
+                'w' => Ok(bits | ACCESS_WRITE),
+                'm' => Ok(bits | ACCESS_MKNOD),
                 other => Err(value(format!("{other:?} is not r, w or m"))),
             })?,
         };
-        rules.push(Rule {
+        rules.push(DeviceAccessRule {
             allow: entry.allow(),
             kind,
             major: number(entry.major())?,
@@ -90,7 +90,8 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<Rule>, CgroupError
     }
     // Rules apply in their order, so an allowance counts unless something was denied after it.
     let allowed = rules.iter().rposition(|rule| !rule.allow).map_or(0, |denied| denied + 1);
-    let missing: Vec<Rule> = DEFAULTS.into_iter().filter(|rule| !rules[allowed..].contains(rule)).collect();
+    let missing: Vec<DeviceAccessRule> =
+        DEFAULT_DEVICE_RULES.into_iter().filter(|rule| !rules[allowed..].contains(rule)).collect();
     rules.extend(missing);
     Ok(rules)
 }
@@ -99,7 +100,7 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<Rule>, CgroupError
 pub(super) fn apply(cgroup: &Cgroup, spec: &[LinuxDeviceCgroup]) -> Result<(), CgroupError> {
     let rules = rules(spec)?;
     // Only root can restrict devices. Without it, the permissions of the nodes decide, as outside of containers.
-    if hoist_toolbox::ids::Ids::are_mapped() {
+    if hoist_toolbox::ids::AvailableIds::are_mapped() {
         return Ok(());
     }
     if let Some((dir, false)) = cgroup.directory("devices") {
@@ -118,16 +119,16 @@ pub(super) fn apply(cgroup: &Cgroup, spec: &[LinuxDeviceCgroup]) -> Result<(), C
 }
 
 /// Converts a rule to v1's syntax, where `a` means everything whatever follows, so a narrower rule becomes two lines.
-fn v1_lines(rule: &Rule) -> Vec<(bool, String)> {
-    let everything = rule.major.is_none() && rule.minor.is_none() && rule.access == ALL;
+fn v1_lines(rule: &DeviceAccessRule) -> Vec<(bool, String)> {
+    let everything = rule.major.is_none() && rule.minor.is_none() && rule.access == ACCESS_ALL;
     let kinds: &[&str] = match rule.kind {
-        Some(Kind::Block) => &["b"],
-        Some(Kind::Char) => &["c"],
+        Some(DeviceNodeKind::Block) => &["b"],
+        Some(DeviceNodeKind::Char) => &["c"],
         None if everything => return vec![(rule.allow, "a".into())],
         None => &["b", "c"],
     };
     let number = |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
-    let letters: String = [(READ, 'r'), (WRITE, 'w'), (MKNOD, 'm')]
+    let letters: String = [(ACCESS_READ, 'r'), (ACCESS_WRITE, 'w'), (ACCESS_MKNOD, 'm')]
         .iter()
         .filter(|(bit, _)| rule.access & bit != 0)
         .map(|(_, letter)| letter)
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_in_the_words_of_v1() {
+    fn device_rules_are_converted_to_v1_syntax() {
         let spec: Vec<LinuxDeviceCgroup> = serde_json::from_str(
             r#"[{"allow":false,"access":"rwm"},{"allow":true,"type":"c","major":10,"minor":229,"access":"rw"},
                 {"allow":true,"major":8}]"#,
@@ -156,17 +157,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_allowed_already_is_not_repeated() {
+    fn default_rules_are_not_duplicated() {
         let of = |json: &str| rules(&serde_json::from_str::<Vec<LinuxDeviceCgroup>>(json).unwrap()).unwrap().len();
         let (deny, null) = (r#"{"allow":false}"#, r#"{"allow":true,"type":"c","major":1,"minor":3,"access":"rwm"}"#);
-        assert_eq!(of(&format!("[{deny}]")), 1 + DEFAULTS.len());
-        assert_eq!(of(&format!("[{deny},{null}]")), 1 + DEFAULTS.len());
+        assert_eq!(of(&format!("[{deny}]")), 1 + DEFAULT_DEVICE_RULES.len());
+        assert_eq!(of(&format!("[{deny},{null}]")), 1 + DEFAULT_DEVICE_RULES.len());
         // Denied again, so it has to be allowed again.
-        assert_eq!(of(&format!("[{null},{deny}]")), 2 + DEFAULTS.len());
+        assert_eq!(of(&format!("[{null},{deny}]")), 2 + DEFAULT_DEVICE_RULES.len());
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_device_rules_are_rejected() {
         for json in
             [r#"[{"allow":true,"access":"x"}]"#, r#"[{"allow":true,"major":-5}]"#, r#"[{"allow":true,"type":"p"}]"#]
         {

@@ -51,11 +51,11 @@ pub enum CgroupError {
 /// Returns the name of a limit as users know it, which is seldom the specification's.
 fn as_typed(what: &str) -> &str {
     match what {
-        "cpu.period" | "cpu.quota" => "the limit of processors (--cpus, cpus)",
-        "cpu.shares" => "the share of processors (--cpu-shares, cpu_shares)",
-        "cpu.cpus" => "the choice of processors (--cpuset-cpus, cpuset)",
-        "memory.limit" => "the limit of memory (--memory, mem_limit)",
-        "pids.limit" => "the limit of processes (--pids-limit, pids_limit)",
+        "cpu.period" | "cpu.quota" => "the CPU limit (--cpus, cpus)",
+        "cpu.shares" => "the CPU shares (--cpu-shares, cpu_shares)",
+        "cpu.cpus" => "the CPU set (--cpuset-cpus, cpuset)",
+        "memory.limit" => "the memory limit (--memory, mem_limit)",
+        "pids.limit" => "the process limit (--pids-limit, pids_limit)",
         other => other,
     }
 }
@@ -63,7 +63,7 @@ fn as_typed(what: &str) -> &str {
 impl CgroupError {
     /// Returns the error for a limit or an operation whose controller is missing.
     pub(crate) fn missing(what: &'static str, controller: &'static str) -> Self {
-        if hoist_toolbox::ids::Ids::are_mapped() {
+        if hoist_toolbox::ids::AvailableIds::are_mapped() {
             Self::NotDelegated { what, controller }
         } else {
             Self::NoController { what, controller }

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use super::CgroupPath;
-use super::v2::OUTSIDE;
+use super::v2::NON_CONTAINER_CGROUP;
 
-const ROOT: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT_ROOT: &str = "/sys/fs/cgroup";
 
 /// One mounted hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Hierarchy {
+pub(crate) struct CgroupHierarchy {
     mount: PathBuf,
     /// The name of its directory under `/sys/fs/cgroup`.
     name: String,
@@ -21,7 +21,7 @@ pub(crate) struct Hierarchy {
     v2: bool,
 }
 
-impl Hierarchy {
+impl CgroupHierarchy {
     pub(crate) fn is_v2(&self) -> bool {
         self.v2
     }
@@ -49,7 +49,7 @@ impl Hierarchy {
     }
 
     /// Returns whether containers are placed in this hierarchy: it has controllers, or is the unified one.
-    pub(crate) fn is_ours(&self) -> bool {
+    pub(crate) fn holds_containers(&self) -> bool {
         self.named.is_none()
     }
 
@@ -73,27 +73,27 @@ impl Hierarchy {
 
 /// All hierarchies of the host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Layout {
-    hierarchies: Vec<Hierarchy>,
+pub(crate) struct CgroupLayout {
+    hierarchies: Vec<CgroupHierarchy>,
 }
 
-impl Layout {
+impl CgroupLayout {
     /// Detects the hierarchies once and caches them: their mounts do not change while a program runs.
-    pub(crate) fn get() -> io::Result<&'static Layout> {
-        static LAYOUT: OnceLock<Layout> = OnceLock::new();
-        if let Some(layout) = LAYOUT.get() {
+    pub(crate) fn get() -> io::Result<&'static CgroupLayout> {
+        static CGROUP_LAYOUT: OnceLock<CgroupLayout> = OnceLock::new();
+        if let Some(layout) = CGROUP_LAYOUT.get() {
             return Ok(layout);
         }
-        let found = if hoist_toolbox::ids::Ids::are_mapped() { Self::delegated() } else { Self::detect()? };
-        Ok(LAYOUT.get_or_init(|| found))
+        let found = if hoist_toolbox::ids::AvailableIds::are_mapped() { Self::delegated() } else { Self::detect()? };
+        Ok(CGROUP_LAYOUT.get_or_init(|| found))
     }
 
-    pub(crate) fn hierarchies(&self) -> &[Hierarchy] {
+    pub(crate) fn hierarchies(&self) -> &[CgroupHierarchy] {
         &self.hierarchies
     }
 
     /// Returns the unified hierarchy if it is the only one.
-    pub(crate) fn pure_v2(&self) -> Option<&Hierarchy> {
+    pub(crate) fn pure_v2(&self) -> Option<&CgroupHierarchy> {
         match self.hierarchies.as_slice() {
             [only] if only.v2 => Some(only),
             _ => None,
@@ -101,12 +101,12 @@ impl Layout {
     }
 
     /// Returns the unified hierarchy, if the host has one, alone or beside others.
-    pub(crate) fn v2(&self) -> Option<&Hierarchy> {
+    pub(crate) fn v2(&self) -> Option<&CgroupHierarchy> {
         self.hierarchies.iter().find(|hierarchy| hierarchy.v2)
     }
 
     /// Returns the hierarchy that has a controller.
-    pub(crate) fn with(&self, controller: &str) -> Option<&Hierarchy> {
+    pub(crate) fn with_controller(&self, controller: &str) -> Option<&CgroupHierarchy> {
         self.hierarchies.iter().find(|hierarchy| hierarchy.has(controller))
     }
 
@@ -118,7 +118,7 @@ impl Layout {
             let list = std::fs::read_to_string("/proc/self/cgroup").ok()?;
             let own = list.lines().find_map(|line| line.strip_prefix("0::"))?;
             // An earlier daemon may have moved the user's processes there, to make room for containers beside them.
-            let own = own.strip_suffix(OUTSIDE).filter(|above| above.ends_with('/')).unwrap_or(own);
+            let own = own.strip_suffix(NON_CONTAINER_CGROUP).filter(|above| above.ends_with('/')).unwrap_or(own);
             hierarchy.mount = hierarchy.mount.join(own.trim_start_matches('/'));
             rustix::fs::access(&hierarchy.mount, rustix::fs::Access::WRITE_OK).ok()?;
             let controllers = std::fs::read_to_string(hierarchy.mount.join("cgroup.controllers")).ok()?;
@@ -129,8 +129,8 @@ impl Layout {
     }
 
     fn detect() -> io::Result<Self> {
-        if magic(Path::new(ROOT)) == Some(libc::CGROUP2_SUPER_MAGIC) {
-            return Ok(Self { hierarchies: vec![unified(Path::new(ROOT), "")?] });
+        if magic(Path::new(CGROUP_MOUNT_ROOT)) == Some(libc::CGROUP2_SUPER_MAGIC) {
+            return Ok(Self { hierarchies: vec![unified(Path::new(CGROUP_MOUNT_ROOT), "")?] });
         }
         let list = std::fs::read_to_string("/proc/self/cgroup")?;
         let mut hierarchies = Vec::new();
@@ -141,7 +141,7 @@ impl Layout {
             };
             if number == "0" {
                 let found = ["unified", "systemd"].into_iter().find_map(|name| {
-                    let path = Path::new(ROOT).join(name);
+                    let path = Path::new(CGROUP_MOUNT_ROOT).join(name);
                     (magic(&path) == Some(libc::CGROUP2_SUPER_MAGIC)).then_some((path, name))
                 });
                 if let Some((path, name)) = found {
@@ -164,9 +164,9 @@ fn magic(path: &Path) -> Option<libc::c_long> {
     rustix::fs::statfs(path).ok().map(|stat| stat.f_type)
 }
 
-fn unified(mount: &Path, name: &str) -> io::Result<Hierarchy> {
+fn unified(mount: &Path, name: &str) -> io::Result<CgroupHierarchy> {
     let controllers = std::fs::read_to_string(mount.join("cgroup.controllers"))?;
-    Ok(Hierarchy {
+    Ok(CgroupHierarchy {
         mount: mount.to_owned(),
         name: name.to_owned(),
         controllers: controllers.split_whitespace().map(str::to_owned).collect(),
@@ -176,14 +176,16 @@ fn unified(mount: &Path, name: &str) -> io::Result<Hierarchy> {
 }
 
 /// Finds a v1 hierarchy by its list of controllers. Its directory is named after the list, or after one of them.
-fn legacy(list: &str) -> Option<Hierarchy> {
+fn legacy(list: &str) -> Option<CgroupHierarchy> {
     let named = list.strip_prefix("name=");
     let controllers: Vec<String> =
         if named.is_some() { Vec::new() } else { list.split(',').map(str::to_owned).collect() };
     let names = named.into_iter().chain([list]).chain(controllers.iter().map(String::as_str));
-    let name = names.into_iter().find(|name| magic(&Path::new(ROOT).join(name)) == Some(libc::CGROUP_SUPER_MAGIC))?;
-    Some(Hierarchy {
-        mount: Path::new(ROOT).join(name),
+    let name = names
+        .into_iter()
+        .find(|name| magic(&Path::new(CGROUP_MOUNT_ROOT).join(name)) == Some(libc::CGROUP_SUPER_MAGIC))?;
+    Some(CgroupHierarchy {
+        mount: Path::new(CGROUP_MOUNT_ROOT).join(name),
         name: name.to_owned(),
         named: named.map(str::to_owned),
         controllers: controllers.clone(),

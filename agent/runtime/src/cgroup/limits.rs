@@ -8,7 +8,7 @@ use super::{Cgroup, CgroupError, devices, read, write};
 
 /// One file of a controller and the value to write to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Write {
+pub(crate) struct CgroupWrite {
     pub controller: &'static str,
     pub file: String,
     pub value: String,
@@ -17,8 +17,8 @@ pub(crate) struct Write {
 }
 
 /// Plans the writes that `resources` needs, except for devices. `v2` returns whether a controller is in a v2 hierarchy.
-pub(crate) fn plan(resources: &LinuxResources, v2: impl Fn(&str) -> bool) -> Result<Vec<Write>, CgroupError> {
-    let mut writes = Writes(Vec::new());
+pub(crate) fn plan(resources: &LinuxResources, v2: impl Fn(&str) -> bool) -> Result<Vec<CgroupWrite>, CgroupError> {
+    let mut writes = CgroupWritePlan(Vec::new());
     if let Some(cpu) = resources.cpu() {
         writes.cpu(cpu, v2("cpu"))?;
     }
@@ -59,7 +59,7 @@ pub(crate) fn plan(resources: &LinuxResources, v2: impl Fn(&str) -> bool) -> Res
     Ok(writes.0)
 }
 
-struct Writes(Vec<Write>);
+struct CgroupWritePlan(Vec<CgroupWrite>);
 
 fn value(what: &'static str, why: impl Into<String>) -> CgroupError {
     CgroupError::Value { what, why: why.into() }
@@ -78,9 +78,9 @@ pub(crate) fn weight_of_shares(shares: u64) -> u64 {
     }
 }
 
-impl Writes {
+impl CgroupWritePlan {
     fn add(&mut self, controller: &'static str, file: &str, value: impl Into<String>, what: &'static str) {
-        self.0.push(Write { controller, file: file.to_owned(), value: value.into(), what });
+        self.0.push(CgroupWrite { controller, file: file.to_owned(), value: value.into(), what });
     }
 
     fn cpu(&mut self, cpu: &LinuxCpu, v2: bool) -> Result<(), CgroupError> {
@@ -317,7 +317,7 @@ pub(super) fn apply(cgroup: &Cgroup, resources: &LinuxResources) -> Result<(), C
     // On v2 the controller of block devices is `io`, so `v2("io")` returns whether block devices are limited on v2.
     let writes = plan(resources, |controller| match controller {
         "cpu" | "memory" | "hugetlb" | "io" => {
-            layout.with(controller).map_or_else(|| layout.pure_v2().is_some(), super::Hierarchy::is_v2)
+            layout.with_controller(controller).map_or_else(|| layout.pure_v2().is_some(), super::CgroupHierarchy::is_v2)
         }
         _ => layout.pure_v2().is_some(),
     })?;
@@ -347,8 +347,8 @@ fn check_usage(cgroup: &Cgroup, resources: &LinuxResources) -> Result<(), Cgroup
     Ok(())
 }
 
-fn write_all(cgroup: &Cgroup, writes: &[Write]) -> Result<(), CgroupError> {
-    let mut postponed: Vec<(PathBuf, &Write)> = Vec::new();
+fn write_all(cgroup: &Cgroup, writes: &[CgroupWrite]) -> Result<(), CgroupError> {
+    let mut postponed: Vec<(PathBuf, &CgroupWrite)> = Vec::new();
     for write_one in writes {
         let Some((dir, _)) = cgroup.directory(write_one.controller) else {
             return Err(CgroupError::missing(write_one.what, write_one.controller));
@@ -378,7 +378,7 @@ fn is_pair(file: &str) -> bool {
 }
 
 /// Scales a weight for `io.weight`, which ranges from 1 to 10000, while `bfq` and the specification use 10 to 1000.
-fn scaled(one: &Write, file: &std::path::Path) -> String {
+fn scaled(one: &CgroupWrite, file: &std::path::Path) -> String {
     if !file.ends_with("io.weight") {
         return one.value.clone();
     }
@@ -413,13 +413,13 @@ mod tests {
     }
 
     #[test]
-    fn shares_become_weights() {
+    fn cpu_shares_are_converted_to_weights() {
         assert_eq!([2, 1024, 262_144].map(weight_of_shares), [1, 100, 10_000]);
         assert!(weight_of_shares(512) < 100 && weight_of_shares(2048) > 100);
     }
 
     #[test]
-    fn the_same_limits_on_both_versions() {
+    fn limits_are_written_for_v1_and_v2() {
         let json = r#"{"cpu":{"shares":1024,"quota":50000,"period":100000,"cpus":"0-1"},
             "memory":{"limit":1000,"swap":3000,"reservation":500},"pids":{"limit":7}}"#;
         assert_eq!(
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_is_said_in_each_versions_words() {
+    fn unlimited_uses_each_cgroup_versions_syntax() {
         let json = r#"{"cpu":{"quota":-1},"memory":{"limit":-1,"swap":-1},"pids":{"limit":-1}}"#;
         assert_eq!(
             written(json, false),
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn invalid_or_contradictory_limits_are_rejected() {
         for json in [
             r#"{"memory":{"limit":1000,"swap":10}}"#,
             r#"{"memory":{"kernel":10}}"#,
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn block_devices() {
+    fn block_io_limits_are_written_for_v1_and_v2() {
         let json = r#"{"blockIO":{"weight":500,"throttleReadBpsDevice":[{"major":8,"minor":0,"rate":600}]}}"#;
         assert_eq!(
             written(json, false),

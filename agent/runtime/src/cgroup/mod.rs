@@ -25,29 +25,29 @@ mod v1;
 mod v2;
 
 pub use error::CgroupError;
-pub(crate) use layout::{Hierarchy, Layout};
-pub use path::{CgroupPath, DEFAULT_PARENT};
+pub(crate) use layout::{CgroupHierarchy, CgroupLayout};
+pub use path::{CgroupPath, DEFAULT_CGROUP_PARENT};
 pub use stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
 
 /// One container's cgroup, in every hierarchy of the host that has a controller for it.
 #[derive(Debug)]
 pub struct Cgroup {
     path: CgroupPath,
-    layout: &'static Layout,
+    layout: &'static CgroupLayout,
     /// Directories that [`Cgroup::create`] has created, the deepest last.
     made: Vec<PathBuf>,
 }
 
 /// Descriptors for entering a cgroup, opened before the process that will use them exists.
 #[derive(Debug)]
-pub(crate) struct Entrance {
+pub(crate) struct CgroupJoinFds {
     /// The directory on v2, into which a process can be cloned.
     pub unified: Option<OwnedFd>,
     /// The `tasks` files on v1.
     tasks: Vec<OwnedFd>,
 }
 
-impl Entrance {
+impl CgroupJoinFds {
     /// Moves this process, which must have a single thread, into the v1 hierarchies.
     pub(crate) fn enter(&self) -> io::Result<()> {
         self.tasks.iter().try_for_each(|tasks| rustix::io::write(tasks, b"0").map(drop)).map_err(io::Error::from)
@@ -74,8 +74,8 @@ pub(crate) fn check(resources: &LinuxResources, v2: bool) -> Result<(), CgroupEr
 /// Returns the controllers that an ordinary user's containers can be limited with, or `None` for root, who has all.
 #[must_use]
 pub fn delegated_controllers() -> Option<String> {
-    let layout = Layout::get().ok().filter(|_| hoist_toolbox::ids::Ids::are_mapped())?;
-    Some(layout.v2().map(Hierarchy::controllers).unwrap_or_default())
+    let layout = CgroupLayout::get().ok().filter(|_| hoist_toolbox::ids::AvailableIds::are_mapped())?;
+    Some(layout.v2().map(CgroupHierarchy::controllers).unwrap_or_default())
 }
 
 fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> CgroupError {
@@ -98,7 +98,7 @@ pub(crate) fn read(file: &Path) -> Result<String, CgroupError> {
 impl Cgroup {
     /// Opens the cgroup at `path`, which must exist.
     pub fn open(path: &CgroupPath) -> Result<Self, CgroupError> {
-        let layout = Layout::get().map_err(io_error("find the host's cgroups"))?;
+        let layout = CgroupLayout::get().map_err(io_error("find the host's cgroups"))?;
         let cgroup = Self { path: path.clone(), layout, made: Vec::new() };
         // An ordinary user may have no cgroups to create, so that containers have none either.
         if layout.hierarchies().is_empty() || cgroup.directories().any(|dir| dir.exists()) {
@@ -109,15 +109,16 @@ impl Cgroup {
 
     /// Opens the cgroup at `path` and creates it if it does not exist.
     pub fn create(path: &CgroupPath) -> Result<Self, CgroupError> {
-        let layout = Layout::get().map_err(io_error("find the host's cgroups"))?;
+        let layout = CgroupLayout::get().map_err(io_error("find the host's cgroups"))?;
         let mut cgroup = Self { path: path.clone(), layout, made: Vec::new() };
-        let result = layout.hierarchies().iter().filter(|hierarchy| hierarchy.is_ours()).try_for_each(|hierarchy| {
-            if hierarchy.is_v2() {
-                v2::make(hierarchy, path, &mut cgroup.made)
-            } else {
-                v1::make(hierarchy, path, &mut cgroup.made)
-            }
-        });
+        let result =
+            layout.hierarchies().iter().filter(|hierarchy| hierarchy.holds_containers()).try_for_each(|hierarchy| {
+                if hierarchy.is_v2() {
+                    v2::create_cgroup(hierarchy, path, &mut cgroup.made)
+                } else {
+                    v1::create_cgroup(hierarchy, path, &mut cgroup.made)
+                }
+            });
         match result {
             Ok(()) => Ok(cgroup),
             Err(error) => {
@@ -148,18 +149,18 @@ impl Cgroup {
     pub(crate) fn undo(&mut self) {
         for dir in self.made.drain(..).rev() {
             // The default parent stays, because another container may be about to be created in it.
-            if !dir.ends_with(DEFAULT_PARENT) {
+            if !dir.ends_with(DEFAULT_CGROUP_PARENT) {
                 let _ = remove(&dir);
             }
         }
     }
 
-    pub(crate) fn layout(&self) -> &'static Layout {
+    pub(crate) fn layout(&self) -> &'static CgroupLayout {
         self.layout
     }
 
-    fn hierarchies(&self) -> impl Iterator<Item = &'static Hierarchy> {
-        self.layout.hierarchies().iter().filter(|hierarchy| hierarchy.is_ours())
+    fn hierarchies(&self) -> impl Iterator<Item = &'static CgroupHierarchy> {
+        self.layout.hierarchies().iter().filter(|hierarchy| hierarchy.holds_containers())
     }
 
     fn directories(&self) -> impl Iterator<Item = PathBuf> {
@@ -168,12 +169,12 @@ impl Cgroup {
 
     /// Returns the cgroup's directory in a controller's hierarchy, and whether that is a v2 hierarchy.
     fn directory(&self, controller: &str) -> Option<(PathBuf, bool)> {
-        self.layout.with(controller).map(|hierarchy| (hierarchy.directory(&self.path), hierarchy.is_v2()))
+        self.layout.with_controller(controller).map(|hierarchy| (hierarchy.directory(&self.path), hierarchy.is_v2()))
     }
 
     /// Opens the files through which processes enter the cgroup.
-    pub(crate) fn entrance(&self) -> Result<Entrance, CgroupError> {
-        let mut entrance = Entrance { unified: None, tasks: Vec::new() };
+    pub(crate) fn open_join_fds(&self) -> Result<CgroupJoinFds, CgroupError> {
+        let mut entrance = CgroupJoinFds { unified: None, tasks: Vec::new() };
         for hierarchy in self.hierarchies() {
             let dir = hierarchy.directory(&self.path);
             if hierarchy.is_v2() {
@@ -313,7 +314,7 @@ impl Cgroup {
     pub fn delete(self) -> Result<(), CgroupError> {
         let mut failure = Ok(());
         for dir in self.directories() {
-            if let Err(source) = remove_patiently(&dir) {
+            if let Err(source) = remove_with_retry(&dir) {
                 failure = Err(CgroupError::Io { what: format!("remove cgroup {}", dir.display()), source });
             }
         }
@@ -360,7 +361,7 @@ fn remove(dir: &Path) -> io::Result<()> {
 }
 
 /// Removes a cgroup, retrying while it is busy: a killed process leaves its cgroup with a short delay.
-fn remove_patiently(dir: &Path) -> io::Result<()> {
+fn remove_with_retry(dir: &Path) -> io::Result<()> {
     let mut pause = Duration::from_micros(200);
     loop {
         match remove(dir) {
@@ -375,7 +376,7 @@ fn remove_patiently(dir: &Path) -> io::Result<()> {
 
 /// Makes the container's root the owner of the cgroup, so that it may create cgroups below it (config-linux.md, "Cgroup
 /// ownership"). v2 only: v1 cannot be delegated safely.
-pub(crate) fn delegate(entrance: &Entrance, uid: u32) -> io::Result<()> {
+pub(crate) fn delegate(entrance: &CgroupJoinFds, uid: u32) -> io::Result<()> {
     let Some(dir) = &entrance.unified else {
         return Ok(());
     };
@@ -393,13 +394,13 @@ pub(crate) fn delegate(entrance: &Entrance, uid: u32) -> io::Result<()> {
 }
 
 /// Returns the descriptor for `CLONE_INTO_CGROUP`.
-pub(crate) fn clone_target(entrance: &Entrance) -> Option<BorrowedFd<'_>> {
+pub(crate) fn clone_target(entrance: &CgroupJoinFds) -> Option<BorrowedFd<'_>> {
     entrance.unified.as_ref().map(AsFd::as_fd)
 }
 
 /// Opens the unified cgroup that a process is in.
 pub(crate) fn unified_of(pid: i32) -> Option<OwnedFd> {
-    let hierarchy = Layout::get().ok()?.v2()?;
+    let hierarchy = CgroupLayout::get().ok()?.v2()?;
     let list = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     let path = list.lines().find_map(|line| line.strip_prefix("0::"))?;
     let dir = hierarchy.directory(&CgroupPath::new(path).ok()?);

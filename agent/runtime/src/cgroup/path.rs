@@ -6,7 +6,7 @@ use std::path::{Component, Path};
 use super::CgroupError;
 
 /// The default parent of the cgroups that Hoist creates.
-pub const DEFAULT_PARENT: &str = "hoist";
+pub const DEFAULT_CGROUP_PARENT: &str = "hoist";
 
 /// A cgroup's path below the root of each hierarchy. Never empty, never contains `.` or `..`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -18,7 +18,7 @@ impl CgroupPath {
     /// # Errors
     /// If `id` is not a single path component.
     pub fn for_container(id: &str) -> Result<Self, CgroupError> {
-        Self::new(format!("{DEFAULT_PARENT}/{id}"))
+        Self::new(format!("{DEFAULT_CGROUP_PARENT}/{id}"))
     }
 
     /// Accepts any path; a leading slash makes no difference.
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_is_made_canonical() {
+    fn cgroup_path_is_normalized() {
         assert_eq!(CgroupPath::new("/a//b/./c/").unwrap().as_str(), "a/b/c");
         assert_eq!(CgroupPath::for_container("x").unwrap().to_string(), "/hoist/x");
     }

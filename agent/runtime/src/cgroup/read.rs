@@ -23,7 +23,7 @@ pub(super) fn all(cgroup: &Cgroup) -> Result<CgroupStats, CgroupError> {
                 throttling_v1(&dir, &mut stats.cpu);
             }
         }
-        // v2 accounts processor time even where the cpu controller is not enabled.
+        // v2 accounts CPU time even where the cpu controller is not enabled.
         (None, Some(dir)) => stats.cpu = cpu_v2(dir),
         (None, None) => {}
     }
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn block_devices_on_both_versions() {
+    fn block_io_stats_are_parsed_on_v1_and_v2() {
         let expected = [DeviceIo { major: 8, minor: 16, read_bytes: 1, write_bytes: 2, reads: 3, writes: 4 }];
         let v2 = io_v2("8:16 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0\nbroken\n");
         assert_eq!(v2.devices, expected);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_have_a_number_a_line() {
+    fn stat_table_is_parsed_as_one_number_per_line() {
         let table = table("cache 10\nrss 20\nodd\nx y\n");
         assert_eq!((entry(&table, "cache"), entry(&table, "rss"), entry(&table, "x")), (10, 20, 0));
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct CgroupStats {
-    /// Processor time.
+    /// CPU time.
     pub cpu: CpuStats,
     /// Memory.
     pub memory: MemoryStats,
@@ -32,7 +32,7 @@ pub struct HugetlbStats {
     pub failures: u64,
 }
 
-/// Processor time, all in nanoseconds.
+/// CPU time, all in nanoseconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct CpuStats {
@@ -42,7 +42,7 @@ pub struct CpuStats {
     pub user: u64,
     /// In the kernel.
     pub system: u64,
-    /// Per processor; empty on v2, where the kernel does not report it.
+    /// Per CPU; empty on v2, where the kernel does not report it.
     pub per_cpu: Vec<u64>,
     /// Enforcement periods that have passed.
     pub periods: u64,
@@ -94,9 +94,9 @@ pub struct BlkioStats {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct DeviceIo {
-    /// Device number.
+    /// Major device number.
     pub major: u64,
-    /// Device number.
+    /// Minor device number.
     pub minor: u64,
     /// Bytes read.
     pub read_bytes: u64,

@@ -4,10 +4,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::{CgroupError, CgroupPath, Hierarchy, read, write};
+use super::{CgroupError, CgroupHierarchy, CgroupPath, read, write};
 
 /// Creates a cgroup and its missing parents; adds what it has created to `made`.
-pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<PathBuf>) -> Result<(), CgroupError> {
+pub(super) fn create_cgroup(
+    hierarchy: &CgroupHierarchy,
+    path: &CgroupPath,
+    made: &mut Vec<PathBuf>,
+) -> Result<(), CgroupError> {
     let full = hierarchy.directory(path);
     let mut dir = hierarchy.root().to_owned();
     let parts: Vec<&str> = path.as_str().split('/').collect();
@@ -30,7 +34,7 @@ pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<Path
             Ok(()) => made.push(dir.clone()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(source) => {
-                return Err(CgroupError::Io { what: format!("make cgroup {}", dir.display()), source });
+                return Err(CgroupError::Io { what: format!("create cgroup {}", dir.display()), source });
             }
         }
         if hierarchy.has("cpuset") {
@@ -40,7 +44,7 @@ pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<Path
     Ok(())
 }
 
-/// Copies the parent's processors and memory nodes: a new v1 cpuset has none, and accepts no process until it does.
+/// Copies the parent's CPUs and memory nodes: a new v1 cpuset has none, and accepts no process until it does.
 fn inherit_cpuset(dir: &Path, root: &Path) -> Result<(), CgroupError> {
     let Some(parent) = dir.parent() else {
         return Ok(());

@@ -4,12 +4,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 
-use super::{CgroupError, CgroupPath, Hierarchy, read, write};
+use super::{CgroupError, CgroupHierarchy, CgroupPath, read, write};
 
 /// Creates a cgroup and its missing parents, with all available controllers; adds what it has created to `made`.
-pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<PathBuf>) -> Result<(), CgroupError> {
+pub(super) fn create_cgroup(
+    hierarchy: &CgroupHierarchy,
+    path: &CgroupPath,
+    made: &mut Vec<PathBuf>,
+) -> Result<(), CgroupError> {
     let mut dir = hierarchy.root().to_owned();
     for part in path.as_str().split('/') {
         enable_controllers(hierarchy, &dir)?;
@@ -18,7 +22,7 @@ pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<Path
             Ok(()) => made.push(dir.clone()),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(source) => {
-                return Err(CgroupError::Io { what: format!("make cgroup {}", dir.display()), source });
+                return Err(CgroupError::Io { what: format!("create cgroup {}", dir.display()), source });
             }
         }
     }
@@ -26,7 +30,7 @@ pub(super) fn make(hierarchy: &Hierarchy, path: &CgroupPath, made: &mut Vec<Path
 }
 
 /// Enables all of a cgroup's controllers for its children.
-fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> Result<(), CgroupError> {
+fn enable_controllers(hierarchy: &CgroupHierarchy, dir: &Path) -> Result<(), CgroupError> {
     let (available, enabled) = (read(&dir.join("cgroup.controllers"))?, read(&dir.join("cgroup.subtree_control"))?);
     let missing: Vec<&str> =
         available.split_whitespace().filter(|name| !enabled.split_whitespace().any(|other| other == *name)).collect();
@@ -41,7 +45,7 @@ fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> Result<(), CgroupErr
             // Controllers cannot be enabled below a cgroup that has processes. Inside another engine's container, that
             // container's own processes are here; move them into a leaf, as users of that engine do by hand. An ordinary
             // user's daemon is itself in the cgroup that was given to the user.
-            let is_users = Ids::are_mapped() && dir == hierarchy.root();
+            let is_users = AvailableIds::are_mapped() && dir == hierarchy.root();
             if is_users || is_namespace_root(dir) {
                 evacuate(dir)?;
             }
@@ -62,16 +66,16 @@ fn is_namespace_root(dir: &Path) -> bool {
 }
 
 /// The cgroup for processes that are not in a container.
-pub(super) const OUTSIDE: &str = "hoist-outside";
+pub(super) const NON_CONTAINER_CGROUP: &str = "hoist-outside";
 
 /// Moves the processes of a cgroup into a leaf below it.
 fn evacuate(dir: &Path) -> Result<(), CgroupError> {
-    let leaf = dir.join(OUTSIDE);
+    let leaf = dir.join(NON_CONTAINER_CGROUP);
     match std::fs::create_dir(&leaf) {
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
         Err(source) => {
-            return Err(CgroupError::Io { what: format!("make cgroup {}", leaf.display()), source });
+            return Err(CgroupError::Io { what: format!("create cgroup {}", leaf.display()), source });
         }
     }
     for pid in read(&dir.join("cgroup.procs"))?.lines() {

@@ -12,9 +12,9 @@ use serde::Deserialize;
 use super::{CheckpointError, io_error};
 
 /// The search path for programs if the environment has none.
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The maximum number of bytes read from a log: the first error in it is the reason.
-const LOG_MAX: u64 = 4 << 20;
+const MAX_CRIU_LOG_BYTES: u64 = 4 << 20;
 
 /// The program, and the search path for programs that it runs itself (`tar`).
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
@@ -30,7 +30,10 @@ impl Criu {
     /// # Errors
     /// `Missing`, `Unfit`.
     pub fn find() -> Result<Self, CheckpointError> {
-        let path = std::env::var("PATH").ok().filter(|path| !path.is_empty()).unwrap_or_else(|| PATH.to_owned());
+        let path = std::env::var("PATH")
+            .ok()
+            .filter(|path| !path.is_empty())
+            .unwrap_or_else(|| DEFAULT_SEARCH_PATH.to_owned());
         let program = find_in("criu", &path).ok_or(CheckpointError::Missing)?;
         let criu = Self { program, path };
         criu.check()?;
@@ -47,12 +50,12 @@ impl Criu {
         let words = [answer.stderr, answer.stdout].concat();
         let words = String::from_utf8_lossy(&words);
         Err(CheckpointError::Unfit(
-            reason(&words).unwrap_or_else(|| format!("criu check ended with {}", answer.status)),
+            reason(&words).unwrap_or_else(|| format!("criu check failed with {}", answer.status)),
         ))
     }
 
     /// Finds another program on the same search path.
-    pub(super) fn beside(&self, name: &str) -> Option<PathBuf> {
+    pub(super) fn find_program(&self, name: &str) -> Option<PathBuf> {
         find_in(name, &self.path)
     }
 
@@ -80,8 +83,8 @@ impl Criu {
             return Ok(());
         }
         let mut words = String::new();
-        let read = File::open(log).and_then(|file| file.take(LOG_MAX).read_to_string(&mut words));
-        let reason = read.ok().and_then(|_| reason(&words)).unwrap_or_else(|| format!("it ended with {status}"));
+        let read = File::open(log).and_then(|file| file.take(MAX_CRIU_LOG_BYTES).read_to_string(&mut words));
+        let reason = read.ok().and_then(|_| reason(&words)).unwrap_or_else(|| format!("it failed with {status}"));
         Err(CheckpointError::Failed { verb, reason, log: log.to_owned() })
     }
 }
@@ -113,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_error_is_the_reason() {
+    fn first_error_in_criu_log_is_reported() {
         let log = "(00.000124) Version: 3.17.1\n\
                    (00.003) Warn  (criu/kerndat.c:1): nothing\n\
                    (00.012345) Error (criu/sk-inet.c:191): inet: Connected TCP socket, consider using --tcp-established option.\n\
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_are_looked_for_on_the_path() {
+    fn programs_are_found_on_the_search_path() {
         let dir = tempfile::tempdir().unwrap();
         let path = format!("/nowhere:{}", dir.path().display());
         let program = dir.path().join("criu");

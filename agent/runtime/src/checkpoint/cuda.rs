@@ -7,19 +7,19 @@ use std::process::{Command, Stdio};
 use super::criu::Criu;
 use super::{CheckpointError, io_error};
 
-const PROGRAM: &str = "cuda-checkpoint";
-const PLUGINS: [&str; 4] = ["/usr/lib/criu", "/usr/lib64/criu", "/usr/local/lib/criu", "/usr/libexec/criu"];
+const CUDA_CHECKPOINT_PROGRAM: &str = "cuda-checkpoint";
+const CRIU_PLUGIN_DIRS: [&str; 4] = ["/usr/lib/criu", "/usr/lib64/criu", "/usr/local/lib/criu", "/usr/libexec/criu"];
 
 /// Processes whose GPU state has been moved to main memory.
 #[derive(Debug, Default)]
-pub(super) struct Suspended {
+pub(super) struct SuspendedGpuProcesses {
     program: PathBuf,
     pids: Vec<i32>,
 }
 
 /// Moves the GPU state of a container's processes to main memory. `init` is the container's first process.
-pub(super) fn suspend(criu: &Criu, init: i32) -> Result<Suspended, CheckpointError> {
-    let mut suspended = Suspended::default();
+pub(super) fn suspend(criu: &Criu, init: i32) -> Result<SuspendedGpuProcesses, CheckpointError> {
+    let mut suspended = SuspendedGpuProcesses::default();
     let Some(program) = program(criu) else { return Ok(suspended) };
     suspended.program = program;
     for pid in with_devices(init) {
@@ -38,10 +38,10 @@ pub(super) fn suspend(criu: &Criu, init: i32) -> Result<Suspended, CheckpointErr
 pub(super) fn resume_all(criu: &Criu, init: i32) -> Result<(), CheckpointError> {
     let Some(program) = program(criu) else { return Ok(()) };
     let pids = processes(init).into_iter().filter(|pid| state(&program, *pid).as_deref() == Some("checkpointed"));
-    Suspended { pids: pids.collect(), program }.resume()
+    SuspendedGpuProcesses { pids: pids.collect(), program }.resume()
 }
 
-impl Suspended {
+impl SuspendedGpuProcesses {
     /// Moves the state back to the GPU.
     pub(super) fn resume(&self) -> Result<(), CheckpointError> {
         self.pids.iter().try_for_each(|pid| toggle(&self.program, *pid))
@@ -49,8 +49,8 @@ impl Suspended {
 }
 
 fn program(criu: &Criu) -> Option<PathBuf> {
-    let has_plugin = PLUGINS.iter().any(|dir| Path::new(dir).join("cuda_plugin.so").exists());
-    if has_plugin { None } else { criu.beside(PROGRAM) }
+    let has_plugin = CRIU_PLUGIN_DIRS.iter().any(|dir| Path::new(dir).join("cuda_plugin.so").exists());
+    if has_plugin { None } else { criu.find_program(CUDA_CHECKPOINT_PROGRAM) }
 }
 
 /// Returns the container's processes that have the driver's control device open.
@@ -95,5 +95,5 @@ fn toggle(program: &Path, pid: i32) -> Result<(), CheckpointError> {
         return Ok(());
     }
     let words = String::from_utf8_lossy(&answer.stderr).trim().to_owned();
-    Err(CheckpointError::Unsupported(format!("{PROGRAM} --toggle --pid {pid}: {words}")))
+    Err(CheckpointError::Unsupported(format!("{CUDA_CHECKPOINT_PROGRAM} --toggle --pid {pid}: {words}")))
 }

@@ -6,18 +6,20 @@ use std::path::Path;
 use oci_spec::runtime::Spec;
 
 use super::criu::{Criu, work_dir};
-use super::manifest::Manifest;
+use super::manifest::CheckpointManifest;
 use super::{CheckpointError, cuda, externals, io_error};
-use crate::launch::plan::{CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWUSER, CLONE_NEWUTS, Plan};
+use crate::launch::plan::{
+    CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWUSER, CLONE_NEWUTS, ContainerPlan,
+};
 
 /// The network namespace's name in CRIU's images.
-pub(super) const NETWORK: &str = "hoist-net";
+pub(super) const EXTERNAL_NETNS_KEY: &str = "hoist-net";
 /// The maximum size of a deleted file that a process still has open, and that is saved with it.
-const GHOST_MAX: &str = "256M";
+const GHOST_FILE_LIMIT: &str = "256M";
 
 /// The container to save, and where to; see [`dump`].
 #[derive(Debug)]
-pub struct Dump<'a> {
+pub struct DumpOptions<'a> {
     /// The first process, as numbered in the caller's pid namespace.
     pub init: i32,
     /// The spec that the container was started from.
@@ -25,13 +27,13 @@ pub struct Dump<'a> {
     /// The directory of that spec.
     pub bundle: &'a Path,
     /// The inodes of the pipes that the supervisor gave as stdin, stdout and stderr
-    /// ([`Reply::Streams`](crate::supervisor::Reply::Streams)).
+    /// ([`SupervisorReply::Streams`](crate::supervisor::SupervisorReply::Streams)).
     pub streams: [Option<u64>; 3],
     /// An empty directory for the images.
     pub images: &'a Path,
     /// The program's log; its other files are placed beside it.
     pub log: &'a Path,
-    /// Whether the processes keep running. Otherwise they have ended once the dump is complete.
+    /// Whether the processes keep running. Otherwise they have exited once the dump is complete.
     pub leave_running: bool,
 }
 
@@ -40,8 +42,9 @@ pub struct Dump<'a> {
 ///
 /// # Errors
 /// See [`CheckpointError`].
-pub fn dump(criu: &Criu, dump: &Dump<'_>) -> Result<(), CheckpointError> {
-    let plan = Plan::new(dump.spec, dump.bundle).map_err(|error| CheckpointError::Unsupported(error.to_string()))?;
+pub fn dump(criu: &Criu, dump: &DumpOptions<'_>) -> Result<(), CheckpointError> {
+    let plan =
+        ContainerPlan::new(dump.spec, dump.bundle).map_err(|error| CheckpointError::Unsupported(error.to_string()))?;
     supported(&plan)?;
     let proc = |file: &str| format!("/proc/{}/{file}", dump.init);
     let mountinfo = std::fs::read_to_string(proc("mountinfo")).map_err(io_error("read the container's mounts"))?;
@@ -54,7 +57,7 @@ pub fn dump(criu: &Criu, dump: &Dump<'_>) -> Result<(), CheckpointError> {
     command.arg("--tree").arg(dump.init.to_string());
     command.arg("--images-dir").arg(dump.images).arg("--work-dir").arg(work);
     // Hoist creates the container's cgroup itself and starts the processes in it.
-    command.args(["--manage-cgroups=ignore", "--tcp-established", "--file-locks", "--ghost-limit", GHOST_MAX]);
+    command.args(["--manage-cgroups=ignore", "--tcp-established", "--file-locks", "--ghost-limit", GHOST_FILE_LIMIT]);
     // Unlike the default, this does not need another program.
     command.args(["--network-lock", "nftables"]);
     for mount in &mounts {
@@ -62,7 +65,7 @@ pub fn dump(criu: &Criu, dump: &Dump<'_>) -> Result<(), CheckpointError> {
     }
     if network {
         let inode = namespace_inode(&proc("ns/net")).map_err(io_error("examine the network namespace"))?;
-        command.arg("--external").arg(format!("net[{inode}]:{NETWORK}"));
+        command.arg("--external").arg(format!("net[{inode}]:{EXTERNAL_NETNS_KEY}"));
     }
     if dump.leave_running {
         command.arg("--leave-running");
@@ -73,12 +76,12 @@ pub fn dump(criu: &Criu, dump: &Dump<'_>) -> Result<(), CheckpointError> {
         devices.resume()?;
     }
     done?;
-    let mut manifest = Manifest::new(dump.streams, mounts, network);
+    let mut manifest = CheckpointManifest::new(dump.streams, mounts, network);
     manifest.write(dump.images).map_err(io_error(format!("write to {}", dump.images.display())))
 }
 
 /// Refuses containers that could be saved, but not restored to the same state.
-fn supported(plan: &Plan) -> Result<(), CheckpointError> {
+fn supported(plan: &ContainerPlan) -> Result<(), CheckpointError> {
     let refuse = |why: &str| Err(CheckpointError::Unsupported(format!("the container {why}")));
     let namespaces = &plan.namespaces;
     if plan.process.as_ref().is_some_and(|process| process.terminal) {

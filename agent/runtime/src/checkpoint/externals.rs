@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use oci_spec::runtime::{Mount, Spec};
 
 use super::CheckpointError;
-use super::manifest::External;
+use super::manifest::ExternalMount;
 
 /// One line of `mountinfo`.
 #[derive(Debug, PartialEq, Eq)]
-struct Mounted {
+struct MountInfoEntry {
     /// The directory of the file system that is mounted.
     root: String,
     target: String,
@@ -17,7 +17,7 @@ struct Mounted {
 }
 
 /// Returns the mounts that CRIU must be given, from the `mountinfo` of the container's first process.
-pub(super) fn externals(spec: &Spec, mountinfo: &str) -> Result<Vec<External>, CheckpointError> {
+pub(super) fn externals(spec: &Spec, mountinfo: &str) -> Result<Vec<ExternalMount>, CheckpointError> {
     let mut found = Vec::new();
     for mounted in mountinfo.lines().filter_map(parse) {
         if mounted.kind == "cgroup" {
@@ -30,7 +30,7 @@ pub(super) fn externals(spec: &Spec, mountinfo: &str) -> Result<Vec<External>, C
         }
         if source(spec, &mounted.target, mounted.root != "/")?.is_some() {
             let key = format!("hoist-{}", found.len());
-            found.push(External { key, target: mounted.target });
+            found.push(ExternalMount { key, target: mounted.target });
         }
     }
     Ok(found)
@@ -65,11 +65,11 @@ pub(super) fn source(spec: &Spec, target: &str, part: bool) -> Result<Option<Pat
     Ok(Some(if below.as_os_str().is_empty() { source } else { source.join(below) }))
 }
 
-fn parse(line: &str) -> Option<Mounted> {
+fn parse(line: &str) -> Option<MountInfoEntry> {
     let (head, tail) = line.split_once(" - ")?;
     let mut fields = head.split(' ').skip(3);
     let (root, target) = (unescape(fields.next()?), unescape(fields.next()?));
-    Some(Mounted { root, target, kind: tail.split(' ').next()?.to_owned() })
+    Some(MountInfoEntry { root, target, kind: tail.split(' ').next()?.to_owned() })
 }
 
 /// Decodes spaces, line ends and backslashes, which the kernel writes as octal numbers.
@@ -96,7 +96,7 @@ fn unescape(text: &str) -> String {
 mod tests {
     use super::*;
 
-    const MOUNTS: &str = "\
+    const SAMPLE_MOUNTINFO: &str = "\
         607 500 0:52 / / rw,relatime - overlay overlay rw,lowerdir=/a\n\
         608 607 0:55 / /proc rw,nosuid - proc proc rw\n\
         609 607 0:56 / /dev rw,nosuid - tmpfs tmpfs rw,mode=755\n\
@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn mounts_with_a_source_on_the_host_are_named() {
+    fn host_backed_mounts_are_declared_external() {
         let spec = spec(
             r#"{"destination":"/proc","type":"proc","source":"proc"},
                {"destination":"/dev","type":"tmpfs","source":"tmpfs"},
                {"destination":"/etc/hosts","type":"bind","source":"/run/c/hosts","options":["bind"]},
                {"destination":"/my data","type":"none","source":"/srv/my data","options":["rbind"]}"#,
         );
-        let found = externals(&spec, MOUNTS).unwrap();
+        let found = externals(&spec, SAMPLE_MOUNTINFO).unwrap();
         let targets: Vec<&str> = found.iter().map(|mount| mount.target.as_str()).collect();
         assert_eq!(targets, ["/etc/hosts", "/my data", "/my data/below", "/proc/kcore"]);
         assert_eq!(source(&spec, "/my data/below", false).unwrap(), Some("/srv/my data/below".into()));
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_said() {
+    fn unsupported_mounts_are_reported() {
         let line = "620 607 0:30 /x /sys/fs/cgroup/cpu ro - cgroup cgroup rw,cpu\n";
         assert!(externals(&spec(""), line).unwrap_err().to_string().contains("has v1"));
         let image = spec(r#"{"destination":"/model","type":"overlay","source":"overlay"}"#);

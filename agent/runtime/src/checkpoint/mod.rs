@@ -6,7 +6,7 @@
 //! files lists them. Files of the container's writable layer are not saved: they stay where they are.
 //!
 //! - `criu`: finding the program, running it, and reading from its log why it failed.
-//! - `externals`: which mounts are named.
+//! - `externals`: which mounts are declared external.
 //! - `manifest`: the list beside CRIU's images.
 //! - `cuda`: processes with a context on an NVIDIA GPU.
 
@@ -21,9 +21,9 @@ use std::io;
 use std::path::PathBuf;
 
 pub use criu::Criu;
-pub use dump::{Dump, dump};
+pub use dump::{DumpOptions, dump};
 pub use manifest::is_checkpoint;
-pub(crate) use restore::{Restore, restore};
+pub(crate) use restore::{RestoreOptions, restore};
 
 /// Why processes could not be saved or restored.
 #[derive(Debug, thiserror::Error)]

@@ -10,22 +10,22 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::FdFlags;
 
 use super::criu::{Criu, work_dir};
-use super::dump::NETWORK;
-use super::manifest::Manifest;
+use super::dump::EXTERNAL_NETNS_KEY;
+use super::manifest::CheckpointManifest;
 use super::{CheckpointError, cuda, externals, io_error};
-use crate::cgroup::{Cgroup, CgroupPath, Entrance};
-use crate::launch::plan::{CLONE_NEWCGROUP, CLONE_NEWNET, CLONE_NEWNS, Plan};
+use crate::cgroup::{Cgroup, CgroupJoinFds, CgroupPath};
+use crate::launch::plan::{CLONE_NEWCGROUP, CLONE_NEWNET, CLONE_NEWNS, ContainerPlan};
 use crate::launch::step::StepError;
-use crate::launch::{LaunchError, Launched, Rootfs, child};
+use crate::launch::{LaunchError, LaunchedProcess, Rootfs, child};
 use crate::mounts::root;
 use crate::mounts::source::{RootSource, open_root};
 use crate::sys;
 
-const PID: &str = "pid";
+const RESTORED_PID_FILE: &str = "pid";
 
 /// A container to restore from a checkpoint. The spec is that of the new run, so the sources of mounts, the addresses
 /// and the cgroup may differ from those at the time of the dump.
-pub(crate) struct Restore<'a> {
+pub(crate) struct RestoreOptions<'a> {
     pub id: &'a str,
     pub spec: &'a Spec,
     pub bundle: &'a Path,
@@ -47,10 +47,10 @@ impl From<CheckpointError> for LaunchError {
 }
 
 /// Restores the processes; the first becomes a child of the caller.
-pub(crate) fn restore(criu: &Criu, restore: Restore<'_>) -> Result<Launched, LaunchError> {
-    let manifest = Manifest::read(restore.images)
+pub(crate) fn restore(criu: &Criu, restore: RestoreOptions<'_>) -> Result<LaunchedProcess, LaunchError> {
+    let manifest = CheckpointManifest::read(restore.images)
         .map_err(io_error(format!("read the checkpoint {}", restore.images.display())))?;
-    let plan = Plan::new(restore.spec, restore.bundle)?;
+    let plan = ContainerPlan::new(restore.spec, restore.bundle)?;
     let root = open_root(&restore.rootfs, true, plan.mount_label.as_deref())?;
     let place = match &restore.rootfs {
         Rootfs::Path(path) => path.clone(),
@@ -67,19 +67,19 @@ pub(crate) fn restore(criu: &Criu, restore: Restore<'_>) -> Result<Launched, Lau
 
 fn in_cgroup(
     criu: &Criu,
-    restore: &Restore<'_>,
-    manifest: &Manifest,
-    plan: &Plan,
+    restore: &RestoreOptions<'_>,
+    manifest: &CheckpointManifest,
+    plan: &ContainerPlan,
     root: RootSource,
     place: PathBuf,
     cgroup: &Cgroup,
-) -> Result<Launched, LaunchError> {
+) -> Result<LaunchedProcess, LaunchError> {
     if let Some(resources) = &plan.resources {
         cgroup.apply(resources).map_err(crate::launch::parent::cgroup_error)?;
     }
     let work = restore.log.parent().unwrap_or(Path::new("/"));
     work_dir(work).map_err(io_error(format!("make {}", work.display())))?;
-    let pid_file = work.join(PID);
+    let pid_file = work.join(RESTORED_PID_FILE);
     let _ = std::fs::remove_file(&pid_file);
 
     let mut command = criu.command("restore");
@@ -108,7 +108,7 @@ fn in_cgroup(
         (true, Some(path)) => {
             let open = rustix::fs::openat(CWD, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
             let network = open.map_err(|error| io_error(format!("open {}", path.display()))(error.into()))?;
-            command.arg("--inherit-fd").arg(format!("fd[{}]:{NETWORK}", network.as_raw_fd()));
+            command.arg("--inherit-fd").arg(format!("fd[{}]:{EXTERNAL_NETNS_KEY}", network.as_raw_fd()));
             given.push(network);
         }
         (false, None) => {}
@@ -119,9 +119,9 @@ fn in_cgroup(
             return Err(CheckpointError::Unsupported(why).into());
         }
     }
-    let mut inside = Inside {
+    let mut inside = CriuEnvironment {
         id: restore.id.to_owned(),
-        entrance: cgroup.entrance().map_err(crate::launch::parent::cgroup_error)?,
+        entrance: cgroup.open_join_fds().map_err(crate::launch::parent::cgroup_error)?,
         namespaces: CLONE_NEWNS | plan.namespaces.create & CLONE_NEWCGROUP,
         readonly: plan.readonly_root,
         place,
@@ -132,16 +132,16 @@ fn in_cgroup(
     unsafe { command.pre_exec(move || inside.enter()) };
     criu.run("restore", command, restore.log)?;
     let pid = read_pid(&pid_file).map_err(io_error("read the process id that criu wrote"))?;
-    let pidfd = sys::pidfd_open(pid).map_err(io_error("reach the restored process"))?;
+    let pidfd = sys::pidfd_open(pid).map_err(io_error("open a pidfd for the restored process"))?;
     cuda::resume_all(criu, pid)?;
-    Ok(Launched { pid, pidfd, terminal: None })
+    Ok(LaunchedProcess { pid, pidfd, terminal: None })
 }
 
 /// The environment in which CRIU runs: the cgroup and the namespaces that the restored processes inherit, with the root
 /// file system mounted where nobody else sees it.
-struct Inside {
+struct CriuEnvironment {
     id: String,
-    entrance: Entrance,
+    entrance: CgroupJoinFds,
     namespaces: u64,
     readonly: bool,
     place: PathBuf,
@@ -149,7 +149,7 @@ struct Inside {
     given: Vec<OwnedFd>,
 }
 
-impl Inside {
+impl CriuEnvironment {
     fn enter(&mut self) -> io::Result<()> {
         self.prepare()
             .map_err(|error| io::Error::from_raw_os_error(if error.errno == 0 { libc::EINVAL } else { error.errno }))?;
@@ -157,13 +157,13 @@ impl Inside {
     }
 
     fn prepare(&mut self) -> Result<(), StepError> {
-        use crate::launch::step::ResultExt;
+        use crate::launch::step::StepResultExt;
         sys::reset_signals();
         self.entrance.enter().step("join the cgroup")?;
         self.entrance.enter_unified().step("join the cgroup")?;
         child::join_keyring(&self.id)?;
         sys::unshare(self.namespaces).step("make namespaces")?;
-        sys::set_propagation(c"/", libc::MS_PRIVATE | libc::MS_REC).step("cut the mounts off")?;
+        sys::set_propagation(c"/", libc::MS_PRIVATE | libc::MS_REC).step("make the mounts private")?;
         let Some(source) = self.root.take() else { return Ok(()) };
         let root = root::attach(source, &self.place, None)?;
         if self.readonly {

@@ -4,37 +4,37 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
-/// As callers read it: the program's version in the first line, the specification's after `spec:`.
-const VERSION: &str = concat!("version ", env!("CARGO_PKG_VERSION"), "\nspec: 1.3.0");
+/// In the format that callers parse: the program's version on the first line, the specification's after `spec:`.
+const OCI_VERSION_TEXT: &str = concat!("version ", env!("CARGO_PKG_VERSION"), "\nspec: 1.3.0");
 
 /// Runs containers from OCI bundles.
 #[derive(Debug, Parser)]
-#[command(name = "hoist oci", bin_name = "hoist oci", version = VERSION, disable_version_flag = true, about)]
-pub(super) struct Cli {
+#[command(name = "hoist oci", bin_name = "hoist oci", version = OCI_VERSION_TEXT, disable_version_flag = true, about)]
+pub(super) struct OciCli {
     /// Write debug messages too: to the log file if there is one, else to standard error
     #[arg(long, global = true)]
     pub debug: bool,
     /// Write messages to this file as well as to standard error
     #[arg(long, global = true, value_name = "FILE")]
     pub log: Option<PathBuf>,
-    /// Form of messages in the log file
+    /// Format of the log file
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
-    /// Directory for the state of containers; it should not outlive a reboot
+    /// Directory for container state; it should not survive a reboot
     #[arg(long, global = true, value_name = "DIRECTORY", env = "HOIST_OCI_ROOT")]
     pub root: Option<PathBuf>,
-    /// Not supported: cgroups are made directly, not through systemd
+    /// Not supported: cgroups are created directly, not through systemd
     #[arg(long, global = true)]
     pub systemd_cgroup: bool,
     // Not global, as `spec` has a flag of this name.
-    /// Ignore that cgroups cannot be limited: true, false or auto
+    /// Ignore cgroup permission errors: true, false or auto
     #[arg(long, value_name = "BOOL", default_value = "auto")]
     pub rootless: String,
     /// Print the version
     #[arg(short = 'v', short_alias = 'V', long, action = ArgAction::Version)]
     pub version: (),
     #[command(subcommand)]
-    pub command: Command,
+    pub command: OciCommand,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -44,51 +44,51 @@ pub(super) enum LogFormat {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {
-    /// Create a container: all is set up, the command is not run yet
-    Create(Create),
+pub(super) enum OciCommand {
+    /// Create a container without running its command
+    Create(OciCreateArgs),
     /// Run the command of a created container
     Start { id: String },
     /// Create a container and run its command
-    Run(Run),
+    Run(OciRunArgs),
     /// Print the state of a container
     State { id: String },
     /// Send a signal to a container's first process
-    Kill(Kill),
+    Kill(OciKillArgs),
     /// Delete a stopped container
-    Delete(Delete),
-    /// Run a further process in a container
-    Exec(Exec),
+    Delete(OciDeleteArgs),
+    /// Run an additional process in a container
+    Exec(OciExecArgs),
     /// List containers
-    List(List),
+    List(OciListArgs),
     /// List the processes of a container
-    Ps(Ps),
-    /// Stop all processes of a container where they are
+    Ps(OciPsArgs),
+    /// Suspend all processes of a container
     Pause { id: String },
-    /// Let a paused container go on
+    /// Resume a paused container
     Resume { id: String },
     /// Change the limits of a container
-    Update(Update),
-    /// Print events of a container: statistics, and want of memory
-    Events(Events),
-    /// Print what this runtime can do
+    Update(OciUpdateArgs),
+    /// Print a container's events: statistics and out-of-memory kills
+    Events(OciEventsArgs),
+    /// Print the features that this runtime supports
     Features,
     /// Write a new config.json
-    Spec(SpecFile),
+    Spec(OciSpecArgs),
     /// Not supported
-    Checkpoint(Unsupported),
+    Checkpoint(UnsupportedCommandArgs),
     /// Not supported
-    Restore(Unsupported),
+    Restore(UnsupportedCommandArgs),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Unsupported {
+pub(super) struct UnsupportedCommandArgs {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
     pub rest: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Create {
+pub(super) struct OciCreateArgs {
     /// The container's name
     pub id: String,
     /// The directory with config.json and the root file system
@@ -97,7 +97,7 @@ pub(super) struct Create {
     /// Unix socket to which the terminal is sent
     #[arg(long, value_name = "SOCKET")]
     pub console_socket: Option<PathBuf>,
-    /// File into which the process's number is written
+    /// File to write the process ID to
     #[arg(long, value_name = "FILE")]
     pub pid_file: Option<PathBuf>,
     /// Enter the root by moving it over the old one; for a root that is an initramfs
@@ -106,30 +106,30 @@ pub(super) struct Create {
     /// Keep the caller's session keyring
     #[arg(long)]
     pub no_new_keyring: bool,
-    /// Leave this many descriptors after the standard ones open for the command
+    /// Pass this many additional file descriptors to the command
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub preserve_fds: u32,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Run {
+pub(super) struct OciRunArgs {
     #[command(flatten)]
-    pub create: Create,
-    /// Do not wait for the command to end
+    pub create: OciCreateArgs,
+    /// Do not wait for the command to exit
     #[arg(short, long)]
     pub detach: bool,
-    /// Do not delete the container when it ends
+    /// Do not delete the container when it exits
     #[arg(long)]
     pub keep: bool,
-    /// Not supported: let orphans of the container come to this process
+    /// Not supported: do not reap the container's orphaned processes
     #[arg(long, hide = true)]
     pub no_subreaper: bool,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Kill {
+pub(super) struct OciKillArgs {
     pub id: String,
-    /// A name or a number
+    /// Signal name or number
     #[arg(default_value = "SIGTERM")]
     pub signal: String,
     /// Send it to all processes of the container
@@ -138,15 +138,15 @@ pub(super) struct Kill {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(super) struct OciDeleteArgs {
     pub id: String,
-    /// Kill the container first if it runs
+    /// Kill the container first if it is running
     #[arg(short, long)]
     pub force: bool,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Exec {
+pub(super) struct OciExecArgs {
     pub id: String,
     /// The command and its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -163,19 +163,19 @@ pub(super) struct Exec {
     /// Give the process a terminal
     #[arg(short, long)]
     pub tty: bool,
-    /// uid[:gid], in numbers
+    /// Numeric uid[:gid]
     #[arg(short, long)]
     pub user: Option<String>,
-    /// Further groups, in numbers
+    /// Additional numeric group IDs
     #[arg(short = 'g', long)]
     pub additional_gids: Vec<u32>,
-    /// JSON file that describes the whole process; the other options change what it says
+    /// JSON file that describes the whole process; the other options override it
     #[arg(short, long, value_name = "FILE")]
     pub process: Option<PathBuf>,
-    /// Do not wait for the process to end
+    /// Do not wait for the process to exit
     #[arg(short, long)]
     pub detach: bool,
-    /// File into which the process's number is written
+    /// File to write the process ID to
     #[arg(long, value_name = "FILE")]
     pub pid_file: Option<PathBuf>,
     /// SELinux label
@@ -190,7 +190,7 @@ pub(super) struct Exec {
     /// Add a capability
     #[arg(short, long, value_name = "CAP")]
     pub cap: Vec<String>,
-    /// Leave this many descriptors after the standard ones open for the process
+    /// Pass this many additional file descriptors to the process
     #[arg(long, default_value_t = 0, value_name = "N")]
     pub preserve_fds: u32,
     /// Put the process into this cgroup below the container's
@@ -208,7 +208,7 @@ pub(super) enum TableOrJson {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(super) struct OciListArgs {
     #[arg(short, long, value_enum, default_value_t = TableOrJson::Table)]
     pub format: TableOrJson,
     /// Print ids only
@@ -217,38 +217,38 @@ pub(super) struct List {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Ps {
+pub(super) struct OciPsArgs {
     #[arg(short, long, value_enum, default_value_t = TableOrJson::Table)]
     pub format: TableOrJson,
     pub id: String,
-    /// Options for ps(1), which then makes the table
+    /// Options for ps(1), which then formats the table
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub ps_options: Vec<String>,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Events {
+pub(super) struct OciEventsArgs {
     pub id: String,
     /// How often statistics are printed: a number with s, m or ms
     #[arg(long, default_value = "5s")]
     pub interval: String,
-    /// Print statistics once and end
+    /// Print statistics once and exit
     #[arg(long)]
     pub stats: bool,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct SpecFile {
+pub(super) struct OciSpecArgs {
     #[arg(short, long, default_value = ".")]
     pub bundle: PathBuf,
-    /// For a container of a user other than root
+    /// Generate a configuration for a rootless container
     #[arg(long)]
     pub rootless: bool,
 }
 
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Limits")]
-pub(super) struct Update {
+pub(super) struct OciUpdateArgs {
     pub id: String,
     /// JSON file with limits, or - for standard input
     #[arg(short, long, value_name = "FILE")]

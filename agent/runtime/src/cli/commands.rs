@@ -6,78 +6,78 @@ use std::str::FromStr;
 
 use nix::sys::signal::Signal;
 
-use super::args::{Cli, Command, Create, Exec, Kill, List, Run, TableOrJson};
-use super::{Outcome, debug, events, features, print, print_json, report, spec, tables, update};
-use crate::container::foreground::{Signals, stay};
-use crate::container::{CreateOptions, Error, ExecOptions, Record, Runtime, io_error};
+use super::args::{OciCli, OciCommand, OciCreateArgs, OciExecArgs, OciKillArgs, OciListArgs, OciRunArgs, TableOrJson};
+use super::{OciCommandResult, debug, events, features, print, print_json, report, spec, tables, update};
+use crate::container::foreground::{ForwardedSignals, wait_in_foreground};
+use crate::container::{Error, OciContainerRecord, OciContainerRuntime, OciCreateOptions, OciExecOptions, io_error};
 use crate::sys;
 
 /// The exit code of errors.
-const FAILED: i32 = 1;
+const ERROR_EXIT_CODE: i32 = 1;
 /// The exit code of errors in `exec`, whose other codes are those of the process that it runs.
-const EXEC_FAILED: i32 = 255;
+const EXEC_ERROR_EXIT_CODE: i32 = 255;
 
 fn failed(error: Error) -> (Error, i32) {
-    (error, FAILED)
+    (error, ERROR_EXIT_CODE)
 }
 
-pub(super) fn run(cli: &Cli, runtime: &Runtime) -> Outcome {
+pub(super) fn run(cli: &OciCli, runtime: &OciContainerRuntime) -> OciCommandResult {
     match &cli.command {
-        Command::Create(create) => {
+        OciCommand::Create(create) => {
             let record = runtime.create(&create.id, create_options(create, false)?).map_err(failed)?;
             debug(cli, || made(&record, "waits to be started"));
             Ok(0)
         }
-        Command::Start { id } => {
+        OciCommand::Start { id } => {
             runtime.start(id).map_err(failed)?;
             debug(cli, || format!("container {id}: the command runs"));
             Ok(0)
         }
-        Command::Run(run) => run_container(cli, runtime, run),
-        Command::State { id } => {
+        OciCommand::Run(run) => run_container(cli, runtime, run),
+        OciCommand::State { id } => {
             print_json(&runtime.state(id).map_err(failed)?)?;
             Ok(0)
         }
-        Command::Kill(kill) => kill_container(runtime, kill).map(|()| 0).map_err(failed),
-        Command::Delete(delete) => {
+        OciCommand::Kill(kill) => kill_container(runtime, kill).map(|()| 0).map_err(failed),
+        OciCommand::Delete(delete) => {
             for warning in runtime.delete(&delete.id, delete.force).map_err(failed)? {
                 report(cli, "warning", &warning);
             }
             Ok(0)
         }
-        Command::Exec(exec) => exec_in(cli, runtime, exec).map_err(|error| (error, EXEC_FAILED)),
-        Command::List(options) => list(cli, runtime, options),
-        Command::Ps(options) => {
+        OciCommand::Exec(exec) => exec_in(cli, runtime, exec).map_err(|error| (error, EXEC_ERROR_EXIT_CODE)),
+        OciCommand::List(options) => list(cli, runtime, options),
+        OciCommand::Ps(options) => {
             let pids = runtime.processes(&options.id).map_err(failed)?;
             match options.format {
                 TableOrJson::Json => print(&format!("{}\n", serde_json::json!(pids)))?,
                 TableOrJson::Table if options.ps_options.is_empty() => print(&tables::processes(&pids))?,
-                TableOrJson::Table => print(&tables::by_ps(&options.ps_options, &pids).map_err(failed)?)?,
+                TableOrJson::Table => print(&tables::processes_from_ps(&options.ps_options, &pids).map_err(failed)?)?,
             }
             Ok(0)
         }
-        Command::Pause { id } => runtime.pause(id).map(|()| 0).map_err(failed),
-        Command::Resume { id } => runtime.resume(id).map(|()| 0).map_err(failed),
-        Command::Update(options) => update::run(runtime, options).map(|()| 0).map_err(failed),
-        Command::Events(options) => events::run(runtime, options),
-        Command::Features => {
+        OciCommand::Pause { id } => runtime.pause(id).map(|()| 0).map_err(failed),
+        OciCommand::Resume { id } => runtime.resume(id).map(|()| 0).map_err(failed),
+        OciCommand::Update(options) => update::run(runtime, options).map(|()| 0).map_err(failed),
+        OciCommand::Events(options) => events::run(runtime, options),
+        OciCommand::Features => {
             print_json(&features::features())?;
             Ok(0)
         }
-        Command::Spec(options) => spec::write(options).map(|()| 0).map_err(failed),
-        Command::Checkpoint(_) => Err(failed(Error::Usage("checkpoint is not supported".into()))),
-        Command::Restore(_) => Err(failed(Error::Usage("restore is not supported".into()))),
+        OciCommand::Spec(options) => spec::write(options).map(|()| 0).map_err(failed),
+        OciCommand::Checkpoint(_) => Err(failed(Error::Usage("checkpoint is not supported".into()))),
+        OciCommand::Restore(_) => Err(failed(Error::Usage("restore is not supported".into()))),
     }
 }
 
 /// Returns the debug message for a container that was created.
-fn made(record: &Record, state: &str) -> String {
+fn made(record: &OciContainerRecord, state: &str) -> String {
     let (id, pid, bundle) = (&record.id, record.pid, record.bundle.display());
     format!("container {id} of bundle {bundle}: process {pid} in cgroup {} {state}", record.cgroup)
 }
 
-fn create_options(create: &Create, keep_terminal: bool) -> Result<CreateOptions, (Error, i32)> {
-    Ok(CreateOptions {
+fn create_options(create: &OciCreateArgs, keep_terminal: bool) -> Result<OciCreateOptions, (Error, i32)> {
+    Ok(OciCreateOptions {
         bundle: create.bundle.clone(),
         console_socket: create.console_socket.clone(),
         pid_file: create.pid_file.clone(),
@@ -92,16 +92,21 @@ fn preserved(count: u32) -> Result<Vec<std::os::fd::OwnedFd>, Error> {
     sys::inherited_fds(count).map_err(io_error(format!("--preserve-fds {count}")))
 }
 
-fn run_container(cli: &Cli, runtime: &Runtime, run: &Run) -> Outcome {
+fn run_container(cli: &OciCli, runtime: &OciContainerRuntime, run: &OciRunArgs) -> OciCommandResult {
     let id = &run.create.id;
     let options = create_options(&run.create, !run.detach)?;
     // Block signals before the container exists, so that none is lost in between.
-    let signals =
-        if run.detach { None } else { Some(Signals::take().map_err(io_error("take signals")).map_err(failed)?) };
+    let signals = if run.detach {
+        None
+    } else {
+        Some(ForwardedSignals::take().map_err(io_error("take signals")).map_err(failed)?)
+    };
     let (record, launched) = runtime.run(id, options).map_err(failed)?;
     debug(cli, || made(&record, "runs the command"));
     let Some(signals) = signals else { return Ok(0) };
-    let code = stay(&launched, &signals).map_err(io_error(format!("wait for container {id}"))).map_err(failed)?;
+    let code = wait_in_foreground(&launched, &signals)
+        .map_err(io_error(format!("wait for container {id}")))
+        .map_err(failed)?;
     if !run.keep {
         for warning in runtime.delete(id, true).map_err(failed)? {
             report(cli, "warning", &warning);
@@ -110,7 +115,7 @@ fn run_container(cli: &Cli, runtime: &Runtime, run: &Run) -> Outcome {
     Ok(code)
 }
 
-fn kill_container(runtime: &Runtime, kill: &Kill) -> Result<(), Error> {
+fn kill_container(runtime: &OciContainerRuntime, kill: &OciKillArgs) -> Result<(), Error> {
     runtime.kill(&kill.id, signal_number(&kill.signal)?, kill.all)
 }
 
@@ -135,11 +140,11 @@ fn signal_number(text: &str) -> Result<i32, Error> {
     Signal::from_str(&format!("SIG{name}")).map(|signal| signal as i32).map_err(|_| unknown())
 }
 
-fn exec_in(cli: &Cli, runtime: &Runtime, exec: &Exec) -> Result<i32, Error> {
-    let signals = if exec.detach { None } else { Some(Signals::take().map_err(io_error("take signals"))?) };
+fn exec_in(cli: &OciCli, runtime: &OciContainerRuntime, exec: &OciExecArgs) -> Result<i32, Error> {
+    let signals = if exec.detach { None } else { Some(ForwardedSignals::take().map_err(io_error("take signals"))?) };
     let launched = runtime.exec(
         &exec.id,
-        ExecOptions {
+        OciExecOptions {
             process: exec.process.clone(),
             args: exec.args.clone(),
             cwd: exec.cwd.clone(),
@@ -161,12 +166,14 @@ fn exec_in(cli: &Cli, runtime: &Runtime, exec: &Exec) -> Result<i32, Error> {
     )?;
     debug(cli, || format!("container {}: process {} runs the command", exec.id, launched.pid));
     match signals {
-        Some(signals) => stay(&launched, &signals).map_err(io_error(format!("wait for process {}", launched.pid))),
+        Some(signals) => {
+            wait_in_foreground(&launched, &signals).map_err(io_error(format!("wait for process {}", launched.pid)))
+        }
         None => Ok(0),
     }
 }
 
-fn list(cli: &Cli, runtime: &Runtime, options: &List) -> Outcome {
+fn list(cli: &OciCli, runtime: &OciContainerRuntime, options: &OciListArgs) -> OciCommandResult {
     // The default directory is created with the first container, so it may be missing; one that was named explicitly
     // may not.
     let records = match runtime.list() {
@@ -182,7 +189,7 @@ fn list(cli: &Cli, runtime: &Runtime, options: &List) -> Outcome {
     } else {
         let rows = records.iter().map(|record| {
             let status = record.status();
-            let pid = if status == crate::container::Status::Stopped { 0 } else { record.pid };
+            let pid = if status == crate::container::OciContainerStatus::Stopped { 0 } else { record.pid };
             let bundle: PathBuf = record.bundle.clone();
             [
                 record.id.clone(),
@@ -203,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_have_numbers_and_names() {
+    fn signals_are_parsed_by_number_and_name() {
         for (text, number) in [("9", 9), ("KILL", 9), ("sigterm", 15), ("SIGUSR1", 10), ("0", 0)] {
             assert_eq!(signal_number(text).unwrap(), number, "{text}");
         }

@@ -7,16 +7,16 @@ use hoist_toolbox::unit::go_duration;
 use rustix::event::{PollFd, PollFlags};
 use serde_json::{Value, json};
 
-use super::args::Events;
-use super::{Outcome, print};
+use super::args::OciEventsArgs;
+use super::{OciCommandResult, print};
 use crate::cgroup::{Cgroup, CgroupStats};
-use crate::container::{Error, Runtime, Status, io_error};
+use crate::container::{Error, OciContainerRuntime, OciContainerStatus, io_error};
 
 fn failed(error: Error) -> (Error, i32) {
     (error, 1)
 }
 
-pub(super) fn run(runtime: &Runtime, options: &Events) -> Outcome {
+pub(super) fn run(runtime: &OciContainerRuntime, options: &OciEventsArgs) -> OciCommandResult {
     let cgroup = runtime.live_cgroup(&options.id).map_err(failed)?;
     let statistics = || -> Result<(), (Error, i32)> {
         let stats = cgroup.stats().map_err(|error| failed(error.into()))?;
@@ -33,17 +33,17 @@ pub(super) fn run(runtime: &Runtime, options: &Events) -> Outcome {
 /// Parses an interval such as `500ms`, `5s` or `1m`.
 fn interval(text: &str) -> Result<Duration, Error> {
     let time = go_duration(text).and_then(|time| u64::try_from(time).ok()).filter(|time| *time > 0);
-    let bad = || Error::Usage(format!("invalid --interval {text:?}: expected a time above zero, such as 5s"));
+    let bad = || Error::Usage(format!("invalid --interval {text:?}: expected a positive duration, such as 5s"));
     time.map(Duration::from_nanos).ok_or_else(bad)
 }
 
 fn watch(
-    runtime: &Runtime,
+    runtime: &OciContainerRuntime,
     id: &str,
     cgroup: &Cgroup,
     interval: Duration,
     statistics: impl Fn() -> Result<(), (Error, i32)>,
-) -> Outcome {
+) -> OciCommandResult {
     let oom = cgroup.oom_watch().map_err(|error| failed(error.into()))?;
     let record = runtime.record(id).map_err(failed)?;
     let process = record.pidfd().map_err(failed)?;
@@ -69,7 +69,7 @@ fn watch(
         }
         // The watch's counter must be read, or the descriptor stays readable.
         let _ = rustix::io::read(&oom, &mut [0; 8][..]);
-        if ended || record.status() == Status::Stopped {
+        if ended || record.status() == OciContainerStatus::Stopped {
             return Ok(0);
         }
         if Instant::now() >= next {
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals() {
+    fn interval_needs_a_positive_number_and_unit() {
         assert_eq!(interval("500ms").unwrap(), Duration::from_millis(500));
         assert_eq!(interval("5s").unwrap(), Duration::from_secs(5));
         for bad in ["", "0s", "5", "s", "-1s", "1d"] {

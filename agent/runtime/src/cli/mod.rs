@@ -15,15 +15,15 @@ mod spec;
 mod tables;
 mod update;
 
-use crate::container::{Error, Runtime};
-use args::{Cli, Command, LogFormat};
+use crate::container::{Error, OciContainerRuntime};
+use args::{LogFormat, OciCli, OciCommand};
 
 /// A command's result: an exit code, or an error with its exit code.
-type Outcome = Result<i32, (Error, i32)>;
+type OciCommandResult = Result<i32, (Error, i32)>;
 
 /// Runs one command and returns its exit code; `args` begins after the program's name (`create --bundle … id`).
 pub fn main(args: impl Iterator<Item = OsString>) -> i32 {
-    let cli = match Cli::try_parse_from(std::iter::once(OsString::from("hoist oci")).chain(args)) {
+    let cli = match OciCli::try_parse_from(std::iter::once(OsString::from("hoist oci")).chain(args)) {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version are reported as errors too, and are printed to standard output.
@@ -40,18 +40,18 @@ pub fn main(args: impl Iterator<Item = OsString>) -> i32 {
     }
 }
 
-fn run(cli: &Cli) -> Outcome {
+fn run(cli: &OciCli) -> OciCommandResult {
     let usage = |text: &str| Err((Error::Usage(text.to_owned()), 1));
     if cli.systemd_cgroup {
-        return usage("--systemd-cgroup is not supported: cgroups are made directly, without systemd");
+        return usage("--systemd-cgroup is not supported: cgroups are created directly, without systemd");
     }
     match cli.rootless.as_str() {
         "auto" | "false" | "" => {}
         "true" => return usage("--rootless=true is not supported"),
         other => return usage(&format!("--rootless {other:?} is not true, false or auto")),
     }
-    let runtime = Runtime::new(cli.root.clone().unwrap_or_else(default_root));
-    if matches!(cli.command, Command::Create(_) | Command::Run(_) | Command::Exec(_)) {
+    let runtime = OciContainerRuntime::new(cli.root.clone().unwrap_or_else(default_root));
+    if matches!(cli.command, OciCommand::Create(_) | OciCommand::Run(_) | OciCommand::Exec(_)) {
         // The program that enters containers must not be a file that can be overwritten from inside.
         crate::guard::reexec_sealed()
             .map_err(|source| (Error::Io { what: "run from a sealed copy of the program".into(), source }, 1))?;
@@ -70,7 +70,7 @@ fn default_root() -> PathBuf {
 }
 
 /// Writes a message to standard error, and to the log file if there is one.
-fn report(cli: &Cli, level: &str, text: &str) {
+fn report(cli: &OciCli, level: &str, text: &str) {
     let _ = writeln!(io::stderr(), "hoist oci: {text}");
     if let Some(path) = &cli.log {
         log(path, &entry(cli.log_format, level, text));
@@ -78,7 +78,7 @@ fn report(cli: &Cli, level: &str, text: &str) {
 }
 
 /// Writes a debug message if debugging is enabled: to the log file, or to standard error without one.
-fn debug(cli: &Cli, text: impl FnOnce() -> String) {
+fn debug(cli: &OciCli, text: impl FnOnce() -> String) {
     if !cli.debug {
         return;
     }
@@ -115,7 +115,7 @@ fn print(text: &str) -> Result<(), (Error, i32)> {
     }
 }
 
-/// Prints a value as indented JSON, which people can read too.
+/// Prints a value as indented JSON.
 fn print_json(value: &serde_json::Value) -> Result<(), (Error, i32)> {
     print(&format!("{value:#}\n"))
 }

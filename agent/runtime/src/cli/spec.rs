@@ -4,10 +4,10 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::args::SpecFile;
+use super::args::OciSpecArgs;
 use crate::container::{Error, io_error};
 
-pub(super) fn write(options: &SpecFile) -> Result<(), Error> {
+pub(super) fn write(options: &OciSpecArgs) -> Result<(), Error> {
     let file = options.bundle.join("config.json");
     let what = || format!("write {}", file.display());
     let mut open = std::fs::OpenOptions::new().write(true).create_new(true).open(&file).map_err(|error| {
@@ -118,10 +118,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_examples_are_specs() {
+    fn generated_example_specs_are_valid() {
         for spec in [example(), rootless()] {
             let spec: oci_spec::runtime::Spec = serde_json::from_value(spec).unwrap();
-            crate::launch::plan::Plan::new(&spec, std::path::Path::new("/")).unwrap();
+            crate::launch::plan::ContainerPlan::new(&spec, std::path::Path::new("/")).unwrap();
         }
     }
 }

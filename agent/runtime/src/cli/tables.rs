@@ -1,4 +1,4 @@
-//! Formats tables for people to read.
+//! Formats human-readable tables.
 
 use std::fmt::Write as _;
 use std::process::Command;
@@ -24,7 +24,7 @@ pub(super) fn table<const N: usize>(head: [&str; N], rows: impl Iterator<Item = 
     text
 }
 
-/// The unit in which the kernel counts processor time; the same on every supported architecture.
+/// The unit in which the kernel counts CPU time; the same on every supported architecture.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// Lists the processes of a container, as `ps -ef` does.
@@ -59,7 +59,7 @@ fn process(pid: i32) -> Option<[String; 6]> {
 
 /// Lists the container's processes as ps(1) prints them with these options: its header, and the lines whose PID is in
 /// `pids`.
-pub(super) fn by_ps(options: &[String], pids: &[i32]) -> Result<String, Error> {
+pub(super) fn processes_from_ps(options: &[String], pids: &[i32]) -> Result<String, Error> {
     let output = Command::new("ps").args(options).output().map_err(io_error("run ps"))?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_containers_lines_are_left() {
+    fn ps_output_is_filtered_to_container_processes() {
         let output = "USER   PID CMD\nroot     1 init\nroot    77 sh -c 1\n";
         assert_eq!(own_lines(output, &[77]).as_deref(), Some("USER   PID CMD\nroot    77 sh -c 1\n"));
         assert_eq!(own_lines("USER CMD\nroot 77\n", &[77]), None);
     }
 
     #[test]
-    fn this_process_is_shown() {
+    fn process_table_lists_live_processes_only() {
         let text = processes(&[std::process::id().cast_signed(), i32::MAX]);
         assert_eq!(text.lines().count(), 2);
         assert!(text.contains(&std::process::id().to_string()));

@@ -5,17 +5,17 @@ use std::io::Read;
 use hoist_toolbox::json;
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxPids, LinuxResources};
 
-use super::args::Update;
-use crate::container::{Error, Runtime, io_error};
+use super::args::OciUpdateArgs;
+use crate::container::{Error, OciContainerRuntime, io_error};
 
-pub(super) fn run(runtime: &Runtime, options: &Update) -> Result<(), Error> {
+pub(super) fn run(runtime: &OciContainerRuntime, options: &OciUpdateArgs) -> Result<(), Error> {
     if options.l3_cache_schema.is_some() || options.mem_bw_schema.is_some() {
         return Err(Error::Usage("update: Intel RDT is not supported".into()));
     }
     runtime.update(&options.id, &resources(options)?)
 }
 
-fn resources(options: &Update) -> Result<LinuxResources, Error> {
+fn resources(options: &OciUpdateArgs) -> Result<LinuxResources, Error> {
     if let Some(file) = &options.resources {
         let mut text = Vec::new();
         if file.as_os_str() == "-" {
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_have_units() {
+    fn byte_sizes_are_parsed_with_units() {
         let ok = |text| bytes("x", Some(text)).unwrap();
         assert_eq!([ok("10"), ok("4k"), ok("2MiB"), ok("1g"), ok("-1")], [10, 4096, 2 << 20, 1 << 30, -1].map(Some));
         for bad in ["", "m", "-5", "1.5g", "99999999999999t"] {
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn options_that_are_not_given_change_nothing() {
-        let resources = resources(&Update { pids_limit: Some(5), ..Update::default() }).unwrap();
+        let resources = resources(&OciUpdateArgs { pids_limit: Some(5), ..OciUpdateArgs::default() }).unwrap();
         assert_eq!(serde_json::to_string(&resources).unwrap(), r#"{"pids":{"limit":5}}"#);
     }
 }

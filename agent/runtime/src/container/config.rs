@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn other_mistakes_are_reported() {
+    fn malformed_config_is_rejected() {
         assert!(parse(b"{").is_err());
         assert!(parse(br#"{"ociVersion":5}"#).is_err());
     }

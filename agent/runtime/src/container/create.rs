@@ -8,17 +8,17 @@ use oci_spec::runtime::{ContainerState, Hooks, Spec};
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use super::record::{Record, START, Status, put};
-use super::{Error, Runtime, cgroup_path, check_id, foreground, io_error};
-use crate::launch::parent::{self, Extra};
-use crate::launch::plan::Plan;
-use crate::launch::wire::{FromChild, Wire};
-use crate::launch::{Launch, LaunchError, Launched, Rootfs, Stdio};
-use crate::mounts::root::Enter;
+use super::record::{OciContainerRecord, OciContainerStatus, START_SOCKET, put};
+use super::{Error, OciContainerRuntime, cgroup_path, check_id, foreground, io_error};
+use crate::launch::parent::{self, OciLaunchOptions};
+use crate::launch::plan::ContainerPlan;
+use crate::launch::wire::{ChildMessage, LaunchChannel};
+use crate::launch::{ContainerStdio, LaunchError, LaunchOptions, LaunchedProcess, Rootfs};
+use crate::mounts::root::RootSwitchMethod;
 
 /// Options for creating a container.
 #[derive(Debug, Default)]
-pub(crate) struct CreateOptions {
+pub(crate) struct OciCreateOptions {
     pub bundle: PathBuf,
     /// The socket to which the master of the terminal is sent.
     pub console_socket: Option<PathBuf>,
@@ -32,9 +32,9 @@ pub(crate) struct CreateOptions {
 }
 
 /// A directory that is removed again unless the creation succeeds.
-struct NewDirectory(Option<PathBuf>);
+struct DirectoryRollback(Option<PathBuf>);
 
-impl Drop for NewDirectory {
+impl Drop for DirectoryRollback {
     fn drop(&mut self) {
         if let Some(dir) = self.0.take() {
             let _ = std::fs::remove_dir_all(dir);
@@ -42,19 +42,28 @@ impl Drop for NewDirectory {
     }
 }
 
-impl Runtime {
+impl OciContainerRuntime {
     /// Creates a container whose command waits to be started.
-    pub(crate) fn create(&self, id: &str, options: CreateOptions) -> Result<Record, Error> {
+    pub(crate) fn create(&self, id: &str, options: OciCreateOptions) -> Result<OciContainerRecord, Error> {
         let (record, _) = self.make(id, options, true)?;
         Ok(record)
     }
 
     /// Creates a container and starts its command at once.
-    pub(crate) fn run(&self, id: &str, options: CreateOptions) -> Result<(Record, Launched), Error> {
+    pub(crate) fn run(
+        &self,
+        id: &str,
+        options: OciCreateOptions,
+    ) -> Result<(OciContainerRecord, LaunchedProcess), Error> {
         self.make(id, options, false)
     }
 
-    fn make(&self, id: &str, options: CreateOptions, hold: bool) -> Result<(Record, Launched), Error> {
+    fn make(
+        &self,
+        id: &str,
+        options: OciCreateOptions,
+        hold: bool,
+    ) -> Result<(OciContainerRecord, LaunchedProcess), Error> {
         check_id(id)?;
         let bundle = std::fs::canonicalize(&options.bundle)
             .map_err(io_error(format!("open the bundle {}", options.bundle.display())))?;
@@ -64,7 +73,7 @@ impl Runtime {
         let rootfs = std::fs::canonicalize(&rootfs)
             .map_err(io_error(format!("open the root file system {}", rootfs.display())))?;
         strip_root(&mut spec, &rootfs);
-        let plan = Plan::new(&spec, &bundle)?;
+        let plan = ContainerPlan::new(&spec, &bundle)?;
         let terminal = plan.process.as_ref().is_some_and(|process| process.terminal);
         check_console(terminal, &options)?;
         let cgroup = cgroup_path(&spec, id)?;
@@ -74,35 +83,35 @@ impl Runtime {
             Err(rustix::io::Errno::EXIST) => return Err(Error::Exists(id.to_owned())),
             other => other.map_err(|error| io_error(format!("make {}", dir.display()))(error.into()))?,
         }
-        let mut new = NewDirectory(Some(dir.clone()));
-        let extra = Extra {
+        let mut new = DirectoryRollback(Some(dir.clone()));
+        let extra = OciLaunchOptions {
             hold: if hold {
                 Some(listen(&dir).map_err(io_error(format!("listen in {}", dir.display())))?)
             } else {
                 None
             },
             keyring: !options.no_new_keyring,
-            enter: if options.no_pivot { Enter::Move } else { Enter::Pivot },
+            enter: if options.no_pivot { RootSwitchMethod::Move } else { RootSwitchMethod::Pivot },
         };
-        let launch = Launch {
+        let launch = LaunchOptions {
             id,
             spec: &spec,
             bundle: &bundle,
             rootfs: Rootfs::Path(rootfs.clone()),
-            stdio: if terminal { Stdio::Terminal { size: None } } else { Stdio::Inherit },
+            stdio: if terminal { ContainerStdio::Terminal { size: None } } else { ContainerStdio::Inherit },
             cgroup: cgroup.clone(),
             init: false,
             mounts: Vec::new(),
             pass_fds: options.preserved,
         };
-        // A failure is followed by the steps of a container's end (runtime.md, "Lifecycle", step 13): some hooks clean
-        // up what others have set up.
+        // After a failure, run the container's teardown steps (runtime.md, "Lifecycle", step 13): some hooks clean up
+        // what others have set up.
         let ended = || {
             let state = parent::state(&plan, id, &bundle, 0, ContainerState::Stopped);
             drop(crate::hooks::run_poststop(&plan.hooks, &state));
         };
         let mut launched = parent::start_plan(launch, &plan, extra).inspect_err(|_| ended())?;
-        let record = Record::new(id, &spec, &bundle, &rootfs, &cgroup, launched.pid);
+        let record = OciContainerRecord::new(id, &spec, &bundle, &rootfs, &cgroup, launched.pid);
         let result =
             self.settle(&record, &spec, &dir, &mut launched, options.console_socket.as_deref()).and_then(|()| {
                 options.pid_file.as_ref().map_or(Ok(()), |file| put(file, launched.pid.to_string().as_bytes()))
@@ -118,7 +127,7 @@ impl Runtime {
             return Err(error);
         }
         new.0 = None;
-        let record = Record { directory: dir, ..record };
+        let record = OciContainerRecord { directory: dir, ..record };
         if !hold {
             self.poststart(&record, &plan.hooks)?;
         }
@@ -128,10 +137,10 @@ impl Runtime {
     /// Sends the terminal to the console socket, if there is one, and saves the container's record.
     fn settle(
         &self,
-        record: &Record,
+        record: &OciContainerRecord,
         spec: &Spec,
         dir: &Path,
-        launched: &mut Launched,
+        launched: &mut LaunchedProcess,
         console: Option<&Path>,
     ) -> Result<(), Error> {
         if let (Some(socket), Some(master)) = (console, launched.terminal.take_if(|_| console.is_some())) {
@@ -145,36 +154,36 @@ impl Runtime {
     pub fn start(&self, id: &str) -> Result<(), Error> {
         let record = self.record(id)?;
         let status = record.status();
-        if status != Status::Created {
+        if status != OciContainerStatus::Created {
             return Err(Error::Status { operation: "start", id: id.to_owned(), status });
         }
         let spec = self.spec(&record)?;
         if spec.process().is_none() {
             return Err(Error::Usage("the configuration has no process to start".into()));
         }
-        let socket = connect(&record.directory).map_err(io_error(format!("reach container {id}")))?;
-        let wire = Wire::from(socket);
-        let plan = Plan::new(&spec, &record.bundle)?;
+        let socket = connect(&record.directory).map_err(io_error(format!("connect to container {id}")))?;
+        let wire = LaunchChannel::from(socket);
+        let plan = ContainerPlan::new(&spec, &record.bundle)?;
         loop {
-            match wire.hear().map_err(io_error(format!("hear from container {id}")))? {
+            match wire.receive_from_child().map_err(io_error(format!("read the reply of container {id}")))? {
                 None => break,
-                Some(FromChild::Failed(error)) => {
-                    let _ = std::fs::remove_file(record.directory.join(START));
+                Some(ChildMessage::Failed(error)) => {
+                    let _ = std::fs::remove_file(record.directory.join(START_SOCKET));
                     return Err(LaunchError::from(error).into());
                 }
-                Some(FromChild::Seccomp(listener)) => {
+                Some(ChildMessage::Seccomp(listener)) => {
                     parent::send_listener(&plan, id, &record.bundle, record.pid, listener)?;
                 }
                 Some(_) => {}
             }
         }
-        let socket = record.directory.join(START);
+        let socket = record.directory.join(START_SOCKET);
         std::fs::remove_file(&socket).map_err(io_error(format!("remove {}", socket.display())))?;
         self.poststart(&record, &plan.hooks)
     }
 
     /// Runs the hooks that follow the start; if one fails, deletes the container.
-    fn poststart(&self, record: &Record, hooks: &Hooks) -> Result<(), Error> {
+    fn poststart(&self, record: &OciContainerRecord, hooks: &Hooks) -> Result<(), Error> {
         let list = hooks.poststart().as_deref().unwrap_or_default();
         let state = record.oci_state(ContainerState::Running);
         if let Err(error) = crate::hooks::run("poststart", list, &state, None) {
@@ -198,7 +207,7 @@ fn strip_root(spec: &mut Spec, root: &Path) {
     }
 }
 
-fn check_console(terminal: bool, options: &CreateOptions) -> Result<(), Error> {
+fn check_console(terminal: bool, options: &OciCreateOptions) -> Result<(), Error> {
     match (terminal, &options.console_socket) {
         (true, None) if !options.keep_terminal => {
             Err(Error::Usage("the process has a terminal, so --console-socket is needed".into()))
@@ -213,7 +222,7 @@ fn check_console(terminal: bool, options: &CreateOptions) -> Result<(), Error> {
 fn short_address(dir: &Path) -> io::Result<(OwnedFd, SocketAddrUnix)> {
     use std::os::fd::AsRawFd;
     let dir = rustix::fs::openat(CWD, dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let address = SocketAddrUnix::new(format!("/proc/self/fd/{}/{START}", dir.as_raw_fd()))?;
+    let address = SocketAddrUnix::new(format!("/proc/self/fd/{}/{START_SOCKET}", dir.as_raw_fd()))?;
     Ok((dir, address))
 }
 

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use hoist_toolbox::json;
 use oci_spec::runtime::{Capability, LinuxCapabilities, Process, Spec, User};
 
-use super::record::{Status, put};
-use super::{Error, Runtime, foreground, io_error};
+use super::record::{OciContainerStatus, put};
+use super::{Error, OciContainerRuntime, foreground, io_error};
 use crate::cgroup::CgroupPath;
-use crate::launch::{ExecInto, Launched, Stdio, exec_into};
+use crate::launch::{ContainerStdio, ExecIntoOptions, LaunchedProcess, exec_into};
 
 /// Options for starting a process in a container.
 #[derive(Debug, Default)]
-pub(crate) struct ExecOptions {
+pub(crate) struct OciExecOptions {
     /// A file that describes the whole process; by default, the container's own process is used. The fields below
     /// override either.
     pub process: Option<PathBuf>,
@@ -37,13 +37,13 @@ pub(crate) struct ExecOptions {
     pub keep_terminal: bool,
 }
 
-impl Runtime {
+impl OciContainerRuntime {
     /// Starts a process in a running container.
-    pub(crate) fn exec(&self, id: &str, options: ExecOptions) -> Result<Launched, Error> {
+    pub(crate) fn exec(&self, id: &str, options: OciExecOptions) -> Result<LaunchedProcess, Error> {
         let record = self.record(id)?;
         match record.status() {
-            Status::Paused if options.ignore_paused => {}
-            Status::Running | Status::Created => {}
+            OciContainerStatus::Paused if options.ignore_paused => {}
+            OciContainerStatus::Running | OciContainerStatus::Created => {}
             status => return Err(Error::Status { operation: "exec in", id: id.to_owned(), status }),
         }
         let spec = self.spec(&record)?;
@@ -62,11 +62,11 @@ impl Runtime {
         if let Some(below) = options.cgroup.as_deref().filter(|below| *below != "/") {
             cgroup = CgroupPath::new(format!("{}/{}", cgroup.as_str(), below.trim_start_matches('/')))?;
         }
-        let mut launched = exec_into(ExecInto {
+        let mut launched = exec_into(ExecIntoOptions {
             init: record.pid,
             process: &process,
             spec: &spec,
-            stdio: if terminal { Stdio::Terminal { size: None } } else { Stdio::Inherit },
+            stdio: if terminal { ContainerStdio::Terminal { size: None } } else { ContainerStdio::Inherit },
             cgroup,
             pass_fds: options.preserved,
         })?;
@@ -88,7 +88,7 @@ impl Runtime {
 }
 
 /// Builds the process that the options describe.
-fn process(spec: &Spec, options: &ExecOptions) -> Result<Process, Error> {
+fn process(spec: &Spec, options: &OciExecOptions) -> Result<Process, Error> {
     let mut process = match &options.process {
         Some(file) => super::config::load_process(file)?,
         None if options.args.is_empty() => return Err(Error::Usage("no command is given".into())),
@@ -131,7 +131,7 @@ fn process(spec: &Spec, options: &ExecOptions) -> Result<Process, Error> {
     Ok(process)
 }
 
-fn user(mut user: User, options: &ExecOptions) -> Result<User, Error> {
+fn user(mut user: User, options: &OciExecOptions) -> Result<User, Error> {
     if let Some(text) = &options.user {
         let (uid, gid) = text.split_once(':').map_or((text.as_str(), None), |(uid, gid)| (uid, Some(gid)));
         let number = |part: &str| {

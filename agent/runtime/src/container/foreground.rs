@@ -11,7 +11,7 @@ use rustix::fs::OFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use rustix::termios::{OptionalActions, Termios};
 
-use crate::launch::Launched;
+use crate::launch::LaunchedProcess;
 use crate::sys;
 
 /// Sends a terminal's master to the console socket.
@@ -27,9 +27,9 @@ pub(super) fn send_terminal(socket: &Path, master: &OwnedFd) -> io::Result<()> {
 }
 
 /// Signals that this process receives on behalf of its child, read through a descriptor.
-pub(crate) struct Signals(OwnedFd);
+pub(crate) struct ForwardedSignals(OwnedFd);
 
-impl Signals {
+impl ForwardedSignals {
     /// Blocks the signals from now on. Must be called before the child is started, so that none is lost.
     pub(crate) fn take() -> io::Result<Self> {
         sys::signal_fd().map(Self)
@@ -46,9 +46,9 @@ impl Signals {
 }
 
 /// The caller's terminal in raw mode; restored at the end.
-struct Raw(Option<Termios>);
+struct RawModeGuard(Option<Termios>);
 
-impl Raw {
+impl RawModeGuard {
     fn new() -> Self {
         let stdin = rustix::stdio::stdin();
         let Ok(before) = rustix::termios::tcgetattr(stdin) else { return Self(None) };
@@ -59,7 +59,7 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         if let Some(before) = &self.0 {
             let _ = rustix::termios::tcsetattr(rustix::stdio::stdin(), OptionalActions::Now, before);
@@ -67,11 +67,11 @@ impl Drop for Raw {
     }
 }
 
-/// Copies between the caller's streams and the process's terminal, if it has one, and passes signals on, until the
-/// process ends. Returns its exit code.
-pub(crate) fn stay(launched: &Launched, signals: &Signals) -> io::Result<i32> {
+/// Copies between the caller's streams and the process's terminal, if it has one, and forwards signals, until the
+/// process exits. Returns its exit code.
+pub(crate) fn wait_in_foreground(launched: &LaunchedProcess, signals: &ForwardedSignals) -> io::Result<i32> {
     let terminal = launched.terminal.as_ref();
-    let _raw = terminal.map(|_| Raw::new());
+    let _raw = terminal.map(|_| RawModeGuard::new());
     if let Some(terminal) = terminal {
         copy_size(terminal);
     }
@@ -119,14 +119,14 @@ pub(crate) fn stay(launched: &Launched, signals: &Signals) -> io::Result<i32> {
     sys::waitpid(launched.pid).map(crate::hooks::exit_code)
 }
 
-/// Copies what the process wrote before it ended.
+/// Copies what the process wrote before it exited.
 fn drain(terminal: &OwnedFd) {
     if rustix::fs::fcntl_setfl(terminal, OFlags::NONBLOCK).is_ok() {
         while copy(terminal.as_fd(), rustix::stdio::stdout()) {}
     }
 }
 
-fn pass_on(signal: i32, launched: &Launched, terminal: Option<&OwnedFd>) {
+fn pass_on(signal: i32, launched: &LaunchedProcess, terminal: Option<&OwnedFd>) {
     match signal {
         libc::SIGWINCH => {
             if let Some(terminal) = terminal {

@@ -20,9 +20,9 @@ pub(crate) mod foreground;
 mod record;
 
 pub(crate) use config::load as load_spec;
-pub(crate) use create::CreateOptions;
-pub(crate) use exec::ExecOptions;
-pub(crate) use record::{Record, Status};
+pub(crate) use create::OciCreateOptions;
+pub(crate) use exec::OciExecOptions;
+pub(crate) use record::{OciContainerRecord, OciContainerStatus};
 
 /// Why an operation on a container failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,7 +45,7 @@ pub enum Error {
         /// The container.
         id: String,
         /// Its current status.
-        status: Status,
+        status: OciContainerStatus,
     },
     /// No process of the container is left that a signal could be sent to. Callers look for this message.
     #[error("cannot kill container {0:?}: container not running")]
@@ -87,11 +87,11 @@ pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Err
 
 /// The containers whose state is stored under one directory.
 #[derive(Debug, Clone)]
-pub struct Runtime {
+pub struct OciContainerRuntime {
     root: PathBuf,
 }
 
-impl fmt::Display for Runtime {
+impl fmt::Display for OciContainerRuntime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "containers in {}", self.root.display())
     }
@@ -105,7 +105,7 @@ impl fmt::Display for Runtime {
 pub fn check_config(text: &[u8]) -> Result<(), Error> {
     let config = |source| Error::Config { path: "config.json".into(), source };
     let spec = config::parse(text).map_err(config)?;
-    let plan = crate::launch::plan::Plan::new(&spec, Path::new("/bundle"))?;
+    let plan = crate::launch::plan::ContainerPlan::new(&spec, Path::new("/bundle"))?;
     cgroup_path(&spec, "id")?;
     if let Some(resources) = &plan.resources {
         // Some limits exist on only one kind of host.
@@ -124,7 +124,7 @@ fn check_id(id: &str) -> Result<(), Error> {
     if fine { Ok(()) } else { Err(Error::Id(id.to_owned())) }
 }
 
-impl Runtime {
+impl OciContainerRuntime {
     /// Stores state under `root`, which is created with the first container.
     pub fn new(root: impl Into<PathBuf>) -> Self {
         Self { root: root.into() }
@@ -136,8 +136,8 @@ impl Runtime {
     }
 
     /// Returns the record of a container.
-    pub(crate) fn record(&self, id: &str) -> Result<Record, Error> {
-        Record::read(&self.directory(id)?, id)
+    pub(crate) fn record(&self, id: &str) -> Result<OciContainerRecord, Error> {
+        OciContainerRecord::read(&self.directory(id)?, id)
     }
 
     /// Returns the state of a container, as the specification prints it.
@@ -147,7 +147,7 @@ impl Runtime {
     }
 
     /// Returns all containers, ordered by id.
-    pub(crate) fn list(&self) -> Result<Vec<Record>, Error> {
+    pub(crate) fn list(&self) -> Result<Vec<OciContainerRecord>, Error> {
         let entries = std::fs::read_dir(&self.root).map_err(io_error(format!("read {}", self.root.display())))?;
         let mut ids: Vec<String> = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect();
         ids.sort();
@@ -162,33 +162,32 @@ impl Runtime {
         if all {
             return match record.cgroup().and_then(|cgroup| Ok(cgroup.kill_all(signal)?)) {
                 // A stopped container has nothing left to signal.
-                Err(_) if status == Status::Stopped => Ok(()),
+                Err(_) if status == OciContainerStatus::Stopped => Ok(()),
                 other => other,
             };
         }
         // If it shares its pid namespace, the container's other processes outlive its first one.
         if signal == libc::SIGKILL && !self.has_own_pids(&record) {
             let cgroup = record.cgroup()?;
-            if status != Status::Stopped || !cgroup.procs().unwrap_or_default().is_empty() {
+            if status != OciContainerStatus::Stopped || !cgroup.procs().unwrap_or_default().is_empty() {
                 return Ok(cgroup.kill_all(signal)?);
             }
         }
-        if status == Status::Stopped {
+        if status == OciContainerStatus::Stopped {
             return Err(Error::NotRunning(id.to_owned()));
         }
         let pidfd = record.pidfd()?;
         sys::pidfd_send_signal(pidfd.as_fd(), signal)
             .map_err(io_error(format!("send signal {signal} to container {id}")))?;
         // A frozen process does not die until it is thawed.
-        if status == Status::Paused && signal == libc::SIGKILL {
+        if status == OciContainerStatus::Paused && signal == libc::SIGKILL {
             record.cgroup()?.thaw()?;
         }
         Ok(())
     }
 
-    /// Returns whether the container's processes end with its first one, because that is the first of their pid
-    /// namespace.
-    fn has_own_pids(&self, record: &Record) -> bool {
+    /// Returns whether the container's processes exit with its first one, because that is PID 1 of their pid namespace.
+    fn has_own_pids(&self, record: &OciContainerRecord) -> bool {
         let spec = self.spec(record).ok();
         let namespaces = spec.as_ref().and_then(|spec| spec.linux().as_ref()?.namespaces().as_deref());
         let own = |namespace: &LinuxNamespace| {
@@ -210,11 +209,11 @@ impl Runtime {
         };
         let status = record.status();
         match status {
-            Status::Stopped => {}
-            _ if force || status == Status::Created => {
+            OciContainerStatus::Stopped => {}
+            _ if force || status == OciContainerStatus::Created => {
                 if let Ok(pidfd) = record.pidfd() {
                     let _ = sys::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL);
-                    if status == Status::Paused {
+                    if status == OciContainerStatus::Paused {
                         let _ = record.cgroup().and_then(|cgroup| Ok(cgroup.thaw()?));
                     }
                     wait_gone(&pidfd, id)?;
@@ -225,8 +224,8 @@ impl Runtime {
         self.destroy(&record)
     }
 
-    /// Removes a container's resources after its first process has ended. Returns the warnings.
-    fn destroy(&self, record: &Record) -> Result<Vec<String>, Error> {
+    /// Removes a container's resources after its first process has exited. Returns the warnings.
+    fn destroy(&self, record: &OciContainerRecord) -> Result<Vec<String>, Error> {
         if let Ok(cgroup) = record.cgroup() {
             // Without its own pid namespace, other processes may have outlived the first.
             cgroup.kill_all(libc::SIGKILL)?;
@@ -246,7 +245,7 @@ impl Runtime {
     pub fn pause(&self, id: &str) -> Result<(), Error> {
         let record = self.record(id)?;
         match record.status() {
-            Status::Running | Status::Created => Ok(record.cgroup()?.freeze()?),
+            OciContainerStatus::Running | OciContainerStatus::Created => Ok(record.cgroup()?.freeze()?),
             status => Err(Error::Status { operation: "pause", id: id.to_owned(), status }),
         }
     }
@@ -255,7 +254,7 @@ impl Runtime {
     pub fn resume(&self, id: &str) -> Result<(), Error> {
         let record = self.record(id)?;
         match record.status() {
-            Status::Paused => Ok(record.cgroup()?.thaw()?),
+            OciContainerStatus::Paused => Ok(record.cgroup()?.thaw()?),
             status => Err(Error::Status { operation: "resume", id: id.to_owned(), status }),
         }
     }
@@ -264,7 +263,9 @@ impl Runtime {
     pub fn update(&self, id: &str, resources: &LinuxResources) -> Result<(), Error> {
         let record = self.record(id)?;
         match record.status() {
-            Status::Stopped => Err(Error::Status { operation: "update", id: id.to_owned(), status: Status::Stopped }),
+            OciContainerStatus::Stopped => {
+                Err(Error::Status { operation: "update", id: id.to_owned(), status: OciContainerStatus::Stopped })
+            }
             _ => Ok(record.cgroup()?.apply(resources)?),
         }
     }
@@ -273,7 +274,7 @@ impl Runtime {
     pub fn processes(&self, id: &str) -> Result<Vec<i32>, Error> {
         let record = self.record(id)?;
         match record.cgroup().and_then(|cgroup| Ok(cgroup.procs()?)) {
-            Err(_) if record.status() == Status::Stopped => Ok(Vec::new()),
+            Err(_) if record.status() == OciContainerStatus::Stopped => Ok(Vec::new()),
             other => other,
         }
     }
@@ -282,13 +283,15 @@ impl Runtime {
     pub(crate) fn live_cgroup(&self, id: &str) -> Result<Cgroup, Error> {
         let record = self.record(id)?;
         match record.status() {
-            Status::Stopped => Err(Error::Status { operation: "watch", id: id.to_owned(), status: Status::Stopped }),
+            OciContainerStatus::Stopped => {
+                Err(Error::Status { operation: "watch", id: id.to_owned(), status: OciContainerStatus::Stopped })
+            }
             _ => record.cgroup(),
         }
     }
 
     /// Returns the spec that a container was created with.
-    pub(crate) fn spec(&self, record: &Record) -> Result<Spec, Error> {
+    pub(crate) fn spec(&self, record: &OciContainerRecord) -> Result<Spec, Error> {
         record.spec(&self.directory(&record.id)?)
     }
 }
@@ -301,10 +304,10 @@ fn wait_gone(pidfd: &OwnedFd, id: &str) -> Result<(), Error> {
         let time = rustix::time::Timespec { tv_sec: left.as_secs().cast_signed(), tv_nsec: left.subsec_nanos().into() };
         let mut fds = [rustix::event::PollFd::new(pidfd, rustix::event::PollFlags::IN)];
         match rustix::event::poll(&mut fds, Some(&time)) {
-            Ok(0) => return Err(io_error(format!("wait for container {id} to end"))(io::ErrorKind::TimedOut.into())),
+            Ok(0) => return Err(io_error(format!("wait for container {id} to exit"))(io::ErrorKind::TimedOut.into())),
             Ok(_) => return Ok(()),
             Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(io_error(format!("wait for container {id} to end"))(error.into())),
+            Err(error) => return Err(io_error(format!("wait for container {id} to exit"))(error.into())),
         }
     }
 }
@@ -319,7 +322,9 @@ fn cgroup_path(spec: &Spec, id: &str) -> Result<CgroupPath, Error> {
             return Err(Error::Usage(format!("linux.cgroupsPath {path:?} is a systemd path, which is not supported")));
         }
         // The runtime chooses what a relative path is relative to (config-linux.md, "Cgroups Path").
-        Some(path) if path.is_relative() => CgroupPath::new(Path::new(crate::cgroup::DEFAULT_PARENT).join(path))?,
+        Some(path) if path.is_relative() => {
+            CgroupPath::new(Path::new(crate::cgroup::DEFAULT_CGROUP_PARENT).join(path))?
+        }
         Some(path) => CgroupPath::new(path)?,
     };
     Ok(path)
@@ -330,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_names_of_directories() {
+    fn container_id_must_be_a_valid_directory_name() {
         for good in ["a", "web-1", "a.b_c+d"] {
             check_id(good).unwrap();
         }

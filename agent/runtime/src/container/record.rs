@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use oci_spec::runtime::{ContainerState, Spec, State, StateBuilder};
 use serde::{Deserialize, Serialize};
@@ -15,15 +15,15 @@ use crate::cgroup::{Cgroup, CgroupPath};
 use crate::sys;
 
 /// The file name of the record.
-const RECORD: &str = "state.json";
+const STATE_FILE: &str = "state.json";
 /// The spec at the time of creation; later changes in the bundle have no effect.
-const SPEC: &str = "config.json";
+const SPEC_FILE: &str = "config.json";
 /// The socket at which the container waits to be started; removed once it has started.
-pub(super) const START: &str = "start.sock";
+pub(super) const START_SOCKET: &str = "start.sock";
 
 /// A container's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Status {
+pub enum OciContainerStatus {
     /// Created, but its command has not been executed yet.
     Created,
     /// Its command is running.
@@ -34,7 +34,7 @@ pub enum Status {
     Stopped,
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for OciContainerStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Created => "created",
@@ -48,7 +48,7 @@ impl fmt::Display for Status {
 /// A container's record on disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Record {
+pub(crate) struct OciContainerRecord {
     /// The version of this file's format.
     pub format: u32,
     pub oci_version: String,
@@ -69,12 +69,12 @@ pub(crate) struct Record {
     pub annotations: std::collections::HashMap<String, String>,
 }
 
-const FORMAT: u32 = 1;
+const RECORD_FORMAT_VERSION: u32 = 1;
 
-impl Record {
+impl OciContainerRecord {
     pub(super) fn new(id: &str, spec: &Spec, bundle: &Path, rootfs: &Path, cgroup: &CgroupPath, pid: i32) -> Self {
         Self {
-            format: FORMAT,
+            format: RECORD_FORMAT_VERSION,
             oci_version: spec.version().clone(),
             id: id.to_owned(),
             pid,
@@ -94,7 +94,7 @@ impl Record {
     }
 
     pub(super) fn read(dir: &Path, id: &str) -> Result<Self, Error> {
-        let file = dir.join(RECORD);
+        let file = dir.join(STATE_FILE);
         let text = match std::fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(Error::NotFound(id.to_owned())),
             other => other.map_err(io_error(format!("read {}", file.display())))?,
@@ -108,23 +108,27 @@ impl Record {
     /// Writes the spec, then the record, without which the container is not found; each is replaced as a whole.
     pub(super) fn write(&self, dir: &Path, spec: &Spec) -> Result<(), Error> {
         let plain = "records and specs are plain data";
-        put(&dir.join(SPEC), &serde_json::to_vec(spec).expect(plain))?;
-        put(&dir.join(RECORD), &serde_json::to_vec(self).expect(plain))
+        put(&dir.join(SPEC_FILE), &serde_json::to_vec(spec).expect(plain))?;
+        put(&dir.join(STATE_FILE), &serde_json::to_vec(self).expect(plain))
     }
 
     pub(super) fn spec(&self, dir: &Path) -> Result<Spec, Error> {
-        super::config::load(&dir.join(SPEC))
+        super::config::load(&dir.join(SPEC_FILE))
     }
 
     /// Returns the container's current status.
-    pub(crate) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> OciContainerStatus {
         if process_start(self.pid) != Some(self.start_time) {
-            return Status::Stopped;
+            return OciContainerStatus::Stopped;
         }
         if self.cgroup().is_ok_and(|cgroup| cgroup.is_frozen().unwrap_or(false)) {
-            return Status::Paused;
+            return OciContainerStatus::Paused;
         }
-        if self.directory.join(START).exists() { Status::Created } else { Status::Running }
+        if self.directory.join(START_SOCKET).exists() {
+            OciContainerStatus::Created
+        } else {
+            OciContainerStatus::Running
+        }
     }
 
     pub(crate) fn cgroup(&self) -> Result<Cgroup, Error> {
@@ -137,8 +141,9 @@ impl Record {
 
     /// Returns a descriptor of the first process; fails if it has exited.
     pub(crate) fn pidfd(&self) -> Result<OwnedFd, Error> {
-        let gone = || io_error(format!("reach process {}", self.pid))(io::Error::from_raw_os_error(libc::ESRCH));
-        let fd = sys::pidfd_open(self.pid).map_err(io_error(format!("reach process {}", self.pid)))?;
+        let gone =
+            || io_error(format!("open a pidfd for process {}", self.pid))(io::Error::from_raw_os_error(libc::ESRCH));
+        let fd = sys::pidfd_open(self.pid).map_err(io_error(format!("open a pidfd for process {}", self.pid)))?;
         // The pid may have been reused before the descriptor was opened.
         if process_start(self.pid) == Some(self.start_time) { Ok(fd) } else { Err(gone()) }
     }
@@ -157,11 +162,11 @@ impl Record {
     }
 
     /// Returns the state for the command line: the specification's fields, and those that callers of runtimes expect.
-    pub(crate) fn state_json(&self, status: Status) -> serde_json::Value {
+    pub(crate) fn state_json(&self, status: OciContainerStatus) -> serde_json::Value {
         serde_json::json!({
             "ociVersion": self.oci_version,
             "id": self.id,
-            "pid": if status == Status::Stopped { 0 } else { self.pid },
+            "pid": if status == OciContainerStatus::Stopped { 0 } else { self.pid },
             "status": status.to_string(),
             "bundle": self.bundle,
             "rootfs": self.rootfs,
@@ -175,7 +180,7 @@ impl Record {
 /// Replaces a file atomically: a reader sees either the old content or the new one.
 pub(super) fn put(file: &Path, content: &[u8]) -> Result<(), Error> {
     // The state does not have to survive a reboot, because the processes do not either. So it need not be synced.
-    Replace::PUBLIC.durable(false).write(file, content).map_err(io_error(format!("write {}", file.display())))
+    AtomicWrite::PUBLIC.durable(false).write(file, content).map_err(io_error(format!("write {}", file.display())))
 }
 
 /// Returns when a process started, in clock ticks since boot; `None` if it does not exist or is a zombie.
@@ -194,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_began_once() {
+    fn process_start_time_is_stable() {
         let pid = std::process::id().cast_signed();
         assert!(process_start(pid).is_some_and(|start| start > 0));
         assert_eq!(process_start(pid), process_start(pid));

@@ -8,72 +8,72 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::OFlags;
 
 use super::plan::{
-    CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS, Plan,
+    CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS, ContainerPlan,
 };
-use super::stdio::{Streams, arrange, open_terminal, own_terminal, use_own_null};
-use super::step::{ResultExt, StepError};
-use super::wire::{FromChild, Wire};
-use super::{PreparedMount, Stdio, init};
-use crate::cgroup::{CgroupPath, Entrance, Layout};
-use crate::mounts::attach::Tree;
-use crate::mounts::root::Enter;
-use crate::mounts::source::{RootSource, Sources};
+use super::stdio::{ChildStreams, arrange_fds, chown_terminal, open_terminal, use_own_null};
+use super::step::{StepError, StepResultExt};
+use super::wire::{ChildMessage, LaunchChannel};
+use super::{ContainerStdio, PreparedMount, init};
+use crate::cgroup::{CgroupJoinFds, CgroupLayout, CgroupPath};
+use crate::mounts::attach::MountTreeBuilder;
+use crate::mounts::root::RootSwitchMethod;
+use crate::mounts::source::{MountSources, RootSource};
 use crate::mounts::{cgroupfs, dev, inroot, paths, root};
 use crate::process::{ProcessPlan, apply, environment, lsm};
 use crate::procfs::Procfs;
-use crate::seccomp::Filter;
+use crate::seccomp::SeccompFilter;
 use crate::{hooks, rootless, sys};
 
 /// Everything that the container's process needs, prepared before the fork.
-pub(crate) struct Child<'a> {
+pub(crate) struct ContainerChildContext<'a> {
     pub id: &'a str,
-    pub plan: &'a Plan,
+    pub plan: &'a ContainerPlan,
     pub bundle: &'a Path,
     /// The directory in the mount namespace where the root is attached.
     pub place: PathBuf,
-    pub sources: Sources,
+    pub sources: MountSources,
     pub prepared: Vec<PreparedMount>,
-    pub stdio: Stdio,
+    pub stdio: ContainerStdio,
     pub pass_fds: Vec<OwnedFd>,
-    pub cgroup: Option<(&'static Layout, &'a CgroupPath, &'a Entrance)>,
+    pub cgroup: Option<(&'static CgroupLayout, &'a CgroupPath, &'a CgroupJoinFds)>,
     /// Whether the process was cloned into the unified hierarchy.
     pub in_unified: bool,
     /// Whether the process was created in its cgroups.
     pub in_cgroup: bool,
-    pub wire: Wire,
+    pub wire: LaunchChannel,
     /// Namespaces that could not be joined before the fork.
     pub join: Vec<(u64, OwnedFd)>,
-    pub init: Option<init::Title>,
-    pub enter: Enter,
+    pub init: Option<init::ProcessTitle>,
+    pub enter: RootSwitchMethod,
     /// A listening socket: the process waits until a client connects to start the container.
     pub hold: Option<OwnedFd>,
     pub keyring: bool,
 }
 
 /// Runs in the new process and never returns.
-pub(crate) fn run(mut child: Child<'_>) -> ! {
+pub(crate) fn run(mut child: ContainerChildContext<'_>) -> ! {
     sys::reset_signals();
     // Move the descriptors that are needed to the end above the numbers that the command's descriptors will have.
     let first_free = 3 + i32::try_from(child.pass_fds.len()).unwrap_or(0);
     let moved = sys::dup_above(child.wire.as_fd(), first_free).and_then(|wire| {
         let hold = child.hold.as_ref().map(|hold| sys::dup_above(hold, first_free)).transpose()?;
-        Ok((Wire::from(wire), hold))
+        Ok((LaunchChannel::from(wire), hold))
     });
     let Ok((wire, hold)) = moved else { sys::exit_now(125) };
     (child.wire, child.hold) = (wire, hold);
     let error = become_container(&mut child);
     // If the parent no longer listens, it is not waiting for the error either.
-    let _ = child.wire.say(&FromChild::Failed(error));
+    let _ = child.wire.send_to_parent(&ChildMessage::Failed(error));
     sys::exit_now(125)
 }
 
 /// Returns only on failure.
-fn become_container(child: &mut Child<'_>) -> StepError {
+fn become_container(child: &mut ContainerChildContext<'_>) -> StepError {
     match build(child) {
         Ok(inside) => {
             finish(child, inside).err().unwrap_or_else(|| StepError::invalid("the command was not executed".into()))
@@ -83,13 +83,13 @@ fn become_container(child: &mut Child<'_>) -> StepError {
 }
 
 /// The state that `build` passes to `finish`.
-struct Inside {
-    streams: Streams,
+struct AssembledContainer {
+    streams: ChildStreams,
     proc: Procfs,
 }
 
 /// Assembles the container and enters it.
-fn build(child: &mut Child<'_>) -> Result<Inside, StepError> {
+fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, StepError> {
     let plan = child.plan;
     // If the launching process dies before the container is complete, this one must die with it.
     sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0).step("set the parent death signal")?;
@@ -123,8 +123,9 @@ fn build(child: &mut Child<'_>) -> Result<Inside, StepError> {
     }
     names_and_parameters(plan, &mut proc)?;
     let streams = match terminal(child, &root_fd, own_mounts)? {
-        Some(slave) => Streams::Terminal(slave),
-        None => Streams::new(std::mem::replace(&mut child.stdio, Stdio::Inherit)).unwrap_or(Streams::Inherited),
+        Some(slave) => ChildStreams::Terminal(slave),
+        None => ChildStreams::new(std::mem::replace(&mut child.stdio, ContainerStdio::Inherit))
+            .unwrap_or(ChildStreams::Inherited),
     };
     runtime_hooks(child)?;
     if own_mounts {
@@ -139,7 +140,7 @@ fn build(child: &mut Child<'_>) -> Result<Inside, StepError> {
         seal_root(plan, &root_fd)?;
     }
     rustix::process::umask(umask);
-    Ok(Inside { streams, proc })
+    Ok(AssembledContainer { streams, proc })
 }
 
 pub(crate) fn set_oom_score(process: Option<&ProcessPlan>) -> Result<(), StepError> {
@@ -157,7 +158,7 @@ pub(crate) fn set_oom_score(process: Option<&ProcessPlan>) -> Result<(), StepErr
 }
 
 /// Joins the cgroups that the process was not created in.
-pub(crate) fn join_cgroup(child: &Child<'_>) -> Result<(), StepError> {
+pub(crate) fn join_cgroup(child: &ContainerChildContext<'_>) -> Result<(), StepError> {
     let Some((_, path, entrance)) = &child.cgroup else {
         return Ok(());
     };
@@ -181,7 +182,7 @@ pub(crate) fn become_root() -> Result<(), StepError> {
 }
 
 /// Joins all namespaces except the mount namespace, the user namespace first.
-pub(crate) fn join_before_fork(child: &mut Child<'_>) -> Result<(), StepError> {
+pub(crate) fn join_before_fork(child: &mut ContainerChildContext<'_>) -> Result<(), StepError> {
     let (now, later): (Vec<_>, Vec<_>) = child.join.drain(..).partition(|(kind, _)| *kind != CLONE_NEWNS);
     child.join = later;
     for (kind, fd) in now {
@@ -193,13 +194,13 @@ pub(crate) fn join_before_fork(child: &mut Child<'_>) -> Result<(), StepError> {
     Ok(())
 }
 
-fn enter_namespaces(child: &mut Child<'_>) -> Result<(), StepError> {
+fn enter_namespaces(child: &mut ContainerChildContext<'_>) -> Result<(), StepError> {
     for (kind, fd) in child.join.drain(..) {
         sys::setns(fd.as_fd(), kind).step_with(|| format!("join the {} namespace", namespace_name(kind)))?;
     }
     if child.plan.namespaces.creates(CLONE_NEWCGROUP) {
         // The new namespace's root is the cgroup that the process is in now.
-        sys::unshare(CLONE_NEWCGROUP).step("make a cgroup namespace")?;
+        sys::unshare(CLONE_NEWCGROUP).step("create a cgroup namespace")?;
     }
     Ok(())
 }
@@ -230,23 +231,28 @@ pub(crate) fn join_keyring(id: &str) -> Result<(), StepError> {
     }
 }
 
-fn build_tree(child: &mut Child<'_>, root_fd: &OwnedFd, place: &Path, own_user: bool) -> Result<(), StepError> {
+fn build_tree(
+    child: &mut ContainerChildContext<'_>,
+    root_fd: &OwnedFd,
+    place: &Path,
+    own_user: bool,
+) -> Result<(), StepError> {
     let plan = child.plan;
-    let view = child.cgroup.as_ref().map(|(layout, path, _)| cgroupfs::View {
+    let view = child.cgroup.as_ref().map(|(layout, path, _)| cgroupfs::CgroupMountView {
         layout,
         path,
         namespace: plan.namespaces.has(CLONE_NEWCGROUP),
     });
-    let empty = Layout::default();
+    let empty = CgroupLayout::default();
     let nowhere = CgroupPath::new("none").expect("a plain word is a path");
     let label = plan.mount_label.as_deref();
-    let mut tree = Tree {
+    let mut tree = MountTreeBuilder {
         root: root_fd.as_fd(),
         place,
         label,
         late_readonly: Vec::new(),
         default_propagation: root::towards_host(plan.propagation),
-        cgroup: view.unwrap_or(cgroupfs::View { layout: &empty, path: &nowhere, namespace: false }),
+        cgroup: view.unwrap_or(cgroupfs::CgroupMountView { layout: &empty, path: &nowhere, namespace: false }),
     };
     let mut own_dev = true;
     for (mount, source) in plan.mounts.iter().zip(child.sources.binds.drain(..)) {
@@ -260,7 +266,7 @@ fn build_tree(child: &mut Child<'_>, root_fd: &OwnedFd, place: &Path, own_user: 
         }
     }
     for mount in child.prepared.drain(..) {
-        tree.prepared(mount.fd.as_fd(), &mount.target, mount.directory)?;
+        tree.attach_prepared(mount.fd.as_fd(), &mount.target, mount.directory)?;
     }
     if own_dev {
         dev::populate(root_fd.as_fd(), &plan.devices, own_user)?;
@@ -268,7 +274,7 @@ fn build_tree(child: &mut Child<'_>, root_fd: &OwnedFd, place: &Path, own_user: 
     tree.finish()
 }
 
-fn names_and_parameters(plan: &Plan, proc: &mut Procfs) -> Result<(), StepError> {
+fn names_and_parameters(plan: &ContainerPlan, proc: &mut Procfs) -> Result<(), StepError> {
     if let Some(name) = &plan.hostname {
         rustix::system::sethostname(name.to_bytes()).step_with(|| format!("set the host name {name:?}"))?;
     }
@@ -282,26 +288,30 @@ fn names_and_parameters(plan: &Plan, proc: &mut Procfs) -> Result<(), StepError>
 }
 
 /// Opens the container's terminal, if it is to have one, and sends the master to the parent.
-fn terminal(child: &mut Child<'_>, root_fd: &OwnedFd, own_mounts: bool) -> Result<Option<OwnedFd>, StepError> {
-    let Stdio::Terminal { size } = child.stdio else {
+fn terminal(
+    child: &mut ContainerChildContext<'_>,
+    root_fd: &OwnedFd,
+    own_mounts: bool,
+) -> Result<Option<OwnedFd>, StepError> {
+    let ContainerStdio::Terminal { size } = child.stdio else {
         return Ok(None);
     };
     let process = child.plan.process.as_ref();
     let size = size.or_else(|| process.and_then(|process| process.console_size));
     let (master, slave) = open_terminal(root_fd.as_fd(), size)?;
-    own_terminal(slave.as_fd(), process.map_or(0, |process| process.uid))?;
+    chown_terminal(slave.as_fd(), process.map_or(0, |process| process.uid))?;
     if own_mounts {
         dev::console(root_fd.as_fd(), slave.as_fd()).step("mount the terminal on /dev/console")?;
     }
-    child.wire.say(&FromChild::Terminal(master)).step("hand over the terminal")?;
+    child.wire.send_to_parent(&ChildMessage::Terminal(master)).step("hand over the terminal")?;
     Ok(Some(slave))
 }
 
 /// Runs the hooks that need the complete tree while the host's root is still there.
-fn runtime_hooks(child: &Child<'_>) -> Result<(), StepError> {
+fn runtime_hooks(child: &ContainerChildContext<'_>) -> Result<(), StepError> {
     let list = &child.plan.hooks;
     if !hooks::prestart(list).is_empty() || list.create_runtime().as_ref().is_some_and(|list| !list.is_empty()) {
-        child.wire.say(&FromChild::HooksPlease).step("ask for hooks")?;
+        child.wire.send_to_parent(&ChildMessage::HooksPlease).step("request the hooks")?;
         child.wire.wait().step("wait for hooks")?;
     }
     let inside = list.create_container().as_deref().unwrap_or_default();
@@ -313,7 +323,7 @@ fn runtime_hooks(child: &Child<'_>) -> Result<(), StepError> {
 }
 
 /// Returns the container's state as its own processes see it.
-fn state(child: &Child<'_>, status: ContainerState) -> State {
+fn state(child: &ContainerChildContext<'_>, status: ContainerState) -> State {
     StateBuilder::default()
         .version(child.plan.version.clone())
         .id(child.id)
@@ -329,15 +339,15 @@ fn state(child: &Child<'_>, status: ContainerState) -> State {
 fn make_directory(root_fd: &OwnedFd, process: &ProcessPlan) -> Result<(), StepError> {
     use std::os::unix::ffi::OsStrExt;
     let path = Path::new(std::ffi::OsStr::from_bytes(process.cwd.to_bytes()));
-    match inroot::open_or_make(root_fd.as_fd(), path, inroot::Missing::Directory) {
+    match inroot::open_or_create(root_fd.as_fd(), path, inroot::CreateIfMissing::Directory) {
         Ok(_) => Ok(()),
         // On a read-only root, a missing directory is reported later, when the process changes to it.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EROFS | libc::EACCES | libc::ENOTDIR)) => Ok(()),
-        Err(error) => Err(error).step_with(|| format!("make working directory {}", path.display())),
+        Err(error) => Err(error).step_with(|| format!("create working directory {}", path.display())),
     }
 }
 
-fn seal_root(plan: &Plan, root_fd: &OwnedFd) -> Result<(), StepError> {
+fn seal_root(plan: &ContainerPlan, root_fd: &OwnedFd) -> Result<(), StepError> {
     let attr = sys::MountAttr {
         set: if plan.readonly_root { sys::MOUNT_ATTR_RDONLY } else { 0 },
         ..sys::MountAttr::default()
@@ -353,9 +363,9 @@ fn seal_root(plan: &Plan, root_fd: &OwnedFd) -> Result<(), StepError> {
 }
 
 /// Completes the process inside the container: limits, privileges, hooks, the command. Returns only on failure.
-fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
+fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> Result<(), StepError> {
     let plan = child.plan;
-    let Inside { mut streams, mut proc } = inside;
+    let AssembledContainer { mut streams, mut proc } = inside;
     let Some(process) = &plan.process else {
         wait_for_start(child)?;
         return Err(StepError::invalid("the configuration has no process to start".into()));
@@ -369,12 +379,13 @@ fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
     // The user may be able to enter a directory that root cannot (on a network file system), so a failure here is not
     // final.
     let directory = apply::change_directory(&process.cwd);
-    let set_groups = !Ids::is_one() && (!plan.namespaces.has(CLONE_NEWUSER) || can_set_groups(&mut proc));
-    apply::privileged(process, &mut proc)?;
-    rootless::rename(process, &mut proc)?;
+    let set_groups =
+        !AvailableIds::is_single_id() && (!plan.namespaces.has(CLONE_NEWUSER) || can_set_groups(&mut proc));
+    apply::apply_privileged_settings(process, &mut proc)?;
+    rootless::remap_user(process, &mut proc)?;
     drop(proc);
     use_own_null(&mut streams);
-    arrange(streams, std::mem::take(&mut child.pass_fds)).step("arrange descriptors")?;
+    arrange_fds(streams, std::mem::take(&mut child.pass_fds)).step("arrange descriptors")?;
     let env = environment::complete(process);
     if child.hold.is_some() {
         apply::check_executable(process)?;
@@ -382,13 +393,13 @@ fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
     }
     let mut reaper = None;
     if let Some(title) = &child.init {
-        reaper = init::split(title).step("start the command beside the container's first process")?;
+        reaper = init::fork_reaper(title).step("start the command beside the container's first process")?;
     }
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
     }
     if let Some(command) = reaper {
-        lsm::enter_after(process, || apply::identity(process, set_groups))?;
+        lsm::enter_after(process, || apply::set_identity(process, set_groups))?;
         sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
         init::reap(command);
     }
@@ -397,7 +408,7 @@ fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
     if !process.no_new_privileges {
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
-    apply::identity(process, set_groups)?;
+    apply::set_identity(process, set_groups)?;
     if directory.is_err() {
         apply::change_directory(&process.cwd)?;
     }
@@ -417,26 +428,26 @@ fn finish(child: &mut Child<'_>, inside: Inside) -> Result<(), StepError> {
 
 /// Reports that the container is created, and waits until a client connects to start it. That connection then replaces
 /// the wire.
-fn wait_for_start(child: &mut Child<'_>) -> Result<(), StepError> {
+fn wait_for_start(child: &mut ContainerChildContext<'_>) -> Result<(), StepError> {
     let Some(listener) = child.hold.take() else {
         return Ok(());
     };
     sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
-    child.wire.say(&FromChild::Created).step("report that the container is created")?;
+    child.wire.send_to_parent(&ChildMessage::Created).step("report that the container is created")?;
     let connection = loop {
         match rustix::net::accept_with(&listener, rustix::net::SocketFlags::CLOEXEC) {
             Err(rustix::io::Errno::INTR | rustix::io::Errno::CONNABORTED) => {}
             other => break other.step("wait for the start")?,
         }
     };
-    child.wire.replace(connection).step("take over the connection of the start")
+    child.wire.replace(connection).step("take over the start connection")
 }
 
 /// Loads the system call filter, if there is one, and sends its notification descriptor to the parent.
-pub(crate) fn load_filter(filter: Option<&Filter>, wire: &Wire) -> Result<(), StepError> {
+pub(crate) fn load_filter(filter: Option<&SeccompFilter>, wire: &LaunchChannel) -> Result<(), StepError> {
     let Some(filter) = filter else { return Ok(()) };
     match crate::seccomp::load(filter).step("load the system call filter")? {
-        Some(listener) => wire.say(&FromChild::Seccomp(listener)).step("hand over the filter's listener"),
+        Some(listener) => wire.send_to_parent(&ChildMessage::Seccomp(listener)).step("hand over the filter's listener"),
         None => Ok(()),
     }
 }

@@ -3,23 +3,23 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use rustix::fs::{CWD, Mode, OFlags};
 
-use super::parent::{Kill, cgroup_error, hear_out, open_own};
+use super::parent::{ChildKillGuard, cgroup_error, handle_messages_without_hooks, open_own};
 use super::plan::{
     CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS,
 };
-use super::stdio::{Streams, arrange, open_terminal, own_terminal};
-use super::step::{ResultExt, StepError};
-use super::wire::{FromChild, Wire};
-use super::{ExecInto, LaunchError, Launched, Stdio, child};
-use crate::cgroup::{self, Cgroup, Entrance};
+use super::stdio::{ChildStreams, arrange_fds, chown_terminal, open_terminal};
+use super::step::{StepError, StepResultExt};
+use super::wire::{ChildMessage, LaunchChannel};
+use super::{ContainerStdio, ExecIntoOptions, LaunchError, LaunchedProcess, child};
+use crate::cgroup::{self, Cgroup, CgroupJoinFds};
 use crate::process::{ProcessPlan, apply, environment, lsm};
 use crate::procfs::Procfs;
 use crate::{rootless, seccomp, sys};
 
-const KINDS: [(u64, &str); 8] = [
+const NAMESPACE_KINDS: [(u64, &str); 8] = [
     (CLONE_NEWUSER, "user"),
     (CLONE_NEWNS, "mnt"),
     (CLONE_NEWPID, "pid"),
@@ -31,27 +31,27 @@ const KINDS: [(u64, &str); 8] = [
 ];
 
 /// Everything that the new process needs, prepared before the fork.
-struct Joining<'a> {
+struct ExecChildContext<'a> {
     process: &'a ProcessPlan,
-    filter: Option<&'a seccomp::Filter>,
+    filter: Option<&'a seccomp::SeccompFilter>,
     init: &'a OwnedFd,
     /// The kinds of namespaces in which the container's first process differs from the caller.
     namespaces: u64,
     root: OwnedFd,
-    entrance: &'a Entrance,
+    entrance: &'a CgroupJoinFds,
     in_unified: bool,
-    stdio: Stdio,
+    stdio: ContainerStdio,
     pass_fds: Vec<OwnedFd>,
-    wire: Wire,
+    wire: LaunchChannel,
 }
 
 /// See [`super::exec_into`].
-pub(crate) fn start(exec: ExecInto<'_>) -> Result<Launched, LaunchError> {
+pub(crate) fn start(exec: ExecIntoOptions<'_>) -> Result<LaunchedProcess, LaunchError> {
     let process = ProcessPlan::new(exec.process)?;
     lsm::check(&process)?;
     let profile = exec.spec.linux().as_ref().and_then(|linux| linux.seccomp().as_ref());
     let filter = profile.map(seccomp::compile).transpose().map_err(|error| LaunchError::Invalid(error.to_string()))?;
-    let what = || format!("reach the container's first process {}", exec.init);
+    let what = || format!("access the container's first process {}", exec.init);
     let init = sys::pidfd_open(exec.init).step_with(what)?;
     let namespaces = differing_namespaces(exec.init).step_with(what)?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -59,9 +59,9 @@ pub(crate) fn start(exec: ExecInto<'_>) -> Result<Launched, LaunchError> {
     // The files above were opened by process id. If the process behind the descriptor is still alive, they belong to it
     // and not to another process that reuses the id.
     sys::pidfd_send_signal(init.as_fd(), 0).step_with(what)?;
-    let entrance = Cgroup::open(&exec.cgroup).and_then(|cgroup| cgroup.entrance()).map_err(cgroup_error)?;
-    let (wire, child_wire) = Wire::pair().step("make a socket pair")?;
-    let mut joining = Joining {
+    let entrance = Cgroup::open(&exec.cgroup).and_then(|cgroup| cgroup.open_join_fds()).map_err(cgroup_error)?;
+    let (wire, child_wire) = LaunchChannel::pair().step("create a socket pair")?;
+    let mut joining = ExecChildContext {
         process: &process,
         filter: filter.as_deref(),
         init: &init,
@@ -79,9 +79,9 @@ pub(crate) fn start(exec: ExecInto<'_>) -> Result<Launched, LaunchError> {
         (joining, result) = fork(joining, exec.init);
         result?
     };
-    let guard = Kill::new(pid, pidfd);
+    let guard = ChildKillGuard::new(pid, pidfd);
     drop(joining);
-    let terminal = hear_out(&wire, |listener| {
+    let terminal = handle_messages_without_hooks(&wire, |listener| {
         let path = filter.as_ref().and_then(|filter| filter.listener.as_deref());
         let Some(path) = path else { return Ok(()) };
         let metadata = filter.as_ref().and_then(|filter| filter.metadata.as_deref());
@@ -93,12 +93,12 @@ pub(crate) fn start(exec: ExecInto<'_>) -> Result<Launched, LaunchError> {
             .step_with(|| format!("send the system call filter's listener to {}", path.display()))
             .map_err(Into::into)
     })?;
-    Ok(Launched { pid, pidfd: guard.disarm(), terminal })
+    Ok(LaunchedProcess { pid, pidfd: guard.disarm(), terminal })
 }
 
 fn differing_namespaces(pid: i32) -> io::Result<u64> {
     let mut differing = 0;
-    for (flag, name) in KINDS {
+    for (flag, name) in NAMESPACE_KINDS {
         let inode = |path: String| rustix::fs::stat(path).map(|stat| stat.st_ino);
         match (inode(format!("/proc/{pid}/ns/{name}")), inode(format!("/proc/self/ns/{name}"))) {
             (Ok(theirs), Ok(ours)) if theirs == ours => {}
@@ -112,18 +112,18 @@ fn differing_namespaces(pid: i32) -> io::Result<u64> {
 }
 
 /// Makes children start in the container's pid namespace until the returned guard is dropped.
-fn join_pid_namespace(init: &OwnedFd, namespaces: u64) -> Result<Option<Back>, StepError> {
+fn join_pid_namespace(init: &OwnedFd, namespaces: u64) -> Result<Option<PidNamespaceGuard>, StepError> {
     if namespaces & CLONE_NEWPID == 0 {
         return Ok(None);
     }
     let own = open_own("pid")?;
     sys::setns(init.as_fd(), CLONE_NEWPID).step("join the container's pid namespace")?;
-    Ok(Some(Back(own)))
+    Ok(Some(PidNamespaceGuard(own)))
 }
 
-struct Back(OwnedFd);
+struct PidNamespaceGuard(OwnedFd);
 
-impl Drop for Back {
+impl Drop for PidNamespaceGuard {
     fn drop(&mut self) {
         // A process may always return to the namespace that it is still in itself.
         let _ = sys::setns(self.0.as_fd(), CLONE_NEWPID);
@@ -133,7 +133,7 @@ impl Drop for Back {
 /// Forks into the container's cgroup, if the kernel supports that. If the container has created cgroups below its own
 /// and moved its first process into one of them, its own cgroup cannot hold processes; the new process then joins the
 /// first one's cgroup.
-fn fork<'a>(mut joining: Joining<'a>, init: i32) -> (Joining<'a>, Result<(i32, OwnedFd), StepError>) {
+fn fork<'a>(mut joining: ExecChildContext<'a>, init: i32) -> (ExecChildContext<'a>, Result<(i32, OwnedFd), StepError>) {
     let moved = cgroup::unified_of(init);
     let targets = [cgroup::clone_target(joining.entrance), moved.as_ref().map(AsFd::as_fd), None];
     let mut failure = io::Error::from_raw_os_error(libc::EBUSY);
@@ -144,47 +144,47 @@ fn fork<'a>(mut joining: Joining<'a>, init: i32) -> (Joining<'a>, Result<(i32, O
         joining.in_unified = target.is_some();
         // SAFETY: `exec_into` may only be called in processes with a single thread.
         match unsafe { sys::fork(0, target) } {
-            Ok(sys::Fork::Child) => run(joining),
-            Ok(sys::Fork::Parent { pid, pidfd }) => return (joining, Ok((pid, pidfd))),
+            Ok(sys::ForkOutcome::Child) => run(joining),
+            Ok(sys::ForkOutcome::Parent { pid, pidfd }) => return (joining, Ok((pid, pidfd))),
             Err(error) => failure = error,
         }
     }
-    (joining, Err(failure).step("make a process in the container"))
+    (joining, Err(failure).step("create a process in the container"))
 }
 
 /// Runs in the new process and never returns.
-fn run(mut joining: Joining<'_>) -> ! {
+fn run(mut joining: ExecChildContext<'_>) -> ! {
     sys::reset_signals();
     let first_free = 3 + i32::try_from(joining.pass_fds.len()).unwrap_or(0);
     match sys::dup_above(joining.wire.as_fd(), first_free) {
-        Ok(wire) => joining.wire = Wire::from(wire),
+        Ok(wire) => joining.wire = LaunchChannel::from(wire),
         Err(_) => sys::exit_now(125),
     }
     let error = join(&mut joining).err().unwrap_or_else(|| StepError::invalid("the command was not executed".into()));
-    let _ = joining.wire.say(&FromChild::Failed(error));
+    let _ = joining.wire.send_to_parent(&ChildMessage::Failed(error));
     sys::exit_now(125)
 }
 
 /// Returns only on failure.
-fn join(joining: &mut Joining<'_>) -> Result<(), StepError> {
+fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     let process = joining.process;
     sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0).step("set the parent death signal")?;
     child::set_oom_score(Some(process))?;
     let (before, after) = &process.affinity;
     if !before.is_empty() {
-        sys::sched_setaffinity(before).step("bind to the processors of execCPUAffinity.initial")?;
+        sys::sched_setaffinity(before).step("bind to the CPUs of execCPUAffinity.initial")?;
     }
     joining.entrance.enter().step("join the container's cgroup")?;
     if !joining.in_unified {
         joining.entrance.enter_unified().step("join the container's cgroup")?;
     }
     if !after.is_empty() {
-        sys::sched_setaffinity(after).step("bind to the processors of execCPUAffinity.final")?;
+        sys::sched_setaffinity(after).step("bind to the CPUs of execCPUAffinity.final")?;
     }
     // From here on the container's processes see this one, which still has the host process's memory.
     sys::prctl(libc::PR_SET_DUMPABLE, 0, 0).step("become untraceable")?;
-    // Where there is one id, the first process may have a namespace in which it is not root; this one has its own user.
-    let one_id = Ids::is_one();
+    // In single-id mode, the first process may have a namespace in which it is not root; this one has its own user.
+    let one_id = AvailableIds::is_single_id();
     let others = joining.namespaces & !CLONE_NEWPID & if one_id { !CLONE_NEWUSER } else { u64::MAX };
     if others != 0 {
         sys::setns(joining.init.as_fd(), others).step("join the container's namespaces")?;
@@ -198,29 +198,29 @@ fn join(joining: &mut Joining<'_>) -> Result<(), StepError> {
     // If the container's root was entered by chroot, it is not the root of its mount namespace.
     rustix::process::fchdir(&joining.root).step("enter the container's root")?;
     rustix::process::chroot(".").step("enter the container's root")?;
-    let streams = match std::mem::replace(&mut joining.stdio, Stdio::Inherit) {
-        Stdio::Terminal { size } => {
+    let streams = match std::mem::replace(&mut joining.stdio, ContainerStdio::Inherit) {
+        ContainerStdio::Terminal { size } => {
             let (master, slave) = open_terminal(joining.root.as_fd(), size.or(process.console_size))?;
-            own_terminal(slave.as_fd(), process.uid)?;
-            joining.wire.say(&FromChild::Terminal(master)).step("hand over the terminal")?;
-            Streams::Terminal(slave)
+            chown_terminal(slave.as_fd(), process.uid)?;
+            joining.wire.send_to_parent(&ChildMessage::Terminal(master)).step("hand over the terminal")?;
+            ChildStreams::Terminal(slave)
         }
-        other => Streams::new(other).unwrap_or(Streams::Inherited),
+        other => ChildStreams::new(other).unwrap_or(ChildStreams::Inherited),
     };
     let mut proc = Procfs::new();
     let set_groups = !one_id && (others & CLONE_NEWUSER == 0 || child::can_set_groups(&mut proc));
     let directory = apply::change_directory(&process.cwd);
     let env = environment::complete(process);
-    apply::privileged(process, &mut proc)?;
-    rootless::rename(process, &mut proc)?;
+    apply::apply_privileged_settings(process, &mut proc)?;
+    rootless::remap_user(process, &mut proc)?;
     drop(proc);
-    arrange(streams, std::mem::take(&mut joining.pass_fds)).step("arrange descriptors")?;
+    arrange_fds(streams, std::mem::take(&mut joining.pass_fds)).step("arrange descriptors")?;
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0).step("set no_new_privs")?;
     } else {
         child::load_filter(joining.filter, &joining.wire)?;
     }
-    apply::identity(process, set_groups)?;
+    apply::set_identity(process, set_groups)?;
     if directory.is_err() {
         apply::change_directory(&process.cwd)?;
     }

@@ -9,32 +9,32 @@ use crate::sys;
 
 /// Where the kernel finds the command line of this process, and of those forked from it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Title {
+pub(crate) struct ProcessTitle {
     start: usize,
     end: usize,
 }
 
 /// The first process's name, as the container's processes see it.
-const NAME: &CStr = c"init";
+const INIT_PROCESS_NAME: &CStr = c"init";
 
-impl Title {
+impl ProcessTitle {
     /// Finds the command line of this process.
-    pub(crate) fn own() -> io::Result<Self> {
+    pub(crate) fn of_current_process() -> io::Result<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;
         // The name in parentheses may contain anything; fields 48 and 49 of proc(5) come after it.
         let fields: Vec<&str> = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3).and_then(|field| field.parse().ok());
         match (field(48), field(49)) {
             (Some(start), Some(end)) if start != 0 && start < end => Ok(Self { start, end }),
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat has no place of the arguments")),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "/proc/self/stat lacks the address of the arguments")),
         }
     }
 
     /// Replaces the command line with a plain name: how the launching program was called does not concern the
     /// container.
     fn overwrite(self) {
-        let _ = rustix::thread::set_name(NAME);
-        let name = NAME.to_bytes_with_nul();
+        let _ = rustix::thread::set_name(INIT_PROCESS_NAME);
+        let name = INIT_PROCESS_NAME.to_bytes_with_nul();
         let length = self.end - self.start;
         // SAFETY: the kernel has put the arguments there, on the stack, when this program was executed. The stack is
         // always writable, and nothing in this process reads the arguments again.
@@ -47,15 +47,15 @@ impl Title {
 }
 
 /// Forks. Returns `Some(pid)` in the process that reaps, `None` in the one that becomes the command.
-pub(crate) fn split(title: &Title) -> io::Result<Option<i32>> {
+pub(crate) fn fork_reaper(title: &ProcessTitle) -> io::Result<Option<i32>> {
     // Without a pid namespace, orphans would go to another reaper.
     sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0)?;
     block_signals(libc::SIG_BLOCK)?;
     title.overwrite();
     // SAFETY: the container's process has a single thread.
     match unsafe { sys::fork(0, None) }? {
-        sys::Fork::Parent { pid, .. } => Ok(Some(pid)),
-        sys::Fork::Child => {
+        sys::ForkOutcome::Parent { pid, .. } => Ok(Some(pid)),
+        sys::ForkOutcome::Child => {
             block_signals(libc::SIG_UNBLOCK)?;
             // The command gets its own process group, in the foreground if there is a terminal. A signal from the
             // terminal then reaches it once, and is not forwarded a second time.
@@ -81,14 +81,15 @@ fn foreground() {
 }
 
 /// Signals that report a process's own faults, and are therefore not forwarded to the command.
-const KEPT: [libc::c_int; 6] = [libc::SIGFPE, libc::SIGILL, libc::SIGSEGV, libc::SIGBUS, libc::SIGABRT, libc::SIGTRAP];
+const FAULT_SIGNALS: [libc::c_int; 6] =
+    [libc::SIGFPE, libc::SIGILL, libc::SIGSEGV, libc::SIGBUS, libc::SIGABRT, libc::SIGTRAP];
 
 fn forwarded() -> libc::sigset_t {
     // SAFETY: both functions only write the set, which is large enough by its type.
     unsafe {
         let mut set = std::mem::zeroed();
         libc::sigfillset(&raw mut set);
-        for signal in KEPT {
+        for signal in FAULT_SIGNALS {
             libc::sigdelset(&raw mut set, signal);
         }
         set
@@ -118,7 +119,7 @@ fn signal_mask(how: libc::c_int, signals: &[libc::c_int]) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Forwards signals and reaps children until the command has ended, then exits with its exit code.
+/// Forwards signals and reaps children until the command has exited, then exits with its exit code.
 pub(crate) fn reap(command: i32) -> ! {
     // Close everything that the supervisor had open, and the container's own streams too; otherwise a reader would wait
     // for this process.
@@ -145,7 +146,7 @@ pub(crate) fn reap(command: i32) -> ! {
     }
 }
 
-/// Reaps all children that have ended; returns the command's exit code if it is among them.
+/// Reaps all children that have exited; returns the command's exit code if it is among them.
 fn reap_all(command: i32) -> Option<i32> {
     let mut code = None;
     loop {

@@ -21,7 +21,7 @@ pub use error::LaunchError;
 
 /// The parameters of [`launch`].
 #[derive(Debug)]
-pub struct Launch<'a> {
+pub struct LaunchOptions<'a> {
     /// The container's id, as hooks see it.
     pub id: &'a str,
     /// The container's spec.
@@ -32,7 +32,7 @@ pub struct Launch<'a> {
     /// The root file system. It replaces the spec's `root.path`, whereas `root.readonly` still applies.
     pub rootfs: Rootfs,
     /// The first process's standard streams.
-    pub stdio: Stdio,
+    pub stdio: ContainerStdio,
     /// The cgroup that accounts for and limits the container; created if it does not exist.
     pub cgroup: CgroupPath,
     /// Whether PID 1 is Hoist's own small init, which needs nothing from the image, forwards signals and runs the
@@ -81,7 +81,7 @@ pub enum Rootfs {
 
 /// The standard streams of a container's process.
 #[derive(Debug)]
-pub enum Stdio {
+pub enum ContainerStdio {
     /// These three descriptors, used as they are.
     Streams {
         /// Becomes 0.
@@ -91,7 +91,7 @@ pub enum Stdio {
         /// Becomes 2.
         stderr: OwnedFd,
     },
-    /// A new pseudoterminal; [`Launched::terminal`] is its master.
+    /// A new pseudoterminal; [`LaunchedProcess::terminal`] is its master.
     Terminal {
         /// Rows and columns, if known.
         size: Option<TerminalSize>,
@@ -111,7 +111,7 @@ pub struct TerminalSize {
 
 /// A process that runs its command: `execve` has succeeded.
 #[derive(Debug)]
-pub struct Launched {
+pub struct LaunchedProcess {
     /// The process id in the caller's pid namespace. The process is a child of the caller, which must reap it.
     pub pid: i32,
     /// Polls readable once the process has exited.
@@ -122,7 +122,7 @@ pub struct Launched {
 
 /// The parameters of [`exec_into`].
 #[derive(Debug)]
-pub struct ExecInto<'a> {
+pub struct ExecIntoOptions<'a> {
     /// The container's first process, as numbered in the caller's pid namespace.
     pub init: i32,
     /// The command, its user, its limits.
@@ -130,7 +130,7 @@ pub struct ExecInto<'a> {
     /// The container's spec, for the settings that apply to all its processes (seccomp filter, and namespaces).
     pub spec: &'a Spec,
     /// The process's standard streams.
-    pub stdio: Stdio,
+    pub stdio: ContainerStdio,
     /// The container's cgroup.
     pub cgroup: CgroupPath,
     /// Additional descriptors for the process, which gets them as 3, 4, ….
@@ -144,8 +144,8 @@ pub struct ExecInto<'a> {
 ///
 /// # Errors
 /// See [`LaunchError`], which also provides the exit code for a command line.
-pub fn launch(launch: Launch<'_>) -> Result<Launched, LaunchError> {
-    parent::start(launch, parent::Extra::default())
+pub fn launch(launch: LaunchOptions<'_>) -> Result<LaunchedProcess, LaunchError> {
+    parent::start(launch, parent::OciLaunchOptions::default())
 }
 
 /// Starts an additional process in a running container. Returns once `execve` has succeeded.
@@ -154,6 +154,6 @@ pub fn launch(launch: Launch<'_>) -> Result<Launched, LaunchError> {
 ///
 /// # Errors
 /// See [`LaunchError`].
-pub fn exec_into(exec: ExecInto<'_>) -> Result<Launched, LaunchError> {
+pub fn exec_into(exec: ExecIntoOptions<'_>) -> Result<LaunchedProcess, LaunchError> {
     exec::start(exec)
 }

@@ -4,19 +4,21 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::{CWD, Mode, OFlags};
 
-use super::child::{self, Child, namespace_name};
-use super::init::Title;
-use super::plan::{CLONE_NEWCGROUP, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWTIME, CLONE_NEWUSER, Namespaces, Plan};
-use super::step::{ResultExt, StepError};
-use super::wire::{FromChild, ToChild, Wire};
-use super::{Launch, LaunchError, Launched};
+use super::child::{self, ContainerChildContext, namespace_name};
+use super::init::ProcessTitle;
+use super::plan::{
+    CLONE_NEWCGROUP, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWTIME, CLONE_NEWUSER, ContainerPlan, NamespacePlan,
+};
+use super::step::{StepError, StepResultExt};
+use super::wire::{ChildMessage, LaunchChannel, ParentMessage};
+use super::{LaunchError, LaunchOptions, LaunchedProcess};
 use crate::cgroup::{self, Cgroup, CgroupError};
-use crate::mounts::root::Enter;
-use crate::mounts::source::{Sources, open_binds, open_root};
+use crate::mounts::root::RootSwitchMethod;
+use crate::mounts::source::{MountSources, open_binds, open_root};
 use crate::mounts::{idmap, plan::MountPlan};
 use crate::process::lsm;
 use crate::{hooks, sys};
@@ -25,30 +27,30 @@ const CLONE_PARENT: u64 = libc::CLONE_PARENT as u64;
 
 /// Options that only the OCI command line uses.
 #[derive(Debug)]
-pub(crate) struct Extra {
+pub(crate) struct OciLaunchOptions {
     /// A listening socket: the command waits until a client connects.
     pub hold: Option<OwnedFd>,
     /// Whether the container gets its own session keyring.
     pub keyring: bool,
-    pub enter: Enter,
+    pub enter: RootSwitchMethod,
 }
 
-impl Default for Extra {
+impl Default for OciLaunchOptions {
     fn default() -> Self {
-        Self { hold: None, keyring: true, enter: Enter::Pivot }
+        Self { hold: None, keyring: true, enter: RootSwitchMethod::Pivot }
     }
 }
 
 /// A cgroup that is removed again unless the launch succeeds.
-struct NewCgroup(Option<Cgroup>);
+struct CgroupRollback(Option<Cgroup>);
 
-impl NewCgroup {
+impl CgroupRollback {
     fn keep(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for NewCgroup {
+impl Drop for CgroupRollback {
     fn drop(&mut self) {
         if let Some(mut cgroup) = self.0.take()
             && cgroup.is_new()
@@ -68,12 +70,16 @@ pub(crate) fn cgroup_error(error: CgroupError) -> LaunchError {
 }
 
 /// See [`super::launch`].
-pub(crate) fn start(launch: Launch<'_>, extra: Extra) -> Result<Launched, LaunchError> {
-    let plan = Plan::new(launch.spec, launch.bundle)?;
+pub(crate) fn start(launch: LaunchOptions<'_>, extra: OciLaunchOptions) -> Result<LaunchedProcess, LaunchError> {
+    let plan = ContainerPlan::new(launch.spec, launch.bundle)?;
     start_plan(launch, &plan, extra)
 }
 
-pub(crate) fn start_plan(launch: Launch<'_>, plan: &Plan, extra: Extra) -> Result<Launched, LaunchError> {
+pub(crate) fn start_plan(
+    launch: LaunchOptions<'_>,
+    plan: &ContainerPlan,
+    extra: OciLaunchOptions,
+) -> Result<LaunchedProcess, LaunchError> {
     if plan.process.is_none() && extra.hold.is_none() {
         return Err(LaunchError::Invalid("the configuration has no process".into()));
     }
@@ -94,22 +100,22 @@ pub(crate) fn start_plan(launch: Launch<'_>, plan: &Plan, extra: Extra) -> Resul
         return Err(StepError::invalid("linux.mountLabel: the kernel has no SELinux".into()).into());
     }
     let sources =
-        Sources { root: open_root(&launch.rootfs, own_mounts, label)?, binds: open_binds(&plan.mounts, root)? };
+        MountSources { root: open_root(&launch.rootfs, own_mounts, label)?, binds: open_binds(&plan.mounts, root)? };
     let own_maps = id_mapped_mounts(plan, &sources)?;
     let cgroup = Cgroup::create(&launch.cgroup).map_err(cgroup_error)?;
-    let cgroup = NewCgroup(Some(cgroup));
-    let own = cgroup.0.as_ref().expect("it has just been made");
+    let cgroup = CgroupRollback(Some(cgroup));
+    let own = cgroup.0.as_ref().expect("it was just created");
     if let Some(resources) = &plan.resources {
         own.apply(resources).map_err(cgroup_error)?;
     }
-    let entrance = own.entrance().map_err(cgroup_error)?;
+    let entrance = own.open_join_fds().map_err(cgroup_error)?;
     if plan.cgroup_delegated {
         let owner = host_id(&plan.namespaces, plan.process.as_ref().map_or(0, |process| process.uid));
         cgroup::delegate(&entrance, owner).step("give the cgroup to the container's user")?;
     }
-    let (wire, child_wire) = Wire::pair().step("make a socket pair")?;
-    let mut borrowed = Borrowed::enter(&plan.namespaces)?;
-    let child = Child {
+    let (wire, child_wire) = LaunchChannel::pair().step("create a socket pair")?;
+    let mut borrowed = TemporaryNamespaces::enter(&plan.namespaces)?;
+    let child = ContainerChildContext {
         id: launch.id,
         plan,
         bundle: launch.bundle,
@@ -123,34 +129,38 @@ pub(crate) fn start_plan(launch: Launch<'_>, plan: &Plan, extra: Extra) -> Resul
         in_cgroup: false,
         wire: child_wire,
         join: std::mem::take(&mut borrowed.later),
-        init: if launch.init { Some(Title::own().step("read the own process's layout")?) } else { None },
-        enter: if own_mounts { extra.enter } else { Enter::Chroot },
+        init: if launch.init {
+            Some(ProcessTitle::of_current_process().step("read this process's memory layout")?)
+        } else {
+            None
+        },
+        enter: if own_mounts { extra.enter } else { RootSwitchMethod::Chroot },
         hold: extra.hold,
         keyring: extra.keyring,
     };
     let (child, pid, pidfd) = fork(plan, child, &entrance, &wire)?;
     borrowed.leave()?;
-    let guard = Kill::new(pid, pidfd);
+    let guard = ChildKillGuard::new(pid, pidfd);
     if plan.namespaces.creates(CLONE_NEWUSER) {
         let result = idmap::write_maps(pid, &plan.namespaces.uid_map, &plan.namespaces.gid_map)
             .and_then(|()| map_mounts_as_container(plan, &child.sources, pid));
         result.step("map the ids of the user namespace")?;
-        wire.answer(ToChild::Continue).step("communicate with the container's process")?;
+        wire.reply_to_child(ParentMessage::Continue).step("communicate with the container's process")?;
     }
     drop((child, own_maps));
     let terminal = listen(&wire, plan, launch.id, launch.bundle, pid)?;
     let pidfd = guard.disarm();
     cgroup.keep();
-    Ok(Launched { pid, pidfd, terminal })
+    Ok(LaunchedProcess { pid, pidfd, terminal })
 }
 
 /// Forks into the new namespaces. Returns what the child was given, so that the parent can drop its copies.
 fn fork<'a>(
-    plan: &Plan,
-    child: Child<'a>,
-    entrance: &cgroup::Entrance,
-    wire: &Wire,
-) -> Result<(Child<'a>, i32, OwnedFd), LaunchError> {
+    plan: &ContainerPlan,
+    child: ContainerChildContext<'a>,
+    entrance: &cgroup::CgroupJoinFds,
+    wire: &LaunchChannel,
+) -> Result<(ContainerChildContext<'a>, i32, OwnedFd), LaunchError> {
     // The cgroup namespace is created inside, once the process is in its cgroup; the time namespace is entered by the
     // fork itself.
     let flags = plan.namespaces.create & !(CLONE_NEWCGROUP | CLONE_NEWTIME);
@@ -159,20 +169,20 @@ fn fork<'a>(
     }
     // New namespaces belong to the user namespace that they are created in, and a process cannot leave a user namespace
     // that it has joined. So an intermediate process joins it, creates the container's process as our child, and exits.
-    let (child, pid, _) = fork_into(child, entrance, 0, |child| between(child, flags))?;
-    let heard = wire.hear();
+    let (child, pid, _) = fork_into(child, entrance, 0, |child| run_intermediate(child, flags))?;
+    let heard = wire.receive_from_child();
     sys::waitpid(pid).step("wait for the process that joins the user namespace")?;
     match heard.step("read from the process that joins the user namespace")? {
-        Some(FromChild::Process(pid, pidfd)) => Ok((child, pid, pidfd)),
-        Some(FromChild::Failed(error)) => Err(error.into()),
+        Some(ChildMessage::Process(pid, pidfd)) => Ok((child, pid, pidfd)),
+        Some(ChildMessage::Failed(error)) => Err(error.into()),
         _ => Err(LaunchError::Invalid("the container's process could not be created".into())),
     }
 }
 
 /// Runs in the intermediate process; never returns.
-fn between(mut child: Child<'_>, flags: u64) -> ! {
+fn run_intermediate(mut child: ContainerChildContext<'_>, flags: u64) -> ! {
     let wire = match sys::dup_above(child.wire.as_fd(), 3) {
-        Ok(fd) => Wire::from(fd),
+        Ok(fd) => LaunchChannel::from(fd),
         Err(_) => sys::exit_now(125),
     };
     // Only a process outside the user namespace may enter the cgroup, so this one does, and the container's process is
@@ -184,34 +194,34 @@ fn between(mut child: Child<'_>, flags: u64) -> ! {
         match unsafe { sys::fork(flags | CLONE_PARENT, None) }
             .step("create the container's process and its namespaces")?
         {
-            sys::Fork::Child => child::run(child),
-            sys::Fork::Parent { pid, pidfd } => Ok((pid, pidfd)),
+            sys::ForkOutcome::Child => child::run(child),
+            sys::ForkOutcome::Parent { pid, pidfd } => Ok((pid, pidfd)),
         }
     });
     // If the parent no longer listens, it is not waiting for the result either.
     let _ = match result {
-        Ok((pid, pidfd)) => wire.say(&FromChild::Process(pid, pidfd)),
-        Err(error) => wire.say(&FromChild::Failed(error)),
+        Ok((pid, pidfd)) => wire.send_to_parent(&ChildMessage::Process(pid, pidfd)),
+        Err(error) => wire.send_to_parent(&ChildMessage::Failed(error)),
     };
     sys::exit_now(0)
 }
 
 /// Forks into the container's cgroup, if the kernel supports that, and runs `body` in the new process.
 fn fork_into<'a>(
-    mut child: Child<'a>,
-    entrance: &cgroup::Entrance,
+    mut child: ContainerChildContext<'a>,
+    entrance: &cgroup::CgroupJoinFds,
     flags: u64,
-    body: impl FnOnce(Child<'a>),
-) -> Result<(Child<'a>, i32, OwnedFd), StepError> {
+    body: impl FnOnce(ContainerChildContext<'a>),
+) -> Result<(ContainerChildContext<'a>, i32, OwnedFd), StepError> {
     for target in [cgroup::clone_target(entrance), None] {
         child.in_unified = target.is_some();
         // SAFETY: `launch` may only be called in processes with a single thread.
         match unsafe { sys::fork(flags, target) } {
-            Ok(sys::Fork::Child) => {
+            Ok(sys::ForkOutcome::Child) => {
                 body(child);
                 sys::exit_now(125)
             }
-            Ok(sys::Fork::Parent { pid, pidfd }) => return Ok((child, pid, pidfd)),
+            Ok(sys::ForkOutcome::Parent { pid, pidfd }) => return Ok((child, pid, pidfd)),
             // Kernels before 5.7 do not support this, and a cgroup that another program has filled may refuse.
             Err(error)
                 if target.is_some()
@@ -226,12 +236,12 @@ fn fork_into<'a>(
 }
 
 /// A child that is killed and reaped unless the launch succeeds.
-pub(crate) struct Kill {
+pub(crate) struct ChildKillGuard {
     pid: i32,
     pidfd: Option<OwnedFd>,
 }
 
-impl Kill {
+impl ChildKillGuard {
     pub(crate) fn new(pid: i32, pidfd: OwnedFd) -> Self {
         Self { pid, pidfd: Some(pidfd) }
     }
@@ -241,7 +251,7 @@ impl Kill {
     }
 }
 
-impl Drop for Kill {
+impl Drop for ChildKillGuard {
     fn drop(&mut self) {
         if let Some(pidfd) = self.pidfd.take() {
             let _ = sys::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL);
@@ -252,7 +262,13 @@ impl Drop for Kill {
 
 /// Handles the messages of the container's first process. Returns the terminal once the command runs or waits to be
 /// started.
-fn listen(wire: &Wire, plan: &Plan, id: &str, bundle: &Path, pid: i32) -> Result<Option<OwnedFd>, LaunchError> {
+fn listen(
+    wire: &LaunchChannel,
+    plan: &ContainerPlan,
+    id: &str,
+    bundle: &Path,
+    pid: i32,
+) -> Result<Option<OwnedFd>, LaunchError> {
     hear(
         wire,
         |listener| send_listener(plan, id, bundle, pid, listener),
@@ -268,37 +284,37 @@ fn listen(wire: &Wire, plan: &Plan, id: &str, bundle: &Path, pid: i32) -> Result
 }
 
 /// Handles the messages of a process that has no hooks.
-pub(crate) fn hear_out(
-    wire: &Wire,
+pub(crate) fn handle_messages_without_hooks(
+    wire: &LaunchChannel,
     seccomp: impl FnMut(OwnedFd) -> Result<(), LaunchError>,
 ) -> Result<Option<OwnedFd>, LaunchError> {
     hear(wire, seccomp, || Ok(()))
 }
 
 fn hear(
-    wire: &Wire,
+    wire: &LaunchChannel,
     mut seccomp: impl FnMut(OwnedFd) -> Result<(), LaunchError>,
     mut run_hooks: impl FnMut() -> Result<(), LaunchError>,
 ) -> Result<Option<OwnedFd>, LaunchError> {
     let mut terminal = None;
     loop {
-        match wire.hear().step("read from the container's process")? {
-            None | Some(FromChild::Created) => return Ok(terminal),
-            Some(FromChild::Failed(error)) => return Err(error.into()),
-            Some(FromChild::Terminal(master)) => terminal = Some(master),
+        match wire.receive_from_child().step("read from the container's process")? {
+            None | Some(ChildMessage::Created) => return Ok(terminal),
+            Some(ChildMessage::Failed(error)) => return Err(error.into()),
+            Some(ChildMessage::Terminal(master)) => terminal = Some(master),
             // Sent only before this function is called.
-            Some(FromChild::Process(..)) => {}
-            Some(FromChild::Seccomp(listener)) => seccomp(listener)?,
-            Some(FromChild::HooksPlease) => {
+            Some(ChildMessage::Process(..)) => {}
+            Some(ChildMessage::Seccomp(listener)) => seccomp(listener)?,
+            Some(ChildMessage::HooksPlease) => {
                 run_hooks()?;
-                wire.answer(ToChild::Continue).step("communicate with the container's process")?;
+                wire.reply_to_child(ParentMessage::Continue).step("communicate with the container's process")?;
             }
         }
     }
 }
 
 /// Returns the container's state as hooks in the runtime's namespace see it.
-pub(crate) fn state(plan: &Plan, id: &str, bundle: &Path, pid: i32, status: ContainerState) -> State {
+pub(crate) fn state(plan: &ContainerPlan, id: &str, bundle: &Path, pid: i32, status: ContainerState) -> State {
     StateBuilder::default()
         .version(plan.version.clone())
         .id(id)
@@ -312,7 +328,7 @@ pub(crate) fn state(plan: &Plan, id: &str, bundle: &Path, pid: i32, status: Cont
 
 /// Sends the filter's notification descriptor to the listener that the profile names.
 pub(crate) fn send_listener(
-    plan: &Plan,
+    plan: &ContainerPlan,
     id: &str,
     bundle: &Path,
     pid: i32,
@@ -331,13 +347,13 @@ pub(crate) fn send_listener(
 }
 
 /// Returns the host's id for a user of the container.
-fn host_id(namespaces: &Namespaces, id: u32) -> u32 {
+fn host_id(namespaces: &NamespacePlan, id: u32) -> u32 {
     let range = namespaces.uid_map.iter().find(|range| id >= range.container && id - range.container < range.size);
     range.map_or(id, |range| range.host + (id - range.container))
 }
 
 /// Applies id maps to the bind mounts that have their own. Returns the namespaces that carry the maps.
-fn id_mapped_mounts(plan: &Plan, sources: &Sources) -> Result<Vec<OwnedFd>, LaunchError> {
+fn id_mapped_mounts(plan: &ContainerPlan, sources: &MountSources) -> Result<Vec<OwnedFd>, LaunchError> {
     let mut namespaces = Vec::new();
     for (mount, source) in plan.mounts.iter().zip(&sources.binds) {
         let (Some(recursive), Some(source)) = (mount.options.idmap, source) else {
@@ -368,7 +384,7 @@ fn map_mount(mount: &OwnedFd, namespace: &OwnedFd, recursive: bool) -> io::Resul
 }
 
 /// Applies the map of the container's new user namespace to the bind mounts that are to have it.
-fn map_mounts_as_container(plan: &Plan, sources: &Sources, pid: i32) -> io::Result<()> {
+fn map_mounts_as_container(plan: &ContainerPlan, sources: &MountSources, pid: i32) -> io::Result<()> {
     for (mount, source) in plan.mounts.iter().zip(&sources.binds) {
         if let (Some(recursive), Some(source)) = (mount.options.idmap, source)
             && mount.uid_map.is_empty()
@@ -397,17 +413,17 @@ fn open_namespace(kind: u64, path: &Path) -> Result<OwnedFd, LaunchError> {
 /// Namespaces that the launching process joins for the moment of the fork, so that the child is created in them. A pid
 /// namespace then needs no second process, and namespaces that a new user namespace would not be allowed to join are
 /// already joined.
-struct Borrowed {
+struct TemporaryNamespaces {
     back: Vec<(u64, OwnedFd)>,
     /// Namespaces that the child joins itself.
     later: Vec<(u64, OwnedFd)>,
 }
 
-impl Borrowed {
-    fn enter(namespaces: &Namespaces) -> Result<Self, LaunchError> {
+impl TemporaryNamespaces {
+    fn enter(namespaces: &NamespacePlan) -> Result<Self, LaunchError> {
         let mut borrowed = Self { back: Vec::new(), later: Vec::new() };
         // An ordinary user's daemon could not return to the machine's namespaces, which are not the user's.
-        let by_child = namespaces.joins(CLONE_NEWUSER).is_some() || Ids::are_mapped();
+        let by_child = namespaces.joins(CLONE_NEWUSER).is_some() || AvailableIds::are_mapped();
         let opened: Vec<(u64, &PathBuf, OwnedFd)> = namespaces
             .join
             .iter()
@@ -427,7 +443,7 @@ impl Borrowed {
         borrowed.later.sort_by_key(|(kind, _)| (*kind != CLONE_NEWUSER, *kind == CLONE_NEWNS));
         if namespaces.creates(CLONE_NEWTIME) {
             borrowed.remember(CLONE_NEWTIME)?;
-            sys::unshare(CLONE_NEWTIME).step("make a time namespace")?;
+            sys::unshare(CLONE_NEWTIME).step("create a time namespace")?;
             write_time_offsets(namespaces).step("set the clocks of the time namespace")?;
         }
         Ok(borrowed)
@@ -452,22 +468,22 @@ impl Borrowed {
             let returned = sys::setns(own.as_fd(), kind);
             // An ordinary user's supervisor stays there: it starts processes of this container only.
             if let Err(error) = returned
-                && !(kind == CLONE_NEWPID && Ids::are_mapped())
+                && !(kind == CLONE_NEWPID && AvailableIds::are_mapped())
             {
-                result = Err(error).step_with(|| format!("return to the own {} namespace", namespace_name(kind)));
+                result = Err(error).step_with(|| format!("return to the original {} namespace", namespace_name(kind)));
             }
         }
         result
     }
 }
 
-impl Drop for Borrowed {
+impl Drop for TemporaryNamespaces {
     fn drop(&mut self) {
         let _ = self.leave();
     }
 }
 
-fn write_time_offsets(namespaces: &Namespaces) -> io::Result<()> {
+fn write_time_offsets(namespaces: &NamespacePlan) -> io::Result<()> {
     if namespaces.time_offsets.is_empty() {
         return Ok(());
     }

@@ -13,7 +13,7 @@ use crate::mounts::plan::{DevicePlan, MountPlan, device_plans, mount_plans};
 use crate::process::ProcessPlan;
 use crate::process::plan::{memory_policy, personality};
 use crate::procfs::sysctl_path;
-use crate::seccomp::Filter;
+use crate::seccomp::SeccompFilter;
 
 pub(crate) const CLONE_NEWTIME: u64 = 0x80;
 pub(crate) const CLONE_NEWNS: u64 = libc::CLONE_NEWNS as u64;
@@ -26,8 +26,8 @@ pub(crate) const CLONE_NEWNET: u64 = libc::CLONE_NEWNET as u64;
 
 /// The plan of a container.
 #[derive(Debug)]
-pub(crate) struct Plan {
-    pub namespaces: Namespaces,
+pub(crate) struct ContainerPlan {
+    pub namespaces: NamespacePlan,
     pub readonly_root: bool,
     /// An MS_ flag for the root mount, and whether it also applies to the mounts below.
     pub propagation: Option<(u64, bool)>,
@@ -42,7 +42,7 @@ pub(crate) struct Plan {
     pub process: Option<ProcessPlan>,
     pub personality: Option<u64>,
     pub memory_policy: Option<(i32, Vec<u64>)>,
-    pub seccomp: Option<Arc<Filter>>,
+    pub seccomp: Option<Arc<SeccompFilter>>,
     pub resources: Option<LinuxResources>,
     pub hooks: Hooks,
     pub annotations: HashMap<String, String>,
@@ -54,7 +54,7 @@ pub(crate) struct Plan {
 
 /// Namespaces to create and to join.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub(crate) struct Namespaces {
+pub(crate) struct NamespacePlan {
     /// CLONE_NEW flags.
     pub create: u64,
     /// CLONE_NEW flag and file.
@@ -73,7 +73,7 @@ pub(crate) struct IdRange {
     pub size: u32,
 }
 
-impl Namespaces {
+impl NamespacePlan {
     pub(crate) fn creates(&self, flag: u64) -> bool {
         self.create & flag != 0
     }
@@ -92,7 +92,7 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, LaunchError> {
     Err(LaunchError::Invalid(text.into()))
 }
 
-impl Plan {
+impl ContainerPlan {
     /// Reads and checks a spec, without looking at or changing anything else.
     pub(crate) fn new(spec: &Spec, bundle: &Path) -> Result<Self, LaunchError> {
         check_version(spec.version())?;
@@ -106,7 +106,7 @@ impl Plan {
         if linux.intel_rdt().is_some() {
             return invalid("linux.intelRdt is not supported");
         }
-        let namespaces = if absent { Namespaces::default() } else { namespaces(linux)? };
+        let namespaces = if absent { NamespacePlan::default() } else { namespaces(linux)? };
         let process = spec.process().as_ref().map(ProcessPlan::new).transpose()?;
         let label = |text: &Option<String>, what: &str| match text {
             Some(text) if !namespaces.has(CLONE_NEWUTS) => {
@@ -186,8 +186,8 @@ fn check_version(version: &str) -> Result<(), LaunchError> {
     }
 }
 
-fn namespaces(linux: &Linux) -> Result<Namespaces, LaunchError> {
-    let mut found = Namespaces::default();
+fn namespaces(linux: &Linux) -> Result<NamespacePlan, LaunchError> {
+    let mut found = NamespacePlan::default();
     for namespace in linux.namespaces().iter().flatten() {
         let flag = match namespace.typ() {
             LinuxNamespaceType::Mount => CLONE_NEWNS,
@@ -270,8 +270,8 @@ fn propagation(word: Option<&str>) -> Result<Option<(u64, bool)>, LaunchError> {
 }
 
 /// Accepts only sysctls that belong to one of the container's own namespaces: any other would change the host's.
-fn sysctls(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, String)>, LaunchError> {
-    const IPC: [&str; 8] = [
+fn sysctls(linux: &Linux, namespaces: &NamespacePlan) -> Result<Vec<(String, String)>, LaunchError> {
+    const IPC_SYSCTLS: [&str; 8] = [
         "kernel/msgmax",
         "kernel/msgmnb",
         "kernel/msgmni",
@@ -287,7 +287,7 @@ fn sysctls(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, String
             return invalid(format!("linux.sysctl: {name:?} is not the name of a kernel parameter"));
         };
         let key = &path["sys/".len()..];
-        let owner = if IPC.contains(&key) || key.starts_with("fs/mqueue/") {
+        let owner = if IPC_SYSCTLS.contains(&key) || key.starts_with("fs/mqueue/") {
             Some((CLONE_NEWIPC, "an ipc"))
         } else if key.starts_with("net/") {
             Some((CLONE_NEWNET, "a network"))
@@ -322,7 +322,7 @@ fn personality_of(linux: &Linux) -> Result<Option<u64>, LaunchError> {
     Ok(Some(personality(wanted.domain())))
 }
 
-fn net_devices(linux: &Linux, namespaces: &Namespaces) -> Result<Vec<(String, String)>, LaunchError> {
+fn net_devices(linux: &Linux, namespaces: &NamespacePlan) -> Result<Vec<(String, String)>, LaunchError> {
     let mut list = Vec::new();
     for (name, device) in linux.net_devices().iter().flatten() {
         if !namespaces.has(CLONE_NEWNET) {

@@ -8,8 +8,8 @@ use rustix::fs::OFlags;
 use rustix::pty::OpenptFlags;
 use rustix::termios::Winsize;
 
-use super::step::{ResultExt, StepError};
-use super::{Stdio, TerminalSize};
+use super::step::{StepError, StepResultExt};
+use super::{ContainerStdio, TerminalSize};
 use crate::mounts::inroot;
 use crate::sys;
 
@@ -36,7 +36,7 @@ pub(crate) fn open_terminal(root: BorrowedFd<'_>, size: Option<TerminalSize>) ->
 }
 
 /// Makes the user that the process will run as the owner of the terminal.
-pub(crate) fn own_terminal(slave: BorrowedFd<'_>, uid: u32) -> Result<(), StepError> {
+pub(crate) fn chown_terminal(slave: BorrowedFd<'_>, uid: u32) -> Result<(), StepError> {
     let owner = Some(rustix::fs::Uid::from_raw(uid));
     match rustix::fs::fchown(slave, owner, None) {
         // The current owner may have no id in the user namespace.
@@ -47,27 +47,27 @@ pub(crate) fn own_terminal(slave: BorrowedFd<'_>, uid: u32) -> Result<(), StepEr
 
 /// Where the streams come from, as seen in the process itself.
 #[derive(Debug)]
-pub(crate) enum Streams {
+pub(crate) enum ChildStreams {
     Given { stdin: OwnedFd, stdout: OwnedFd, stderr: OwnedFd },
     Terminal(OwnedFd),
     Inherited,
 }
 
-impl Streams {
+impl ChildStreams {
     /// Returns `None` for a terminal, which does not exist yet.
-    pub(crate) fn new(stdio: Stdio) -> Option<Self> {
+    pub(crate) fn new(stdio: ContainerStdio) -> Option<Self> {
         match stdio {
-            Stdio::Streams { stdin, stdout, stderr } => Some(Self::Given { stdin, stdout, stderr }),
-            Stdio::Inherit => Some(Self::Inherited),
-            Stdio::Terminal { .. } => None,
+            ContainerStdio::Streams { stdin, stdout, stderr } => Some(Self::Given { stdin, stdout, stderr }),
+            ContainerStdio::Inherit => Some(Self::Inherited),
+            ContainerStdio::Terminal { .. } => None,
         }
     }
 }
 
 /// Replaces streams that are the host's null device with the container's. A file that was opened on the host cannot be
 /// found by anyone who looks at the container.
-pub(crate) fn use_own_null(streams: &mut Streams) {
-    let Streams::Given { stdin, stdout, stderr } = streams else { return };
+pub(crate) fn use_own_null(streams: &mut ChildStreams) {
+    let ChildStreams::Given { stdin, stdout, stderr } = streams else { return };
     let is_null = |fd: &OwnedFd| {
         rustix::fs::fstat(fd)
             .is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFCHR && stat.st_rdev == rustix::fs::makedev(1, 3))
@@ -85,7 +85,7 @@ pub(crate) fn use_own_null(streams: &mut Streams) {
 
 /// Moves the streams to 0, 1 and 2 and the additional descriptors to 3, 4, …. All others close at `execve`, so that
 /// none of ours can leak into the container.
-pub(crate) fn arrange(streams: Streams, pass: Vec<OwnedFd>) -> io::Result<()> {
+pub(crate) fn arrange_fds(streams: ChildStreams, pass: Vec<OwnedFd>) -> io::Result<()> {
     let first_free = 3 + i32::try_from(pass.len()).map_err(|_| io::Error::from_raw_os_error(libc::EMFILE))?;
     // Duplicate everything above the numbers that are about to be used. The originals may have those numbers
     // themselves, so they are not closed here: `execve` does that.
@@ -96,13 +96,13 @@ pub(crate) fn arrange(streams: Streams, pass: Vec<OwnedFd>) -> io::Result<()> {
     };
     let pass = lift(pass)?;
     let streams = match streams {
-        Streams::Inherited => Vec::new(),
-        Streams::Terminal(slave) => {
+        ChildStreams::Inherited => Vec::new(),
+        ChildStreams::Terminal(slave) => {
             sys::set_controlling_terminal(slave.as_fd())?;
             let slave = lift(vec![slave])?.remove(0);
             vec![slave.try_clone()?, slave.try_clone()?, slave]
         }
-        Streams::Given { stdin, stdout, stderr } => lift(vec![stdin, stdout, stderr])?,
+        ChildStreams::Given { stdin, stdout, stderr } => lift(vec![stdin, stdout, stderr])?,
     };
     for (target, fd) in (0..).zip(&streams).chain((3..).zip(&pass)) {
         sys::dup_to(fd.as_raw_fd(), target)?;

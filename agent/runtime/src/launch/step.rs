@@ -9,7 +9,7 @@ use crate::process::diagnosis;
 /// The kind of a failure, which decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum StepErrorKind {
     /// A system call failed.
     Step = 0,
     /// The configuration is wrong.
@@ -25,12 +25,12 @@ pub(crate) enum Kind {
 }
 
 /// Separates a message from its cause: no path and no argument contains this byte.
-const SEPARATOR: char = '\0';
+const CAUSE_SEPARATOR: char = '\0';
 
 /// A step that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StepError {
-    pub kind: Kind,
+    pub kind: StepErrorKind,
     pub what: String,
     pub errno: i32,
     /// If a command exists but cannot be executed: the reason.
@@ -39,20 +39,25 @@ pub(crate) struct StepError {
 
 impl StepError {
     pub(crate) fn new(what: impl Into<String>, error: &io::Error) -> Self {
-        Self { kind: Kind::Step, what: what.into(), errno: error.raw_os_error().unwrap_or(libc::EIO), cause: None }
+        Self {
+            kind: StepErrorKind::Step,
+            what: what.into(),
+            errno: error.raw_os_error().unwrap_or(libc::EIO),
+            cause: None,
+        }
     }
 
     pub(crate) fn invalid(what: String) -> Self {
-        Self { kind: Kind::Invalid, what, errno: 0, cause: None }
+        Self { kind: StepErrorKind::Invalid, what, errno: 0, cause: None }
     }
 
     pub(crate) fn hook(what: String) -> Self {
-        Self { kind: Kind::Hook, what, errno: 0, cause: None }
+        Self { kind: StepErrorKind::Hook, what, errno: 0, cause: None }
     }
 
     /// Returns the error for a file that was to be mounted on a directory, or the other way round.
     pub(crate) fn mismatch(what: String) -> Self {
-        Self { kind: Kind::Mismatch, what, errno: 0, cause: None }
+        Self { kind: StepErrorKind::Mismatch, what, errno: 0, cause: None }
     }
 
     /// Returns the error for a `command` that could not be executed. Must be called where it was tried, so that the
@@ -60,11 +65,11 @@ impl StepError {
     pub(crate) fn exec(command: &CStr, error: &io::Error) -> Self {
         let errno = error.raw_os_error().unwrap_or(libc::EIO);
         let kind = match errno {
-            libc::ENOENT | libc::ENOTDIR => Kind::NotFound,
-            _ => Kind::NotExecutable,
+            libc::ENOENT | libc::ENOTDIR => StepErrorKind::NotFound,
+            _ => StepErrorKind::NotExecutable,
         };
         let cause = diagnosis::explain(command, errno);
-        let cause = cause.map(|cause| format!("{}: {cause}", diagnosis::first_words(errno)));
+        let cause = cause.map(|cause| format!("{}: {cause}", diagnosis::docker_error_prefix(errno)));
         Self { kind, what: command.to_string_lossy().into_owned(), errno, cause }
     }
 
@@ -73,7 +78,7 @@ impl StepError {
         // A message is a single packet, and a text longer than a page helps nobody.
         let mut text = self.what.clone();
         if let Some(cause) = &self.cause {
-            text.push(SEPARATOR);
+            text.push(CAUSE_SEPARATOR);
             text.push_str(cause);
         }
         [&[self.kind as u8], &self.errno.to_le_bytes()[..], &text.as_bytes()[..text.len().min(4000)]].concat()
@@ -84,16 +89,16 @@ impl StepError {
         let (kind, rest) = bytes.split_first()?;
         let (errno, what) = rest.split_first_chunk::<4>()?;
         let kind = match kind {
-            0 => Kind::Step,
-            1 => Kind::Invalid,
-            2 => Kind::NotFound,
-            3 => Kind::NotExecutable,
-            4 => Kind::Hook,
-            5 => Kind::Mismatch,
+            0 => StepErrorKind::Step,
+            1 => StepErrorKind::Invalid,
+            2 => StepErrorKind::NotFound,
+            3 => StepErrorKind::NotExecutable,
+            4 => StepErrorKind::Hook,
+            5 => StepErrorKind::Mismatch,
             _ => return None,
         };
         let text = String::from_utf8_lossy(what).into_owned();
-        let (what, cause) = match text.split_once(SEPARATOR) {
+        let (what, cause) = match text.split_once(CAUSE_SEPARATOR) {
             Some((what, cause)) => (what.to_owned(), Some(cause.to_owned())),
             None => (text, None),
         };
@@ -105,18 +110,18 @@ impl From<StepError> for LaunchError {
     fn from(error: StepError) -> Self {
         let source = io::Error::from_raw_os_error(error.errno);
         match error.kind {
-            Kind::Step => Self::Step { what: error.what, source },
-            Kind::Invalid => Self::Invalid(error.what),
-            Kind::NotFound => {
+            StepErrorKind::Step => Self::Step { what: error.what, source },
+            StepErrorKind::Invalid => Self::Invalid(error.what),
+            StepErrorKind::NotFound => {
                 let (cause, source) = cause(error.cause, "not found in the container", source);
                 Self::NotFound { command: error.what, cause, source }
             }
-            Kind::NotExecutable => {
+            StepErrorKind::NotExecutable => {
                 let (cause, source) = cause(error.cause, "cannot be executed", source);
                 Self::NotExecutable { command: error.what, cause, source }
             }
-            Kind::Hook => Self::Hook(error.what),
-            Kind::Mismatch => Self::Mismatch(error.what),
+            StepErrorKind::Hook => Self::Hook(error.what),
+            StepErrorKind::Mismatch => Self::Mismatch(error.what),
         }
     }
 }
@@ -130,14 +135,14 @@ fn cause(found: Option<String>, usual: &str, source: io::Error) -> (String, Opti
 }
 
 /// An extension of results that adds the step that failed.
-pub(crate) trait ResultExt<T> {
+pub(crate) trait StepResultExt<T> {
     /// Adds a constant description.
     fn step(self, what: &str) -> Result<T, StepError>;
     /// Adds a description that is only created on failure.
     fn step_with(self, what: impl FnOnce() -> String) -> Result<T, StepError>;
 }
 
-impl<T, E: Into<io::Error>> ResultExt<T> for Result<T, E> {
+impl<T, E: Into<io::Error>> StepResultExt<T> for Result<T, E> {
     fn step(self, what: &str) -> Result<T, StepError> {
         self.map_err(|error| StepError::new(what, &error.into()))
     }
@@ -152,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_survive_the_journey() {
+    fn step_errors_round_trip_through_encoding() {
         let error = StepError::exec(c"/bin/x", &io::Error::from_raw_os_error(libc::ENOENT));
         assert_eq!(StepError::decode(&error.encode()), Some(error.clone()));
         assert_eq!(LaunchError::from(error).exit_code(), 127);

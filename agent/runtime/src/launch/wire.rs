@@ -1,6 +1,7 @@
 //! The messages between a launching process and the container's process that it has forked.
 //!
-//! They use a pair of packet sockets. The child's end closes when the command is executed: silence means success.
+//! They use a pair of packet sockets. The child's end closes when the command is executed, so EOF without a message
+//! means success.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -15,8 +16,8 @@ use super::step::StepError;
 
 /// A message from the container's process.
 #[derive(Debug)]
-pub(crate) enum FromChild {
-    /// A step failed; the process has ended or is about to.
+pub(crate) enum ChildMessage {
+    /// A step failed; the process has exited or is about to.
     Failed(StepError),
     /// The mounts are in place, so hooks in the runtime's namespace may run. Waits for an answer.
     HooksPlease,
@@ -32,20 +33,20 @@ pub(crate) enum FromChild {
 
 /// A message from the launching process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ToChild {
+pub(crate) enum ParentMessage {
     Continue,
 }
 
 /// One end of the connection.
 #[derive(Debug)]
-pub(crate) struct Wire(OwnedFd);
+pub(crate) struct LaunchChannel(OwnedFd);
 
-const LONGEST: usize = 4096;
+const MAX_MESSAGE_BYTES: usize = 4096;
 
 /// The tag, body and descriptor of a message.
-type Packet = (u8, Vec<u8>, Option<OwnedFd>);
+type LaunchPacket = (u8, Vec<u8>, Option<OwnedFd>);
 
-impl Wire {
+impl LaunchChannel {
     /// Creates a connected pair.
     pub(crate) fn pair() -> io::Result<(Self, Self)> {
         let (one, other) =
@@ -70,8 +71,8 @@ impl Wire {
         Ok(())
     }
 
-    fn receive(&self) -> io::Result<Option<Packet>> {
-        let mut bytes = vec![0; LONGEST];
+    fn receive(&self) -> io::Result<Option<LaunchPacket>> {
+        let mut bytes = vec![0; MAX_MESSAGE_BYTES];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let length = loop {
@@ -79,7 +80,7 @@ impl Wire {
             match rustix::net::recvmsg(&self.0, into, &mut control, RecvFlags::CMSG_CLOEXEC) {
                 Ok(received) => break received.bytes,
                 Err(rustix::io::Errno::INTR) => {}
-                // The other end was closed with unread data, which means the same as silence.
+                // The other end was closed with unread data, which is treated like EOF.
                 Err(rustix::io::Errno::CONNRESET) => break 0,
                 Err(error) => return Err(error.into()),
             }
@@ -95,37 +96,37 @@ impl Wire {
     }
 
     /// Sends a message from the child.
-    pub(crate) fn say(&self, message: &FromChild) -> io::Result<()> {
+    pub(crate) fn send_to_parent(&self, message: &ChildMessage) -> io::Result<()> {
         match message {
-            FromChild::Failed(error) => self.send(0, &error.encode(), None),
-            FromChild::HooksPlease => self.send(1, &[], None),
-            FromChild::Terminal(fd) => self.send(2, &[], Some(fd.as_fd())),
-            FromChild::Seccomp(fd) => self.send(3, &[], Some(fd.as_fd())),
-            FromChild::Created => self.send(4, &[], None),
-            FromChild::Process(pid, fd) => self.send(5, &pid.to_le_bytes(), Some(fd.as_fd())),
+            ChildMessage::Failed(error) => self.send(0, &error.encode(), None),
+            ChildMessage::HooksPlease => self.send(1, &[], None),
+            ChildMessage::Terminal(fd) => self.send(2, &[], Some(fd.as_fd())),
+            ChildMessage::Seccomp(fd) => self.send(3, &[], Some(fd.as_fd())),
+            ChildMessage::Created => self.send(4, &[], None),
+            ChildMessage::Process(pid, fd) => self.send(5, &pid.to_le_bytes(), Some(fd.as_fd())),
         }
     }
 
     /// Receives the next message from the child, or `None` if its end is closed.
-    pub(crate) fn hear(&self) -> io::Result<Option<FromChild>> {
+    pub(crate) fn receive_from_child(&self) -> io::Result<Option<ChildMessage>> {
         let Some((tag, body, fd)) = self.receive()? else {
             return Ok(None);
         };
         let garbled = || io::Error::new(io::ErrorKind::InvalidData, "garbled message from the container's process");
         let message = match (tag, fd) {
-            (0, _) => FromChild::Failed(StepError::decode(&body).ok_or_else(garbled)?),
-            (1, _) => FromChild::HooksPlease,
-            (2, Some(fd)) => FromChild::Terminal(fd),
-            (3, Some(fd)) => FromChild::Seccomp(fd),
-            (4, _) => FromChild::Created,
-            (5, Some(fd)) => FromChild::Process(i32::from_le_bytes(body.try_into().map_err(|_| garbled())?), fd),
+            (0, _) => ChildMessage::Failed(StepError::decode(&body).ok_or_else(garbled)?),
+            (1, _) => ChildMessage::HooksPlease,
+            (2, Some(fd)) => ChildMessage::Terminal(fd),
+            (3, Some(fd)) => ChildMessage::Seccomp(fd),
+            (4, _) => ChildMessage::Created,
+            (5, Some(fd)) => ChildMessage::Process(i32::from_le_bytes(body.try_into().map_err(|_| garbled())?), fd),
             _ => return Err(garbled()),
         };
         Ok(Some(message))
     }
 
     /// Sends the parent's answer to the child.
-    pub(crate) fn answer(&self, _: ToChild) -> io::Result<()> {
+    pub(crate) fn reply_to_child(&self, _: ParentMessage) -> io::Result<()> {
         self.send(100, &[], None)
     }
 
@@ -138,13 +139,13 @@ impl Wire {
     }
 }
 
-impl From<OwnedFd> for Wire {
+impl From<OwnedFd> for LaunchChannel {
     fn from(fd: OwnedFd) -> Self {
         Self(fd)
     }
 }
 
-impl AsFd for Wire {
+impl AsFd for LaunchChannel {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }

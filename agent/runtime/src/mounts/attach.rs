@@ -7,15 +7,15 @@ use std::path::Path;
 use rustix::fs::OFlags;
 use rustix::mount::{FsPickFlags, MountAttrFlags};
 
-use super::inroot::{self, Missing};
+use super::inroot::{self, CreateIfMissing};
 use super::plan::MountPlan;
 use super::{cgroupfs, filesystem};
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
 
 /// The container's tree while it is assembled.
 #[derive(Debug)]
-pub(crate) struct Tree<'a> {
+pub(crate) struct MountTreeBuilder<'a> {
     /// The root, attached in the container's mount namespace.
     pub root: BorrowedFd<'a>,
     /// The SELinux context for new file systems, if the kernel has SELinux.
@@ -27,10 +27,10 @@ pub(crate) struct Tree<'a> {
     /// The propagation of bind mounts that do not specify any.
     pub default_propagation: u64,
     /// The container's cgroup, for `cgroup` mounts.
-    pub cgroup: cgroupfs::View<'a>,
+    pub cgroup: cgroupfs::CgroupMountView<'a>,
 }
 
-impl Tree<'_> {
+impl MountTreeBuilder<'_> {
     /// Attaches one mount. `source` is the opened source of a bind mount, unless it lies in the container's root.
     pub(crate) fn mount(&mut self, mount: &MountPlan, source: Option<OwnedFd>) -> Result<(), StepError> {
         let what = || format!("mount {} on {}", mount.source.display(), mount.target.display());
@@ -45,7 +45,7 @@ impl Tree<'_> {
             return self.bind(mount, source);
         }
         let mode = (mount.kind == "tmpfs").then(|| self.mode_of(&mount.target)).flatten();
-        let target = self.place_of(mount, Missing::Directory)?;
+        let target = self.open_target(mount, CreateIfMissing::Directory)?;
         check_target(target.as_fd(), mount)?;
         if mount.kind == "cgroup" || mount.kind == "cgroup2" {
             return cgroupfs::mount(self, mount, target.as_fd());
@@ -82,14 +82,14 @@ impl Tree<'_> {
 
     /// Opens the target of a mount and creates it if it is missing. If the image had a link in place of `/proc` or
     /// `/sys`, paths that are masked or read-only under one name could be reached under another.
-    fn place_of(&self, mount: &MountPlan, missing: Missing) -> Result<OwnedFd, StepError> {
+    fn open_target(&self, mount: &MountPlan, missing: CreateIfMissing) -> Result<OwnedFd, StepError> {
         let what = || format!("mount {} on {}", mount.source.display(), mount.target.display());
         let kernels = matches!(mount.kind.as_str(), "proc" | "sysfs")
             || [Path::new("/proc"), Path::new("/sys")].contains(&mount.target.as_path());
         if !kernels {
-            return inroot::open_or_make(self.root, &mount.target, missing).step_with(what);
+            return inroot::open_or_create(self.root, &mount.target, missing).step_with(what);
         }
-        let place = inroot::open_or_make_itself(self.root, &mount.target).step_with(what)?;
+        let place = inroot::open_or_create_nofollow(self.root, &mount.target).step_with(what)?;
         if inroot::is_directory(place.as_fd()).step_with(what)? {
             return Ok(place);
         }
@@ -116,7 +116,8 @@ impl Tree<'_> {
     fn bind(&mut self, mount: &MountPlan, source: OwnedFd) -> Result<(), StepError> {
         let what = || format!("mount {} on {}", mount.source.display(), mount.target.display());
         let directory = inroot::is_directory(source.as_fd()).step_with(what)?;
-        let target = self.place_of(mount, if directory { Missing::Directory } else { Missing::File })?;
+        let target =
+            self.open_target(mount, if directory { CreateIfMissing::Directory } else { CreateIfMissing::File })?;
         if inroot::is_directory(target.as_fd()).step_with(what)? != directory {
             return Err(StepError::mismatch(mismatch(mount, directory)));
         }
@@ -163,10 +164,15 @@ impl Tree<'_> {
     }
 
     /// Attaches a mount that the caller has prepared.
-    pub(crate) fn prepared(&mut self, fd: BorrowedFd<'_>, target: &Path, directory: bool) -> Result<(), StepError> {
+    pub(crate) fn attach_prepared(
+        &mut self,
+        fd: BorrowedFd<'_>,
+        target: &Path,
+        directory: bool,
+    ) -> Result<(), StepError> {
         let what = || format!("mount on {}", target.display());
-        let missing = if directory { Missing::Directory } else { Missing::File };
-        let place = inroot::open_or_make(self.root, target, missing).step_with(what)?;
+        let missing = if directory { CreateIfMissing::Directory } else { CreateIfMissing::File };
+        let place = inroot::open_or_create(self.root, target, missing).step_with(what)?;
         sys::attach(fd, place.as_fd()).step_with(what)
     }
 
@@ -213,7 +219,7 @@ fn propagate(mount: BorrowedFd<'_>, plan: &MountPlan, default: Option<(u64, bool
 }
 
 /// Files of proc that are commonly covered by a bind mount. This is harmless, as Hoist reads nothing from them.
-const PROC_FILES: [&str; 12] = [
+const COVERABLE_PROC_FILES: [&str; 12] = [
     "/proc/cpuinfo",
     "/proc/diskstats",
     "/proc/meminfo",
@@ -237,7 +243,7 @@ fn check_target(target: BorrowedFd<'_>, mount: &MountPlan) -> Result<(), StepErr
         .f_type
         == libc::PROC_SUPER_MAGIC;
     let allowed = mount.kind == "proc"
-        || mount.options.bind && PROC_FILES.iter().any(|file| mount.target == Path::new(file))
+        || mount.options.bind && COVERABLE_PROC_FILES.iter().any(|file| mount.target == Path::new(file))
         || mount.options.bind && mount.target == Path::new("/proc");
     if inside_proc && !allowed {
         return Err(StepError::invalid(format!(

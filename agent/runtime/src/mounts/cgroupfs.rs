@@ -7,20 +7,20 @@ use std::path::Path;
 use rustix::fs::CWD;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 
-use super::attach::Tree;
+use super::attach::MountTreeBuilder;
 use super::filesystem;
-use super::inroot::{self, Missing};
+use super::inroot::{self, CreateIfMissing};
 use super::plan::MountPlan;
 use super::source::c_path;
-use crate::cgroup::{CgroupPath, Hierarchy, Layout};
-use crate::launch::step::{ResultExt, StepError};
+use crate::cgroup::{CgroupHierarchy, CgroupLayout, CgroupPath};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
 
 /// The part of the cgroup tree that a `cgroup` mount shows.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct View<'a> {
+pub(crate) struct CgroupMountView<'a> {
     /// The host's hierarchies.
-    pub layout: &'a Layout,
+    pub layout: &'a CgroupLayout,
     /// The container's cgroup.
     pub path: &'a CgroupPath,
     /// Whether the process has its own cgroup namespace, whose root is that cgroup.
@@ -28,11 +28,15 @@ pub(crate) struct View<'a> {
 }
 
 /// Mounts cgroup file systems of the same kind as the host's on `target`.
-pub(crate) fn mount(tree: &mut Tree<'_>, mount: &MountPlan, target: BorrowedFd<'_>) -> Result<(), StepError> {
+pub(crate) fn mount(
+    tree: &mut MountTreeBuilder<'_>,
+    mount: &MountPlan,
+    target: BorrowedFd<'_>,
+) -> Result<(), StepError> {
     let what = || format!("mount cgroup on {}", mount.target.display());
     let attrs = mount.options.attr.set | mount.options.recursive_attr.set;
     if let Some(unified) = tree.cgroup.layout.pure_v2() {
-        let new = one(unified, tree.cgroup, attrs).step_with(what)?;
+        let new = detached_hierarchy(unified, tree.cgroup, attrs).step_with(what)?;
         return sys::attach(new.as_fd(), target).step_with(what);
     }
     // Several hierarchies get one directory each, in a tmpfs that becomes read-only once they are in place.
@@ -40,9 +44,9 @@ pub(crate) fn mount(tree: &mut Tree<'_>, mount: &MountPlan, target: BorrowedFd<'
     let holder = filesystem::tmpfs(&[("mode", "755"), ("size", "64k")], writable, tree.label).step_with(what)?;
     sys::attach(holder.as_fd(), target).step_with(what)?;
     for hierarchy in tree.cgroup.layout.hierarchies() {
-        let place =
-            inroot::open_or_make(holder.as_fd(), Path::new(hierarchy.name()), Missing::Directory).step_with(what)?;
-        match one(hierarchy, tree.cgroup, attrs) {
+        let place = inroot::open_or_create(holder.as_fd(), Path::new(hierarchy.name()), CreateIfMissing::Directory)
+            .step_with(what)?;
+        match detached_hierarchy(hierarchy, tree.cgroup, attrs) {
             Ok(new) => sys::attach(new.as_fd(), place.as_fd()).step_with(what)?,
             // The container is not in every hierarchy: other programs' named ones are left out.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => continue,
@@ -61,7 +65,7 @@ pub(crate) fn mount(tree: &mut Tree<'_>, mount: &MountPlan, target: BorrowedFd<'
 
 /// Returns a detached mount of one hierarchy: from the cgroup namespace, or else the container's directory of the
 /// host's mount.
-fn one(hierarchy: &Hierarchy, view: View<'_>, attrs: u64) -> io::Result<OwnedFd> {
+fn detached_hierarchy(hierarchy: &CgroupHierarchy, view: CgroupMountView<'_>, attrs: u64) -> io::Result<OwnedFd> {
     if view.namespace {
         match fresh(hierarchy, attrs) {
             Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EBUSY)) => {}
@@ -74,7 +78,7 @@ fn one(hierarchy: &Hierarchy, view: View<'_>, attrs: u64) -> io::Result<OwnedFd>
     Ok(mount)
 }
 
-fn fresh(hierarchy: &Hierarchy, attrs: u64) -> io::Result<OwnedFd> {
+fn fresh(hierarchy: &CgroupHierarchy, attrs: u64) -> io::Result<OwnedFd> {
     let kind = if hierarchy.is_v2() { "cgroup2" } else { "cgroup" };
     let fs = rustix::mount::fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     rustix::mount::fsconfig_set_string(&fs, "source", "cgroup")?;

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::{AtFlags, Dir, FileType, Gid, Mode, OFlags, Timestamps, Uid};
 
 /// Trees deeper than this are refused, before they exhaust the stack.
-const MAX_DEPTH: usize = 256;
+const MAX_COPY_DEPTH: usize = 256;
 
 /// Copies the contents of the directory `from` (opened `O_PATH`) to `to`, including owners, modes and times.
 pub(crate) fn copy(from: BorrowedFd<'_>, to: BorrowedFd<'_>) -> io::Result<()> {
@@ -31,7 +31,7 @@ fn open_directory(parent: BorrowedFd<'_>, name: &CStr) -> io::Result<OwnedFd> {
 }
 
 fn copy_directory(from: BorrowedFd<'_>, to: BorrowedFd<'_>, depth: usize) -> io::Result<()> {
-    if depth > MAX_DEPTH {
+    if depth > MAX_COPY_DEPTH {
         return Err(io::Error::from_raw_os_error(libc::ELOOP));
     }
     for entry in Dir::read_from(from)? {

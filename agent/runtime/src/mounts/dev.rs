@@ -4,16 +4,16 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, Uid};
 
-use super::inroot::{self, Missing};
+use super::inroot::{self, CreateIfMissing};
 use super::plan::DevicePlan;
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys;
 
 /// The devices that every container has (config-linux.md, "Default Devices").
-const DEFAULTS: [(&str, u32, u32); 6] = [
+const DEFAULT_DEVICES: [(&str, u32, u32); 6] = [
     ("/dev/null", 1, 3),
     ("/dev/zero", 1, 5),
     ("/dev/full", 1, 7),
@@ -23,7 +23,7 @@ const DEFAULTS: [(&str, u32, u32); 6] = [
 ];
 
 /// The links of runtime-linux.md, "Dev symbolic links", and the path where programs look for new terminals.
-const LINKS: [(&str, &str); 5] = [
+const DEFAULT_DEV_LINKS: [(&str, &str); 5] = [
     ("/dev/fd", "/proc/self/fd"),
     ("/dev/stdin", "/proc/self/fd/0"),
     ("/dev/stdout", "/proc/self/fd/1"),
@@ -34,9 +34,16 @@ const LINKS: [(&str, &str); 5] = [
 /// Returns the default devices that the spec does not describe itself, followed by the spec's.
 fn all(devices: &[DevicePlan]) -> impl Iterator<Item = DevicePlan> {
     let described = |path: &str| devices.iter().any(|device| device.path == Path::new(path));
-    let defaults = DEFAULTS.into_iter().filter(move |(path, ..)| !described(path)).map(|(path, major, minor)| {
-        DevicePlan { path: PathBuf::from(path), kind: libc::S_IFCHR, major, minor, mode: 0o666, uid: 0, gid: 0 }
-    });
+    let defaults =
+        DEFAULT_DEVICES.into_iter().filter(move |(path, ..)| !described(path)).map(|(path, major, minor)| DevicePlan {
+            path: PathBuf::from(path),
+            kind: libc::S_IFCHR,
+            major,
+            minor,
+            mode: 0o666,
+            uid: 0,
+            gid: 0,
+        });
     defaults.chain(devices.iter().cloned())
 }
 
@@ -44,8 +51,8 @@ fn all(devices: &[DevicePlan]) -> impl Iterator<Item = DevicePlan> {
 /// namespace may not allow creating any.
 pub(crate) fn populate(root: BorrowedFd<'_>, devices: &[DevicePlan], bind: bool) -> Result<(), StepError> {
     for device in all(devices) {
-        let what = || format!("make device {}", device.path.display());
-        let made = if (bind || Ids::are_mapped()) && device.kind != libc::S_IFIFO {
+        let what = || format!("create device {}", device.path.display());
+        let made = if (bind || AvailableIds::are_mapped()) && device.kind != libc::S_IFIFO {
             Err(io::Error::from_raw_os_error(libc::EPERM))
         } else {
             make_node(root, &device)
@@ -55,8 +62,8 @@ pub(crate) fn populate(root: BorrowedFd<'_>, devices: &[DevicePlan], bind: bool)
             other => other.step_with(what)?,
         }
     }
-    for (path, target) in LINKS {
-        make_link(root, Path::new(path), target).step_with(|| format!("make link {path}"))?;
+    for (path, target) in DEFAULT_DEV_LINKS {
+        make_link(root, Path::new(path), target).step_with(|| format!("create link {path}"))?;
     }
     Ok(())
 }
@@ -96,7 +103,7 @@ fn bind_node(root: BorrowedFd<'_>, device: &DevicePlan) -> io::Result<()> {
         },
     };
     let mount = sys::clone_tree(node.as_fd(), c"", false, false)?;
-    let target = inroot::open_or_make(root, &device.path, Missing::File)?;
+    let target = inroot::open_or_create(root, &device.path, CreateIfMissing::File)?;
     sys::attach(mount.as_fd(), target.as_fd())
 }
 
@@ -140,7 +147,7 @@ fn make_link(root: BorrowedFd<'_>, path: &Path, target: &str) -> io::Result<()> 
 /// Mounts the terminal `slave` on `/dev/console`.
 pub(crate) fn console(root: BorrowedFd<'_>, slave: BorrowedFd<'_>) -> io::Result<()> {
     let mount = sys::clone_tree(slave, c"", false, false)?;
-    let target = inroot::open_or_make(root, Path::new("/dev/console"), Missing::File)?;
+    let target = inroot::open_or_create(root, Path::new("/dev/console"), CreateIfMissing::File)?;
     sys::attach(mount.as_fd(), target.as_fd())
 }
 

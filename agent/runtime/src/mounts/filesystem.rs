@@ -4,15 +4,15 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::Ids;
+use hoist_toolbox::ids::AvailableIds;
 use rustix::mount::{FsMountFlags, FsOpenFlags, MountAttrFlags};
 
 use super::plan::MountPlan;
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys;
 
 /// The longest option value that the kernel accepts through `fsconfig`.
-const LONGEST_VALUE: usize = 255;
+const MAX_FSCONFIG_VALUE_LEN: usize = 255;
 
 /// Creates the file system of a mount that is not a bind mount. `label` is the SELinux context, if there is one.
 pub(crate) fn create(mount: &MountPlan, label: Option<&str>) -> Result<OwnedFd, StepError> {
@@ -57,7 +57,7 @@ fn configure(fs: BorrowedFd<'_>, mount: &MountPlan, label: Option<&str>) -> io::
     for word in &mount.options.superblock {
         rustix::mount::fsconfig_set_flag(fs, *word)?;
     }
-    if mount.kind == "overlay" && Ids::are_mapped() {
+    if mount.kind == "overlay" && AvailableIds::are_mapped() {
         rustix::mount::fsconfig_set_flag(fs, "userxattr")?;
     }
     for (key, value) in &mount.options.data {
@@ -97,21 +97,21 @@ fn split_layers(text: &str) -> Vec<PathBuf> {
 
 /// The first kernel whose overlayfs accepts layers one by one. Older ones accept an option of any name and refuse it
 /// only once all are set, so trying it does not help.
-const LAYER_BY_LAYER: (u32, u32) = (6, 8);
+const MIN_KERNEL_LOWERDIR_APPEND: (u32, u32) = (6, 8);
 
 /// The first kernel whose overlayfs can skip syncing to the disk.
-pub(crate) const VOLATILE: (u32, u32) = (5, 10);
+pub(crate) const MIN_KERNEL_VOLATILE_OVERLAY: (u32, u32) = (5, 10);
 
 /// Sets the layers of an overlay, the topmost first.
 fn set_layers(fs: BorrowedFd<'_>, lower: &[PathBuf]) -> io::Result<()> {
-    if sys::kernel_version() >= LAYER_BY_LAYER {
+    if sys::kernel_version() >= MIN_KERNEL_LOWERDIR_APPEND {
         for layer in lower {
             rustix::mount::fsconfig_set_string(fs, "lowerdir+", layer)?;
         }
         return Ok(());
     }
     let all = joined_layers(lower);
-    if all.len() > LONGEST_VALUE {
+    if all.len() > MAX_FSCONFIG_VALUE_LEN {
         return Err(io::Error::from_raw_os_error(libc::E2BIG));
     }
     Ok(rustix::mount::fsconfig_set_string(fs, "lowerdir", all)?)
@@ -138,7 +138,7 @@ pub(crate) fn overlay(
     let mut too_long = false;
     let result = (|| -> io::Result<OwnedFd> {
         rustix::mount::fsconfig_set_string(&fs, "source", "overlay")?;
-        if Ids::are_mapped() {
+        if AvailableIds::are_mapped() {
             rustix::mount::fsconfig_set_flag(&fs, "userxattr")?;
         }
         if let Some(label) = label {
@@ -146,7 +146,7 @@ pub(crate) fn overlay(
         }
         set_layers(fs.as_fd(), lower).inspect_err(|error| too_long = error.raw_os_error() == Some(libc::E2BIG))?;
         if let Some((upper, work, volatile)) = upper {
-            too_long |= upper.as_os_str().len().max(work.as_os_str().len()) > LONGEST_VALUE;
+            too_long |= upper.as_os_str().len().max(work.as_os_str().len()) > MAX_FSCONFIG_VALUE_LEN;
             rustix::mount::fsconfig_set_string(&fs, "upperdir", upper)?;
             rustix::mount::fsconfig_set_string(&fs, "workdir", work)?;
             // With an index, the upper directory could not be used again after a crash of the machine.
@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_escaped_and_split_alike() {
+    fn lowerdir_escaping_round_trips() {
         let layers = vec![PathBuf::from("/a"), PathBuf::from("/b:c\\d")];
         assert_eq!(split_layers(&joined_layers(&layers)), layers);
     }

@@ -43,12 +43,12 @@ pub(crate) fn namespace(uid: &[IdRange], gid: &[IdRange]) -> io::Result<OwnedFd>
     let (hold, release) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
     // SAFETY: `launch` requires a process with a single thread; the child only waits.
     match unsafe { sys::fork(CLONE_NEWUSER, None) }? {
-        sys::Fork::Child => {
+        sys::ForkOutcome::Child => {
             drop(release);
             let _ = rustix::io::read(&hold, &mut [0; 1]);
             sys::exit_now(0)
         }
-        sys::Fork::Parent { pid, .. } => {
+        sys::ForkOutcome::Parent { pid, .. } => {
             let result = write_maps(pid, uid, gid).and_then(|()| open_user(pid));
             drop(release);
             sys::waitpid(pid)?;

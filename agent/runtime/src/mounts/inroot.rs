@@ -12,7 +12,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{FileType, Mode, OFlags, ResolveFlags};
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
-const MAX_LINKS: usize = 40;
+const MAX_SYMLINKS: usize = 40;
 
 /// Opens `path` as seen from inside `root`.
 pub(crate) fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
@@ -31,7 +31,7 @@ pub(crate) fn open(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Resu
 
 /// The kind of file to create if a path does not exist.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Missing {
+pub(crate) enum CreateIfMissing {
     /// A directory.
     Directory,
     /// An empty file, and the directory that contains it.
@@ -39,15 +39,15 @@ pub(crate) enum Missing {
 }
 
 /// Opens (`O_PATH`) the file to which `path` leads inside `root`, and creates it if it does not exist.
-pub(crate) fn open_or_make(root: BorrowedFd<'_>, path: &Path, missing: Missing) -> io::Result<OwnedFd> {
+pub(crate) fn open_or_create(root: BorrowedFd<'_>, path: &Path, missing: CreateIfMissing) -> io::Result<OwnedFd> {
     match open(root, path, OFlags::PATH) {
         Err(error) if error.raw_os_error() == Some(libc::ENOENT) => make(root, path, missing, 0),
         other => other,
     }
 }
 
-fn make(root: BorrowedFd<'_>, path: &Path, missing: Missing, links: usize) -> io::Result<OwnedFd> {
-    if links > MAX_LINKS {
+fn make(root: BorrowedFd<'_>, path: &Path, missing: CreateIfMissing, links: usize) -> io::Result<OwnedFd> {
+    if links > MAX_SYMLINKS {
         return Err(io::Error::from_raw_os_error(libc::ELOOP));
     }
     let mut here = open(root, Path::new("/"), OFlags::PATH | OFlags::DIRECTORY)?;
@@ -63,7 +63,7 @@ fn make(root: BorrowedFd<'_>, path: &Path, missing: Missing, links: usize) -> io
         }
         let nofollow = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let found = match rustix::fs::openat(&here, name.as_os_str(), nofollow, Mode::empty()) {
-            Err(rustix::io::Errno::NOENT) => make_one(here.as_fd(), name, last && missing == Missing::File)?,
+            Err(rustix::io::Errno::NOENT) => make_one(here.as_fd(), name, last && missing == CreateIfMissing::File)?,
             other => other?,
         };
         if FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode) == FileType::Symlink {
@@ -115,12 +115,12 @@ pub(crate) fn open_parent<'p>(root: BorrowedFd<'_>, path: &'p Path) -> io::Resul
         return Ok(None);
     };
     let parent = path.parent().unwrap_or(Path::new("/"));
-    Ok(Some((open_or_make(root, parent, Missing::Directory)?, name)))
+    Ok(Some((open_or_create(root, parent, CreateIfMissing::Directory)?, name)))
 }
 
 /// Opens (`O_PATH`) the directory at `path`, created if missing. If the last component is a link, opens the link
 /// itself.
-pub(crate) fn open_or_make_itself(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
+pub(crate) fn open_or_create_nofollow(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
     let Some((parent, name)) = open_parent(root, path)? else {
         return open(root, Path::new("/"), OFlags::PATH);
     };
@@ -150,10 +150,10 @@ mod tests {
     }
 
     #[test]
-    fn missing_directories_and_files_are_made() {
+    fn missing_directories_and_files_are_created() {
         let (dir, root) = root();
-        open_or_make(root.as_fd(), Path::new("/a/b/c"), Missing::Directory).unwrap();
-        open_or_make(root.as_fd(), Path::new("a/b/f"), Missing::File).unwrap();
+        open_or_create(root.as_fd(), Path::new("/a/b/c"), CreateIfMissing::Directory).unwrap();
+        open_or_create(root.as_fd(), Path::new("a/b/f"), CreateIfMissing::File).unwrap();
         assert!(dir.path().join("a/b/c").is_dir());
         assert!(dir.path().join("a/b/f").is_file());
     }
@@ -164,10 +164,10 @@ mod tests {
         symlink("/etc", dir.path().join("abs")).unwrap();
         symlink("../../../../up", dir.path().join("rel")).unwrap();
         symlink("/gone/there", dir.path().join("dangling")).unwrap();
-        open_or_make(root.as_fd(), Path::new("/abs/x"), Missing::File).unwrap();
-        open_or_make(root.as_fd(), Path::new("/rel/y"), Missing::Directory).unwrap();
-        open_or_make(root.as_fd(), Path::new("/dangling"), Missing::File).unwrap();
-        open_or_make(root.as_fd(), Path::new("/../../esc"), Missing::Directory).unwrap();
+        open_or_create(root.as_fd(), Path::new("/abs/x"), CreateIfMissing::File).unwrap();
+        open_or_create(root.as_fd(), Path::new("/rel/y"), CreateIfMissing::Directory).unwrap();
+        open_or_create(root.as_fd(), Path::new("/dangling"), CreateIfMissing::File).unwrap();
+        open_or_create(root.as_fd(), Path::new("/../../esc"), CreateIfMissing::Directory).unwrap();
         assert!(dir.path().join("etc/x").is_file());
         assert!(dir.path().join("up/y").is_dir());
         assert!(dir.path().join("gone/there").is_file());
@@ -176,11 +176,11 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_of_links_is_refused() {
+    fn symlink_loop_is_rejected() {
         let (dir, root) = root();
         symlink("b", dir.path().join("a")).unwrap();
         symlink("a", dir.path().join("b")).unwrap();
-        let error = open_or_make(root.as_fd(), Path::new("/a/x"), Missing::File).unwrap_err();
+        let error = open_or_create(root.as_fd(), Path::new("/a/x"), CreateIfMissing::File).unwrap_err();
         assert_eq!(error.raw_os_error(), Some(libc::ELOOP));
     }
 }

@@ -32,7 +32,7 @@ pub(crate) struct MountOptions {
 
 /// The effect of one option.
 #[derive(Clone, Copy)]
-enum Effect {
+enum MountOptionEffect {
     /// Sets and clears attributes of the mount.
     Attr {
         set: u64,
@@ -56,61 +56,61 @@ enum Effect {
     Idmap(bool),
 }
 
-const fn set(bits: u64) -> Effect {
-    Effect::Attr { set: bits, clear: 0 }
+const fn set(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::Attr { set: bits, clear: 0 }
 }
-const fn clear(bits: u64) -> Effect {
-    Effect::Attr { set: 0, clear: bits }
+const fn clear(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::Attr { set: 0, clear: bits }
 }
-const fn atime(bits: u64) -> Effect {
-    Effect::Attr { set: bits, clear: MOUNT_ATTR_ATIME }
+const fn atime(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::Attr { set: bits, clear: MOUNT_ATTR_ATIME }
 }
-const fn set_all(bits: u64) -> Effect {
-    Effect::RecursiveAttr { set: bits, clear: 0 }
+const fn set_all(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::RecursiveAttr { set: bits, clear: 0 }
 }
-const fn clear_all(bits: u64) -> Effect {
-    Effect::RecursiveAttr { set: 0, clear: bits }
+const fn clear_all(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::RecursiveAttr { set: 0, clear: bits }
 }
-const fn atime_all(bits: u64) -> Effect {
-    Effect::RecursiveAttr { set: bits, clear: MOUNT_ATTR_ATIME }
+const fn atime_all(bits: u64) -> MountOptionEffect {
+    MountOptionEffect::RecursiveAttr { set: bits, clear: MOUNT_ATTR_ATIME }
 }
 
 /// Every option that does not belong to a particular file system. OCI runtime specification, config.md, "Linux mount
 /// options".
-const OPTIONS: &[(&str, Effect)] = &[
-    ("async", Effect::Default),
+const GENERIC_MOUNT_OPTIONS: &[(&str, MountOptionEffect)] = &[
+    ("async", MountOptionEffect::Default),
     ("atime", atime(0)),
-    ("bind", Effect::Bind),
-    ("defaults", Effect::Default),
+    ("bind", MountOptionEffect::Bind),
+    ("defaults", MountOptionEffect::Default),
     ("dev", clear(MOUNT_ATTR_NODEV)),
     ("diratime", clear(MOUNT_ATTR_NODIRATIME)),
-    ("dirsync", Effect::Superblock),
+    ("dirsync", MountOptionEffect::Superblock),
     ("exec", clear(MOUNT_ATTR_NOEXEC)),
-    ("idmap", Effect::Idmap(false)),
-    ("iversion", Effect::Superblock),
-    ("lazytime", Effect::Superblock),
-    ("loud", Effect::Default),
-    ("mand", Effect::Superblock),
+    ("idmap", MountOptionEffect::Idmap(false)),
+    ("iversion", MountOptionEffect::Superblock),
+    ("lazytime", MountOptionEffect::Superblock),
+    ("loud", MountOptionEffect::Default),
+    ("mand", MountOptionEffect::Superblock),
     ("noatime", atime(MOUNT_ATTR_NOATIME)),
     ("nodev", set(MOUNT_ATTR_NODEV)),
     ("nodiratime", set(MOUNT_ATTR_NODIRATIME)),
     ("noexec", set(MOUNT_ATTR_NOEXEC)),
-    ("noiversion", Effect::Default),
-    ("nolazytime", Effect::Default),
-    ("nomand", Effect::Default),
+    ("noiversion", MountOptionEffect::Default),
+    ("nolazytime", MountOptionEffect::Default),
+    ("nomand", MountOptionEffect::Default),
     ("norelatime", atime(0)),
     ("nostrictatime", atime(0)),
     ("nosuid", set(MOUNT_ATTR_NOSUID)),
     ("nosymfollow", set(MOUNT_ATTR_NOSYMFOLLOW)),
-    ("private", Effect::Propagation(libc::MS_PRIVATE, false)),
+    ("private", MountOptionEffect::Propagation(libc::MS_PRIVATE, false)),
     ("ratime", atime_all(0)),
-    ("rbind", Effect::RecursiveBind),
+    ("rbind", MountOptionEffect::RecursiveBind),
     ("rdev", clear_all(MOUNT_ATTR_NODEV)),
     ("rdiratime", clear_all(MOUNT_ATTR_NODIRATIME)),
     ("relatime", atime(0)),
-    ("remount", Effect::Remount),
+    ("remount", MountOptionEffect::Remount),
     ("rexec", clear_all(MOUNT_ATTR_NOEXEC)),
-    ("ridmap", Effect::Idmap(true)),
+    ("ridmap", MountOptionEffect::Idmap(true)),
     ("rnoatime", atime_all(MOUNT_ATTR_NOATIME)),
     ("rnodev", set_all(MOUNT_ATTR_NODEV)),
     ("rnodiratime", set_all(MOUNT_ATTR_NODIRATIME)),
@@ -120,31 +120,31 @@ const OPTIONS: &[(&str, Effect)] = &[
     ("rnosuid", set_all(MOUNT_ATTR_NOSUID)),
     ("rnosymfollow", set_all(MOUNT_ATTR_NOSYMFOLLOW)),
     ("ro", set(MOUNT_ATTR_RDONLY)),
-    ("rprivate", Effect::Propagation(libc::MS_PRIVATE, true)),
+    ("rprivate", MountOptionEffect::Propagation(libc::MS_PRIVATE, true)),
     ("rrelatime", atime_all(0)),
     ("rro", set_all(MOUNT_ATTR_RDONLY)),
     ("rrw", clear_all(MOUNT_ATTR_RDONLY)),
-    ("rshared", Effect::Propagation(libc::MS_SHARED, true)),
-    ("rslave", Effect::Propagation(libc::MS_SLAVE, true)),
+    ("rshared", MountOptionEffect::Propagation(libc::MS_SHARED, true)),
+    ("rslave", MountOptionEffect::Propagation(libc::MS_SLAVE, true)),
     ("rstrictatime", atime_all(MOUNT_ATTR_STRICTATIME)),
     ("rsuid", clear_all(MOUNT_ATTR_NOSUID)),
     ("rsymfollow", clear_all(MOUNT_ATTR_NOSYMFOLLOW)),
-    ("runbindable", Effect::Propagation(libc::MS_UNBINDABLE, true)),
+    ("runbindable", MountOptionEffect::Propagation(libc::MS_UNBINDABLE, true)),
     ("rw", clear(MOUNT_ATTR_RDONLY)),
-    ("shared", Effect::Propagation(libc::MS_SHARED, false)),
-    ("silent", Effect::Default),
-    ("slave", Effect::Propagation(libc::MS_SLAVE, false)),
+    ("shared", MountOptionEffect::Propagation(libc::MS_SHARED, false)),
+    ("silent", MountOptionEffect::Default),
+    ("slave", MountOptionEffect::Propagation(libc::MS_SLAVE, false)),
     ("strictatime", atime(MOUNT_ATTR_STRICTATIME)),
     ("suid", clear(MOUNT_ATTR_NOSUID)),
     ("symfollow", clear(MOUNT_ATTR_NOSYMFOLLOW)),
-    ("sync", Effect::Superblock),
-    ("tmpcopyup", Effect::CopyUp),
-    ("unbindable", Effect::Propagation(libc::MS_UNBINDABLE, false)),
+    ("sync", MountOptionEffect::Superblock),
+    ("tmpcopyup", MountOptionEffect::CopyUp),
+    ("unbindable", MountOptionEffect::Propagation(libc::MS_UNBINDABLE, false)),
 ];
 
 /// Returns the names of all options that do not belong to a particular file system.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    OPTIONS.iter().map(|(name, _)| *name)
+    GENERIC_MOUNT_OPTIONS.iter().map(|(name, _)| *name)
 }
 
 impl MountOptions {
@@ -153,8 +153,8 @@ impl MountOptions {
         let mut parsed = Self::default();
         for option in options {
             let option = option.as_ref();
-            match OPTIONS.binary_search_by_key(&option, |(name, _)| name) {
-                Ok(index) => parsed.take(OPTIONS[index].0, OPTIONS[index].1),
+            match GENERIC_MOUNT_OPTIONS.binary_search_by_key(&option, |(name, _)| name) {
+                Ok(index) => parsed.take(GENERIC_MOUNT_OPTIONS[index].0, GENERIC_MOUNT_OPTIONS[index].1),
                 Err(_) if option.is_empty() => {}
                 Err(_) => parsed.data.push(match option.split_once('=') {
                     Some((key, value)) => (key.to_owned(), Some(value.to_owned())),
@@ -165,25 +165,25 @@ impl MountOptions {
         parsed
     }
 
-    fn take(&mut self, name: &'static str, effect: Effect) {
+    fn take(&mut self, name: &'static str, effect: MountOptionEffect) {
         let apply = |attr: &mut MountAttr, set: u64, clear: u64| {
             attr.set = attr.set & !clear | set;
             attr.clear = attr.clear & !(set & !MOUNT_ATTR_ATIME) | clear;
         };
         match effect {
-            Effect::Attr { set, clear } => apply(&mut self.attr, set, clear),
-            Effect::RecursiveAttr { set, clear } => apply(&mut self.recursive_attr, set, clear),
-            Effect::Propagation(flag, recursive) => self.propagation.push((flag, recursive)),
-            Effect::Superblock => self.superblock.push(name),
-            Effect::Default => {}
-            Effect::Bind => self.bind = true,
-            Effect::RecursiveBind => {
+            MountOptionEffect::Attr { set, clear } => apply(&mut self.attr, set, clear),
+            MountOptionEffect::RecursiveAttr { set, clear } => apply(&mut self.recursive_attr, set, clear),
+            MountOptionEffect::Propagation(flag, recursive) => self.propagation.push((flag, recursive)),
+            MountOptionEffect::Superblock => self.superblock.push(name),
+            MountOptionEffect::Default => {}
+            MountOptionEffect::Bind => self.bind = true,
+            MountOptionEffect::RecursiveBind => {
                 self.bind = true;
                 self.recursive = true;
             }
-            Effect::Remount => self.remount = true,
-            Effect::CopyUp => self.copy_up = true,
-            Effect::Idmap(recursive) => self.idmap = Some(recursive),
+            MountOptionEffect::Remount => self.remount = true,
+            MountOptionEffect::CopyUp => self.copy_up = true,
+            MountOptionEffect::Idmap(recursive) => self.idmap = Some(recursive),
         }
     }
 }
@@ -193,12 +193,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted() {
-        assert!(OPTIONS.is_sorted_by(|a, b| a.0 < b.0));
+    fn mount_option_table_is_sorted() {
+        assert!(GENERIC_MOUNT_OPTIONS.is_sorted_by(|a, b| a.0 < b.0));
     }
 
     #[test]
-    fn later_options_win() {
+    fn later_mount_options_override_earlier_ones() {
         let options = MountOptions::parse(["ro", "nosuid", "rw", "noatime", "strictatime"]);
         assert_eq!(options.attr.set, MOUNT_ATTR_NOSUID | MOUNT_ATTR_STRICTATIME);
         assert_eq!(options.attr.clear, MOUNT_ATTR_RDONLY | MOUNT_ATTR_ATIME);
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_options_are_the_file_systems_own() {
+    fn unknown_options_are_passed_to_the_file_system() {
         let options = MountOptions::parse(["size=64k", "newinstance", "rbind", "rslave", "rro"]);
         assert_eq!(options.data, [("size".into(), Some("64k".into())), ("newinstance".into(), None)]);
         assert!(options.bind && options.recursive);

@@ -8,7 +8,7 @@ use rustix::fs::OFlags;
 
 use super::attach::plain_attrs;
 use super::{dev, filesystem, inroot};
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys::{self, MOUNT_ATTR_RDONLY, MountAttr};
 
 /// Opens a path; returns `None` if it does not exist.

@@ -8,7 +8,7 @@ use oci_spec::runtime::{LinuxDevice, LinuxDeviceType, Mount};
 
 use super::options::MountOptions;
 use crate::launch::LaunchError;
-use crate::launch::plan::{CLONE_NEWNS, CLONE_NEWUSER, IdRange, Namespaces, id_ranges};
+use crate::launch::plan::{CLONE_NEWNS, CLONE_NEWUSER, IdRange, NamespacePlan, id_ranges};
 
 /// One mount.
 #[derive(Debug, Clone)]
@@ -62,7 +62,7 @@ fn invalid<T>(text: impl Into<String>) -> Result<T, LaunchError> {
 pub(crate) fn mount_plans(
     mounts: &[Mount],
     bundle: &Path,
-    namespaces: &Namespaces,
+    namespaces: &NamespacePlan,
 ) -> Result<Vec<MountPlan>, LaunchError> {
     if !mounts.is_empty() && !namespaces.has(CLONE_NEWNS) {
         return invalid("mounts need a separate mount namespace");
@@ -70,7 +70,7 @@ pub(crate) fn mount_plans(
     mounts.iter().map(|mount| mount_plan(mount, bundle, namespaces)).collect()
 }
 
-fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &Namespaces) -> Result<MountPlan, LaunchError> {
+fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &NamespacePlan) -> Result<MountPlan, LaunchError> {
     let destination = mount.destination();
     if destination.as_os_str().is_empty() || destination.as_os_str().as_bytes().contains(&0) {
         return invalid(format!("mounts: {destination:?} is not a valid path"));

@@ -8,13 +8,13 @@ use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::UnmountFlags;
 
 use super::source::{RootSource, c_path};
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys;
 
 /// Separates the new mount namespace from the one that it was copied from.
 pub(crate) fn isolate(propagation: Option<(u64, bool)>) -> Result<(), StepError> {
     sys::set_propagation(c"/", towards_host(propagation) | libc::MS_REC)
-        .step("cut the mount namespace off from the host's")
+        .step("isolate the mount namespace from the host's")
 }
 
 /// Returns the propagation for mounts that come from the host. At most, new mounts of the host may appear in the
@@ -57,7 +57,7 @@ pub(crate) fn attach(source: RootSource, place: &Path, propagation: Option<(u64,
 
 /// How the new root becomes the root.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Enter {
+pub(crate) enum RootSwitchMethod {
     /// `pivot_root`, which removes the old root.
     Pivot,
     /// Moves the new root over the old one; for an initramfs, whose root cannot be pivoted away.
@@ -67,20 +67,20 @@ pub(crate) enum Enter {
 }
 
 /// Makes `root` the root and the working directory.
-pub(crate) fn enter(root: &OwnedFd, how: Enter) -> Result<(), StepError> {
+pub(crate) fn enter(root: &OwnedFd, how: RootSwitchMethod) -> Result<(), StepError> {
     rustix::process::fchdir(root).step("enter the root file system")?;
     match how {
-        Enter::Pivot => {
+        RootSwitchMethod::Pivot => {
             // As both arguments are the same directory, the old root is stacked on the new one and can be detached from
             // there. It is already separated from the host.
             rustix::process::pivot_root(".", ".").step("make the container's root file system the root")?;
             rustix::mount::unmount(".", UnmountFlags::DETACH).step("detach the host's root file system")?;
         }
-        Enter::Move => {
+        RootSwitchMethod::Move => {
             rustix::mount::mount_move(".", "/").step("move the container's root file system over the root")?;
             rustix::process::chroot(".").step("enter the root file system")?;
         }
-        Enter::Chroot => rustix::process::chroot(".").step("enter the root file system")?,
+        RootSwitchMethod::Chroot => rustix::process::chroot(".").step("enter the root file system")?,
     }
     rustix::process::chdir("/").step("enter the root file system")
 }

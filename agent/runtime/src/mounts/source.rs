@@ -14,7 +14,7 @@ use rustix::fs::CWD;
 use super::filesystem;
 use super::plan::MountPlan;
 use crate::launch::Rootfs;
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::sys;
 
 /// The root file system.
@@ -31,7 +31,7 @@ pub(crate) enum RootSource {
 
 /// All sources of a container.
 #[derive(Debug)]
-pub(crate) struct Sources {
+pub(crate) struct MountSources {
     pub root: RootSource,
     /// One for each mount of the plan; `None` if it is not a bind mount, or if its source lies in the container's root.
     pub binds: Vec<Option<OwnedFd>>,
@@ -59,7 +59,7 @@ pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool, label: Option<&str>) 
         }
         _ if !own_mounts => Err(StepError::invalid("an overlay needs a separate mount namespace".into())),
         Rootfs::Overlay { lower, upper, work, volatile } => {
-            let volatile = *volatile && sys::kernel_version() >= filesystem::VOLATILE;
+            let volatile = *volatile && sys::kernel_version() >= filesystem::MIN_KERNEL_VOLATILE_OVERLAY;
             if let Some(mount) = filesystem::overlay(lower, Some((upper, work, volatile)), label)? {
                 return Ok(RootSource::Detached(mount));
             }
@@ -89,7 +89,7 @@ fn legacy_overlay(lower: &[PathBuf], more: &str, label: Option<&str>) -> Result<
     let base = common_directory(lower);
     let relative: Vec<PathBuf> =
         lower.iter().map(|layer| layer.strip_prefix(&base).map_or_else(|_| layer.clone(), Path::to_owned)).collect();
-    let user = if hoist_toolbox::ids::Ids::are_mapped() { ",userxattr" } else { "" };
+    let user = if hoist_toolbox::ids::AvailableIds::are_mapped() { ",userxattr" } else { "" };
     // The quotes keep the comma between categories from ending the option.
     let context = label.map(|label| format!(",context=\"{label}\"")).unwrap_or_default();
     let options = format!("lowerdir={}{more}{user}{context}", filesystem::joined_layers(&relative));
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn layers_are_relative_to_what_they_have_in_common() {
+    fn layers_are_relative_to_their_common_directory() {
         let common = |paths: &[&str]| common_directory(&paths.iter().map(PathBuf::from).collect::<Vec<_>>());
         assert_eq!(common(&["/a/b/1", "/a/b/2"]), Path::new("/a/b"));
         assert_eq!(common(&["/a/b", "/a/b/2"]), Path::new("/a"));

@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 
 use super::ProcessPlan;
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::procfs::Procfs;
 use crate::sys;
 
@@ -18,7 +18,7 @@ const PR_CAP_AMBIENT_CLEAR_ALL: u64 = 4;
 /// The search path for commands if the process's environment has no PATH.
 const DEFAULT_PATH: &[u8] = b"/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Returns the name of a resource limit as people write it.
+/// Returns the user-facing name of a resource limit.
 fn ulimit(resource: u32) -> String {
     let names = ["cpu", "fsize", "data", "stack", "core", "rss", "nproc", "nofile", "memlock", "as", "locks"];
     let more = ["sigpending", "msgqueue", "nice", "rtprio", "rttime"];
@@ -27,7 +27,7 @@ fn ulimit(resource: u32) -> String {
 }
 
 /// Applies limits, scheduling and labels, which need the privileges that are dropped next.
-pub(crate) fn privileged(plan: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError> {
+pub(crate) fn apply_privileged_settings(plan: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError> {
     for (resource, limit) in &plan.rlimits {
         // SAFETY: `limit` lives through the call, and the old limit is not requested.
         let result = unsafe { libc::prlimit64(0, *resource, limit, std::ptr::null_mut()) };
@@ -66,7 +66,7 @@ pub(crate) fn change_directory(cwd: &CStr) -> Result<(), StepError> {
 }
 
 /// Takes on the user, the groups and the capabilities. `set_groups` says whether to set the supplementary groups.
-pub(crate) fn identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), StepError> {
+pub(crate) fn set_identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), StepError> {
     let own = sys::capget().step("read capabilities")?;
     for cap in 0..64 {
         if plan.caps.bounding & 1 << cap != 0 {
@@ -86,7 +86,7 @@ pub(crate) fn identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), StepE
         sys::setgroups(&plan.groups).step("set supplementary groups")?;
     } else if !plan.groups.is_empty() {
         return Err(StepError::invalid(
-            "process.user.additionalGids: the container's user namespace does not allow to set groups".into(),
+            "process.user.additionalGids: the container's user namespace does not allow setting groups".into(),
         ));
     }
     sys::setresgid(plan.gid).step_with(|| format!("become group {}", plan.gid))?;
@@ -94,7 +94,7 @@ pub(crate) fn identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), StepE
     sys::prctl(libc::PR_SET_KEEPCAPS, 1, 0).step("keep capabilities")?;
     sys::setresuid(plan.uid).step_with(|| format!("become user {}", plan.uid))?;
     sys::prctl(libc::PR_SET_KEEPCAPS, 0, 0).step("keep capabilities")?;
-    let caps = plan.caps.within(own.permitted);
+    let caps = plan.caps.restricted_to(own.permitted);
     sys::capset(sys::CapSets { effective: caps.effective, permitted: caps.permitted, inheritable: caps.inheritable })
         .step("set capabilities")?;
     match sys::prctl(PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL, 0) {

@@ -3,7 +3,7 @@
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilities};
 
 /// All capabilities, ordered by number.
-const ORDER: [Capability; 41] = [
+const CAPABILITIES_BY_NUMBER: [Capability; 41] = [
     Capability::Chown,
     Capability::DacOverride,
     Capability::DacReadSearch,
@@ -49,7 +49,7 @@ const ORDER: [Capability; 41] = [
 
 /// Returns all capabilities that this crate knows, ordered by number.
 pub fn all() -> impl Iterator<Item = Capability> {
-    ORDER.into_iter()
+    CAPABILITIES_BY_NUMBER.into_iter()
 }
 
 /// The five capability sets, with one bit per capability.
@@ -78,7 +78,7 @@ impl CapPlan {
     /// Reduces the sets to the capabilities in `available`: one that cannot be granted is not an error (config.md,
     /// "Linux Process"). The result follows the kernel's own rules: effective within permitted, ambient within
     /// permitted and inheritable.
-    pub(crate) fn within(self, available: u64) -> Self {
+    pub(crate) fn restricted_to(self, available: u64) -> Self {
         let permitted = self.permitted & available;
         let inheritable = self.inheritable & available;
         Self {
@@ -96,7 +96,7 @@ fn mask(set: &Capabilities) -> u64 {
 }
 
 fn number(cap: Capability) -> usize {
-    ORDER.iter().position(|known| *known == cap).expect("the table has every capability of the enum")
+    CAPABILITIES_BY_NUMBER.iter().position(|known| *known == cap).expect("the table has every capability of the enum")
 }
 
 #[cfg(test)]
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_the_kernels() {
+    fn capability_numbers_match_the_kernel() {
         assert_eq!(number(Capability::Chown), 0);
         assert_eq!(number(Capability::SysAdmin), 21);
         assert_eq!(number(Capability::Setfcap), 31);
@@ -113,9 +113,9 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_granted_is_left_out() {
+    fn unavailable_capabilities_are_dropped() {
         let plan = CapPlan { bounding: 7, effective: 7, permitted: 7, inheritable: 3, ambient: 7 };
-        let left = plan.within(5);
+        let left = plan.restricted_to(5);
         assert_eq!(left, CapPlan { bounding: 7, effective: 5, permitted: 5, inheritable: 1, ambient: 1 });
     }
 }

@@ -8,11 +8,11 @@ use std::os::unix::fs::FileExt;
 use rustix::fs::{Access, AtFlags, CWD, FileType, Mode, OFlags, StatVfsMountFlags};
 
 /// The maximum length of a script's first line, as in the kernel.
-const HEAD: usize = 256;
+const MAX_SHEBANG_BYTES: usize = 256;
 /// The kernel's maximum length of a path.
 const PATH_MAX: u64 = 4096;
 /// The maximum number of program headers to examine; a program has about a dozen.
-const PROGRAM_HEADERS: u16 = 256;
+const MAX_PROGRAM_HEADERS: u16 = 256;
 
 /// Explains why executing `path` gave `errno`, if the file shows it. Must be called where the command was to run, with
 /// its rights, so that the message reveals nothing that the command may not read.
@@ -46,7 +46,7 @@ fn permission(path: &CStr) -> Option<String> {
     if !may_execute(path) {
         return Some(format!("{name} has no execute permission: set it with chmod +x, or with COPY --chmod=755"));
     }
-    let need = Need::of(path)?;
+    let need = ExecDependency::of(path)?;
     (!may_execute(&need.path)).then(|| format!("{name} needs {need}, which has no execute permission"))
 }
 
@@ -55,11 +55,11 @@ fn missing(path: &CStr) -> Option<String> {
     let mut path = path.to_owned();
     // A script's interpreter may itself be a script; the kernel follows no more than five.
     for _ in 0..6 {
-        let need = Need::of(&path)?;
+        let need = ExecDependency::of(&path)?;
         if rustix::fs::access(&need.path, Access::EXISTS).is_err() {
             let why = match need.path.to_bytes() {
                 [.., b'\r'] => ": the file has Windows line ends",
-                _ if need.kind == LOADER => ": the program was built for a system with another C library",
+                _ if need.kind == LOADER_LABEL => ": the program was built for a system with another C library",
                 _ => "",
             };
             return Some(format!("{} is there, its {need} is not{why}", path.to_string_lossy()));
@@ -72,7 +72,7 @@ fn missing(path: &CStr) -> Option<String> {
 /// Explains what is wrong with a file whose format the kernel does not know.
 fn format(path: &CStr) -> Option<String> {
     let name = path.to_string_lossy();
-    let head = Head::read(path)?;
+    let head = ExecutableHeader::read(path)?;
     if let Some(machine) = head.machine() {
         let own = std::env::consts::ARCH;
         let (theirs, ours) = (architecture(machine), architecture_of(own));
@@ -91,46 +91,49 @@ fn format(path: &CStr) -> Option<String> {
     })
 }
 
-const INTERPRETER: &str = "interpreter";
-const LOADER: &str = "dynamic loader";
+const INTERPRETER_LABEL: &str = "interpreter";
+const LOADER_LABEL: &str = "dynamic loader";
 
 /// Another file that the kernel must load to run the first one.
-struct Need {
+struct ExecDependency {
     kind: &'static str,
     path: CString,
 }
 
-impl std::fmt::Display for Need {
+impl std::fmt::Display for ExecDependency {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {:?}", self.kind, self.path.to_string_lossy())
     }
 }
 
-impl Need {
+impl ExecDependency {
     fn of(path: &CStr) -> Option<Self> {
-        let head = Head::read(path)?;
+        let head = ExecutableHeader::read(path)?;
         if let Some(line) = head.bytes().strip_prefix(b"#!") {
             let line = line.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_start();
             let word = line.split(|byte| matches!(byte, b' ' | b'\t')).next().unwrap_or_default();
-            return Some(Self { kind: INTERPRETER, path: CString::new(word).ok().filter(|word| !word.is_empty())? });
+            return Some(Self {
+                kind: INTERPRETER_LABEL,
+                path: CString::new(word).ok().filter(|word| !word.is_empty())?,
+            });
         }
-        Some(Self { kind: LOADER, path: head.loader()? })
+        Some(Self { kind: LOADER_LABEL, path: head.loader()? })
     }
 }
 
 /// The beginning of an executable file.
-struct Head {
+struct ExecutableHeader {
     file: File,
-    bytes: [u8; HEAD],
+    bytes: [u8; MAX_SHEBANG_BYTES],
     length: usize,
 }
 
-impl Head {
+impl ExecutableHeader {
     fn read(path: &CStr) -> Option<Self> {
         // It was a regular file a moment ago. If it is a pipe by now, do not wait for a writer.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(CWD, path, flags, Mode::empty()).ok()?);
-        let mut bytes = [0; HEAD];
+        let mut bytes = [0; MAX_SHEBANG_BYTES];
         let length = file.read_at(&mut bytes, 0).ok()?;
         Some(Self { file, bytes, length })
     }
@@ -144,14 +147,14 @@ impl Head {
         self.elf()?.u16(18)
     }
 
-    fn elf(&self) -> Option<Elf<'_>> {
+    fn elf(&self) -> Option<ElfHeader<'_>> {
         let bytes = self.bytes();
         let big = match bytes {
             [0x7f, b'E', b'L', b'F', 1 | 2, 1, ..] => false,
             [0x7f, b'E', b'L', b'F', 1 | 2, 2, ..] => true,
             _ => return None,
         };
-        Some(Elf { bytes, big })
+        Some(ElfHeader { bytes, big })
     }
 
     /// Returns the path of the dynamic loader that an ELF program requests.
@@ -164,12 +167,12 @@ impl Head {
         } else {
             (elf.u32(28)?.into(), elf.u16(42)?, elf.u16(44)?)
         };
-        for index in 0..u64::from(count.min(PROGRAM_HEADERS)) {
+        for index in 0..u64::from(count.min(MAX_PROGRAM_HEADERS)) {
             let mut entry = [0; 56];
             let length = if wide { 56 } else { 32 };
             let offset = table.checked_add(index * u64::from(size))?;
             self.file.read_exact_at(&mut entry[..length], offset).ok()?;
-            let entry = Elf { bytes: &entry, big: elf.big };
+            let entry = ElfHeader { bytes: &entry, big: elf.big };
             if entry.u32(0)? != PT_INTERP {
                 continue;
             }
@@ -184,12 +187,12 @@ impl Head {
 }
 
 /// The header of an ELF file, with the file's byte order.
-struct Elf<'a> {
+struct ElfHeader<'a> {
     bytes: &'a [u8],
     big: bool,
 }
 
-impl Elf<'_> {
+impl ElfHeader<'_> {
     fn at<const N: usize>(&self, offset: usize) -> Option<[u8; N]> {
         let mut bytes: [u8; N] = self.bytes.get(offset..offset + N)?.try_into().ok()?;
         if self.big {
@@ -239,7 +242,7 @@ fn architecture_of(name: &str) -> &str {
 }
 
 /// Returns the beginning of Docker's error message, by which its clients recognise the cause.
-pub(crate) fn first_words(errno: i32) -> &'static str {
+pub(crate) fn docker_error_prefix(errno: i32) -> &'static str {
     match errno {
         libc::EACCES => "permission denied",
         libc::ENOEXEC => "exec format error",
@@ -263,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cause_is_named() {
+    fn exec_failure_message_names_the_cause() {
         let missing = |text: &str| explained(text.as_bytes(), 0o755, libc::ENOENT);
         assert_eq!(
             missing("#!/bin/sh\r\necho\r\n"),
@@ -280,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_tell_machine_and_loader() {
+    fn elf_architecture_and_loader_are_diagnosed() {
         let mut program = vec![0; 120];
         program[..6].copy_from_slice(&[0x7f, b'E', b'L', b'F', 2, 1]);
         program[18..20].copy_from_slice(&22_u16.to_le_bytes());

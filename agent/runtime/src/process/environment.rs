@@ -9,7 +9,7 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
 use super::ProcessPlan;
 
 /// The maximum number of bytes read from `/etc/passwd`.
-const PASSWD_MAX: u64 = 4 << 20;
+const MAX_PASSWD_BYTES: u64 = 4 << 20;
 
 /// Returns the process's environment. If a variable occurs twice, the last one counts. If `HOME` is missing or empty,
 /// it is taken from the container's own `/etc/passwd`, or else `/`. Must be called inside the container.
@@ -54,7 +54,7 @@ fn home_of(uid: u32) -> Option<String> {
         return None;
     }
     let mut text = Vec::new();
-    std::fs::File::from(file).take(PASSWD_MAX).read_to_end(&mut text).ok()?;
+    std::fs::File::from(file).take(MAX_PASSWD_BYTES).read_to_end(&mut text).ok()?;
     find_home(&String::from_utf8_lossy(&text), uid)
 }
 
@@ -69,13 +69,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_value_counts() {
+    fn last_duplicate_variable_wins() {
         let env = ["A=1", "B=2", "A=3", "C"].map(|text| CString::new(text).unwrap());
         assert_eq!(last_of_each(&env), ["A=3", "B=2", "C"].map(|text| CString::new(text).unwrap()));
     }
 
     #[test]
-    fn a_home_is_found_by_the_users_number() {
+    fn home_directory_is_looked_up_by_uid() {
         let passwd = "root:x:0:0:root:/root:/bin/sh\nbroken:x\nweb:x:33:33::/srv:/bin/false\nnone:x:5:5:::\n";
         assert_eq!(find_home(passwd, 33).as_deref(), Some("/srv"));
         assert_eq!(find_home(passwd, 5), None);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::ProcessPlan;
 use crate::launch::LaunchError;
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::procfs::Procfs;
 use crate::sys;
 

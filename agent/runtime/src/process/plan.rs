@@ -33,7 +33,7 @@ pub(crate) struct ProcessPlan {
     pub scheduler: Option<SchedAttr>,
     pub terminal: bool,
     pub console_size: Option<TerminalSize>,
-    /// Processors before and after the move to the container's cgroup; only for additional processes.
+    /// CPUs before and after the move to the container's cgroup; only for additional processes.
     pub affinity: (Vec<u64>, Vec<u64>),
 }
 
@@ -217,8 +217,9 @@ fn affinity(process: &Process) -> Result<(Vec<u64>, Vec<u64>), LaunchError> {
         return Ok(Default::default());
     };
     let mask = |list: &Option<String>| match list {
-        Some(list) => number_set(list)
-            .ok_or_else(|| invalid(format!("process.execCPUAffinity: {list:?} is not a list of processors"))),
+        Some(list) => {
+            number_set(list).ok_or_else(|| invalid(format!("process.execCPUAffinity: {list:?} is not a list of CPUs")))
+        }
         None => Ok(Vec::new()),
     };
     Ok((mask(affinity.initial())?, mask(affinity.cpu_affinity_final())?))
@@ -283,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_numbers_is_a_mask() {
+    fn number_list_is_parsed_to_a_bit_mask() {
         assert_eq!(number_set("0-3,7"), Some(vec![0b1000_1111]));
         assert_eq!(number_set("64"), Some(vec![0, 1]));
         assert_eq!(number_set(""), Some(vec![]));

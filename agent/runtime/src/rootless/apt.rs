@@ -1,4 +1,4 @@
-//! Settings for apt where only one id exists.
+//! Settings for apt in single-id mode.
 //!
 //! Before it downloads, apt becomes another user and checks that this has worked, which it cannot here.
 
@@ -8,22 +8,22 @@ use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags};
 
-const SETTINGS: &str = "/dev/apt.conf";
-const VARIABLE: &str = "APT_CONFIG=";
+const APT_CONFIG_PATH: &str = "/dev/apt.conf";
+const APT_CONFIG_ENV_PREFIX: &str = "APT_CONFIG=";
 
 /// Tells apt to download as root, unless the image has no apt or the variable is in use. Must be called inside the
 /// container.
 pub(crate) fn adapt(env: &mut Vec<CString>) {
-    let is_set = env.iter().any(|variable| variable.to_bytes().starts_with(VARIABLE.as_bytes()));
-    if is_set || !hoist_toolbox::ids::Ids::is_one() || !Path::new("/etc/apt").is_dir() {
+    let is_set = env.iter().any(|variable| variable.to_bytes().starts_with(APT_CONFIG_ENV_PREFIX.as_bytes()));
+    if is_set || !hoist_toolbox::ids::AvailableIds::is_single_id() || !Path::new("/etc/apt").is_dir() {
         return;
     }
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let is_there = match rustix::fs::openat(CWD, SETTINGS, flags, Mode::from_raw_mode(0o644)) {
+    let is_there = match rustix::fs::openat(CWD, APT_CONFIG_PATH, flags, Mode::from_raw_mode(0o644)) {
         Ok(file) => write(&file),
         Err(error) => error == rustix::io::Errno::EXIST,
     };
-    if is_there && let Ok(variable) = CString::new(format!("{VARIABLE}{SETTINGS}")) {
+    if is_there && let Ok(variable) = CString::new(format!("{APT_CONFIG_ENV_PREFIX}{APT_CONFIG_PATH}")) {
         env.push(variable);
     }
 }

@@ -1,7 +1,7 @@
 //! Lets an ordinary user run containers: in a user namespace in which that user is root.
 //!
 //! [`enter`] moves the daemon there before it does anything else. If the user has subordinate ids, the namespace has
-//! those too. Otherwise the user's own id is the only one, and [`pretend`] makes changes of owners and users succeed
+//! those too. Otherwise the user's own id is the only one, and [`fake_id_syscalls`] makes changes of owners and users succeed
 //! without effect, as all files belong to that user anyway.
 //!
 //! - `apt`: settings without which apt does not download there.
@@ -29,7 +29,7 @@ use crate::{seccomp, sys};
 
 pub(crate) use apt::adapt;
 pub use refusal::{RootlessError, apparmor_profile};
-pub(crate) use renamed::rename;
+pub(crate) use renamed::remap_user;
 
 /// Moves this process, which must have a single thread, into a user namespace in which its user is root, and into its
 /// own mount namespace. If containers of an earlier daemon still run, these are the namespaces that they use. Returns
@@ -39,38 +39,39 @@ pub(crate) use renamed::rename;
 ///
 /// # Errors
 /// [`RootlessError`] names the setting that forbids it.
-pub fn enter(run_root: &Path, used: Option<Mapping>) -> Result<(Mapping, String), RootlessError> {
+pub fn enter(run_root: &Path, used: Option<IdMappingMode>) -> Result<(IdMappingMode, String), RootlessError> {
     if let Some(pid) = supervisor(&run_root.join("containers")) {
         join(pid)?;
-        let mapping = if hoist_toolbox::ids::highest_group() == 0 { Mapping::One } else { Mapping::Subordinate };
+        let mapping =
+            if hoist_toolbox::ids::highest_group() == 0 { IdMappingMode::One } else { IdMappingMode::Subordinate };
         return Ok((mapping, format!("{}, as for the containers that already run", mapping.describe())));
     }
     // In a namespace without a map, the kernel shows replacements for both.
     let own = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     let found = match used {
-        Some(Mapping::One) => Err("existing images and containers use a single id".to_owned()),
+        Some(IdMappingMode::One) => Err("existing images and containers use a single id".to_owned()),
         _ => ranges::find(own.0),
     };
-    if let (Some(Mapping::Subordinate), Err(why)) = (used, &found) {
+    if let (Some(IdMappingMode::Subordinate), Err(why)) = (used, &found) {
         return Err(RootlessError::Lost(why.clone()));
     }
-    let mapper = found.as_ref().ok().map(|ranges| ranges::Mapper::start(ranges, own)).transpose();
+    let mapper = found.as_ref().ok().map(|ranges| ranges::IdMapHelper::start(ranges, own)).transpose();
     let mapper = mapper.map_err(|source| RootlessError::Io { what: "start newuidmap", source })?;
-    sys::unshare(CLONE_NEWUSER).map_err(|error| refusal::explain("make a user namespace", error))?;
-    let mapped = match mapper.map(ranges::Mapper::map) {
+    sys::unshare(CLONE_NEWUSER).map_err(|error| refusal::explain("create a user namespace", error))?;
+    let mapped = match mapper.map(ranges::IdMapHelper::map) {
         Some(Ok(())) => Ok(()),
-        Some(Err(why)) if used == Some(Mapping::Subordinate) => return Err(RootlessError::Lost(why)),
+        Some(Err(why)) if used == Some(IdMappingMode::Subordinate) => return Err(RootlessError::Lost(why)),
         Some(Err(why)) => Err(why),
         None => Err(found.err().unwrap_or_default()),
     };
     let told = match mapped {
-        Ok(()) => (Mapping::Subordinate, Mapping::Subordinate.describe().to_owned()),
+        Ok(()) => (IdMappingMode::Subordinate, IdMappingMode::Subordinate.describe().to_owned()),
         Err(why) => {
             map_own(own).map_err(|error| refusal::explain("map the user's id", error))?;
-            (Mapping::One, format!("{}: {why}", Mapping::One.describe()))
+            (IdMappingMode::One, format!("{}: {why}", IdMappingMode::One.describe()))
         }
     };
-    sys::unshare(CLONE_NEWNS).map_err(|error| refusal::explain("make a mount namespace", error))?;
+    sys::unshare(CLONE_NEWNS).map_err(|error| refusal::explain("create a mount namespace", error))?;
     // What the host mounts later must appear here, but not the other way round.
     sys::set_propagation(c"/", libc::MS_SLAVE | libc::MS_REC)
         .map_err(|error| refusal::explain("separate the mounts", error))?;
@@ -79,7 +80,7 @@ pub fn enter(run_root: &Path, used: Option<Mapping>) -> Result<(Mapping, String)
 
 /// Which ids a user namespace has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Mapping {
+pub enum IdMappingMode {
     /// The user's own, and subordinate ones.
     Subordinate,
     /// The user's own.
@@ -89,8 +90,8 @@ pub enum Mapping {
 /// The file in a data root that records which ids own its files. They cannot be used with other ids.
 pub const IDS_FILE: &str = "ids";
 
-impl Mapping {
-    /// Returns the mapping that a data root was begun with; `None` for a new one.
+impl IdMappingMode {
+    /// Returns the mapping that a data root was initialised with; `None` for a new one.
     #[must_use]
     pub fn of_data_root(data_root: &Path) -> Option<Self> {
         let text = std::fs::read_to_string(data_root.join(IDS_FILE)).ok()?;
@@ -107,7 +108,7 @@ impl Mapping {
     }
 }
 
-/// Maps the user and the group of this process to root. The kernel allows that to everybody who gives up the right to
+/// Maps the user and the group of this process to root. The kernel allows that for any user who gives up the right to
 /// change groups.
 fn map_own((user, group): (u32, u32)) -> io::Result<()> {
     std::fs::write("/proc/self/setgroups", "deny")?;
@@ -136,7 +137,7 @@ fn join(pid: i32) -> Result<(), RootlessError> {
 }
 
 /// System calls that change owners, users and groups. With a single id they could only fail.
-const WITHOUT_EFFECT: [&str; 23] = [
+const FAKED_SYSCALLS: [&str; 23] = [
     "chown",
     "chown32",
     "lchown",
@@ -167,7 +168,7 @@ const WITHOUT_EFFECT: [&str; 23] = [
 ///
 /// # Errors
 /// If the kernel refuses the filter.
-pub fn pretend() -> io::Result<()> {
+pub fn fake_id_syscalls() -> io::Result<()> {
     let filter = seccomp::compile(&profile()).map_err(io::Error::other)?;
     seccomp::load(&filter).map(drop)
 }
@@ -183,7 +184,7 @@ fn profile() -> LinuxSeccomp {
         rule.set_args(args);
         rule
     };
-    let mut rules = vec![done(&WITHOUT_EFFECT, None)];
+    let mut rules = vec![done(&FAKED_SYSCALLS, None)];
     // Whiteouts of overlay file systems are character devices too, with the number 0, and may be created.
     for (name, mode) in [("mknod", 1), ("mknodat", 2)] {
         let is = |kind: u32| argument(mode, LinuxSeccompOperator::ScmpCmpMaskedEq, libc::S_IFMT, Some(kind));
@@ -230,7 +231,7 @@ mod tests {
         let pid = unsafe { libc::fork() };
         if pid == 0 {
             let check = || -> io::Result<bool> {
-                pretend()?;
+                fake_id_syscalls()?;
                 let file = tempfile::NamedTempFile::new()?;
                 let before = rustix::fs::fstat(file.as_file())?.st_uid;
                 std::os::unix::fs::chown(file.path(), Some(77), Some(77))?;

@@ -8,23 +8,23 @@ use std::process::{Command, Stdio};
 use crate::sys;
 
 /// Ranges of ids, each with its first id and its length.
-type List = Vec<(u32, u32)>;
+type SubIdRangeList = Vec<(u32, u32)>;
 
 /// The subordinate ids of a user, and the programs that map them.
-pub(super) struct Ranges {
-    uids: List,
-    gids: List,
+pub(super) struct SubordinateIds {
+    uids: SubIdRangeList,
+    gids: SubIdRangeList,
     programs: [PathBuf; 2],
 }
 
 /// Finds the subordinate ids of a user; on failure, returns the reason.
-pub(super) fn find(user: u32) -> Result<Ranges, String> {
+pub(super) fn find(user: u32) -> Result<SubordinateIds, String> {
     let name = nix::unistd::User::from_uid(user.into()).ok().flatten().map(|found| found.name);
     let name = name.unwrap_or_else(|| user.to_string());
     let uids = subordinate(&name, user, false)?;
     let gids = subordinate(&name, user, true)?;
     let program = |program: &str| installed(program).ok_or_else(|| format!("{program} is not installed"));
-    Ok(Ranges { uids, gids, programs: [program("newgidmap")?, program("newuidmap")?] })
+    Ok(SubordinateIds { uids, gids, programs: [program("newgidmap")?, program("newuidmap")?] })
 }
 
 /// Looks a program up as a shell would, and in the directories of system programs.
@@ -35,25 +35,25 @@ fn installed(program: &str) -> Option<PathBuf> {
 }
 
 /// Returns the user's ranges as `getsubids` lists them, which also asks directory services, or else those in the file.
-fn subordinate(name: &str, user: u32, groups: bool) -> Result<List, String> {
+fn subordinate(name: &str, user: u32, groups: bool) -> Result<SubIdRangeList, String> {
     if let Some(program) = installed("getsubids") {
         let flag: &[&str] = if groups { &["-g"] } else { &[] };
         let asked = Command::new(program).args(flag).arg(name).stdin(Stdio::null()).stderr(Stdio::null()).output();
-        let listed = asked.map(|output| listed(&String::from_utf8_lossy(&output.stdout))).unwrap_or_default();
+        let listed = asked.map(|output| parse_getsubids(&String::from_utf8_lossy(&output.stdout))).unwrap_or_default();
         if !listed.is_empty() {
             return Ok(listed);
         }
     }
     let file = if groups { "/etc/subgid" } else { "/etc/subuid" };
     let text = std::fs::read_to_string(Path::new(file)).unwrap_or_default();
-    match filed(&text, name, user) {
+    match parse_subid_file(&text, name, user) {
         ranges if ranges.is_empty() => Err(format!("{file} has no line for {name}")),
         ranges => Ok(ranges),
     }
 }
 
 /// Parses lines such as `0: anna 100000 65536`.
-fn listed(text: &str) -> List {
+fn parse_getsubids(text: &str) -> SubIdRangeList {
     let numbers = |line: &str| {
         let mut words = line.split_whitespace().skip(2);
         Some((words.next()?.parse().ok()?, words.next()?.parse().ok()?))
@@ -62,7 +62,7 @@ fn listed(text: &str) -> List {
 }
 
 /// Parses lines such as `anna:100000:65536`, which may also begin with the user's number.
-fn filed(text: &str, name: &str, user: u32) -> List {
+fn parse_subid_file(text: &str, name: &str, user: u32) -> SubIdRangeList {
     let numbers = |line: &str| {
         let mut fields = line.trim().split(':');
         let whose = fields.next()?;
@@ -73,7 +73,7 @@ fn filed(text: &str, name: &str, user: u32) -> List {
 }
 
 /// Returns the arguments of `newuidmap`: the user's own id becomes root, the subordinate ones follow.
-fn arguments(pid: u32, own: u32, ranges: &List) -> Vec<String> {
+fn arguments(pid: u32, own: u32, ranges: &SubIdRangeList) -> Vec<String> {
     let mut arguments = vec![pid, 0, own, 1];
     let mut next = 1;
     for (first, count) in ranges {
@@ -84,21 +84,21 @@ fn arguments(pid: u32, own: u32, ranges: &List) -> Vec<String> {
 }
 
 /// A process outside of the new namespace, where the programs have their rights. It waits until the namespace exists.
-pub(super) struct Mapper {
+pub(super) struct IdMapHelper {
     pid: i32,
     go: io::PipeWriter,
     answer: io::PipeReader,
 }
 
-impl Mapper {
+impl IdMapHelper {
     /// Starts the process. The calling process must have a single thread; `own` are its user and its group.
-    pub(super) fn start(ranges: &Ranges, own: (u32, u32)) -> io::Result<Self> {
+    pub(super) fn start(ranges: &SubordinateIds, own: (u32, u32)) -> io::Result<Self> {
         let (wait, go) = io::pipe()?;
         let (answer, tell) = io::pipe()?;
         // SAFETY: the caller has a single thread.
         match unsafe { sys::fork(0, None) }? {
-            sys::Fork::Parent { pid, .. } => Ok(Self { pid, go, answer }),
-            sys::Fork::Child => {
+            sys::ForkOutcome::Parent { pid, .. } => Ok(Self { pid, go, answer }),
+            sys::ForkOutcome::Child => {
                 drop((go, answer));
                 let said = work(ranges, own, wait).err().unwrap_or_default();
                 let _ = (&tell).write_all(said.as_bytes());
@@ -121,8 +121,8 @@ impl Mapper {
     }
 }
 
-fn work(ranges: &Ranges, (user, group): (u32, u32), mut wait: io::PipeReader) -> Result<(), String> {
-    // If the other process has ended, there is nothing to map.
+fn work(ranges: &SubordinateIds, (user, group): (u32, u32), mut wait: io::PipeReader) -> Result<(), String> {
+    // If the other process has exited, there is nothing to map.
     if wait.read_exact(&mut [0; 1]).is_err() {
         return Ok(());
     }
@@ -144,11 +144,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_read_and_mapped_behind_the_users_own_id() {
+    fn subordinate_ranges_are_parsed_and_mapped_after_own_id() {
         let file = "# comment\nanna:100000:65536\nben:165536:65536\n1000:300000:1000\nanna:x:1\n";
-        assert_eq!(filed(file, "anna", 1000), [(100_000, 65536), (300_000, 1000)]);
-        assert!(filed(file, "eve", 7).is_empty());
-        assert_eq!(listed("0: anna 100000 65536\n1: anna 300000 1000\n"), [(100_000, 65536), (300_000, 1000)]);
+        assert_eq!(parse_subid_file(file, "anna", 1000), [(100_000, 65536), (300_000, 1000)]);
+        assert!(parse_subid_file(file, "eve", 7).is_empty());
+        assert_eq!(parse_getsubids("0: anna 100000 65536\n1: anna 300000 1000\n"), [(100_000, 65536), (300_000, 1000)]);
         let arguments = arguments(42, 1000, &vec![(100_000, 65536), (300_000, 1000)]);
         assert_eq!(arguments.join(" "), "42 0 1000 1 1 100000 65536 65537 300000 1000");
     }

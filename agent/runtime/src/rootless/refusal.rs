@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shipped_profile_is_the_printed_one() {
+    fn shipped_apparmor_profile_matches_printed_one() {
         let shipped = include_str!("../../../../contrib/apparmor/hoist");
         assert_eq!(apparmor_profile(Path::new("/usr/bin/hoist")), shipped);
         let unusual = apparmor_profile(Path::new("/home/ann b/{x}/hoist"));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_responsible_setting_is_named() {
+    fn user_namespace_error_names_the_responsible_setting() {
         let full = explain("make a user namespace", io::Error::from_raw_os_error(libc::ENOSPC)).to_string();
         assert!(full.contains("sysctl -w user.max_user_namespaces="), "{full}");
         let other = explain("make a user namespace", io::Error::from_raw_os_error(libc::EINVAL));

@@ -1,17 +1,17 @@
-//! Gives a container's process another user than root where only one id exists.
+//! Runs a container's process as a non-root user in single-id mode.
 //!
 //! The user's id can have another number in a user namespace below. Programs that refuse to run as root, or images with
 //! a user of their own, then see the number that they expect, and their files belong to it.
 
 use super::{CLONE_NEWUSER, sys};
-use crate::launch::step::{ResultExt, StepError};
+use crate::launch::step::{StepError, StepResultExt};
 use crate::process::ProcessPlan;
 use crate::procfs::Procfs;
 
 /// Moves this process into a user namespace in which its only id is the requested one. Does nothing for root, or where
 /// there are several ids.
-pub(crate) fn rename(process: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError> {
-    if (process.uid, process.gid) == (0, 0) || !hoist_toolbox::ids::Ids::is_one() {
+pub(crate) fn remap_user(process: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError> {
+    if (process.uid, process.gid) == (0, 0) || !hoist_toolbox::ids::AvailableIds::is_single_id() {
         return Ok(());
     }
     let what = || format!("become user {} and group {} in place of root", process.uid, process.gid);

@@ -9,11 +9,11 @@ use oci_spec::runtime::{
     Arch, LinuxSeccomp, LinuxSeccompAction, LinuxSeccompArg, LinuxSeccompFilterFlag, LinuxSeccompOperator,
 };
 
-use super::syscalls::{Abi, number};
+use super::syscalls::{SyscallAbi, number};
 
 /// A compiled filter, ready to be loaded.
 #[derive(Debug)]
-pub(crate) struct Filter {
+pub(crate) struct SeccompFilter {
     pub program: Vec<sock_filter>,
     /// Flags of seccomp(2).
     pub flags: u32,
@@ -55,23 +55,23 @@ pub enum SeccompError {
 
 /// Compiles a profile, or returns it from the cache: a supervisor forked from a process that has already compiled the
 /// profile does not have to repeat that.
-pub(crate) fn compile(profile: &LinuxSeccomp) -> Result<Arc<Filter>, SeccompError> {
-    const KEEP: usize = 16;
-    static CACHE: Mutex<Vec<(LinuxSeccomp, Arc<Filter>)>> = Mutex::new(Vec::new());
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+pub(crate) fn compile(profile: &LinuxSeccomp) -> Result<Arc<SeccompFilter>, SeccompError> {
+    const MAX_CACHED_FILTERS: usize = 16;
+    static FILTER_CACHE: Mutex<Vec<(LinuxSeccomp, Arc<SeccompFilter>)>> = Mutex::new(Vec::new());
+    let mut cache = FILTER_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((_, filter)) = cache.iter().find(|(known, _)| known == profile) {
         return Ok(Arc::clone(filter));
     }
     let filter = Arc::new(compile_new(profile)?);
-    if cache.len() == KEEP {
+    if cache.len() == MAX_CACHED_FILTERS {
         cache.remove(0);
     }
     cache.push((profile.clone(), Arc::clone(&filter)));
     Ok(filter)
 }
 
-fn compile_new(profile: &LinuxSeccomp) -> Result<Filter, SeccompError> {
-    if Abi::HOST.is_empty() {
+fn compile_new(profile: &LinuxSeccomp) -> Result<SeccompFilter, SeccompError> {
+    if SyscallAbi::HOST.is_empty() {
         return Err(SeccompError::Architecture);
     }
     let default = action(profile.default_action(), profile.default_errno_ret())?;
@@ -106,7 +106,7 @@ fn compile_new(profile: &LinuxSeccomp) -> Result<Filter, SeccompError> {
     if notifies {
         flags |= libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as u32;
     }
-    Ok(Filter {
+    Ok(SeccompFilter {
         program,
         flags,
         listener: profile.listener_path().clone().filter(|_| notifies),
@@ -130,19 +130,19 @@ fn flags(profile: &LinuxSeccomp) -> u32 {
 }
 
 /// Returns the architectures of a profile whose programs this machine can run, always including the native one.
-fn abis(wanted: &[Arch]) -> Vec<Abi> {
-    let matches = |abi: &Abi, arch: &Arch| {
+fn abis(wanted: &[Arch]) -> Vec<SyscallAbi> {
+    let matches = |abi: &SyscallAbi, arch: &Arch| {
         matches!(
             (abi, arch),
-            (Abi::X86_64, Arch::ScmpArchX86_64)
-                | (Abi::X86, Arch::ScmpArchX86)
-                | (Abi::X32, Arch::ScmpArchX32)
-                | (Abi::Aarch64, Arch::ScmpArchAarch64)
-                | (Abi::Arm, Arch::ScmpArchArm)
-                | (Abi::Riscv64, Arch::ScmpArchRiscv64)
+            (SyscallAbi::X86_64, Arch::ScmpArchX86_64)
+                | (SyscallAbi::X86, Arch::ScmpArchX86)
+                | (SyscallAbi::X32, Arch::ScmpArchX32)
+                | (SyscallAbi::Aarch64, Arch::ScmpArchAarch64)
+                | (SyscallAbi::Arm, Arch::ScmpArchArm)
+                | (SyscallAbi::Riscv64, Arch::ScmpArchRiscv64)
         )
     };
-    let (native, others) = Abi::HOST.split_first().expect("the caller has checked that there is one");
+    let (native, others) = SyscallAbi::HOST.split_first().expect("the caller has checked that there is one");
     let others = others.iter().filter(|abi| wanted.iter().any(|arch| matches(abi, arch)));
     std::iter::once(native).chain(others).copied().collect()
 }
@@ -170,9 +170,9 @@ const JGE: u16 = (libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K) as u16;
 const RET: u16 = (libc::BPF_RET | libc::BPF_K) as u16;
 
 /// Offsets in the kernel's `struct seccomp_data`.
-const NR: u32 = 0;
-const ARCH: u32 = 4;
-const ARGS: u32 = 16;
+const SYSCALL_NR_OFFSET: u32 = 0;
+const ARCH_OFFSET: u32 = 4;
+const ARGS_OFFSET: u32 = 16;
 
 const fn op(code: u16, k: u32) -> sock_filter {
     sock_filter { code, jt: 0, jf: 0, k }
@@ -180,40 +180,40 @@ const fn op(code: u16, k: u32) -> sock_filter {
 
 /// The filter for one system call: conditions with their results, in order, and the result if none holds.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Leaf {
-    conditional: Vec<(Vec<Condition>, u32)>,
+struct SyscallDecision {
+    conditional: Vec<(Vec<ArgCondition>, u32)>,
     otherwise: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Condition {
+struct ArgCondition {
     index: u32,
     operator: LinuxSeccompOperator,
     value: u64,
     second: u64,
 }
 
-fn program(profile: &LinuxSeccomp, default: u32, abis: &[Abi]) -> Result<Vec<sock_filter>, SeccompError> {
-    let mut program = vec![op(LD_ABS, ARCH)];
-    let separate = abis.iter().filter(|abi| **abi != Abi::X32);
+fn program(profile: &LinuxSeccomp, default: u32, abis: &[SyscallAbi]) -> Result<Vec<sock_filter>, SeccompError> {
+    let mut program = vec![op(LD_ABS, ARCH_OFFSET)];
+    let separate = abis.iter().filter(|abi| **abi != SyscallAbi::X32);
     for abi in separate {
         let mut segments = segments(profile, default, *abi)?;
-        if *abi == Abi::X86_64 {
+        if *abi == SyscallAbi::X86_64 {
             // x32 programs report the same architecture, with a bit set in the system call's number.
             segments.retain(|(start, _)| *start < X32_BIT);
-            if abis.contains(&Abi::X32) {
-                let mut x32 = self::segments(profile, default, Abi::X32)?;
+            if abis.contains(&SyscallAbi::X32) {
+                let mut x32 = self::segments(profile, default, SyscallAbi::X32)?;
                 x32.retain(|(start, _)| *start >= X32_BIT);
                 if x32.first().is_none_or(|(start, _)| *start > X32_BIT) {
-                    x32.insert(0, (X32_BIT, Leaf { conditional: Vec::new(), otherwise: default }));
+                    x32.insert(0, (X32_BIT, SyscallDecision { conditional: Vec::new(), otherwise: default }));
                 }
                 segments.extend(x32);
             } else {
-                segments.push((X32_BIT, Leaf { conditional: Vec::new(), otherwise: RET_KILL_PROCESS }));
+                segments.push((X32_BIT, SyscallDecision { conditional: Vec::new(), otherwise: RET_KILL_PROCESS }));
             }
         }
         segments.dedup_by(|next, previous| next.1 == previous.1);
-        let mut block = vec![op(LD_ABS, NR)];
+        let mut block = vec![op(LD_ABS, SYSCALL_NR_OFFSET)];
         block.extend(search(&segments));
         program.push(sock_filter { code: JEQ, jt: 1, jf: 0, k: abi.audit_arch() });
         program.push(op(JA, block.len() as u32));
@@ -224,15 +224,20 @@ fn program(profile: &LinuxSeccomp, default: u32, abis: &[Abi]) -> Result<Vec<soc
 }
 
 /// Returns the ranges of system call numbers of one architecture, each with its filter.
-fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, Leaf)>, SeccompError> {
-    let mut leaves: BTreeMap<u32, Leaf> = BTreeMap::new();
+fn segments(
+    profile: &LinuxSeccomp,
+    default: u32,
+    abi: SyscallAbi,
+) -> Result<Vec<(u32, SyscallDecision)>, SeccompError> {
+    let mut leaves: BTreeMap<u32, SyscallDecision> = BTreeMap::new();
     let mut newest = 0;
     for rule in profile.syscalls().iter().flatten() {
         let gives = action(rule.action(), rule.errno_ret())?;
         let conditions = rule_conditions(rule.args().as_deref().unwrap_or_default())?;
         for nr in rule.names().iter().filter_map(|name| number(name, abi)) {
             newest = newest.max(nr);
-            let leaf = leaves.entry(nr).or_insert_with(|| Leaf { conditional: Vec::new(), otherwise: default });
+            let leaf =
+                leaves.entry(nr).or_insert_with(|| SyscallDecision { conditional: Vec::new(), otherwise: default });
             if gives == default {
                 continue;
             }
@@ -245,8 +250,8 @@ fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, 
             }
         }
     }
-    let rest = Leaf { conditional: Vec::new(), otherwise: default };
-    let base = if abi == Abi::X32 { X32_BIT } else { 0 };
+    let rest = SyscallDecision { conditional: Vec::new(), otherwise: default };
+    let base = if abi == SyscallAbi::X32 { X32_BIT } else { 0 };
     let mut segments = Vec::new();
     let mut next = base;
     for (nr, mut leaf) in leaves {
@@ -263,7 +268,7 @@ fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, 
     // If a program uses a system call that is newer than the profile, tell it that the call does not exist. It can then
     // use an older one, whereas it would give up if the call were forbidden.
     let unknown = if newest > 0 && default & 0xffff_0000 == 0x0005_0000 && default != RET_ENOSYS {
-        Leaf { conditional: Vec::new(), otherwise: RET_ENOSYS }
+        SyscallDecision { conditional: Vec::new(), otherwise: RET_ENOSYS }
     } else {
         rest
     };
@@ -274,13 +279,13 @@ fn segments(profile: &LinuxSeccomp, default: u32, abi: Abi) -> Result<Vec<(u32, 
 
 /// Returns the conditions of one rule as alternatives, each of which must hold as a whole. Two conditions on the same
 /// argument have always been alternatives in OCI profiles.
-fn rule_conditions(args: &[LinuxSeccompArg]) -> Result<Vec<Vec<Condition>>, SeccompError> {
+fn rule_conditions(args: &[LinuxSeccompArg]) -> Result<Vec<Vec<ArgCondition>>, SeccompError> {
     let mut conditions = Vec::new();
     for arg in args {
         let index = u32::try_from(arg.index()).ok().filter(|index| *index < 6);
         let index = index.ok_or(SeccompError::Argument(arg.index()))?;
         let second = arg.value_two().unwrap_or(0);
-        conditions.push(Condition { index, operator: arg.op(), value: arg.value(), second });
+        conditions.push(ArgCondition { index, operator: arg.op(), value: arg.value(), second });
     }
     if conditions.is_empty() {
         return Ok(Vec::new());
@@ -290,7 +295,7 @@ fn rule_conditions(args: &[LinuxSeccompArg]) -> Result<Vec<Vec<Condition>>, Secc
 }
 
 /// Compiles a binary search over the segments. The number is in the accumulator, and all jumps lead forward.
-fn search(segments: &[(u32, Leaf)]) -> Vec<sock_filter> {
+fn search(segments: &[(u32, SyscallDecision)]) -> Vec<sock_filter> {
     match segments {
         [] => vec![op(RET, RET_KILL_PROCESS)],
         [(_, leaf)] => leaf_code(leaf),
@@ -312,7 +317,7 @@ fn search(segments: &[(u32, Leaf)]) -> Vec<sock_filter> {
     }
 }
 
-fn leaf_code(leaf: &Leaf) -> Vec<sock_filter> {
+fn leaf_code(leaf: &SyscallDecision) -> Vec<sock_filter> {
     let mut code = Vec::new();
     for (conditions, gives) in &leaf.conditional {
         code.extend(rule_code(conditions, *gives));
@@ -323,7 +328,7 @@ fn leaf_code(leaf: &Leaf) -> Vec<sock_filter> {
 
 /// Where to continue after a comparison.
 #[derive(Clone, Copy)]
-enum To {
+enum JumpTarget {
     Next,
     /// The condition holds.
     Pass,
@@ -331,7 +336,7 @@ enum To {
     Fail,
 }
 
-fn rule_code(conditions: &[Condition], gives: u32) -> Vec<sock_filter> {
+fn rule_code(conditions: &[ArgCondition], gives: u32) -> Vec<sock_filter> {
     let mut code = vec![op(RET, gives)];
     for condition in conditions.iter().rev() {
         let steps = condition_code(condition);
@@ -339,10 +344,10 @@ fn rule_code(conditions: &[Condition], gives: u32) -> Vec<sock_filter> {
         for (index, (instruction, then, els)) in steps.iter().enumerate() {
             let pass = steps.len() - index - 1;
             // At most six conditions with six instructions each: any distance fits.
-            let distance = |to: To| match to {
-                To::Next => 0,
-                To::Pass => pass as u8,
-                To::Fail => (pass + code.len()) as u8,
+            let distance = |to: JumpTarget| match to {
+                JumpTarget::Next => 0,
+                JumpTarget::Pass => pass as u8,
+                JumpTarget::Fail => (pass + code.len()) as u8,
             };
             head.push(sock_filter { jt: distance(*then), jf: distance(*els), ..*instruction });
         }
@@ -353,18 +358,18 @@ fn rule_code(conditions: &[Condition], gives: u32) -> Vec<sock_filter> {
 }
 
 /// Compiles one condition. Arguments have 64 bits, but the filter machine has 32, so the upper half is compared first.
-fn condition_code(condition: &Condition) -> Vec<(sock_filter, To, To)> {
+fn condition_code(condition: &ArgCondition) -> Vec<(sock_filter, JumpTarget, JumpTarget)> {
     use LinuxSeccompOperator as Op;
-    let low = ARGS + 8 * condition.index;
-    let plain = |instruction| (instruction, To::Next, To::Next);
+    let low = ARGS_OFFSET + 8 * condition.index;
+    let plain = |instruction| (instruction, JumpTarget::Next, JumpTarget::Next);
     let load = |offset| plain(op(LD_ABS, offset));
     let halves = |value: u64| ((value >> 32) as u32, value as u32);
     let (high_value, low_value) = halves(condition.value);
-    let compare = |on_greater, on_less, last: (u16, To, To)| {
+    let compare = |on_greater, on_less, last: (u16, JumpTarget, JumpTarget)| {
         vec![
             load(low + 4),
-            (op(JGT, high_value), on_greater, To::Next),
-            (op(JEQ, high_value), To::Next, on_less),
+            (op(JGT, high_value), on_greater, JumpTarget::Next),
+            (op(JEQ, high_value), JumpTarget::Next, on_less),
             load(low),
             (op(last.0, low_value), last.1, last.2),
         ]
@@ -372,29 +377,29 @@ fn condition_code(condition: &Condition) -> Vec<(sock_filter, To, To)> {
     match condition.operator {
         Op::ScmpCmpEq => vec![
             load(low + 4),
-            (op(JEQ, high_value), To::Next, To::Fail),
+            (op(JEQ, high_value), JumpTarget::Next, JumpTarget::Fail),
             load(low),
-            (op(JEQ, low_value), To::Pass, To::Fail),
+            (op(JEQ, low_value), JumpTarget::Pass, JumpTarget::Fail),
         ],
         Op::ScmpCmpNe => vec![
             load(low + 4),
-            (op(JEQ, high_value), To::Next, To::Pass),
+            (op(JEQ, high_value), JumpTarget::Next, JumpTarget::Pass),
             load(low),
-            (op(JEQ, low_value), To::Fail, To::Pass),
+            (op(JEQ, low_value), JumpTarget::Fail, JumpTarget::Pass),
         ],
-        Op::ScmpCmpGt => compare(To::Pass, To::Fail, (JGT, To::Pass, To::Fail)),
-        Op::ScmpCmpGe => compare(To::Pass, To::Fail, (JGE, To::Pass, To::Fail)),
-        Op::ScmpCmpLt => compare(To::Fail, To::Pass, (JGE, To::Fail, To::Pass)),
-        Op::ScmpCmpLe => compare(To::Fail, To::Pass, (JGT, To::Fail, To::Pass)),
+        Op::ScmpCmpGt => compare(JumpTarget::Pass, JumpTarget::Fail, (JGT, JumpTarget::Pass, JumpTarget::Fail)),
+        Op::ScmpCmpGe => compare(JumpTarget::Pass, JumpTarget::Fail, (JGE, JumpTarget::Pass, JumpTarget::Fail)),
+        Op::ScmpCmpLt => compare(JumpTarget::Fail, JumpTarget::Pass, (JGE, JumpTarget::Fail, JumpTarget::Pass)),
+        Op::ScmpCmpLe => compare(JumpTarget::Fail, JumpTarget::Pass, (JGT, JumpTarget::Fail, JumpTarget::Pass)),
         Op::ScmpCmpMaskedEq => {
             let (high_result, low_result) = halves(condition.second);
             vec![
                 load(low + 4),
                 plain(op(AND, high_value)),
-                (op(JEQ, high_result), To::Next, To::Fail),
+                (op(JEQ, high_result), JumpTarget::Next, JumpTarget::Fail),
                 load(low),
                 plain(op(AND, low_value)),
-                (op(JEQ, low_result), To::Pass, To::Fail),
+                (op(JEQ, low_result), JumpTarget::Pass, JumpTarget::Fail),
             ]
         }
     }

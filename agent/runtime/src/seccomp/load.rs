@@ -9,11 +9,11 @@ use std::path::Path;
 use oci_spec::runtime::State;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 
-use super::Filter;
+use super::SeccompFilter;
 use crate::sys;
 
 /// Loads `filter` for this process. Returns the notification descriptor if the filter has the notify action.
-pub(crate) fn load(filter: &Filter) -> io::Result<Option<OwnedFd>> {
+pub(crate) fn load(filter: &SeccompFilter) -> io::Result<Option<OwnedFd>> {
     sys::seccomp(filter.flags, &filter.program)
 }
 

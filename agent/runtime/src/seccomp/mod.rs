@@ -10,6 +10,6 @@ mod profile;
 mod syscalls;
 
 pub use compile::SeccompError;
-pub(crate) use compile::{Filter, compile};
+pub(crate) use compile::{SeccompFilter, compile};
 pub(crate) use load::{load, send_listener};
 pub use profile::{docker_default, from_docker, native_arch};

@@ -14,7 +14,7 @@ use crate::sys;
 /// The profile as published: rules with the conditions under which they apply.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Template {
+struct ProfileTemplate {
     default_action: LinuxSeccompAction,
     default_errno_ret: Option<u32>,
     #[serde(default)]
@@ -24,7 +24,7 @@ struct Template {
     architectures: Vec<Arch>,
     flags: Option<Vec<LinuxSeccompFilterFlag>>,
     #[serde(default)]
-    syscalls: Vec<Rule>,
+    syscalls: Vec<ProfileRule>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -36,7 +36,7 @@ struct ArchEntry {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Rule {
+struct ProfileRule {
     #[serde(default)]
     names: Vec<String>,
     /// The older form, with one rule per system call.
@@ -46,14 +46,14 @@ struct Rule {
     #[serde(default)]
     args: Vec<LinuxSeccompArg>,
     #[serde(default)]
-    includes: Condition,
+    includes: ProfileRuleCondition,
     #[serde(default)]
-    excludes: Condition,
+    excludes: ProfileRuleCondition,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Condition {
+struct ProfileRuleCondition {
     #[serde(default)]
     caps: Vec<Capability>,
     #[serde(default)]
@@ -61,10 +61,10 @@ struct Condition {
     min_kernel: Option<String>,
 }
 
-fn template() -> &'static Template {
-    static TEMPLATE: OnceLock<Template> = OnceLock::new();
-    TEMPLATE.get_or_init(|| {
-        json::from_str(include_str!("default.json")).expect("the profile in the source is what a test parses")
+fn template() -> &'static ProfileTemplate {
+    static DEFAULT_PROFILE_TEMPLATE: OnceLock<ProfileTemplate> = OnceLock::new();
+    DEFAULT_PROFILE_TEMPLATE.get_or_init(|| {
+        json::from_str(include_str!("default.json")).expect("the embedded profile is validated by a test")
     })
 }
 
@@ -110,7 +110,7 @@ pub fn from_docker(text: &str, caps: &[Capability], arch: Arch) -> Result<LinuxS
     Ok(resolve(&json::from_str(text)?, caps, arch))
 }
 
-fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp {
+fn resolve(template: &ProfileTemplate, caps: &[Capability], arch: Arch) -> LinuxSeccomp {
     let kernel = sys::kernel_version();
     let name = condition_name(arch);
     let arch_holds = |list: &[String]| list.iter().any(|wanted| wanted == name);
@@ -118,7 +118,7 @@ fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp
         Some(wanted) => sys::parse_version(wanted).is_some_and(|wanted| kernel >= wanted),
         None => true,
     };
-    let holds = |rule: &&Rule| {
+    let holds = |rule: &&ProfileRule| {
         let (includes, excludes) = (&rule.includes, &rule.excludes);
         (includes.arches.is_empty() || arch_holds(&includes.arches))
             && includes.caps.iter().all(|cap| caps.contains(cap))
@@ -141,7 +141,7 @@ fn resolve(template: &Template, caps: &[Capability], arch: Arch) -> LinuxSeccomp
     profile
 }
 
-fn syscall(rule: &Rule) -> LinuxSyscall {
+fn syscall(rule: &ProfileRule) -> LinuxSyscall {
     let mut syscall = LinuxSyscallBuilder::default()
         .names(rule.names.iter().chain(&rule.name).cloned().collect::<Vec<_>>())
         .action(rule.action)

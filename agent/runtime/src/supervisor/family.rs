@@ -4,19 +4,20 @@ use std::collections::HashMap;
 
 use crate::cgroup::{Cgroup, CgroupPath};
 
-/// The maximum number of rounds, more than any honest command needs. A command that forks forever ends with its
-/// container.
-const ROUNDS: usize = 100;
+/// The maximum number of rounds, more than any well-behaved command needs. A command that forks forever is killed with
+/// its container.
+const MAX_KILL_ROUNDS: usize = 100;
 
 /// Kills everything that the process `leader` has started: its whole session and all its descendants. `leader` may
 /// already have ended; the kernel does not reuse its number while a process is in its session.
 pub(super) fn kill(leader: i32, cgroup: &CgroupPath) {
     let Ok(cgroup) = Cgroup::open(cgroup) else { return };
     let mut killed = Vec::new();
-    for _ in 0..ROUNDS {
-        // An ordinary user's containers may have no cgroup; the relations tell its processes from all others.
+    for _ in 0..MAX_KILL_ROUNDS {
+        // Rootless containers may have no cgroup; parent and session ids then distinguish its processes from all
+        // others.
         let all = if cgroup.is_absent() { crate::procfs::processes() } else { cgroup.procs().unwrap_or_default() };
-        let found: Vec<Relation> = all.into_iter().filter_map(Relation::of).collect();
+        let found: Vec<ProcessAncestry> = all.into_iter().filter_map(ProcessAncestry::of).collect();
         let new: Vec<i32> = members(leader, &found).into_iter().filter(|pid| !killed.contains(pid)).collect();
         // A process that was sent this signal no longer forks, so a round without new processes is the last.
         if new.is_empty() {
@@ -32,13 +33,13 @@ pub(super) fn kill(leader: i32, cgroup: &CgroupPath) {
 
 /// A process with its parent and its session.
 #[derive(Debug, Clone, Copy)]
-struct Relation {
+struct ProcessAncestry {
     pid: i32,
     parent: i32,
     session: i32,
 }
 
-impl Relation {
+impl ProcessAncestry {
     fn of(pid: i32) -> Option<Self> {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         // The name in parentheses may contain anything, even parentheses.
@@ -49,9 +50,9 @@ impl Relation {
 }
 
 /// Returns the processes that belong to `leader`, including itself while it lives.
-fn members(leader: i32, all: &[Relation]) -> Vec<i32> {
-    let by_pid: HashMap<i32, Relation> = all.iter().map(|relation| (relation.pid, *relation)).collect();
-    let belongs = |relation: &&Relation| {
+fn members(leader: i32, all: &[ProcessAncestry]) -> Vec<i32> {
+    let by_pid: HashMap<i32, ProcessAncestry> = all.iter().map(|relation| (relation.pid, *relation)).collect();
+    let belongs = |relation: &&ProcessAncestry| {
         let mut here = **relation;
         // No chain of parents is longer than the list; one that changed while it was read may contain a loop.
         for _ in 0..=all.len() {
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_and_descendants_belong_together() {
+    fn members_include_session_and_descendants() {
         let all = [
             (1, 0, 1),
             (10, 0, 10),
@@ -85,15 +86,15 @@ mod tests {
             (20, 1, 20),
             (21, 20, 20),
         ]
-        .map(|(pid, parent, session)| Relation { pid, parent, session });
+        .map(|(pid, parent, session)| ProcessAncestry { pid, parent, session });
         assert_eq!(members(10, &all), [10, 11, 12, 13]);
         assert_eq!(members(99, &all), [] as [i32; 0]);
-        let ring = [(2, 3, 2), (3, 2, 3)].map(|(pid, parent, session)| Relation { pid, parent, session });
+        let ring = [(2, 3, 2), (3, 2, 3)].map(|(pid, parent, session)| ProcessAncestry { pid, parent, session });
         assert_eq!(members(10, &ring), [] as [i32; 0]);
     }
 
     #[test]
-    fn this_process_has_a_parent_and_a_session() {
+    fn parent_and_session_ids_match_proc_status() {
         // The kernel shows the same numbers by name in another file. Both may be 0: a container's first process has a
         // parent and a session that it cannot see.
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
@@ -101,7 +102,7 @@ mod tests {
             let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
             line.split_whitespace().next().unwrap().parse().unwrap()
         };
-        let own = Relation::of(std::process::id().cast_signed()).unwrap();
+        let own = ProcessAncestry::of(std::process::id().cast_signed()).unwrap();
         assert_eq!((own.parent, own.session), (number("PPid:"), number("NSsid:")));
     }
 }

@@ -7,13 +7,13 @@ pub const STDOUT: u8 = 1;
 /// Supervisor to client.
 pub const STDERR: u8 = 2;
 /// The size of the header.
-pub const HEADER: usize = 8;
+pub const FRAME_HEADER_LEN: usize = 8;
 /// The largest chunk that either side sends.
-pub const MAX: usize = 64 << 10;
+pub const MAX_FRAME_BYTES: usize = 64 << 10;
 
 /// Returns the header for a chunk of `len` bytes.
 #[must_use]
-pub fn header(kind: u8, len: usize) -> [u8; HEADER] {
+pub fn header(kind: u8, len: usize) -> [u8; FRAME_HEADER_LEN] {
     let len = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
     [kind, 0, 0, 0, len[0], len[1], len[2], len[3]]
 }

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 
 use super::pack;
-use super::protocol::LogSettings;
+use super::protocol::LogFileSettings;
 
 /// Longer lines are split into several records, of which only the last has a line end.
-const LINE_MAX: usize = 16 << 10;
+const MAX_LOG_LINE_BYTES: usize = 16 << 10;
 /// Records are written in batches of up to this many bytes.
-const BATCH: usize = 64 << 10;
+const WRITE_BATCH_BYTES: usize = 64 << 10;
 
 /// Returns the path of the empty file that marks a log whose oldest lines were rotated away.
-pub fn cut_mark(log: &Path) -> PathBuf {
+pub fn truncation_marker_path(log: &Path) -> PathBuf {
     let mut path = log.to_owned().into_os_string();
     path.push(".cut");
     path.into()
@@ -29,7 +29,7 @@ fn open(path: &Path) -> io::Result<File> {
 
 /// A container's log file. If the disk is full, lines are lost, but the container never stops.
 pub(super) struct LogFile {
-    settings: LogSettings,
+    settings: LogFileSettings,
     file: File,
     size: u64,
     /// Records that are not written yet; empty between two calls.
@@ -43,7 +43,7 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    pub(super) fn open(settings: LogSettings) -> io::Result<Self> {
+    pub(super) fn open(settings: LogFileSettings) -> io::Result<Self> {
         let file = open(&settings.path)?;
         let size = file.metadata()?.len();
         let partial = [Vec::new(), Vec::new()];
@@ -54,7 +54,7 @@ impl LogFile {
     pub(super) fn write(&mut self, stream: usize, mut data: &[u8]) {
         let time = Timestamp::now().to_string();
         while !data.is_empty() {
-            let room = LINE_MAX - self.partial[stream].len();
+            let room = MAX_LOG_LINE_BYTES - self.partial[stream].len();
             let end = data.iter().take(room).position(|&byte| byte == b'\n').map(|at| at + 1);
             let (taken, complete) = match end {
                 Some(end) => (end, true),
@@ -104,7 +104,7 @@ impl LogFile {
             }
             self.batch = record;
         }
-        if self.batch.len() >= BATCH {
+        if self.batch.len() >= WRITE_BATCH_BYTES {
             self.flush();
         }
     }
@@ -129,13 +129,13 @@ impl LogFile {
         if let Some(packing) = self.packing.take() {
             let _ = crate::sys::waitpid(packing);
         }
-        for suffix in ["", pack::SUFFIX] {
+        for suffix in ["", pack::GZIP_SUFFIX] {
             if std::fs::remove_file(self.numbered(self.settings.max_files - 1, suffix)).is_ok() {
                 self.mark_cut();
             }
         }
         for number in (1..self.settings.max_files - 1).rev() {
-            for suffix in ["", pack::SUFFIX] {
+            for suffix in ["", pack::GZIP_SUFFIX] {
                 let _ = std::fs::rename(self.numbered(number, suffix), self.numbered(number + 1, suffix));
             }
         }
@@ -153,7 +153,7 @@ impl LogFile {
     /// Creates the mark by which readers know that the oldest lines are gone.
     fn mark_cut(&mut self) {
         if !self.is_cut {
-            self.is_cut = File::create(cut_mark(&self.settings.path)).is_ok();
+            self.is_cut = File::create(truncation_marker_path(&self.settings.path)).is_ok();
         }
     }
 
@@ -201,12 +201,12 @@ mod tests {
 
     fn log(max_size: Option<u64>, max_files: u32) -> (tempfile::TempDir, LogFile) {
         let dir = tempfile::tempdir().unwrap();
-        let settings = LogSettings { path: dir.path().join("log"), max_size, max_files, compress: false };
+        let settings = LogFileSettings { path: dir.path().join("log"), max_size, max_files, compress: false };
         (dir, LogFile::open(settings).unwrap())
     }
 
     #[test]
-    fn old_files_are_compressed() {
+    fn rotated_logs_are_compressed() {
         let (dir, mut log) = log(Some(200), 3);
         log.settings.compress = true;
         for number in 0..20 {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_one_piece_is_rotated_too() {
+    fn log_rotates_within_a_single_large_write() {
         let (dir, mut log) = log(Some(200), 30);
         let piece: String = (0..20).map(|number| format!("line {number}\n")).collect();
         log.write(0, piece.as_bytes());
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_joined_and_streams_kept_apart() {
+    fn partial_lines_are_joined_per_stream() {
         let (dir, mut log) = log(None, 1);
         log.write(0, b"one\ntw");
         log.write(1, b"bad \"\\\t\x01\xff\n");
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn long_lines_are_split_and_nothing_is_lost() {
         let (dir, mut log) = log(None, 1);
-        let mut line = vec![b'x'; 3 * LINE_MAX + 7];
+        let mut line = vec![b'x'; 3 * MAX_LOG_LINE_BYTES + 7];
         line.push(b'\n');
         for piece in line.chunks(1000) {
             log.write(0, piece);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn old_files_are_kept_up_to_their_number() {
+    fn rotation_keeps_at_most_max_files() {
         let (dir, mut log) = log(Some(200), 3);
         for number in 0..20 {
             log.write(0, format!("line {number}\n").as_bytes());

@@ -6,8 +6,8 @@
 //! clients ([`frame`]), starts execs, waits for the end and writes [`EXIT_FILE`]. It is single-threaded and waits in
 //! `poll`.
 //!
-//! A restarted daemon finds the supervisor at [`SOCKET`] in the container's run directory and asks it with
-//! [`Request::Watch`]; if nobody answers, [`EXIT_FILE`] says how the container ended.
+//! A restarted daemon finds the supervisor at [`SUPERVISOR_SOCKET`] in the container's run directory and asks it with
+//! [`SupervisorRequest::Watch`]; if nobody answers, [`EXIT_FILE`] says how the container ended.
 //!
 //! - `protocol`: the messages, and descriptors that travel with them.
 //! - `zygote`: both ends of the zygote.
@@ -28,19 +28,19 @@ mod run;
 mod sender;
 mod zygote;
 
-pub use logfile::cut_mark;
-pub use other::remove_remains;
+pub use logfile::truncation_marker_path;
+pub use other::remove_leftovers;
 pub use protocol::{
-    Exit, JournaldSettings, LogSettings, OtherRuntime, Received, Reply, Request, RestoreFrom, RootfsSpec, SendSettings,
-    SendTarget, StartRequest, Streams, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls, connect, read_exit,
-    receive, send,
+    AttachedStreamSet, CheckpointSource, ExternalOciRuntime, JournaldSettings, LogFileSettings, LogForwardSettings,
+    LogForwardTarget, ProcessExit, ReceivedMessage, RootfsSpec, SupervisorReply, SupervisorRequest,
+    SupervisorStartRequest, SyslogAddress, SyslogFormat, SyslogSettings, SyslogTls, connect, read_exit, receive, send,
 };
 pub use zygote::Zygote;
-pub(crate) use zygote::run_if_asked;
+pub(crate) use zygote::run_if_zygote;
 
 /// The supervisor's socket in the run directory.
-pub const SOCKET: &str = "supervisor.sock";
-/// Records how the container ended, in the run directory.
+pub const SUPERVISOR_SOCKET: &str = "supervisor.sock";
+/// Records how the container exited, in the run directory.
 pub const EXIT_FILE: &str = "exit.json";
 /// The OCI spec, in the run directory.
 pub const SPEC_FILE: &str = "config.json";

@@ -21,35 +21,35 @@ use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SocketAddrUnix, SocketFlags, SocketType,
 };
 
-use super::protocol::OtherRuntime;
-use crate::cgroup::Layout;
-use crate::launch::{LaunchError, Launched, Rootfs, Stdio};
+use super::protocol::ExternalOciRuntime;
+use crate::cgroup::CgroupLayout;
+use crate::launch::{ContainerStdio, LaunchError, LaunchedProcess, Rootfs};
 use crate::mounts::{root, source};
 use crate::sys;
 
 /// The runtime's own state of the container. It is in the run directory, so that it is removed with it.
-const STATE: &str = "oci";
-const LOG: &str = "runtime.log";
-const PID: &str = "runtime.pid";
-const PROCESS: &str = "runtime-process.json";
-const CONSOLE: &str = "console.sock";
+const RUNTIME_STATE_DIR: &str = "oci";
+const RUNTIME_LOG_FILE: &str = "runtime.log";
+const RUNTIME_PID_FILE: &str = "runtime.pid";
+const RUNTIME_PROCESS_FILE: &str = "runtime-process.json";
+const CONSOLE_SOCKET: &str = "console.sock";
 /// The time limit for a command of the runtime. One that hangs must not block the container's streams forever.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RUNTIME_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of bytes read from a runtime's own log.
-const LOG_MAX: u64 = 64 << 10;
-const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-const UNIFIED: &std::ffi::CStr = c"/sys/fs/cgroup/unified";
+const MAX_RUNTIME_LOG_BYTES: u64 = 64 << 10;
+const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const UNIFIED_CGROUP_MOUNT: &std::ffi::CStr = c"/sys/fs/cgroup/unified";
 
 /// A container that another runtime runs. Paths are relative to the run directory, which is the working directory.
-pub(super) struct Other {
-    runtime: OtherRuntime,
+pub(super) struct ExternalRuntimeContainer {
+    runtime: ExternalOciRuntime,
     id: String,
     run_dir: PathBuf,
     hide_unified: bool,
 }
 
-impl Other {
-    pub(super) fn new(runtime: &OtherRuntime, id: &str, run_dir: &Path) -> Self {
+impl ExternalRuntimeContainer {
+    pub(super) fn new(runtime: &ExternalOciRuntime, id: &str, run_dir: &Path) -> Self {
         Self {
             hide_unified: needs_hidden_unified(&runtime.program),
             runtime: runtime.clone(),
@@ -64,8 +64,8 @@ impl Other {
         rootfs: &Rootfs,
         place: &Path,
         label: Option<&str>,
-        stdio: Stdio,
-    ) -> Result<Launched, LaunchError> {
+        stdio: ContainerStdio,
+    ) -> Result<LaunchedProcess, LaunchError> {
         sys::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0).map_err(step("becoming the container's reaper"))?;
         self.mount(rootfs, place, label)?;
         let bundle = self.run_dir.as_os_str();
@@ -79,14 +79,15 @@ impl Other {
     }
 
     /// Starts an additional process.
-    pub(super) fn exec(&self, process: &Process, stdio: Stdio) -> Result<Launched, LaunchError> {
+    pub(super) fn exec(&self, process: &Process, stdio: ContainerStdio) -> Result<LaunchedProcess, LaunchError> {
         let text = serde_json::to_vec(process).map_err(io::Error::from);
-        let written = text.and_then(|text| write_private(PROCESS, &text));
+        let written = text.and_then(|text| write_private(RUNTIME_PROCESS_FILE, &text));
         written.map_err(step("writing the process's description"))?;
-        let verb = [OsStr::new("exec"), OsStr::new("--detach"), OsStr::new("--process"), OsStr::new(PROCESS)];
+        let verb =
+            [OsStr::new("exec"), OsStr::new("--detach"), OsStr::new("--process"), OsStr::new(RUNTIME_PROCESS_FILE)];
         let launched = self.start_process(stdio, &verb);
         // The file contains the process's environment, which may be secret.
-        let _ = std::fs::remove_file(PROCESS);
+        let _ = std::fs::remove_file(RUNTIME_PROCESS_FILE);
         launched
     }
 
@@ -120,34 +121,36 @@ impl Other {
         rustix::process::chdir(&self.run_dir).map_err(|error| step("entering the run directory")(error.into()))
     }
 
-    /// Runs `create` or `exec`, whose process continues after the command has ended.
-    fn start_process(&self, stdio: Stdio, verb: &[&OsStr]) -> Result<Launched, LaunchError> {
-        let _ = std::fs::remove_file(PID);
+    /// Runs `create` or `exec`, whose process continues after the command has exited.
+    fn start_process(&self, stdio: ContainerStdio, verb: &[&OsStr]) -> Result<LaunchedProcess, LaunchError> {
+        let _ = std::fs::remove_file(RUNTIME_PID_FILE);
         let mut args: Vec<&OsStr> = verb.to_vec();
-        args.extend([OsStr::new("--pid-file"), OsStr::new(PID)]);
+        args.extend([OsStr::new("--pid-file"), OsStr::new(RUNTIME_PID_FILE)]);
         let mut console = None;
         let streams = match stdio {
-            Stdio::Streams { stdin, stdout, stderr } => Some([stdin, stdout, stderr]),
-            Stdio::Terminal { size } => {
-                args.extend([OsStr::new("--console-socket"), OsStr::new(CONSOLE)]);
-                let listener = listen().map_err(step("making a socket for the terminal"))?;
+            ContainerStdio::Streams { stdin, stdout, stderr } => Some([stdin, stdout, stderr]),
+            ContainerStdio::Terminal { size } => {
+                args.extend([OsStr::new("--console-socket"), OsStr::new(CONSOLE_SOCKET)]);
+                let listener = listen().map_err(step("creating a socket for the terminal"))?;
                 console = Some((listener, size));
                 None
             }
-            Stdio::Inherit => return Err(LaunchError::Invalid("another runtime needs separate streams".into())),
+            ContainerStdio::Inherit => {
+                return Err(LaunchError::Invalid("another runtime needs separate streams".into()));
+            }
         };
         args.push(self.id());
         let result = self.run(&args, streams);
         let terminal = console.map(|(listener, size)| {
             let terminal = result.is_ok().then(|| take_terminal(&listener, size));
-            let _ = std::fs::remove_file(CONSOLE);
+            let _ = std::fs::remove_file(CONSOLE_SOCKET);
             terminal
         });
         result?;
         let terminal = terminal.flatten().transpose().map_err(step("taking the terminal from the runtime"))?;
         let pid = read_pid().map_err(step("reading the process id that the runtime wrote"))?;
-        let pidfd = sys::pidfd_open(pid).map_err(step("reaching the runtime's process"))?;
-        Ok(Launched { pid, pidfd, terminal })
+        let pidfd = sys::pidfd_open(pid).map_err(step("opening a pidfd for the runtime's process"))?;
+        Ok(LaunchedProcess { pid, pidfd, terminal })
     }
 
     fn plain(&self, args: &[&OsStr]) -> Result<(), LaunchError> {
@@ -156,14 +159,14 @@ impl Other {
 
     /// Runs one command of the runtime; an error contains the runtime's own message.
     fn run(&self, args: &[&OsStr], streams: Option<[OwnedFd; 3]>) -> Result<(), LaunchError> {
-        let _ = std::fs::remove_file(self.run_dir.join(LOG));
+        let _ = std::fs::remove_file(self.run_dir.join(RUNTIME_LOG_FILE));
         let mut command = Command::new(&self.runtime.program);
         command
-            .args(["--root", STATE, "--log", LOG, "--log-format", "json"])
+            .args(["--root", RUNTIME_STATE_DIR, "--log", RUNTIME_LOG_FILE, "--log-format", "json"])
             .args(&self.runtime.args)
             .args(args)
             .env_clear()
-            .env("PATH", PATH)
+            .env("PATH", DEFAULT_SEARCH_PATH)
             .current_dir(&self.run_dir);
         match streams {
             Some([stdin, stdout, stderr]) => command.stdin(stdin).stdout(stdout).stderr(stderr),
@@ -185,8 +188,8 @@ impl Other {
             return Ok(());
         }
         let verb = args.first().map(|verb| verb.to_string_lossy()).unwrap_or_default();
-        let message = last_error(&self.run_dir.join(LOG))
-            .unwrap_or_else(|| format!("{verb} ended with {status} and no error message"));
+        let message = last_error(&self.run_dir.join(RUNTIME_LOG_FILE))
+            .unwrap_or_else(|| format!("{verb} failed with {status} and no error message"));
         let name = self.runtime.program.file_name().unwrap_or(self.runtime.program.as_os_str());
         Err(LaunchError::Runtime {
             runtime: name.to_string_lossy().into_owned(),
@@ -196,15 +199,15 @@ impl Other {
     }
 }
 
-/// Removes what another runtime's container has left behind if its supervisor ended before it.
-pub fn remove_remains(runtime: &OtherRuntime, id: &str, run_dir: &Path) {
-    if run_dir.join(STATE).join(id).exists() {
-        let other = Other::new(runtime, id, run_dir);
+/// Removes what another runtime's container has left behind if its supervisor exited before it.
+pub fn remove_leftovers(runtime: &ExternalOciRuntime, id: &str, run_dir: &Path) {
+    if run_dir.join(RUNTIME_STATE_DIR).join(id).exists() {
+        let other = ExternalRuntimeContainer::new(runtime, id, run_dir);
         let _ = other.plain(&[OsStr::new("delete"), OsStr::new("--force"), other.id()]);
     }
 }
 
-/// Reaps processes that became the supervisor's children when their parents ended, except `ours`, whose exit codes
+/// Reaps processes that became the supervisor's children when their parents exited, except `ours`, whose exit codes
 /// matter.
 pub(super) fn reap_orphans(ours: &[i32]) {
     use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
@@ -214,7 +217,7 @@ pub(super) fn reap_orphans(ours: &[i32]) {
             WaitStatus::Exited(pid, _) | WaitStatus::Signaled(pid, _, _) if !ours.contains(&pid.as_raw()) => {
                 let _ = waitpid(pid, Some(WaitPidFlag::WNOHANG));
             }
-            // One of `ours` has ended. It is reaped separately, and the others behind it after that.
+            // One of `ours` has exited. It is reaped separately, and the remaining ones after that.
             _ => return,
         }
     }
@@ -229,7 +232,7 @@ fn step(what: &str) -> impl FnOnce(io::Error) -> LaunchError {
 /// controllers in the unified hierarchy, although version 1 alone would suffice.
 fn needs_hidden_unified(program: &Path) -> bool {
     program.file_name().is_some_and(|name| name == "crun")
-        && Layout::get().is_ok_and(|layout| {
+        && CgroupLayout::get().is_ok_and(|layout| {
             layout.pure_v2().is_none() && layout.v2().is_some_and(|v2| v2.root().ends_with("unified"))
         })
 }
@@ -238,7 +241,7 @@ fn needs_hidden_unified(program: &Path) -> bool {
 fn hide_unified() -> io::Result<()> {
     sys::unshare(libc::CLONE_NEWNS as u64)?;
     sys::set_propagation(c"/", libc::MS_SLAVE | libc::MS_REC)?;
-    Ok(rustix::mount::unmount(UNIFIED, rustix::mount::UnmountFlags::DETACH)?)
+    Ok(rustix::mount::unmount(UNIFIED_CGROUP_MOUNT, rustix::mount::UnmountFlags::DETACH)?)
 }
 
 fn write_private(path: &str, content: &[u8]) -> io::Result<()> {
@@ -250,14 +253,14 @@ fn write_private(path: &str, content: &[u8]) -> io::Result<()> {
 }
 
 fn read_pid() -> io::Result<i32> {
-    let text = std::fs::read_to_string(PID)?;
+    let text = std::fs::read_to_string(RUNTIME_PID_FILE)?;
     text.trim().parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("{text:?} is not a process id")))
 }
 
 /// Waits for a command, and kills one that takes too long.
 fn wait(child: &mut std::process::Child) -> io::Result<std::process::ExitStatus> {
     let pidfd = sys::pidfd_open(child.id().cast_signed())?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + RUNTIME_COMMAND_TIMEOUT;
     loop {
         let left = end.saturating_duration_since(Instant::now());
         let time = rustix::time::Timespec { tv_sec: left.as_secs().cast_signed(), tv_nsec: left.subsec_nanos().into() };
@@ -277,7 +280,7 @@ fn wait(child: &mut std::process::Child) -> io::Result<std::process::ExitStatus>
 /// Returns the last error in the runtime's log.
 fn last_error(log: &Path) -> Option<String> {
     let mut text = String::new();
-    File::open(log).ok()?.take(LOG_MAX).read_to_string(&mut text).ok()?;
+    File::open(log).ok()?.take(MAX_RUNTIME_LOG_BYTES).read_to_string(&mut text).ok()?;
     let entry = |line: &str| -> Option<(bool, String)> {
         let value: serde_json::Value = json::from_str(line).ok()?;
         let grave = matches!(value["level"].as_str(), Some("error" | "fatal" | "panic"));
@@ -305,9 +308,9 @@ fn code_of(message: &str) -> i32 {
 
 /// Opens the socket to which the runtime sends the master of the terminal.
 fn listen() -> io::Result<OwnedFd> {
-    let _ = std::fs::remove_file(CONSOLE);
+    let _ = std::fs::remove_file(CONSOLE_SOCKET);
     let listener = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    rustix::net::bind(&listener, &SocketAddrUnix::new(CONSOLE)?)?;
+    rustix::net::bind(&listener, &SocketAddrUnix::new(CONSOLE_SOCKET)?)?;
     rustix::net::listen(&listener, 1)?;
     rustix::io::ioctl_fionbio(&listener, true)?;
     Ok(listener)
@@ -338,7 +341,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_runtimes_become_exit_codes() {
+    fn runtime_error_messages_map_to_exit_codes() {
         for (message, code) in [
             (
                 r#"runc create failed: unable to start container process: exec: "nope": executable file not found in $PATH"#,

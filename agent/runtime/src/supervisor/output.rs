@@ -9,17 +9,17 @@ use rustix::net::SendFlags;
 
 use super::frame;
 use super::logfile::LogFile;
-use super::protocol::Streams;
+use super::protocol::AttachedStreamSet;
 use crate::launch::TerminalSize;
 
 /// The maximum number of bytes that may wait for one client. Once a client reaches it, the container's output is not
 /// read until the client has caught up: no byte is lost, and memory is bounded.
-const CLIENT_MAX: usize = 256 << 10;
-const READ: usize = 64 << 10;
+const MAX_CLIENT_BACKLOG_BYTES: usize = 256 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// A descriptor of [`Streaming`] to poll.
+/// A descriptor of [`StreamMultiplexer`] to poll.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum StreamPollSource {
     /// stdout (0; also the terminal) or stderr (1).
     Output(usize),
     Stdin,
@@ -27,7 +27,7 @@ pub(super) enum Part {
 }
 
 /// The container's streams and the attached clients.
-pub(super) struct Streaming {
+pub(super) struct StreamMultiplexer {
     /// stdout and stderr; a terminal is stored in the first element.
     outputs: [Option<OwnedFd>; 2],
     tty: bool,
@@ -38,16 +38,16 @@ pub(super) struct Streaming {
     stdin_waiting: VecDeque<u8>,
     /// Whether to close stdin once `stdin_waiting` is empty.
     stdin_ending: bool,
-    clients: Vec<Client>,
+    clients: Vec<AttachedClient>,
     log: Option<LogFile>,
     /// Whether there was output since the last query.
     grown: bool,
     buffer: Vec<u8>,
 }
 
-struct Client {
+struct AttachedClient {
     socket: OwnedFd,
-    wants: Streams,
+    wants: AttachedStreamSet,
     waiting: VecDeque<u8>,
     /// The beginning of an incomplete header.
     header: Vec<u8>,
@@ -60,7 +60,7 @@ struct Client {
     gone: bool,
 }
 
-impl Streaming {
+impl StreamMultiplexer {
     pub(super) fn new(log: Option<LogFile>, stdin_open: bool, stdin_once: bool) -> Self {
         Self {
             outputs: [None, None],
@@ -109,9 +109,9 @@ impl Streaming {
         Ok(rustix::termios::tcsetwinsize(terminal, size.into())?)
     }
 
-    pub(super) fn add_client(&mut self, socket: OwnedFd, wants: Streams) -> io::Result<()> {
+    pub(super) fn add_client(&mut self, socket: OwnedFd, wants: AttachedStreamSet) -> io::Result<()> {
         rustix::io::ioctl_fionbio(&socket, true)?;
-        self.clients.push(Client {
+        self.clients.push(AttachedClient {
             socket,
             wants,
             waiting: VecDeque::new(),
@@ -125,8 +125,8 @@ impl Streaming {
     }
 
     /// Adds the process that forwards log lines; `buffer` is the number of bytes that may wait for it.
-    pub(super) fn add_sender(&mut self, socket: OwnedFd, buffer: Option<usize>) -> io::Result<()> {
-        self.add_client(socket, Streams { stdin: false, stdout: true, stderr: true })?;
+    pub(super) fn add_log_forwarder(&mut self, socket: OwnedFd, buffer: Option<usize>) -> io::Result<()> {
+        self.add_client(socket, AttachedStreamSet { stdin: false, stdout: true, stderr: true })?;
         if let Some(sender) = self.clients.last_mut() {
             sender.sheds = buffer;
             sender.sends = true;
@@ -135,43 +135,43 @@ impl Streaming {
     }
 
     /// Returns what to poll. Parts that a slow reader blocks are left out.
-    pub(super) fn polls(&self) -> Vec<(Part, BorrowedFd<'_>, PollFlags)> {
+    pub(super) fn polls(&self) -> Vec<(StreamPollSource, BorrowedFd<'_>, PollFlags)> {
         let mut polls = Vec::new();
         if !self.held_up() {
             for (index, output) in self.outputs.iter().enumerate() {
                 if let Some(output) = output {
-                    polls.push((Part::Output(index), output.as_fd(), PollFlags::IN));
+                    polls.push((StreamPollSource::Output(index), output.as_fd(), PollFlags::IN));
                 }
             }
         }
         if let (Some(stdin), false) = (&self.stdin, self.stdin_waiting.is_empty()) {
-            polls.push((Part::Stdin, stdin.as_fd(), PollFlags::OUT));
+            polls.push((StreamPollSource::Stdin, stdin.as_fd(), PollFlags::OUT));
         }
         for (index, client) in self.clients.iter().enumerate() {
             let mut flags = PollFlags::empty();
-            if self.stdin_waiting.len() < READ {
+            if self.stdin_waiting.len() < READ_BUFFER_BYTES {
                 flags |= PollFlags::IN;
             }
             if !client.waiting.is_empty() {
                 flags |= PollFlags::OUT;
             }
-            polls.push((Part::Client(index), client.socket.as_fd(), flags));
+            polls.push((StreamPollSource::Client(index), client.socket.as_fd(), flags));
         }
         polls
     }
 
     fn held_up(&self) -> bool {
-        self.clients.iter().any(|client| client.sheds.is_none() && client.waiting.len() >= CLIENT_MAX)
+        self.clients.iter().any(|client| client.sheds.is_none() && client.waiting.len() >= MAX_CLIENT_BACKLOG_BYTES)
     }
 
     /// Handles `part`, which is ready.
-    pub(super) fn ready(&mut self, part: Part, flags: PollFlags) {
+    pub(super) fn ready(&mut self, part: StreamPollSource, flags: PollFlags) {
         match part {
-            Part::Output(index) => {
+            StreamPollSource::Output(index) => {
                 self.read_output(index);
             }
-            Part::Stdin => self.feed_stdin(),
-            Part::Client(index) => {
+            StreamPollSource::Stdin => self.feed_stdin(),
+            StreamPollSource::Client(index) => {
                 if flags.contains(PollFlags::OUT) {
                     self.clients[index].flush();
                 }
@@ -183,7 +183,7 @@ impl Streaming {
     }
 
     /// Removes clients that have disconnected. Must be called once per round, after the last `ready`.
-    pub(super) fn sweep(&mut self) {
+    pub(super) fn remove_disconnected(&mut self) {
         let stdin_lost = self.clients.iter().any(|client| client.gone && client.wants.stdin);
         self.clients.retain(|client| !client.gone);
         if stdin_lost {
@@ -192,14 +192,14 @@ impl Streaming {
     }
 
     /// Returns whether there was output since the last call.
-    pub(super) fn take_grown(&mut self) -> bool {
+    pub(super) fn take_output_flag(&mut self) -> bool {
         std::mem::take(&mut self.grown)
     }
 
     /// Reads once; returns whether there may be more.
     fn read_output(&mut self, index: usize) -> bool {
         let Some(output) = &self.outputs[index] else { return false };
-        self.buffer.resize(READ, 0);
+        self.buffer.resize(READ_BUFFER_BYTES, 0);
         let count = match rustix::io::read(output, self.buffer.as_mut_slice()) {
             Ok(count) => count,
             Err(rustix::io::Errno::INTR) => return true,
@@ -231,7 +231,7 @@ impl Streaming {
         true
     }
 
-    /// Reads what is left in the pipes after the container has ended, which is no more than they hold.
+    /// Reads what is left in the pipes after the container has exited, which is at most their capacity.
     pub(super) fn drain(&mut self) {
         self.stdin = None;
         self.stdin_waiting.clear();
@@ -273,12 +273,12 @@ impl Streaming {
                         }
                         continue;
                     }
-                    let (piece, rest) = data.split_at((frame::HEADER - client.header.len()).min(data.len()));
+                    let (piece, rest) = data.split_at((frame::FRAME_HEADER_LEN - client.header.len()).min(data.len()));
                     client.header.extend_from_slice(piece);
                     data = rest;
                     if let Some((kind, length)) = frame::parse(&client.header) {
                         client.header.clear();
-                        if kind != frame::STDIN || length > frame::MAX {
+                        if kind != frame::STDIN || length > frame::MAX_FRAME_BYTES {
                             client.gone = true;
                             break;
                         }
@@ -326,7 +326,7 @@ impl Streaming {
     }
 }
 
-impl Client {
+impl AttachedClient {
     fn flush(&mut self) {
         while !self.waiting.is_empty() && !self.gone {
             let (front, _) = self.waiting.as_slices();
@@ -340,7 +340,7 @@ impl Client {
                 }
             }
         }
-        if self.waiting.is_empty() && self.waiting.capacity() > CLIENT_MAX / 2 {
+        if self.waiting.is_empty() && self.waiting.capacity() > MAX_CLIENT_BACKLOG_BYTES / 2 {
             self.waiting = VecDeque::new();
         }
     }

@@ -9,7 +9,7 @@ use flate2::{Compression, GzBuilder};
 
 use crate::sys;
 
-pub(super) const SUFFIX: &str = ".gz";
+pub(super) const GZIP_SUFFIX: &str = ".gz";
 
 /// Starts the process. Returns `None` if it could not be started; the file then stays uncompressed.
 pub(super) fn start(path: &Path) -> Option<i32> {
@@ -42,7 +42,7 @@ fn pack(path: &Path) -> io::Result<()> {
         let mut packed = GzBuilder::new().comment(inode).write(out, Compression::default());
         io::copy(&mut plain, &mut packed)?;
         packed.finish()?.flush()?;
-        std::fs::rename(&part, named(SUFFIX))
+        std::fs::rename(&part, named(GZIP_SUFFIX))
     })();
     let remove = if result.is_ok() { path } else { &part };
     std::fs::remove_file(remove)?;

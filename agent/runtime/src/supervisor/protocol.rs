@@ -21,21 +21,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// A request to the zygote for a supervisor for one container. The first descriptor sent with it is the connection on
-/// which the supervisor answers (as on one that sent [`Request::Watch`]); the others are attach streams, one for each
+/// which the supervisor answers (as on one that sent [`SupervisorRequest::Watch`]); the others are attach streams, one for each
 /// of `attach`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct StartRequest {
+pub struct SupervisorStartRequest {
     /// The container's id.
     pub id: String,
     /// Contains the spec; the socket and the exit file are created there.
     pub run_dir: PathBuf,
-    /// See [`Launch::bundle`](crate::launch::Launch::bundle).
+    /// See [`LaunchOptions::bundle`](crate::launch::LaunchOptions::bundle).
     pub bundle: PathBuf,
     /// The root file system.
     pub rootfs: RootfsSpec,
     /// The cgroup's path.
     pub cgroup: String,
-    /// See [`Launch::init`](crate::launch::Launch::init).
+    /// See [`LaunchOptions::init`](crate::launch::LaunchOptions::init).
     pub init: bool,
     /// Gives the container a terminal.
     pub tty: bool,
@@ -46,23 +46,23 @@ pub struct StartRequest {
     /// Closes stdin when the first client that had it disconnects or ends its input.
     pub stdin_once: bool,
     /// Where output is logged; `None` keeps no log.
-    pub log: Option<LogSettings>,
+    pub log: Option<LogFileSettings>,
     /// Where output is also forwarded.
     #[serde(default)]
-    pub send: Option<SendSettings>,
+    pub send: Option<LogForwardSettings>,
     /// The streams of each client that is attached from the beginning.
-    pub attach: Vec<Streams>,
+    pub attach: Vec<AttachedStreamSet>,
     /// Runs the container with this runtime instead of Hoist's own.
     #[serde(default)]
-    pub runtime: Option<OtherRuntime>,
+    pub runtime: Option<ExternalOciRuntime>,
     /// Restores its processes from a checkpoint instead of starting its command.
     #[serde(default)]
-    pub restore: Option<RestoreFrom>,
+    pub restore: Option<CheckpointSource>,
 }
 
 /// A checkpoint to restore a container from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RestoreFrom {
+pub struct CheckpointSource {
     /// The program that restores it.
     pub criu: Criu,
     /// The directory that [`dump`](crate::checkpoint::dump) has written.
@@ -73,7 +73,7 @@ pub struct RestoreFrom {
 
 /// Another OCI runtime, used through its command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OtherRuntime {
+pub struct ExternalOciRuntime {
     /// Its absolute path.
     pub program: PathBuf,
     /// Arguments that precede the runtime's own command.
@@ -101,7 +101,7 @@ pub enum RootfsSpec {
 
 /// Rotation of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LogSettings {
+pub struct LogFileSettings {
     /// The newest file; older ones get `.1`, `.2`, ….
     pub path: PathBuf,
     /// Size in bytes after which a new file is started; `None` means never.
@@ -116,16 +116,16 @@ pub struct LogSettings {
 
 /// How output is forwarded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SendSettings {
+pub struct LogForwardSettings {
     /// The receiver.
-    pub target: SendTarget,
+    pub target: LogForwardTarget,
     /// Bytes that may wait for it before output is lost; with `None`, the container waits instead.
     pub buffer: Option<usize>,
 }
 
 /// A receiver of log lines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SendTarget {
+pub enum LogForwardTarget {
     /// systemd's journal.
     Journald(JournaldSettings),
     /// A syslog server.
@@ -202,7 +202,7 @@ pub enum SyslogFormat {
 /// The streams that a client wants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Streams {
+pub struct AttachedStreamSet {
     /// Whether it sends input.
     pub stdin: bool,
     /// Whether it receives standard output.
@@ -214,13 +214,13 @@ pub struct Streams {
 /// A request to a supervisor.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
-pub enum Request {
+pub enum SupervisorRequest {
     /// Reports the current state and all further events.
     Watch,
-    /// Reports (with [`Reply::Grown`]) that the log has grown, and closes the connection once it cannot grow any more.
+    /// Reports (with [`SupervisorReply::Grown`]) that the log has grown, and closes the connection once it cannot grow any more.
     WatchLog,
     /// Attaches a new client, whose stream socket is sent along; see [`frame`](super::frame).
-    Attach(Streams),
+    Attach(AttachedStreamSet),
     /// Returns which pipes are the container's streams.
     Streams,
     /// Sets the terminal's size.
@@ -236,7 +236,7 @@ pub enum Request {
         frozen: bool,
     },
     /// Starts an additional process. From then on the connection belongs to that process: it receives
-    /// [`Reply::Started`] (with the terminal's master) and [`Reply::Exited`]. Without a terminal, stdin, stdout and
+    /// [`SupervisorReply::Started`] (with the terminal's master) and [`SupervisorReply::Exited`]. Without a terminal, stdin, stdout and
     /// stderr are sent along.
     Exec {
         /// The command.
@@ -245,8 +245,8 @@ pub enum Request {
         tty: bool,
         /// The terminal's size.
         size: Option<TerminalSize>,
-        /// Ends everything that the process has started when it ends, for whatever reason. A supervisor of an earlier
-        /// release ends only the process itself.
+        /// Kills all of the process's descendants when it exits, for whatever reason. A supervisor of an earlier
+        /// release kills only the process itself.
         #[serde(default)]
         contained: bool,
     },
@@ -255,7 +255,7 @@ pub enum Request {
 /// A supervisor's reply.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
-pub enum Reply {
+pub enum SupervisorReply {
     /// The request succeeded.
     Done,
     /// The request failed.
@@ -267,7 +267,7 @@ pub enum Reply {
     Started {
         /// Its process id on the host.
         pid: i32,
-        /// When.
+        /// The start time.
         at: Timestamp,
     },
     /// The command could not be started.
@@ -286,14 +286,14 @@ pub enum Reply {
         /// In that order.
         inodes: [Option<u64>; 3],
     },
-    /// The command has ended.
-    Exited(Exit),
+    /// The command has exited.
+    Exited(ProcessExit),
 }
 
-/// How a command ended.
+/// How a command exited.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Exit {
-    /// The exit code; 128 and the signal's number if a signal ended it.
+pub struct ProcessExit {
+    /// The exit code; 128 plus the signal's number if a signal killed it.
     pub code: i32,
     /// The signal.
     pub signal: Option<i32>,
@@ -301,13 +301,13 @@ pub struct Exit {
     pub oom_killed: bool,
     /// When it was started.
     pub started_at: Timestamp,
-    /// When it ended.
+    /// When it exited.
     pub finished_at: Timestamp,
 }
 
 /// A message and the descriptors that were sent with it.
 #[derive(Debug)]
-pub struct Received<T> {
+pub struct ReceivedMessage<T> {
     /// The message.
     pub message: T,
     /// The descriptors, in the order of sending.
@@ -315,12 +315,12 @@ pub struct Received<T> {
 }
 
 /// A packet must fit the default socket buffer together with the kernel's own overhead.
-const INLINE_MAX: usize = 64 << 10;
+const MAX_INLINE_MESSAGE_BYTES: usize = 64 << 10;
 /// The maximum length of a message in a file. The kernel also limits the arguments and environment of a process.
-const SPILLED_MAX: u64 = 16 << 20;
-const FDS_MAX: usize = 32;
-const INLINE: u8 = b'i';
-const SPILLED: u8 = b's';
+const MAX_SPILLED_MESSAGE_BYTES: u64 = 16 << 20;
+const MAX_MESSAGE_FDS: usize = 32;
+const INLINE_MESSAGE_TAG: u8 = b'i';
+const SPILLED_MESSAGE_TAG: u8 = b's';
 
 /// Sends one message. Fails with `WouldBlock` on a non-blocking socket whose reader is slow.
 ///
@@ -328,8 +328,8 @@ const SPILLED: u8 = b's';
 /// Those of sendmsg(2), memfd_create(2) and write(2).
 pub fn send<T: Serialize>(socket: impl AsFd, message: &T, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
-    if json.len() <= INLINE_MAX {
-        return send_raw(socket, &[IoSlice::new(&[INLINE]), IoSlice::new(&json)], fds);
+    if json.len() <= MAX_INLINE_MESSAGE_BYTES {
+        return send_raw(socket, &[IoSlice::new(&[INLINE_MESSAGE_TAG]), IoSlice::new(&json)], fds);
     }
     let file = rustix::fs::memfd_create("message", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
     let mut file = File::from(file);
@@ -338,14 +338,14 @@ pub fn send<T: Serialize>(socket: impl AsFd, message: &T, fds: &[BorrowedFd<'_>]
     rustix::fs::fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW)?;
     let mut all = vec![file.as_fd()];
     all.extend_from_slice(fds);
-    send_raw(socket, &[IoSlice::new(&[SPILLED])], &all)
+    send_raw(socket, &[IoSlice::new(&[SPILLED_MESSAGE_TAG])], &all)
 }
 
 fn send_raw(socket: impl AsFd, parts: &[IoSlice<'_>], fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-    if fds.len() > FDS_MAX {
+    if fds.len() > MAX_MESSAGE_FDS {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "too many descriptors for one message"));
     }
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_MAX))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_MESSAGE_FDS))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !fds.is_empty() {
         control.push(SendAncillaryMessage::ScmRights(fds));
@@ -363,9 +363,9 @@ fn send_raw(socket: impl AsFd, parts: &[IoSlice<'_>], fds: &[BorrowedFd<'_>]) ->
 ///
 /// # Errors
 /// Those of recvmsg(2); `InvalidData` if the data is not a message.
-pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Received<T>>> {
-    let mut buffer = vec![0; INLINE_MAX + 1];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_MAX + 1))];
+pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<ReceivedMessage<T>>> {
+    let mut buffer = vec![0; MAX_INLINE_MESSAGE_BYTES + 1];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_MESSAGE_FDS + 1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let received = loop {
         let mut parts = [IoSliceMut::new(&mut buffer)];
@@ -386,13 +386,13 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
     let bad = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why.to_owned());
     match buffer[..received.bytes].split_first() {
         None => Ok(None),
-        Some((&INLINE, json)) => Ok(Some(Received { message: json::from_slice(json)?, fds })),
-        Some((&SPILLED, _)) if !fds.is_empty() => {
+        Some((&INLINE_MESSAGE_TAG, json)) => Ok(Some(ReceivedMessage { message: json::from_slice(json)?, fds })),
+        Some((&SPILLED_MESSAGE_TAG, _)) if !fds.is_empty() => {
             let mut json = Vec::new();
-            let mut file = File::from(fds.remove(0)).take(SPILLED_MAX);
+            let mut file = File::from(fds.remove(0)).take(MAX_SPILLED_MESSAGE_BYTES);
             io::Seek::rewind(file.get_mut())?;
             file.read_to_end(&mut json)?;
-            Ok(Some(Received { message: json::from_slice(&json)?, fds }))
+            Ok(Some(ReceivedMessage { message: json::from_slice(&json)?, fds }))
         }
         Some(_) => Err(bad("a message of unknown format")),
     }
@@ -405,7 +405,7 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
 pub fn connect(run_dir: &Path) -> io::Result<OwnedFd> {
     // A socket's address has room for 107 bytes only; a path through the directory's descriptor always fits.
     let dir = rustix::fs::open(run_dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let path = format!("/proc/self/fd/{}/{}", std::os::fd::AsRawFd::as_raw_fd(&dir), super::SOCKET);
+    let path = format!("/proc/self/fd/{}/{}", std::os::fd::AsRawFd::as_raw_fd(&dir), super::SUPERVISOR_SOCKET);
     let socket = rustix::net::socket_with(
         AddressFamily::UNIX,
         SocketType::SEQPACKET,
@@ -416,11 +416,11 @@ pub fn connect(run_dir: &Path) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Returns how the container whose run directory is `run_dir` ended, if it did.
+/// Returns how the container whose run directory is `run_dir` exited, if it has.
 ///
 /// # Errors
 /// If the file cannot be read or is incomplete.
-pub fn read_exit(run_dir: &Path) -> io::Result<Option<Exit>> {
+pub fn read_exit(run_dir: &Path) -> io::Result<Option<ProcessExit>> {
     match std::fs::read(run_dir.join(super::EXIT_FILE)) {
         Ok(json) => Ok(Some(json::from_slice(&json)?)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -439,12 +439,12 @@ mod tests {
     #[test]
     fn messages_of_any_length_arrive_with_their_descriptors() {
         let (here, there) = pair();
-        for length in [10, INLINE_MAX, 3 << 20] {
-            let message = Reply::Refused { message: "x".repeat(length) };
+        for length in [10, MAX_INLINE_MESSAGE_BYTES, 3 << 20] {
+            let message = SupervisorReply::Refused { message: "x".repeat(length) };
             let (reader, mut writer) = std::io::pipe().unwrap();
             send(&here, &message, &[reader.as_fd()]).unwrap();
             drop(reader);
-            let mut received = receive::<Reply>(&there).unwrap().unwrap();
+            let mut received = receive::<SupervisorReply>(&there).unwrap().unwrap();
             assert_eq!(received.message, message);
             assert_eq!(received.fds.len(), 1);
             writer.write_all(b"through").unwrap();
@@ -454,15 +454,15 @@ mod tests {
             assert_eq!(text, "through");
         }
         drop(here);
-        assert!(receive::<Reply>(&there).unwrap().is_none());
+        assert!(receive::<SupervisorReply>(&there).unwrap().is_none());
     }
 
     #[test]
-    fn nonsense_is_an_error() {
+    fn malformed_messages_are_rejected() {
         let (here, there) = pair();
         for bytes in [&b"x"[..], b"i{", b"s"] {
             rustix::net::send(&here, bytes, SendFlags::empty()).unwrap();
-            assert!(receive::<Reply>(&there).is_err());
+            assert!(receive::<SupervisorReply>(&there).is_err());
         }
     }
 }

@@ -1,34 +1,36 @@
-//! A supervisor's life: launches the container, serves requests, and reports how it ended.
+//! A supervisor's main loop: launches the container, serves requests, and reports its exit.
 
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use jiff::Timestamp;
 use oci_spec::runtime::{LinuxNamespaceType, Spec};
 use rustix::event::{PollFd, PollFlags};
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
-use super::execs::{Exec, Target, failed, own_pipes, reap, send_signal};
+use super::execs::{ExecContainer, SupervisedExec, chown_pipes, failure_reply, reap, send_signal};
 use super::logfile::LogFile;
-use super::other::{Other, reap_orphans};
-use super::output::{Part, Streaming};
-use super::protocol::{Exit, Received, Reply, Request, RootfsSpec, StartRequest, receive, send};
-use super::{EXIT_FILE, SOCKET, SPEC_FILE, sender};
+use super::other::{ExternalRuntimeContainer, reap_orphans};
+use super::output::{StreamMultiplexer, StreamPollSource};
+use super::protocol::{
+    ProcessExit, ReceivedMessage, RootfsSpec, SupervisorReply, SupervisorRequest, SupervisorStartRequest, receive, send,
+};
+use super::{EXIT_FILE, SPEC_FILE, SUPERVISOR_SOCKET, sender};
 use crate::cgroup::{Cgroup, CgroupPath};
-use crate::checkpoint::{Restore, restore};
-use crate::launch::{Launch, LaunchError, Launched, Rootfs, Stdio, launch};
+use crate::checkpoint::{RestoreOptions, restore};
+use crate::launch::{ContainerStdio, LaunchError, LaunchOptions, LaunchedProcess, Rootfs, launch};
 
 /// How long a container runs before its supervisor returns memory that only the start needed.
-const SETTLING: std::time::Duration = std::time::Duration::from_millis(200);
+const HEAP_TRIM_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
 /// How long the supervisor of an exited container waits for the log server to accept the remaining lines.
-const SENDERS_PATIENCE: std::time::Duration = std::time::Duration::from_secs(10);
+const LOG_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Becomes the supervisor of one container; returns when there is nothing left to do. See [`StartRequest`] for `fds`.
-pub(super) fn supervise(request: StartRequest, mut fds: Vec<OwnedFd>) {
+/// Becomes the supervisor of one container; returns when there is nothing left to do. See [`SupervisorStartRequest`] for `fds`.
+pub(super) fn supervise(request: SupervisorStartRequest, mut fds: Vec<OwnedFd>) {
     if fds.is_empty() {
         return;
     }
@@ -36,12 +38,12 @@ pub(super) fn supervise(request: StartRequest, mut fds: Vec<OwnedFd>) {
     let prepared = settle(&request.run_dir)
         .and_then(|listener| Ok((listener, request.log.clone().map(LogFile::open).transpose()?)))
         .and_then(|(listener, log)| {
-            let mut streaming = Streaming::new(log, request.open_stdin, request.stdin_once);
+            let mut streaming = StreamMultiplexer::new(log, request.open_stdin, request.stdin_once);
             for (socket, wants) in fds.into_iter().zip(&request.attach) {
                 streaming.add_client(socket, *wants)?;
             }
             if let Some(send) = &request.send {
-                streaming.add_sender(sender::start(send.target.clone())?, send.buffer)?;
+                streaming.add_log_forwarder(sender::start(send.target.clone())?, send.buffer)?;
             }
             Ok((listener, streaming))
         });
@@ -50,23 +52,27 @@ pub(super) fn supervise(request: StartRequest, mut fds: Vec<OwnedFd>) {
         Err(error) => {
             let _ = send(
                 &first,
-                &Reply::Failed { message: format!("cannot prepare the container's streams: {error}"), exit_code: 125 },
+                &SupervisorReply::Failed {
+                    message: format!("cannot prepare the container's streams: {error}"),
+                    exit_code: 125,
+                },
                 &[],
             );
             return;
         }
     };
-    let other = request.runtime.as_ref().map(|runtime| Other::new(runtime, &request.id, &request.run_dir));
+    let other =
+        request.runtime.as_ref().map(|runtime| ExternalRuntimeContainer::new(runtime, &request.id, &request.run_dir));
     let (launched, cgroup, all_end) = match start(&request, other.as_ref(), &mut streaming) {
         Ok(started) => started,
         Err(error) => {
-            let _ = std::fs::remove_file(SOCKET);
-            let _ = send(&first, &failed(&error), &[]);
+            let _ = std::fs::remove_file(SUPERVISOR_SOCKET);
+            let _ = send(&first, &failure_reply(&error), &[]);
             return;
         }
     };
     let started_at = Timestamp::now();
-    let _ = send(&first, &Reply::Started { pid: launched.pid, at: started_at }, &[]);
+    let _ = send(&first, &SupervisorReply::Started { pid: launched.pid, at: started_at }, &[]);
     // Where the kernel offers no watch (no memory controller), it enforces no memory limit either.
     let oom = Cgroup::open(&cgroup).and_then(|cgroup| cgroup.oom_watch()).ok();
     let mut supervisor = Supervisor {
@@ -79,7 +85,7 @@ pub(super) fn supervise(request: StartRequest, mut fds: Vec<OwnedFd>) {
         oom,
         oom_kills: 0,
         listener,
-        connections: vec![Connection { socket: first, role: Role::Watches, gone: false }],
+        connections: vec![ControlConnection { socket: first, role: ConnectionRole::Watches, gone: false }],
         streaming,
     };
     supervisor.look_after();
@@ -99,8 +105,8 @@ fn settle(run_dir: &Path) -> io::Result<OwnedFd> {
         None,
     )?;
     let _ = std::fs::remove_file(EXIT_FILE);
-    let _ = std::fs::remove_file(SOCKET);
-    rustix::net::bind(&listener, &SocketAddrUnix::new(SOCKET)?)?;
+    let _ = std::fs::remove_file(SUPERVISOR_SOCKET);
+    rustix::net::bind(&listener, &SocketAddrUnix::new(SUPERVISOR_SOCKET)?)?;
     rustix::net::listen(&listener, 64)?;
     Ok(listener)
 }
@@ -132,10 +138,10 @@ fn watch_children() -> io::Result<()> {
 }
 
 fn start(
-    request: &StartRequest,
-    other: Option<&Other>,
-    streaming: &mut Streaming,
-) -> Result<(Launched, CgroupPath, bool), LaunchError> {
+    request: &SupervisorStartRequest,
+    other: Option<&ExternalRuntimeContainer>,
+    streaming: &mut StreamMultiplexer,
+) -> Result<(LaunchedProcess, CgroupPath, bool), LaunchError> {
     let step = |what: &str| {
         let what = what.to_owned();
         move |source: io::Error| LaunchError::Step { what, source }
@@ -145,7 +151,7 @@ fn start(
     let pipe = || io::pipe().map(|(r, w)| (OwnedFd::from(r), OwnedFd::from(w))).map_err(step("making a pipe"));
     let mut ours = None;
     let stdio = if request.tty {
-        Stdio::Terminal { size: request.size }
+        ContainerStdio::Terminal { size: request.size }
     } else {
         let (stdin, feed) = if request.open_stdin {
             let (read, write) = pipe()?;
@@ -156,10 +162,10 @@ fn start(
         let (out_read, stdout) = pipe()?;
         let (err_read, stderr) = pipe()?;
         if let Some(process) = spec.process() {
-            own_pipes(process, [&stdin, &stdout, &stderr]);
+            chown_pipes(process, [&stdin, &stdout, &stderr]);
         }
         ours = Some((feed, out_read, err_read));
-        Stdio::Streams { stdin, stdout, stderr }
+        ContainerStdio::Streams { stdin, stdout, stderr }
     };
     let rootfs = match &request.rootfs {
         RootfsSpec::Path(path) => Rootfs::Path(path.clone()),
@@ -174,12 +180,12 @@ fn start(
             other.launch(&rootfs, &request.bundle, label, stdio)?
         }
         (None, Some(from)) => {
-            let Stdio::Streams { stdin, stdout, stderr } = stdio else {
+            let ContainerStdio::Streams { stdin, stdout, stderr } = stdio else {
                 return Err(LaunchError::Invalid("a container with a terminal cannot be restored".into()));
             };
             restore(
                 &from.criu,
-                Restore {
+                RestoreOptions {
                     id: &request.id,
                     spec: &spec,
                     bundle: &request.bundle,
@@ -191,7 +197,7 @@ fn start(
                 },
             )?
         }
-        (None, None) => launch(Launch {
+        (None, None) => launch(LaunchOptions {
             id: &request.id,
             spec: &spec,
             bundle: &request.bundle,
@@ -218,8 +224,8 @@ fn start(
     Ok((launched, cgroup, other.is_none() && has_own_pids(&spec)))
 }
 
-/// Returns whether the container's first process is the first of a pid namespace: with it, the kernel ends all others,
-/// and reports its end only when they are gone.
+/// Returns whether the container's first process is PID 1 of a pid namespace: when it exits, the kernel kills all
+/// others, and reports its exit only when they are gone.
 fn has_own_pids(spec: &Spec) -> bool {
     let namespaces = spec.linux().as_ref().and_then(|linux| linux.namespaces().as_deref()).unwrap_or_default();
     namespaces.iter().any(|one| one.typ() == LinuxNamespaceType::Pid && one.path().is_none())
@@ -234,59 +240,59 @@ struct Supervisor {
     pidfd: OwnedFd,
     started_at: Timestamp,
     cgroup: CgroupPath,
-    /// Whether all of the container's processes end with its first.
+    /// Whether all of the container's processes exit with its first.
     all_end: bool,
     /// The other runtime that created the container, if any, and where the container's root file system is mounted.
-    other: Option<(Other, PathBuf)>,
+    other: Option<(ExternalRuntimeContainer, PathBuf)>,
     oom: Option<OwnedFd>,
     oom_kills: u64,
     listener: OwnedFd,
-    connections: Vec<Connection>,
-    streaming: Streaming,
+    connections: Vec<ControlConnection>,
+    streaming: StreamMultiplexer,
 }
 
-struct Connection {
+struct ControlConnection {
     socket: OwnedFd,
-    role: Role,
+    role: ConnectionRole,
     gone: bool,
 }
 
-enum Role {
+enum ConnectionRole {
     /// Neither watches nor runs anything.
     New,
     Watches,
     WatchesLog,
-    Runs(Exec),
+    Runs(SupervisedExec),
 }
 
 /// A descriptor that `poll` waits for.
 #[derive(Clone, Copy)]
-enum Source {
+enum SupervisorPollSource {
     Init,
     Oom,
     Listener,
     Connection(usize),
     Exec(usize),
-    Stream(Part),
+    Stream(StreamPollSource),
 }
 
 impl Supervisor {
     fn look_after(&mut self) {
         // Returning the memory of the start takes time that a quick command would wait for.
-        let mut settles = Some(std::time::Instant::now() + SETTLING);
+        let mut settles = Some(std::time::Instant::now() + HEAP_TRIM_DELAY);
         let exit = loop {
-            let events = self.wait(true, settles.is_some().then_some(SETTLING));
+            let events = self.wait(true, settles.is_some().then_some(HEAP_TRIM_DELAY));
             if settles.take_if(|at| *at <= std::time::Instant::now()).is_some() {
-                crate::memory::give_back();
+                crate::memory::trim_heap();
             }
             for (source, flags) in events {
                 match source {
-                    Source::Init => {}
-                    Source::Oom => self.notice_oom(),
-                    Source::Listener => self.accept(),
-                    Source::Connection(index) => self.serve(index),
-                    Source::Exec(index) => self.reap_exec(index),
-                    Source::Stream(part) => self.streaming.ready(part, flags),
+                    SupervisorPollSource::Init => {}
+                    SupervisorPollSource::Oom => self.notice_oom(),
+                    SupervisorPollSource::Listener => self.accept(),
+                    SupervisorPollSource::Connection(index) => self.serve(index),
+                    SupervisorPollSource::Exec(index) => self.reap_exec(index),
+                    SupervisorPollSource::Stream(part) => self.streaming.ready(part, flags),
                 }
             }
             self.sweep();
@@ -301,7 +307,7 @@ impl Supervisor {
     }
 
     /// Waits for events and returns them. Once the container has exited, only its streams are watched.
-    fn wait(&self, alive: bool, limit: Option<std::time::Duration>) -> Vec<(Source, PollFlags)> {
+    fn wait(&self, alive: bool, limit: Option<std::time::Duration>) -> Vec<(SupervisorPollSource, PollFlags)> {
         let mut sources = Vec::new();
         let mut polls = Vec::new();
         let mut add = |source, fd, flags| {
@@ -309,18 +315,18 @@ impl Supervisor {
             polls.push(PollFd::from_borrowed_fd(fd, flags));
         };
         for (part, fd, flags) in self.streaming.polls() {
-            add(Source::Stream(part), fd, flags);
+            add(SupervisorPollSource::Stream(part), fd, flags);
         }
         if alive {
-            add(Source::Init, self.pidfd.as_fd(), PollFlags::IN);
-            add(Source::Listener, self.listener.as_fd(), PollFlags::IN);
+            add(SupervisorPollSource::Init, self.pidfd.as_fd(), PollFlags::IN);
+            add(SupervisorPollSource::Listener, self.listener.as_fd(), PollFlags::IN);
             if let Some(oom) = &self.oom {
-                add(Source::Oom, oom.as_fd(), PollFlags::IN | PollFlags::PRI);
+                add(SupervisorPollSource::Oom, oom.as_fd(), PollFlags::IN | PollFlags::PRI);
             }
             for (index, connection) in self.connections.iter().enumerate() {
-                add(Source::Connection(index), connection.socket.as_fd(), PollFlags::IN);
-                if let Role::Runs(exec) = &connection.role {
-                    add(Source::Exec(index), exec.pidfd(), PollFlags::IN);
+                add(SupervisorPollSource::Connection(index), connection.socket.as_fd(), PollFlags::IN);
+                if let ConnectionRole::Runs(exec) = &connection.role {
+                    add(SupervisorPollSource::Exec(index), exec.pidfd(), PollFlags::IN);
                 }
             }
         }
@@ -335,23 +341,23 @@ impl Supervisor {
     }
 
     fn sweep(&mut self) {
-        self.streaming.sweep();
-        if self.streaming.take_grown() {
+        self.streaming.remove_disconnected();
+        if self.streaming.take_output_flag() {
             for connection in &mut self.connections {
                 // Sending fails if the client has not read the last notification; then it knows already.
-                if matches!(connection.role, Role::WatchesLog) {
-                    let _ = send(&connection.socket, &Reply::Grown, &[]);
+                if matches!(connection.role, ConnectionRole::WatchesLog) {
+                    let _ = send(&connection.socket, &SupervisorReply::Grown, &[]);
                 }
             }
         }
         // A client that has started an exec may disconnect; the exec continues and must still be reaped.
-        self.connections.retain(|connection| !connection.gone || matches!(connection.role, Role::Runs(_)));
+        self.connections.retain(|connection| !connection.gone || matches!(connection.role, ConnectionRole::Runs(_)));
     }
 
     fn accept(&mut self) {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         while let Ok(socket) = rustix::net::accept_with(&self.listener, flags) {
-            self.connections.push(Connection { socket, role: Role::New, gone: false });
+            self.connections.push(ControlConnection { socket, role: ConnectionRole::New, gone: false });
         }
     }
 
@@ -359,17 +365,17 @@ impl Supervisor {
         if self.connections[index].gone {
             return;
         }
-        match receive::<Request>(&self.connections[index].socket) {
+        match receive::<SupervisorRequest>(&self.connections[index].socket) {
             Ok(Some(received)) => self.answer(index, received),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Ok(None) | Err(_) => {
                 self.connections[index].gone = true;
-                if let Role::Runs(exec) = &self.connections[index].role {
+                if let ConnectionRole::Runs(exec) = &self.connections[index].role {
                     exec.abandon();
                 }
                 // A closed connection is always readable, so it must not be polled.
                 if let Ok(null) = File::open("/dev/null")
-                    && let Role::Runs(_) = self.connections[index].role
+                    && let ConnectionRole::Runs(_) = self.connections[index].role
                 {
                     self.connections[index].socket = epoll_never().unwrap_or_else(|_| null.into());
                 }
@@ -377,61 +383,61 @@ impl Supervisor {
         }
     }
 
-    fn answer(&mut self, index: usize, received: Received<Request>) {
-        let Received { message, mut fds } = received;
+    fn answer(&mut self, index: usize, received: ReceivedMessage<SupervisorRequest>) {
+        let ReceivedMessage { message, mut fds } = received;
         let done = |result: io::Result<()>| match result {
-            Ok(()) => Reply::Done,
-            Err(error) => Reply::Refused { message: error.to_string() },
+            Ok(()) => SupervisorReply::Done,
+            Err(error) => SupervisorReply::Refused { message: error.to_string() },
         };
         let reply = match message {
-            Request::Watch => {
-                self.connections[index].role = Role::Watches;
-                Reply::Started { pid: self.pid, at: self.started_at }
+            SupervisorRequest::Watch => {
+                self.connections[index].role = ConnectionRole::Watches;
+                SupervisorReply::Started { pid: self.pid, at: self.started_at }
             }
-            Request::WatchLog => {
-                self.connections[index].role = Role::WatchesLog;
-                Reply::Done
+            SupervisorRequest::WatchLog => {
+                self.connections[index].role = ConnectionRole::WatchesLog;
+                SupervisorReply::Done
             }
-            Request::Attach(wants) => match fds.pop() {
+            SupervisorRequest::Attach(wants) => match fds.pop() {
                 Some(socket) => done(self.streaming.add_client(socket, wants)),
-                None => Reply::Refused { message: "the client's socket is missing".into() },
+                None => SupervisorReply::Refused { message: "the client's socket is missing".into() },
             },
-            Request::Streams => Reply::Streams { inodes: self.streaming.inodes() },
-            Request::Resize(size) => done(self.streaming.resize(size)),
-            Request::Signal { signal } => match &self.connections[index].role {
-                Role::Runs(exec) => done(exec.signal(signal)),
+            SupervisorRequest::Streams => SupervisorReply::Streams { inodes: self.streaming.inodes() },
+            SupervisorRequest::Resize(size) => done(self.streaming.resize(size)),
+            SupervisorRequest::Signal { signal } => match &self.connections[index].role {
+                ConnectionRole::Runs(exec) => done(exec.signal(signal)),
                 _ => done(match &self.other {
                     Some((other, _)) => other.signal(signal),
                     None => send_signal(&self.pidfd, signal),
                 }),
             },
-            Request::Freeze { frozen } => match &self.other {
+            SupervisorRequest::Freeze { frozen } => match &self.other {
                 Some((other, _)) => done(other.freeze(frozen)),
-                None => Reply::Refused { message: "the container was not created by another runtime".into() },
+                None => SupervisorReply::Refused { message: "the container was not created by another runtime".into() },
             },
-            Request::Exec { process, tty, size, contained } => {
+            SupervisorRequest::Exec { process, tty, size, contained } => {
                 let spec = match load_spec() {
                     Ok(spec) => spec,
                     Err(error) => {
                         let message = format!("reading the container's spec: {error}");
-                        let reply = Reply::Failed { message, exit_code: 125 };
+                        let reply = SupervisorReply::Failed { message, exit_code: 125 };
                         let _ = send(&self.connections[index].socket, &reply, &[]);
                         return;
                     }
                 };
-                let target = Target {
+                let target = ExecContainer {
                     init: self.pid,
                     spec: &spec,
                     cgroup: &self.cgroup,
                     other: self.other.as_ref().map(|(other, _)| other),
                 };
                 let connection = &mut self.connections[index];
-                let started = Exec::start(&connection.socket, &target, &process, tty.then_some(size), fds);
+                let started = SupervisedExec::start(&connection.socket, &target, &process, tty.then_some(size), fds);
                 if let Some(exec) = started {
-                    connection.role = Role::Runs(if contained { exec.contained(&self.cgroup) } else { exec });
+                    connection.role = ConnectionRole::Runs(if contained { exec.contained(&self.cgroup) } else { exec });
                 }
                 drop(spec);
-                crate::memory::give_back();
+                crate::memory::trim_heap();
                 return;
             }
         };
@@ -440,17 +446,17 @@ impl Supervisor {
 
     fn reap_exec(&mut self, index: usize) {
         let connection = &mut self.connections[index];
-        if let Role::Runs(exec) = &connection.role
+        if let ConnectionRole::Runs(exec) = &connection.role
             && let Some(exit) = exec.reap()
         {
-            let _ = send(&connection.socket, &Reply::Exited(exit), &[]);
-            connection.role = Role::New;
+            let _ = send(&connection.socket, &SupervisorReply::Exited(exit), &[]);
+            connection.role = ConnectionRole::New;
         }
     }
 
     fn reap_orphans(&self) {
         let execs = self.connections.iter().filter_map(|connection| match &connection.role {
-            Role::Runs(exec) => Some(exec.pid()),
+            ConnectionRole::Runs(exec) => Some(exec.pid()),
             _ => None,
         });
         reap_orphans(&std::iter::once(self.pid).chain(execs).collect::<Vec<_>>());
@@ -465,23 +471,23 @@ impl Supervisor {
         let kills = Cgroup::open(&self.cgroup).and_then(|cgroup| cgroup.oom_kills()).unwrap_or(self.oom_kills);
         if kills > self.oom_kills {
             self.oom_kills = kills;
-            self.tell(&Reply::Oom);
+            self.tell(&SupervisorReply::Oom);
         } else if self.oom.is_some() && u64::from_ne_bytes(count) == 0 {
             // A watch that fires for other reasons and cannot be re-armed would wake us all the time.
             self.oom = None;
         }
     }
 
-    fn tell(&self, reply: &Reply) {
+    fn tell(&self, reply: &SupervisorReply) {
         for connection in &self.connections {
-            if matches!(connection.role, Role::Watches) {
+            if matches!(connection.role, ConnectionRole::Watches) {
                 let _ = send(&connection.socket, reply, &[]);
             }
         }
     }
 
     /// Cleans up after the first process has exited and was reaped, and reports its exit.
-    fn finish(&mut self, mut exit: Exit) {
+    fn finish(&mut self, mut exit: ProcessExit) {
         let cgroup = Cgroup::open(&self.cgroup).ok();
         if let Some(cgroup) = &cgroup {
             if !self.all_end {
@@ -496,18 +502,18 @@ impl Supervisor {
         }
         let _ = write_exit(&exit);
         for connection in &mut self.connections {
-            let Role::Runs(exec) = &connection.role else { continue };
+            let ConnectionRole::Runs(exec) = &connection.role else { continue };
             // Killed by the kernel or by us a moment ago, so this does not take long.
             let mut ended = [PollFd::from_borrowed_fd(exec.pidfd(), PollFlags::IN)];
             while rustix::event::poll(&mut ended, None) == Err(rustix::io::Errno::INTR) {}
             if let Some(exit) = exec.reap() {
-                let _ = send(&connection.socket, &Reply::Exited(exit), &[]);
+                let _ = send(&connection.socket, &SupervisorReply::Exited(exit), &[]);
             }
         }
-        let _ = std::fs::remove_file(SOCKET);
-        self.tell(&Reply::Exited(exit));
+        let _ = std::fs::remove_file(SUPERVISOR_SOCKET);
+        self.tell(&SupervisorReply::Exited(exit));
         self.connections.clear();
-        let end = std::time::Instant::now() + SENDERS_PATIENCE;
+        let end = std::time::Instant::now() + LOG_FLUSH_TIMEOUT;
         while !self.streaming.delivered() {
             // Clients may read as slowly as they like, but a log server that accepts nothing is given up.
             let left = end.saturating_duration_since(std::time::Instant::now());
@@ -516,7 +522,7 @@ impl Supervisor {
                 break;
             }
             for (source, flags) in self.wait(false, limit) {
-                if let Source::Stream(part) = source {
+                if let SupervisorPollSource::Stream(part) = source {
                     self.streaming.ready(part, flags);
                 }
             }
@@ -530,6 +536,6 @@ fn epoll_never() -> io::Result<OwnedFd> {
     Ok(rustix::event::epoll::create(rustix::event::epoll::CreateFlags::CLOEXEC)?)
 }
 
-fn write_exit(exit: &Exit) -> io::Result<()> {
-    Replace::PUBLIC.durable(false).write(Path::new(EXIT_FILE), &serde_json::to_vec(exit)?)
+fn write_exit(exit: &ProcessExit) -> io::Result<()> {
+    AtomicWrite::PUBLIC.durable(false).write(Path::new(EXIT_FILE), &serde_json::to_vec(exit)?)
 }

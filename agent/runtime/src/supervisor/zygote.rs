@@ -10,16 +10,16 @@ use oci_spec::runtime::LinuxSeccomp;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use serde::{Deserialize, Serialize};
 
-use super::protocol::{Received, StartRequest, receive, send};
+use super::protocol::{ReceivedMessage, SupervisorStartRequest, receive, send};
 use super::run;
 
 /// The program runs as the zygote if it was started under this name.
-const NAME: &str = "hoist-supervisor";
+const ZYGOTE_PROCESS_NAME: &str = "hoist-supervisor";
 
 /// A request to the zygote.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Task<S> {
+enum ZygoteRequest<S> {
     /// Compile these filters, so that supervisors find them already compiled. See [`Zygote::spawn`] for the heir.
     Prepare { filters: Vec<LinuxSeccomp>, heir: Vec<String> },
     /// Fork a supervisor.
@@ -37,8 +37,8 @@ impl Zygote {
     /// Starts a zygote. The program's `main` must begin with [`guard`](crate::guard). `filters` are the system call
     /// filters of most containers; the zygote compiles them once, so that the supervisors do not have to.
     ///
-    /// When the daemon dies without dropping this value, the zygote becomes this program again, under the name and with
-    /// the arguments in `heir`; if that is empty, it ends.
+    /// If the daemon dies without dropping this value, the zygote re-executes this program with the name and arguments
+    /// in `heir`; if that is empty, it exits.
     ///
     /// # Errors
     /// If the program cannot be executed again.
@@ -47,7 +47,7 @@ impl Zygote {
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         let program = crate::sealed_self()?;
         let child = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
-            .arg0(NAME)
+            .arg0(ZYGOTE_PROCESS_NAME)
             .env_clear()
             .current_dir("/")
             .stdin(Stdio::from(theirs))
@@ -55,18 +55,18 @@ impl Zygote {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        send(&ours, &Task::<StartRequest>::Prepare { filters, heir }, &[])?;
+        send(&ours, &ZygoteRequest::<SupervisorStartRequest>::Prepare { filters, heir }, &[])?;
         rustix::io::ioctl_fionbio(&ours, true)?;
         Ok(Self { socket: ours, child })
     }
 
-    /// Requests a supervisor, which answers on the first descriptor; see [`StartRequest`] for all of them.
+    /// Requests a supervisor, which answers on the first descriptor; see [`SupervisorStartRequest`] for all of them.
     ///
     /// # Errors
     /// `WouldBlock` if the zygote is busy (wait until the socket is writable); `BrokenPipe` or `ConnectionReset` if it
     /// has exited.
-    pub fn start(&self, request: &StartRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
-        send(&self.socket, &Task::Start(request), fds)
+    pub fn start(&self, request: &SupervisorStartRequest, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
+        send(&self.socket, &ZygoteRequest::Start(request), fds)
     }
 
     /// Returns the zygote's process id.
@@ -97,8 +97,8 @@ impl Drop for Zygote {
 }
 
 /// Becomes the zygote and never returns, if the program was started under that name.
-pub(crate) fn run_if_asked() {
-    let is_zygote = std::env::args_os().next().as_deref() == Some(OsStr::new(NAME));
+pub(crate) fn run_if_zygote() {
+    let is_zygote = std::env::args_os().next().as_deref() == Some(OsStr::new(ZYGOTE_PROCESS_NAME));
     if is_zygote {
         let code = if std::env::args_os().len() == 1 { serve() } else { 2 };
         // SAFETY: ends the process at once; a child must not run its parent's exit handlers.
@@ -119,24 +119,26 @@ fn serve() -> i32 {
     let socket = moved;
     let mut heir = Vec::new();
     loop {
-        match receive::<Task<StartRequest>>(&socket) {
-            Ok(Some(Received { message: Task::Start(request), fds })) => supervise(request, fds, &socket),
-            Ok(Some(Received { message: Task::Prepare { filters, heir: given }, .. })) => {
+        match receive::<ZygoteRequest<SupervisorStartRequest>>(&socket) {
+            Ok(Some(ReceivedMessage { message: ZygoteRequest::Start(request), fds })) => {
+                supervise(request, fds, &socket)
+            }
+            Ok(Some(ReceivedMessage { message: ZygoteRequest::Prepare { filters, heir: given }, .. })) => {
                 heir = given;
                 prepare(&filters);
             }
             // The daemon has died.
-            Ok(None) => return succeed(&heir),
+            Ok(None) => return exec_successor(&heir),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
             Err(_) => return 1,
         }
     }
 }
 
-/// Becomes the daemon's heir, if there is one; returns the exit code if not.
-fn succeed(heir: &[String]) -> i32 {
+/// Executes the daemon's successor (`heir`), if there is one; returns the exit code if not.
+fn exec_successor(heir: &[String]) -> i32 {
     let Some((name, arguments)) = heir.split_first() else { return 0 };
-    // Signals for the daemon's session are not for what follows it.
+    // The successor must not receive signals that are sent to the daemon's session.
     let _ = rustix::process::setsid();
     let _failed = Command::new("/proc/self/exe").arg0(name).args(arguments).exec();
     1
@@ -165,10 +167,10 @@ fn prepare(filters: &[LinuxSeccomp]) {
     for filter in filters {
         let _ = crate::seccomp::compile(filter);
     }
-    let _ = crate::cgroup::Layout::get();
+    let _ = crate::cgroup::CgroupLayout::get();
 }
 
-fn supervise(request: StartRequest, fds: Vec<OwnedFd>, zygote_socket: &OwnedFd) {
+fn supervise(request: SupervisorStartRequest, fds: Vec<OwnedFd>, zygote_socket: &OwnedFd) {
     // SAFETY: this process has a single thread, so the child may do everything that the parent could.
     let pid = unsafe { libc::fork() };
     match pid {
@@ -181,7 +183,7 @@ fn supervise(request: StartRequest, fds: Vec<OwnedFd>, zygote_socket: &OwnedFd) 
         }
         -1 => {
             let error = io::Error::last_os_error();
-            let reply = super::Reply::Failed {
+            let reply = super::SupervisorReply::Failed {
                 message: format!("cannot start a process for the supervisor: {error}"),
                 exit_code: 125,
             };

@@ -21,7 +21,7 @@ fn check(result: libc::c_long) -> io::Result<libc::c_long> {
 }
 
 /// The process in which `clone3` has returned.
-pub(crate) enum Fork {
+pub(crate) enum ForkOutcome {
     /// The new process.
     Child,
     /// The calling process.
@@ -57,7 +57,7 @@ const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 /// # Safety
 /// The process must have a single thread: the child has no copies of other threads, and would wait forever for a lock
 /// that one of them held.
-pub(crate) unsafe fn fork(flags: u64, cgroup: Option<BorrowedFd<'_>>) -> io::Result<Fork> {
+pub(crate) unsafe fn fork(flags: u64, cgroup: Option<BorrowedFd<'_>>) -> io::Result<ForkOutcome> {
     let mut pidfd: RawFd = -1;
     let mut args = CloneArgs {
         flags: flags | libc::CLONE_PIDFD as u64,
@@ -74,11 +74,11 @@ pub(crate) unsafe fn fork(flags: u64, cgroup: Option<BorrowedFd<'_>>) -> io::Res
     // continues with its own copy of this stack. The caller guarantees that there is no other thread.
     let pid = check(unsafe { libc::syscall(libc::SYS_clone3, &raw const args, size_of::<CloneArgs>()) })?;
     if pid == 0 {
-        return Ok(Fork::Child);
+        return Ok(ForkOutcome::Child);
     }
     // SAFETY: the kernel has just created this descriptor, and nothing else knows it.
     let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
-    Ok(Fork::Parent { pid: pid as i32, pidfd })
+    Ok(ForkOutcome::Parent { pid: pid as i32, pidfd })
 }
 
 /// Joins the namespace `fd`, which must be of the kind `kind` (a CLONE_NEW flag; 0 means any). With a pidfd, joins all
@@ -257,7 +257,7 @@ pub(crate) fn set_mempolicy(mode: i32, nodes: &[u64]) -> io::Result<()> {
     check(unsafe { libc::syscall(libc::SYS_set_mempolicy, mode, mask, bits) }).map(drop)
 }
 
-/// Binds this thread to the processors in `mask`.
+/// Binds this thread to the CPUs in `mask`.
 pub(crate) fn sched_setaffinity(mask: &[u64]) -> io::Result<()> {
     // SAFETY: the slice is valid for its length in bytes.
     check(unsafe { libc::syscall(libc::SYS_sched_setaffinity, 0, size_of_val(mask), mask.as_ptr()) }).map(drop)
@@ -359,7 +359,7 @@ pub(crate) fn set_controlling_terminal(fd: BorrowedFd<'_>) -> io::Result<()> {
     check(unsafe { libc::ioctl(fd.as_raw_fd(), libc::TIOCSCTTY, 0) }.into()).map(drop)
 }
 
-/// Ends this process at once, without running exit handlers.
+/// Exits this process at once, without running exit handlers.
 pub(crate) fn exit_now(code: i32) -> ! {
     // SAFETY: `_exit` has no preconditions.
     unsafe { libc::_exit(code) }
@@ -393,8 +393,8 @@ pub(crate) fn inherited_fds(count: u32) -> io::Result<Vec<OwnedFd>> {
 
 /// Returns the major and minor version of the running kernel.
 pub(crate) fn kernel_version() -> (u32, u32) {
-    static VERSION: OnceLock<(u32, u32)> = OnceLock::new();
-    *VERSION.get_or_init(|| {
+    static KERNEL_VERSION: OnceLock<(u32, u32)> = OnceLock::new();
+    *KERNEL_VERSION.get_or_init(|| {
         let name = rustix::system::uname();
         name.release().to_str().ok().and_then(parse_version).unwrap_or((0, 0))
     })
@@ -411,7 +411,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_compared_as_numbers() {
+    fn kernel_versions_are_compared_numerically() {
         assert_eq!(parse_version("6.18.44-fc"), Some((6, 18)));
         assert_eq!(parse_version("4.8"), Some((4, 8)));
         assert!(parse_version("4.10") > parse_version("4.8"));

@@ -33,13 +33,13 @@ pub(crate) const MOUNT_ATTR_NOSYMFOLLOW: u64 = 0x0020_0000;
 /// Changes the mount whose root is `fd`, and with `recursive` those below it.
 pub(crate) fn mount_setattr(fd: BorrowedFd<'_>, recursive: bool, attr: MountAttr) -> io::Result<()> {
     #[repr(C)]
-    struct Raw {
+    struct RawMountAttr {
         set: u64,
         clear: u64,
         propagation: u64,
         userns: u64,
     }
-    let raw = Raw {
+    let raw = RawMountAttr {
         set: attr.set,
         clear: attr.clear,
         propagation: attr.propagation,
@@ -48,7 +48,14 @@ pub(crate) fn mount_setattr(fd: BorrowedFd<'_>, recursive: bool, attr: MountAttr
     let flags = libc::AT_EMPTY_PATH | if recursive { AT_RECURSIVE } else { 0 };
     // SAFETY: `raw` is the kernel's `struct mount_attr` and lives through the call; the path is a C string.
     check(unsafe {
-        libc::syscall(libc::SYS_mount_setattr, fd.as_raw_fd(), c"".as_ptr(), flags, &raw const raw, size_of::<Raw>())
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            fd.as_raw_fd(),
+            c"".as_ptr(),
+            flags,
+            &raw const raw,
+            size_of::<RawMountAttr>(),
+        )
     })
     .map(drop)
 }
@@ -75,8 +82,8 @@ pub(crate) fn clone_tree(dir: BorrowedFd<'_>, path: &CStr, recursive: bool, foll
 
 /// Attaches the detached mount `mount` to `target`.
 pub(crate) fn attach(mount: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()> {
-    const F_EMPTY_PATH: libc::c_int = 0x4;
-    const T_EMPTY_PATH: libc::c_int = 0x40;
+    const MOVE_MOUNT_F_EMPTY_PATH: libc::c_int = 0x4;
+    const MOVE_MOUNT_T_EMPTY_PATH: libc::c_int = 0x40;
     // SAFETY: both paths are C strings.
     check(unsafe {
         libc::syscall(
@@ -85,7 +92,7 @@ pub(crate) fn attach(mount: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Resul
             c"".as_ptr(),
             target.as_raw_fd(),
             c"".as_ptr(),
-            F_EMPTY_PATH | T_EMPTY_PATH,
+            MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH,
         )
     })
     .map(drop)

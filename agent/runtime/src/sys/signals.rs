@@ -8,16 +8,16 @@ use super::check;
 /// Resets every signal to its default action and unblocks all of them. Otherwise the command would ignore and block
 /// what the launching process does.
 pub(crate) fn reset_signals() {
-    const SIGNALS: libc::c_int = 64;
-    const SET_SIZE: usize = 8;
+    const SIGNAL_COUNT: libc::c_int = 64;
+    const SIGSET_BYTES: usize = 8;
     // The kernel's `struct sigaction`, in which zero is the default action. The C library's function would refuse the
     // signals that it reserves for itself, but this program may have been started with those ignored.
     let default = [0u64; 4];
-    for signal in 1..=SIGNALS {
+    for signal in 1..=SIGNAL_COUNT {
         // SAFETY: the struct has the size that the kernel expects, and the default action runs no code of this program.
         // For signals that cannot be changed, the call fails as it should.
         unsafe {
-            libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null_mut::<u64>(), SET_SIZE)
+            libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), std::ptr::null_mut::<u64>(), SIGSET_BYTES)
         };
     }
     // SAFETY: the set is initialised before it is used.
@@ -30,13 +30,13 @@ pub(crate) fn reset_signals() {
 
 /// Blocks the signals that a foreground process forwards, and opens a descriptor to read them from.
 pub(crate) fn signal_fd() -> io::Result<OwnedFd> {
-    const FAULTS: [libc::c_int; 6] =
+    const FAULT_SIGNALS: [libc::c_int; 6] =
         [libc::SIGFPE, libc::SIGILL, libc::SIGSEGV, libc::SIGBUS, libc::SIGABRT, libc::SIGTRAP];
     // SAFETY: the set is initialised before it is used; all calls only read it afterwards.
     unsafe {
         let mut set = std::mem::zeroed();
         libc::sigfillset(&raw mut set);
-        for signal in FAULTS.into_iter().chain([libc::SIGPIPE, libc::SIGTTIN, libc::SIGTTOU]) {
+        for signal in FAULT_SIGNALS.into_iter().chain([libc::SIGPIPE, libc::SIGTTIN, libc::SIGTTOU]) {
             libc::sigdelset(&raw mut set, signal);
         }
         check(libc::sigprocmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()).into())?;

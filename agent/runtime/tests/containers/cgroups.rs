@@ -2,16 +2,16 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::Bundle;
+use crate::harness::TestBundle;
 
-fn value(bundle: &Bundle, controller: &str, files: [&str; 2]) -> String {
+fn value(bundle: &TestBundle, controller: &str, files: [&str; 2]) -> String {
     let file = files.into_iter().find_map(|file| bundle.cgroup_file(controller, file)).unwrap();
     std::fs::read_to_string(file).unwrap().trim().to_owned()
 }
 
 #[test]
 fn limits_are_set_updated_and_measured() {
-    let mut bundle = Bundle::new("sleep 1000");
+    let mut bundle = TestBundle::new("sleep 1000");
     bundle.spec["linux"]["resources"] = json!({
         "cpu": {"shares": 512, "quota": 20000, "period": 50000, "cpus": "0"},
         "memory": {"limit": 64 << 20, "swap": 64 << 20},
@@ -29,7 +29,7 @@ fn limits_are_set_updated_and_measured() {
     assert_eq!(value(&bundle, "pids", ["pids.max", "pids.max"]), "44");
     assert_eq!(value(&bundle, "memory", ["memory.limit_in_bytes", "memory.max"]), (32 << 20).to_string());
     assert!(["-1", "max 100000"].contains(&value(&bundle, "cpu", ["cpu.cfs_quota_us", "cpu.max"]).as_str()));
-    // When the limits are raised again, that of the sum has to change first.
+    // When raising the limits again, the memory+swap limit must change first.
     let done = bundle.oci(&["update", "--memory", "96m", "--memory-swap", "96m", "{}"]);
     assert_eq!(done.code, 0, "{}", done.err);
 
@@ -46,22 +46,22 @@ fn limits_are_set_updated_and_measured() {
 }
 
 #[test]
-fn too_many_processes_and_too_much_memory() {
-    let mut bundle = Bundle::new("for i in 1 2 3 4 5 6 7 8 9; do sleep 2 & done; wait");
+fn pids_and_memory_limits_are_enforced() {
+    let mut bundle = TestBundle::new("for i in 1 2 3 4 5 6 7 8 9; do sleep 2 & done; wait");
     bundle.spec["linux"]["resources"]["pids"] = json!({"limit": 5});
     let done = bundle.run();
     assert!(done.err.contains("can't fork"), "{}", done.err);
 
-    let mut bundle = Bundle::new("dd if=/dev/zero of=/dev/null bs=200M count=1; echo $?");
+    let mut bundle = TestBundle::new("dd if=/dev/zero of=/dev/null bs=200M count=1; echo $?");
     bundle.spec["linux"]["resources"]["memory"] = json!({"limit": 16 << 20, "swap": 16 << 20});
     let done = bundle.run();
     assert_eq!(done.out, "137\n", "{}", done.err);
 }
 
 #[test]
-fn want_of_memory_is_an_event() {
+fn oom_is_reported_as_event() {
     use std::io::BufRead;
-    let mut bundle = Bundle::new("read x < /data/go; dd if=/dev/zero of=/dev/null bs=200M count=1; sleep 1000");
+    let mut bundle = TestBundle::new("read x < /data/go; dd if=/dev/zero of=/dev/null bs=200M count=1; sleep 1000");
     let go = bundle.root().join("data/go");
     rustix::fs::mkfifoat(rustix::fs::CWD, &go, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR).unwrap();
     bundle.spec["linux"]["resources"]["memory"] = json!({"limit": 16 << 20, "swap": 16 << 20});
@@ -83,10 +83,10 @@ fn want_of_memory_is_an_event() {
 }
 
 #[test]
-fn devices_are_those_that_were_allowed() {
+fn only_allowed_devices_are_accessible() {
     let script = "for d in full mine; do head -c 1 /dev/$d > /dev/null 2>&1; echo $?; done; \
                   mknod /tmp/loop b 7 0; echo $?; head -c 1 /tmp/loop 2>&1; echo $?";
-    let mut bundle = Bundle::new(script);
+    let mut bundle = TestBundle::new(script);
     bundle.spec["linux"]["devices"] = json!([{"path": "/dev/mine", "type": "c", "major": 10, "minor": 229}]);
     let done = bundle.run();
     let denied = "head: /tmp/loop: Operation not permitted";
@@ -100,8 +100,8 @@ fn devices_are_those_that_were_allowed() {
 }
 
 #[test]
-fn a_cgroup_path_of_the_callers() {
-    let mut bundle = Bundle::new("sleep 1000");
+fn custom_cgroup_path_is_used() {
+    let mut bundle = TestBundle::new("sleep 1000");
     let path = format!("/hoist/{}-outer/inner", bundle.id);
     bundle.spec["linux"]["cgroupsPath"] = json!(path);
     bundle.start();
@@ -113,7 +113,7 @@ fn a_cgroup_path_of_the_callers() {
         // The runtime has also created the parent cgroup, which is empty and may be used again.
         let _ = std::fs::remove_dir(entry.path().join(format!("hoist/{}-outer", bundle.id)));
     }
-    let mut bad = Bundle::new("true");
+    let mut bad = TestBundle::new("true");
     bad.spec["linux"]["cgroupsPath"] = json!("system.slice:hoist:x");
     assert!(bad.run().err.contains("systemd"));
     bad.spec["linux"]["cgroupsPath"] = json!("/a/../../b");
@@ -122,14 +122,14 @@ fn a_cgroup_path_of_the_callers() {
 
 #[test]
 fn all_processes_are_killed_without_a_pid_namespace() {
-    let mut bundle = Bundle::new("sleep 1000 & sleep 1000 & sleep 1000; true");
+    let mut bundle = TestBundle::new("sleep 1000 & sleep 1000 & sleep 1000; true");
     bundle.namespace("pid", None);
     bundle.start();
-    bundle.until("all processes", || bundle.oci(&["ps", "-f", "json", "{}"]).out.matches(',').count() == 3);
+    bundle.wait_until("all processes", || bundle.oci(&["ps", "-f", "json", "{}"]).out.matches(',').count() == 3);
     let pids: Vec<i32> = serde_json::from_str(&bundle.oci(&["ps", "-f", "json", "{}"]).out).unwrap();
     assert_eq!(bundle.oci(&["kill", "--all", "{}", "KILL"]).code, 0);
     for pid in pids {
-        bundle.until("the end", || {
+        bundle.wait_until("the end", || {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
             stat.is_empty() || stat.contains(") Z ")
         });
@@ -139,7 +139,7 @@ fn all_processes_are_killed_without_a_pid_namespace() {
 
 #[test]
 fn limits_without_a_controller_are_refused() {
-    let mut bundle = Bundle::new("true");
+    let mut bundle = TestBundle::new("true");
     bundle.spec["linux"]["resources"]["unified"] = json!({"../escape": "1"});
     let done = bundle.run();
     assert_eq!(done.code, 1);

@@ -5,14 +5,14 @@ use std::os::unix::fs::symlink;
 
 use serde_json::json;
 
-use crate::harness::{Bundle, program};
+use crate::harness::{TestBundle, program};
 
 /// CVE-2019-5736: the image makes the runtime execute itself, and overwrites it through /proc.
 #[test]
-fn the_runtimes_program_cannot_be_overwritten() {
+fn runtime_binary_cannot_be_overwritten() {
     let before = fs::read(program()).unwrap();
     // First way: the command is a script whose interpreter is the program that executes it.
-    let mut bundle = Bundle::new("");
+    let mut bundle = TestBundle::new("");
     let script = bundle.root().join("bin/trap");
     fs::write(&script, "#!/proc/self/exe\n").unwrap();
     fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -23,7 +23,7 @@ fn the_runtimes_program_cannot_be_overwritten() {
     let hunter = "while true; do for p in /proc/[0-9]*; do case $(readlink $p/exe) in */busybox|'') ;; *) \
                   (echo pwned > $p/exe) 2>/dev/null && echo opened >> /tmp/result; \
                   (exec 3<>$p/exe && echo pwned >&3) 2>/dev/null && echo opened >> /tmp/result;; esac; done; done";
-    let mut bundle = Bundle::new(hunter);
+    let mut bundle = TestBundle::new(hunter);
     let all = json!(["CAP_SYS_PTRACE", "CAP_DAC_OVERRIDE", "CAP_SETUID", "CAP_SETGID", "CAP_KILL"]);
     bundle.spec["process"]["capabilities"] = json!({"bounding": all, "effective": all, "permitted": all});
     bundle.start();
@@ -40,14 +40,14 @@ fn the_runtimes_program_cannot_be_overwritten() {
 fn no_descriptor_of_the_host_leaks() {
     for cwd in 3..12 {
         for path in [format!("/proc/self/fd/{cwd}"), format!("/proc/self/fd/{cwd}/../..")] {
-            let mut bundle = Bundle::new("ls ../../../.. | head -n3; pwd");
+            let mut bundle = TestBundle::new("ls ../../../.. | head -n3; pwd");
             bundle.spec["process"]["cwd"] = json!(path);
             let done = bundle.run();
             assert_ne!(done.code, 0, "{path}: {}", done.out);
             assert_eq!(done.out, "", "{path}");
         }
     }
-    let bundle = Bundle::new("sleep 1000");
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     for number in 3..12 {
         let cwd = format!("/proc/self/fd/{number}");
@@ -61,10 +61,10 @@ fn no_descriptor_of_the_host_leaks() {
 
 /// CVE-2021-30465 and similar: a mount's destination leads outside through a symbolic link.
 #[test]
-fn mounts_stay_inside_whatever_the_image_links_to() {
+fn mounts_cannot_escape_rootfs_through_symlinks() {
     let outside = tempfile::tempdir().unwrap();
     fs::create_dir(outside.path().join("target")).unwrap();
-    let mut bundle = Bundle::new("ls /mnt2/target; ls /link");
+    let mut bundle = TestBundle::new("ls /mnt2/target; ls /link");
     symlink(outside.path(), bundle.root().join("mnt2")).unwrap();
     symlink("../../../../../../../../../../../..", bundle.root().join("up")).unwrap();
     let inside = bundle.dir.path().join("inside");
@@ -88,7 +88,7 @@ fn mounts_stay_inside_whatever_the_image_links_to() {
 fn mounts_stay_inside_while_links_are_swapped() {
     use std::sync::atomic::{AtomicBool, Ordering};
     let outside = tempfile::tempdir().unwrap();
-    let mut bundle = Bundle::new("cat /swap/mark");
+    let mut bundle = TestBundle::new("cat /swap/mark");
     let (swap, other) = (bundle.root().join("swap"), bundle.root().join("other"));
     fs::create_dir(&swap).unwrap();
     symlink(outside.path(), &other).unwrap();
@@ -111,8 +111,8 @@ fn mounts_stay_inside_while_links_are_swapped() {
 
 /// CVE-2023-27561, CVE-2025-31133 and similar: masked paths are uncovered, or something else is covered instead.
 #[test]
-fn masks_hold_whatever_the_image_has() {
-    let mut bundle = Bundle::new("cat /secret-link | wc -c; cat /proc/kcore | wc -c; cat /etc/passwd");
+fn image_content_cannot_bypass_masked_paths() {
+    let mut bundle = TestBundle::new("cat /secret-link | wc -c; cat /proc/kcore | wc -c; cat /etc/passwd");
     let etc = bundle.root().join("etc");
     fs::write(etc.join("secret"), "secret").unwrap();
     fs::write(etc.join("passwd"), "open\n").unwrap();
@@ -129,9 +129,9 @@ fn masks_hold_whatever_the_image_has() {
 
 /// CVE-2019-16884, CVE-2025-52881: an image with its own /proc receives the writes of labels and parameters.
 #[test]
-fn an_image_cannot_stand_in_for_proc() {
+fn image_cannot_supply_fake_proc() {
     let parameter = "/proc/sys/net/ipv4/ip_forward";
-    let mut bundle = Bundle::new(&format!("cat {parameter}"));
+    let mut bundle = TestBundle::new(&format!("cat {parameter}"));
     let fake = bundle.root().join("fake");
     fs::create_dir_all(fake.join("sys/net/ipv4")).unwrap();
     fs::create_dir_all(fake.join("self/attr")).unwrap();
@@ -151,7 +151,7 @@ fn an_image_cannot_stand_in_for_proc() {
 #[test]
 fn proc_and_sys_are_not_mounted_through_links() {
     for name in ["proc", "sys"] {
-        let bundle = Bundle::new("cat /elsewhere/kcore | wc -c");
+        let bundle = TestBundle::new("cat /elsewhere/kcore | wc -c");
         fs::remove_dir(bundle.root().join(name)).unwrap();
         fs::create_dir(bundle.root().join("elsewhere")).unwrap();
         symlink("/elsewhere", bundle.root().join(name)).unwrap();
@@ -164,10 +164,10 @@ fn proc_and_sys_are_not_mounted_through_links() {
 
 /// A parameter of the host is reached through a link below /proc/sys, or by a name with dots.
 #[test]
-fn parameters_cannot_be_redirected() {
+fn sysctl_writes_cannot_be_redirected() {
     let host = fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap();
     for name in ["net/../kernel/core_pattern", "net..kernel.core_pattern", "net/ipv4/../../kernel/core_pattern"] {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         bundle.spec["linux"]["sysctl"] = json!({ name: "|/bin/pwned" });
         assert_eq!(bundle.run().code, 1, "{name}");
     }
@@ -176,10 +176,10 @@ fn parameters_cannot_be_redirected() {
 
 /// CVE-2016-9962: a process of the container traces or reads the runtime while it enters.
 #[test]
-fn the_runtime_cannot_be_traced_while_it_comes_in() {
+fn runtime_cannot_be_traced_during_exec() {
     let spy = "while true; do for p in /proc/[0-9]*; do case $(readlink $p/exe) in */busybox|'') ;; *) \
                ls $p/fd/ > /tmp/fds 2>/dev/null && [ -s /tmp/fds ] && cp /tmp/fds /tmp/result;; esac; done; done";
-    let bundle = Bundle::new(spy);
+    let bundle = TestBundle::new(spy);
     bundle.start();
     for _ in 0..20 {
         bundle.oci(&["exec", "{}", "true"]);

@@ -7,31 +7,31 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use serde_json::{Value, json};
 
 /// The commands that exist in the bundle's root.
-const APPLETS: &[&str] = &[
+const BUSYBOX_APPLETS: &[&str] = &[
     "sh", "ls", "cat", "true", "false", "echo", "id", "mount", "ps", "sleep", "hostname", "env", "grep", "head", "wc",
     "touch", "mkdir", "mknod", "stat", "ln", "kill", "dd", "umount", "readlink", "test", "awk", "tr", "sed", "cut",
     "od", "chown", "chmod", "rm", "nproc", "ulimit", "sort", "ip", "date", "yes", "tail", "tty", "stty", "printf",
 ];
 
 /// A container's bundle and the directory of its state. Dropping it removes both, and the container.
-pub struct Bundle {
+pub struct TestBundle {
     pub dir: tempfile::TempDir,
     pub id: String,
     pub spec: Value,
 }
 
 /// A change that makes a spec invalid.
-pub type Change = fn(&mut Bundle);
+pub type SpecMutation = fn(&mut TestBundle);
 
 /// The result of a command.
 #[derive(Debug)]
-pub struct Done {
+pub struct RuntimeOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-impl From<Output> for Done {
+impl From<Output> for RuntimeOutput {
     fn from(output: Output) -> Self {
         use std::os::unix::process::ExitStatusExt;
         Self {
@@ -48,7 +48,7 @@ pub fn program() -> PathBuf {
     own.parent().and_then(Path::parent).unwrap().join("examples/oci")
 }
 
-impl Bundle {
+impl TestBundle {
     /// Returns a container that runs `sh -c script`.
     pub fn new(script: &str) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -58,7 +58,7 @@ impl Bundle {
             std::fs::create_dir_all(root.join(name)).unwrap();
         }
         std::fs::copy("/bin/busybox", root.join("bin/busybox")).expect("the tests need busybox-static");
-        for applet in APPLETS {
+        for applet in BUSYBOX_APPLETS {
             std::os::unix::fs::symlink("busybox", root.join("bin").join(applet)).unwrap();
         }
         let id = format!("rt-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -96,14 +96,14 @@ impl Bundle {
     }
 
     /// Runs the program once; `{}` in the arguments is replaced by the container's id.
-    pub fn oci(&self, args: &[&str]) -> Done {
+    pub fn oci(&self, args: &[&str]) -> RuntimeOutput {
         let args: Vec<String> = args.iter().map(|arg| arg.replace("{}", &self.id)).collect();
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         self.command(&args).stdin(Stdio::null()).output().unwrap().into()
     }
 
     /// Runs the container until it ends.
-    pub fn run(&self) -> Done {
+    pub fn run(&self) -> RuntimeOutput {
         self.write();
         let bundle = self.dir.path().to_str().unwrap();
         self.oci(&["run", "--bundle", bundle, "{}"])
@@ -162,7 +162,7 @@ impl Bundle {
     }
 
     /// Waits until `condition` holds; fails the test if that never happens.
-    pub fn until(&self, what: &str, condition: impl Fn() -> bool) {
+    pub fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
         for _ in 0..2000 {
             if condition() {
                 return;
@@ -173,7 +173,7 @@ impl Bundle {
     }
 }
 
-impl Drop for Bundle {
+impl Drop for TestBundle {
     fn drop(&mut self) {
         self.oci(&["delete", "--force", "{}"]);
     }

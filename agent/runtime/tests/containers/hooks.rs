@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::Bundle;
+use crate::harness::TestBundle;
 
 fn hook(script: &str) -> Value {
     json!([{"path": "/bin/sh", "args": ["sh", "-c", script], "env": ["PATH=/bin:/usr/bin"]}])
 }
 
 #[test]
-fn all_kinds_run_in_their_order_with_the_state_on_their_input() {
-    let mut bundle = Bundle::new("true");
+fn hooks_run_in_order_with_state_on_stdin() {
+    let mut bundle = TestBundle::new("true");
     let log = bundle.dir.path().join("log");
     let note = |kind: &str| format!("echo {kind} $(cat | tr -d ' \\n') >> {}", log.display());
     // This one runs in the container's root, and writes to a file that the host sees too.
@@ -42,15 +42,15 @@ fn all_kinds_run_in_their_order_with_the_state_on_their_input() {
     assert_eq!(bundle.oci(&["start", "{}"]).code, 0);
     assert!(bundle.file("rootfs/etc/log").starts_with("startContainer {"));
     assert!(bundle.file("log").contains("poststart {"));
-    bundle.until("the end", || bundle.state()["status"] == "stopped");
+    bundle.wait_until("the end", || bundle.state()["status"] == "stopped");
     assert_eq!(bundle.oci(&["delete", "{}"]).code, 0);
     assert!(bundle.file("log").lines().last().unwrap().starts_with("poststop {"));
 }
 
 #[test]
-fn a_hook_that_fails_ends_the_creation() {
+fn failing_hook_aborts_create() {
     for kind in ["prestart", "createRuntime", "createContainer", "startContainer"] {
-        let mut bundle = Bundle::new("echo ran");
+        let mut bundle = TestBundle::new("echo ran");
         let stopped = bundle.dir.path().join("stopped");
         bundle.spec["hooks"] = json!({ kind: hook("echo because >&2; exit 3"), "poststop": hook(&format!("echo > {}", stopped.display())) });
         let done = bundle.run();
@@ -64,8 +64,8 @@ fn a_hook_that_fails_ends_the_creation() {
 }
 
 #[test]
-fn what_hooks_have_made_is_taken_away_whatever_fails() {
-    let mut bundle = Bundle::new("");
+fn hook_effects_are_cleaned_up_after_any_failure() {
+    let mut bundle = TestBundle::new("");
     bundle.args(&["/bin/nothing"]);
     let made = bundle.dir.path().join("made");
     let (make, take) = (format!("touch {}", made.display()), format!("rm {}", made.display()));
@@ -84,8 +84,8 @@ fn what_hooks_have_made_is_taken_away_whatever_fails() {
 }
 
 #[test]
-fn hooks_without_variables_inherit_them() {
-    let mut bundle = Bundle::new("cat /tmp/inside");
+fn hooks_without_env_inherit_environment() {
+    let mut bundle = TestBundle::new("cat /tmp/inside");
     bundle.spec["process"]["env"] = json!(["PATH=/bin", "ONE=two"]);
     let outside = bundle.dir.path().join("outside");
     let bare = |script: String| json!([{"path": "/bin/sh", "args": ["sh", "-c", script]}]);
@@ -100,7 +100,7 @@ fn hooks_without_variables_inherit_them() {
 
 #[test]
 fn a_hook_that_takes_too_long_is_killed() {
-    let mut bundle = Bundle::new("true");
+    let mut bundle = TestBundle::new("true");
     bundle.spec["hooks"] = json!({"createRuntime": [{"path": "/bin/sleep", "args": ["sleep", "1000"], "timeout": 1}]});
     let done = bundle.run();
     assert_eq!(done.code, 1);
@@ -109,7 +109,7 @@ fn a_hook_that_takes_too_long_is_killed() {
 
 #[test]
 fn a_poststop_hook_that_fails_is_a_warning() {
-    let mut bundle = Bundle::new("true");
+    let mut bundle = TestBundle::new("true");
     bundle.spec["hooks"] = json!({"poststop": hook("exit 1")});
     let done = bundle.run();
     assert_eq!(done.code, 0);
@@ -117,11 +117,11 @@ fn a_poststop_hook_that_fails_is_a_warning() {
 }
 
 #[test]
-fn hooks_are_checked() {
+fn invalid_hooks_are_rejected() {
     for hooks in
         [json!({"prestart": [{"path": "relative"}]}), json!({"poststop": [{"path": "/bin/true", "timeout": 0}]})]
     {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         bundle.spec["hooks"] = hooks;
         assert!(bundle.run().err.contains("hooks."));
     }

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use hoist_runtime::cgroup::Cgroup;
 use hoist_runtime::launch::{
-    CgroupPath, ExecInto, Launch, LaunchError, Launched, PreparedMount, Rootfs, Stdio, TerminalSize, exec_into, launch,
+    CgroupPath, ContainerStdio, ExecIntoOptions, LaunchError, LaunchOptions, LaunchedProcess, PreparedMount, Rootfs,
+    TerminalSize, exec_into, launch,
 };
 use oci_spec::runtime::Spec;
 use serde_json::json;
 
-use crate::harness::Bundle;
+use crate::harness::TestBundle;
 
 /// Runs `body` in a separate process with a single thread, which launching requires. Its return value is the exit code.
 fn alone(body: impl FnOnce() -> i32) -> i32 {
@@ -33,16 +34,16 @@ fn wait(pid: i32) -> i32 {
     status.exit_status().unwrap_or_else(|| 128 + status.terminating_signal().unwrap_or(0))
 }
 
-struct Layers {
-    bundle: Bundle,
+struct LayeredBundle {
+    bundle: TestBundle,
     upper: PathBuf,
     work: PathBuf,
     extra: PathBuf,
 }
 
-impl Layers {
+impl LayeredBundle {
     fn new(script: &str) -> Self {
-        let bundle = Bundle::new(script);
+        let bundle = TestBundle::new(script);
         let make = |name: &str| {
             let dir = bundle.dir.path().join(name);
             fs::create_dir(&dir).unwrap();
@@ -69,9 +70,13 @@ impl Layers {
         CgroupPath::for_container(&self.bundle.id).unwrap()
     }
 
-    fn launch(&self, spec: &Spec, change: impl FnOnce(&mut Launch<'_>)) -> Result<(Launched, Pipes), LaunchError> {
+    fn launch(
+        &self,
+        spec: &Spec,
+        change: impl FnOnce(&mut LaunchOptions<'_>),
+    ) -> Result<(LaunchedProcess, StdioPipes), LaunchError> {
         let (stdio, pipes) = pipes();
-        let mut plan = Launch {
+        let mut plan = LaunchOptions {
             id: &self.bundle.id,
             spec,
             bundle: self.bundle.dir.path(),
@@ -87,7 +92,7 @@ impl Layers {
     }
 }
 
-impl Drop for Layers {
+impl Drop for LayeredBundle {
     fn drop(&mut self) {
         if let Ok(cgroup) = Cgroup::open(&self.cgroup()) {
             let _ = cgroup.kill_all(libc::SIGKILL);
@@ -97,12 +102,12 @@ impl Drop for Layers {
 }
 
 #[derive(Debug)]
-struct Pipes {
+struct StdioPipes {
     stdin: Option<OwnedFd>,
     stdout: File,
 }
 
-impl Pipes {
+impl StdioPipes {
     fn text(&mut self) -> String {
         let mut text = String::new();
         self.stdout.read_to_string(&mut text).unwrap();
@@ -110,16 +115,16 @@ impl Pipes {
     }
 }
 
-fn pipes() -> (Stdio, Pipes) {
+fn pipes() -> (ContainerStdio, StdioPipes) {
     let pipe = || rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).unwrap();
     let ((stdin, feed), (read, stdout)) = (pipe(), pipe());
     let stderr = stdout.try_clone().unwrap();
-    (Stdio::Streams { stdin, stdout, stderr }, Pipes { stdin: Some(feed), stdout: read.into() })
+    (ContainerStdio::Streams { stdin, stdout, stderr }, StdioPipes { stdin: Some(feed), stdout: read.into() })
 }
 
 #[test]
 fn layers_become_a_root_that_only_the_container_sees() {
-    let layers = Layers::new("cat /layer; echo written > /new; read line; echo $line");
+    let layers = LayeredBundle::new("cat /layer; echo written > /new; read line; echo $line");
     let code = alone(|| {
         let (launched, mut pipes) = layers.launch(&layers.spec(), |_| {}).unwrap();
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
@@ -134,8 +139,8 @@ fn layers_become_a_root_that_only_the_container_sees() {
 }
 
 #[test]
-fn layers_that_cannot_be_written() {
-    let layers = Layers::new("cat /layer; touch /new; echo $?; touch /dev/shm/x; echo $?");
+fn read_only_layers_reject_writes() {
+    let layers = LayeredBundle::new("cat /layer; touch /new; echo $?; touch /dev/shm/x; echo $?");
     let code = alone(|| {
         let rootfs = Rootfs::ReadOnlyOverlay { lower: layers.lower() };
         let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.rootfs = rootfs).unwrap();
@@ -146,8 +151,8 @@ fn layers_that_cannot_be_written() {
 }
 
 #[test]
-fn many_layers() {
-    let layers = Layers::new("cat /layer /deep");
+fn rootfs_with_many_layers_mounts() {
+    let layers = LayeredBundle::new("cat /layer /deep");
     let code = alone(|| {
         let mut lower = layers.lower();
         for number in 0..60 {
@@ -165,10 +170,10 @@ fn many_layers() {
 }
 
 #[test]
-fn an_init_reaps_forwards_and_ends_with_its_command() {
+fn init_reaps_forwards_signals_and_exits_with_command() {
     let script = "trap 'echo term; exit 42' TERM; (sleep 0.05 & ) ; readlink /proc/1/exe; readlink /proc/1/fd/0; \
                   tr -d '\\0' < /proc/1/cmdline; cat /proc/1/environ; echo; echo $$; echo ready; while true; do sleep 0.05; done";
-    let layers = Layers::new(script);
+    let layers = LayeredBundle::new(script);
     let code = alone(|| {
         let (launched, mut pipes) = layers.launch(&layers.spec(), |launch| launch.init = true).unwrap();
         let mut seen = Vec::new();
@@ -193,8 +198,8 @@ fn an_init_reaps_forwards_and_ends_with_its_command() {
 }
 
 #[test]
-fn a_command_killed_under_an_init_ends_as_shells_say() {
-    let mut layers = Layers::new("kill -9 $$");
+fn command_killed_under_init_exits_with_128_plus_signal() {
+    let mut layers = LayeredBundle::new("kill -9 $$");
     layers.bundle.spec["process"]["noNewPrivileges"] = json!(false);
     let arch = hoist_runtime::seccomp::native_arch().unwrap();
     layers.bundle.spec["linux"]["seccomp"] =
@@ -207,7 +212,7 @@ fn a_command_killed_under_an_init_ends_as_shells_say() {
 }
 
 #[test]
-fn errors_have_the_exit_codes_of_command_lines() {
+fn launch_errors_have_shell_exit_codes() {
     for (args, expected, word) in [
         (&["/bin/none"][..], 127, "not found"),
         (&["none"], 127, "not found"),
@@ -215,7 +220,7 @@ fn errors_have_the_exit_codes_of_command_lines() {
         (&["/tmp/text"], 126, "permission denied"),
     ] {
         for init in [false, true] {
-            let mut layers = Layers::new("");
+            let mut layers = LayeredBundle::new("");
             layers.bundle.args(args);
             fs::write(layers.bundle.root().join("tmp/text"), "no program").unwrap();
             let code = alone(|| {
@@ -227,15 +232,15 @@ fn errors_have_the_exit_codes_of_command_lines() {
             assert!(!layers.bundle.has_cgroup(), "{args:?}");
         }
     }
-    let mut layers = Layers::new("true");
+    let mut layers = LayeredBundle::new("true");
     layers.bundle.mount(json!({"destination": "/x", "type": "nosuchfs", "source": "x"}));
     assert_eq!(alone(|| layers.launch(&layers.spec(), |_| {}).unwrap_err().exit_code()), 125);
     assert!(!layers.bundle.has_cgroup());
 }
 
 #[test]
-fn prepared_mounts_and_descriptors_are_handed_in() {
-    let layers = Layers::new("cat /run/secrets/one /proc/self/fd/3; ls /proc/self/fd | tr '\\n' ' '");
+fn prepared_mounts_and_fds_are_passed_to_container() {
+    let layers = LayeredBundle::new("cat /run/secrets/one /proc/self/fd/3; ls /proc/self/fd | tr '\\n' ' '");
     let code = alone(|| {
         let secret = layers.bundle.dir.path().join("secret");
         fs::write(&secret, "secret\n").unwrap();
@@ -261,11 +266,11 @@ fn prepared_mounts_and_descriptors_are_handed_in() {
 
 #[test]
 fn a_terminal_is_returned() {
-    let layers = Layers::new("stty size; read x; echo got $x");
+    let layers = LayeredBundle::new("stty size; read x; echo got $x");
     let code = alone(|| {
         let size = Some(TerminalSize { rows: 20, columns: 90 });
         let (mut launched, _) =
-            layers.launch(&layers.spec(), |launch| launch.stdio = Stdio::Terminal { size }).unwrap();
+            layers.launch(&layers.spec(), |launch| launch.stdio = ContainerStdio::Terminal { size }).unwrap();
         let mut terminal = File::from(launched.terminal.take().unwrap());
         terminal.write_all(b"it\n").unwrap();
         let mut text = Vec::new();
@@ -278,15 +283,15 @@ fn a_terminal_is_returned() {
 }
 
 #[test]
-fn exec_joins_what_was_launched() {
-    let layers = Layers::new("sleep 1000; true");
+fn exec_joins_launched_container() {
+    let layers = LayeredBundle::new("sleep 1000; true");
     let code = alone(|| {
         let spec = layers.spec();
         let (first, _pipes) = layers.launch(&spec, |launch| launch.init = true).unwrap();
         let (stdio, mut pipes) = pipes();
         let mut process = spec.process().clone().unwrap();
         process.set_args(Some(["sh", "-c", "hostname; cat /layer; echo $$"].map(str::to_owned).to_vec()));
-        let further = exec_into(ExecInto {
+        let further = exec_into(ExecIntoOptions {
             init: first.pid,
             process: &process,
             spec: &spec,
@@ -299,11 +304,11 @@ fn exec_joins_what_was_launched() {
         assert!(text.starts_with("box\nfrom the upper layer\n"), "{text}");
         assert_eq!(wait(further.pid), 0);
         process.set_args(Some(vec!["none".into()]));
-        let error = exec_into(ExecInto {
+        let error = exec_into(ExecIntoOptions {
             init: first.pid,
             process: &process,
             spec: &spec,
-            stdio: Stdio::Inherit,
+            stdio: ContainerStdio::Inherit,
             cgroup: layers.cgroup(),
             pass_fds: Vec::new(),
         })

@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::harness::{Bundle, Change};
+use crate::harness::{SpecMutation, TestBundle};
 
 #[test]
 fn a_container_is_created_started_killed_and_deleted() {
-    let bundle = Bundle::new("echo begun; exec sleep 1000");
+    let bundle = TestBundle::new("echo begun; exec sleep 1000");
     let pid_file = bundle.dir.path().join("pid");
     assert_eq!(bundle.create(&["--pid-file", pid_file.to_str().unwrap()]), 0);
     let state = bundle.state();
@@ -19,7 +19,7 @@ fn a_container_is_created_started_killed_and_deleted() {
     std::fs::write(bundle.dir.path().join("config.json"), "{}").unwrap();
     assert_eq!(bundle.oci(&["start", "{}"]).code, 0);
     assert_eq!(bundle.state()["status"], "running");
-    bundle.until("the output", || bundle.file("out") == "begun\n");
+    bundle.wait_until("the output", || bundle.file("out") == "begun\n");
 
     let again = bundle.oci(&["start", "{}"]);
     assert_eq!(again.code, 1);
@@ -29,7 +29,7 @@ fn a_container_is_created_started_killed_and_deleted() {
     assert_eq!(bundle.state()["status"], "running");
 
     assert_eq!(bundle.oci(&["kill", "{}", "KILL"]).code, 0);
-    bundle.until("the end", || bundle.state()["status"] == "stopped");
+    bundle.wait_until("the end", || bundle.state()["status"] == "stopped");
     let late = bundle.oci(&["kill", "{}", "0"]);
     // Engines recognise by this message that no process is left.
     assert!(late.code == 1 && late.err.contains("container not running"), "{}", late.err);
@@ -43,19 +43,19 @@ fn a_container_is_created_started_killed_and_deleted() {
 
 #[test]
 fn run_returns_the_exit_code_and_leaves_nothing() {
-    let bundle = Bundle::new("echo out; echo err >&2; exit 7");
+    let bundle = TestBundle::new("echo out; echo err >&2; exit 7");
     let done = bundle.run();
     assert_eq!((done.code, done.out.as_str(), done.err.as_str()), (7, "out\n", "err\n"));
     assert_eq!(bundle.oci(&["state", "{}"]).code, 1);
     assert!(!bundle.has_cgroup());
-    let killed = Bundle::new("kill -9 $$").run();
+    let killed = TestBundle::new("kill -9 $$").run();
     // The first process of a pid namespace cannot kill itself.
     assert_eq!(killed.code, 0);
 }
 
 #[test]
-fn an_id_is_used_once() {
-    let bundle = Bundle::new("sleep 1000");
+fn duplicate_container_id_is_rejected() {
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     assert_eq!(bundle.create(&[]), 1);
     assert!(bundle.file("err").contains("exists already"));
@@ -64,8 +64,8 @@ fn an_id_is_used_once() {
 }
 
 #[test]
-fn what_fails_leaves_nothing_behind() {
-    let cases: [(&str, Change); 6] = [
+fn failed_create_leaves_nothing_behind() {
+    let cases: [(&str, SpecMutation); 6] = [
         ("not found", |bundle| bundle.args(&["/bin/nothing"])),
         ("/etc is a directory", |bundle| bundle.args(&["/etc"])),
         ("No such file or directory", |bundle| {
@@ -77,11 +77,11 @@ fn what_fails_leaves_nothing_behind() {
         ("root file system", |bundle| bundle.spec["root"]["path"] = json!("nowhere")),
     ];
     for (message, spoil) in cases {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         spoil(&mut bundle);
         for done in [bundle.run(), {
             let code = bundle.create(&[]);
-            crate::harness::Done { code, out: String::new(), err: bundle.file("err") }
+            crate::harness::RuntimeOutput { code, out: String::new(), err: bundle.file("err") }
         }] {
             assert_eq!(done.code, 1, "{message}: {}", done.err);
             assert!(done.err.contains(message), "{message}: {}", done.err);
@@ -96,8 +96,8 @@ fn what_fails_leaves_nothing_behind() {
 }
 
 #[test]
-fn exec_runs_a_further_process() {
-    let bundle = Bundle::new("sleep 1000; true");
+fn exec_runs_additional_process() {
+    let bundle = TestBundle::new("sleep 1000; true");
     bundle.start();
     let done = bundle.oci(&["exec", "{}", "/bin/sh", "-c", "hostname; cat /proc/1/cmdline; exit 5"]);
     assert_eq!((done.code, done.out.as_str()), (5, "box\n/bin/sh\0-c\0sleep 1000; true\0"));
@@ -113,32 +113,33 @@ fn exec_runs_a_further_process() {
     assert_eq!(missing.code, 255);
     assert!(missing.err.contains("not found"), "{}", missing.err);
     // All of them have ended, and no process of theirs is left in the container.
-    bundle
-        .until("the end of all execs", || bundle.oci(&["ps", "--format", "json", "{}"]).out.matches(',').count() == 1);
+    bundle.wait_until("the end of all execs", || {
+        bundle.oci(&["ps", "--format", "json", "{}"]).out.matches(',').count() == 1
+    });
 }
 
 #[test]
 fn processes_of_a_shared_pid_namespace_end_with_the_container() {
-    let mut bundle = Bundle::new("sleep 1000 & exec sleep 2000");
+    let mut bundle = TestBundle::new("sleep 1000 & exec sleep 2000");
     bundle.namespace("pid", None);
     bundle.start();
     let pids = || bundle.oci(&["ps", "--format", "json", "{}"]).out.split(',').count();
-    bundle.until("both processes", || pids() == 2);
+    bundle.wait_until("both processes", || pids() == 2);
     // The first process exits and leaves the other one behind.
     rustix::process::kill_process(
         rustix::process::Pid::from_raw(bundle.pid().try_into().unwrap()).unwrap(),
         rustix::process::Signal::KILL,
     )
     .unwrap();
-    bundle.until("the end", || bundle.state()["status"] == "stopped");
+    bundle.wait_until("the end", || bundle.state()["status"] == "stopped");
     assert_eq!(bundle.oci(&["kill", "{}", "KILL"]).code, 0);
-    bundle.until("the end of the other", || bundle.oci(&["ps", "--format", "json", "{}"]).out == "[]\n");
+    bundle.wait_until("the end of the other", || bundle.oci(&["ps", "--format", "json", "{}"]).out == "[]\n");
     assert_eq!(bundle.oci(&["kill", "{}", "KILL"]).code, 1);
 }
 
 #[test]
 fn a_process_can_be_described_by_a_file() {
-    let bundle = Bundle::new("sleep 1000");
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     let file = bundle.dir.path().join("process.json");
     let process = json!({"user": {"uid": 3, "gid": 4, "umask": 18}, "args": ["sh", "-c", "id -u; umask"],
@@ -158,8 +159,8 @@ fn a_process_can_be_described_by_a_file() {
 }
 
 #[test]
-fn a_paused_container_stands_still() {
-    let bundle = Bundle::new("sleep 1000");
+fn pause_freezes_container() {
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     assert_eq!(bundle.oci(&["pause", "{}"]).code, 0);
     assert_eq!(bundle.state()["status"], "paused");
@@ -176,7 +177,7 @@ fn a_paused_container_stands_still() {
 
 #[test]
 fn containers_are_listed() {
-    let bundle = Bundle::new("sleep 1000");
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     assert_eq!(bundle.oci(&["list", "--quiet"]).out, format!("{}\n", bundle.id));
     let list: serde_json::Value = serde_json::from_str(&bundle.oci(&["list", "--format", "json"]).out).unwrap();
@@ -185,13 +186,13 @@ fn containers_are_listed() {
     assert!(pids.contains(&bundle.pid()));
     let table = bundle.oci(&["ps", "{}", "-e", "-o", "pid,args"]).out;
     assert!(table.contains("PID") && table.lines().count() == 2 && table.contains("sleep 1000"), "{table}");
-    let nowhere = Bundle::new("true").oci(&["list"]);
+    let nowhere = TestBundle::new("true").oci(&["list"]);
     assert!(nowhere.code == 1 && nowhere.err.contains("state"), "a root that was named must be there: {}", nowhere.err);
 }
 
 #[test]
-fn what_is_not_supported_is_refused_by_name() {
-    let bundle = Bundle::new("true");
+fn unsupported_features_are_named_in_error() {
+    let bundle = TestBundle::new("true");
     for (args, word) in [
         (&["checkpoint", "{}"][..], "checkpoint"),
         (&["restore", "{}"], "restore"),
@@ -205,7 +206,7 @@ fn what_is_not_supported_is_refused_by_name() {
 
 #[test]
 fn debug_messages_go_to_the_log() {
-    let bundle = Bundle::new("sleep 1000");
+    let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     let log = bundle.dir.path().join("log");
     let said = bundle.oci(&["--debug", "exec", "{}", "true"]).err;
@@ -216,9 +217,9 @@ fn debug_messages_go_to_the_log() {
 }
 
 #[test]
-fn the_version_is_told() {
+fn version_is_printed() {
     for flag in ["-v", "--version"] {
-        let done = Bundle::new("true").oci(&[flag]);
+        let done = TestBundle::new("true").oci(&[flag]);
         let lines: Vec<&str> = done.out.lines().collect();
         assert!(done.code == 0 && lines[0].contains(" version ") && lines[1].starts_with("spec: 1."), "{}", done.out);
     }
@@ -226,7 +227,7 @@ fn the_version_is_told() {
 
 #[test]
 fn errors_go_to_the_log_as_json() {
-    let bundle = Bundle::new("true");
+    let bundle = TestBundle::new("true");
     let log = bundle.dir.path().join("log");
     bundle.oci(&["--log", log.to_str().unwrap(), "--log-format", "json", "start", "nobody"]);
     let entry: serde_json::Value = serde_json::from_str(bundle.file("log").trim()).unwrap();
@@ -237,7 +238,7 @@ fn errors_go_to_the_log_as_json() {
 #[test]
 fn descriptors_are_passed_on_request_only() {
     use std::os::fd::AsRawFd;
-    let bundle = Bundle::new("ls /proc/self/fd | tr '\\n' ' '; cat <&3");
+    let bundle = TestBundle::new("ls /proc/self/fd | tr '\\n' ' '; cat <&3");
     bundle.write();
     let path = bundle.dir.path().join("note");
     std::fs::write(&path, "hello").unwrap();

@@ -4,11 +4,11 @@ use std::fs;
 
 use serde_json::json;
 
-use crate::harness::Bundle;
+use crate::harness::TestBundle;
 
 #[test]
-fn binds_with_and_without_writing() {
-    let mut bundle = Bundle::new("cat /in/file /one; echo x > /in/file; echo $?; echo y > /out/new; echo $?");
+fn bind_mounts_are_writable_or_read_only() {
+    let mut bundle = TestBundle::new("cat /in/file /one; echo x > /in/file; echo $?; echo y > /out/new; echo $?");
     let shared = bundle.dir.path().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("file"), "content\n").unwrap();
@@ -21,11 +21,11 @@ fn binds_with_and_without_writing() {
 }
 
 #[test]
-fn attributes_of_this_mount_and_of_those_below() {
+fn mount_attributes_apply_with_and_without_recursion() {
     // A tree with a mount below it, created where only this test sees it.
     let script = "touch /a/f /a/sub/f /b/f /b/sub/f 2>&1 | wc -l; grep -E ' /(a|b)(/sub)? ' /proc/self/mountinfo | \
                   cut -d' ' -f5,6 | sort";
-    let mut bundle = Bundle::new(script);
+    let mut bundle = TestBundle::new(script);
     let tree = bundle.dir.path().join("tree");
     fs::create_dir_all(tree.join("sub")).unwrap();
     bundle.mount(json!({"destination": "/a", "source": tree, "options": ["rbind", "ro", "nosuid"]}));
@@ -45,8 +45,8 @@ fn attributes_of_this_mount_and_of_those_below() {
 }
 
 #[test]
-fn a_tmpfs_has_its_options_and_can_begin_with_what_is_there() {
-    let mut bundle = Bundle::new(
+fn tmpfs_applies_options_and_supports_copy_up() {
+    let mut bundle = TestBundle::new(
         "stat -f -c %b*%S /t | tr '*' ' ' | awk '{print $1*$2}'; stat -c %a /t; ls /etc; cat /etc/deep/x; stat -c '%u %a' /etc/deep; \
          echo 1 > /r/x; echo $?",
     );
@@ -63,8 +63,8 @@ fn a_tmpfs_has_its_options_and_can_begin_with_what_is_there() {
 }
 
 #[test]
-fn a_tmpfs_has_the_mode_of_what_it_covers() {
-    let mut bundle = Bundle::new("stat -c %a /data /new/place /tmp");
+fn tmpfs_inherits_mode_of_mount_point() {
+    let mut bundle = TestBundle::new("stat -c %a /data /new/place /tmp");
     fs::set_permissions(bundle.root().join("data"), std::os::unix::fs::PermissionsExt::from_mode(0o2710)).unwrap();
     bundle.mount(json!({"destination": "/data", "type": "tmpfs", "source": "x"}));
     bundle.mount(json!({"destination": "/new/place", "type": "tmpfs", "source": "x", "options": ["tmpcopyup"]}));
@@ -74,8 +74,8 @@ fn a_tmpfs_has_the_mode_of_what_it_covers() {
 }
 
 #[test]
-fn a_source_can_lie_in_a_mount_made_before() {
-    let mut bundle = Bundle::new("cat /final/file /deep/file");
+fn mount_source_can_be_inside_earlier_mount() {
+    let mut bundle = TestBundle::new("cat /final/file /deep/file");
     let shared = bundle.dir.path().join("shared");
     fs::create_dir_all(shared.join("sub")).unwrap();
     fs::write(shared.join("file"), "one\n").unwrap();
@@ -89,8 +89,8 @@ fn a_source_can_lie_in_a_mount_made_before() {
 }
 
 #[test]
-fn a_mount_follows_links_to_what_is_not_there_yet() {
-    let mut bundle = Bundle::new("cat /tmp/foo/bar/baz/hosts; ls /tmp/dir");
+fn mount_destination_follows_dangling_symlinks() {
+    let mut bundle = TestBundle::new("cat /tmp/foo/bar/baz/hosts; ls /tmp/dir");
     let shared = bundle.dir.path().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("file"), "content\n").unwrap();
@@ -105,12 +105,12 @@ fn a_mount_follows_links_to_what_is_not_there_yet() {
 }
 
 #[test]
-fn a_directory_does_not_cover_a_file_nor_the_other_way_round() {
+fn mounting_directory_on_file_or_file_on_directory_fails() {
     for (source, target, words) in [
         ("shared", "/etc/passwd", "shared is a directory, and /etc/passwd is a file"),
         ("shared/file", "/data", "file is a file, and /data is a directory"),
     ] {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         let shared = bundle.dir.path().join("shared");
         fs::create_dir(&shared).unwrap();
         fs::write(shared.join("file"), "").unwrap();
@@ -122,18 +122,18 @@ fn a_directory_does_not_cover_a_file_nor_the_other_way_round() {
 }
 
 #[test]
-fn a_read_only_root_with_mount_points_that_are_made() {
-    let mut bundle = Bundle::new("touch /x; echo $?; touch /new/place/x; echo $?");
+fn mount_points_are_created_in_read_only_rootfs() {
+    let mut bundle = TestBundle::new("touch /x; echo $?; touch /new/place/x; echo $?");
     bundle.spec["root"]["readonly"] = json!(true);
     bundle.mount(json!({"destination": "/new/place", "type": "tmpfs", "source": "tmpfs"}));
     assert_eq!(bundle.run().out, "1\n0\n");
 }
 
 #[test]
-fn masked_and_read_only_paths() {
+fn masked_and_read_only_paths_are_applied() {
     let script = "cat /proc/kcore | wc -c; ls /sys/firmware | wc -l; echo 0 > /proc/sys/kernel/core_uses_pid; echo $?; \
                   cat /etc/secret | wc -c; ls -A /data | wc -l; touch /data/x; echo $?; touch /tmp/x; echo $?";
-    let mut bundle = Bundle::new(script);
+    let mut bundle = TestBundle::new(script);
     fs::write(bundle.root().join("etc/secret"), "secret").unwrap();
     fs::write(bundle.root().join("data/secret"), "secret").unwrap();
     let linux = &mut bundle.spec["linux"];
@@ -143,8 +143,8 @@ fn masked_and_read_only_paths() {
 }
 
 #[test]
-fn devices_and_links_are_there() {
-    let mut bundle = Bundle::new(
+fn device_nodes_and_symlinks_are_created() {
+    let mut bundle = TestBundle::new(
         "stat -c '%n %t:%T %a' /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/mine; \
          for l in fd stdin stdout stderr ptmx; do readlink /dev/$l; done; head -c 3 /dev/zero | wc -c; stat -c %F /dev/pipe",
     );
@@ -160,18 +160,18 @@ fn devices_and_links_are_there() {
 }
 
 #[test]
-fn a_device_in_the_way_is_an_error() {
-    let mut bundle = Bundle::new("true");
+fn conflicting_device_path_is_an_error() {
+    let mut bundle = TestBundle::new("true");
     fs::write(bundle.root().join("data/dev"), "").unwrap();
     bundle.spec["linux"]["devices"] = json!([{"path": "/data/dev", "type": "c", "major": 1, "minor": 5}]);
     let done = bundle.run();
     assert_eq!(done.code, 1);
-    assert!(done.err.contains("make device /data/dev: File exists"), "{}", done.err);
+    assert!(done.err.contains("create device /data/dev: File exists"), "{}", done.err);
 }
 
 #[test]
 fn ids_of_a_bind_mount_are_mapped() {
-    let mut bundle = Bundle::new("stat -c '%u %g' /data/f; touch /data/new");
+    let mut bundle = TestBundle::new("stat -c '%u %g' /data/f; touch /data/new");
     let shared = bundle.dir.path().join("shared");
     fs::create_dir(&shared).unwrap();
     fs::write(shared.join("f"), "").unwrap();
@@ -187,7 +187,7 @@ fn ids_of_a_bind_mount_are_mapped() {
 
 #[test]
 fn mapping_ids_on_a_file_system_without_support_names_the_mount() {
-    let mut bundle = Bundle::new("true");
+    let mut bundle = TestBundle::new("true");
     let map = json!([{"containerID": 0, "hostID": 5000, "size": 1000}]);
     bundle.mount(json!({"destination": "/data", "type": "bind", "source": "/sys/class", "options": ["bind", "idmap"],
         "uidMappings": map, "gidMappings": map}));
@@ -199,8 +199,9 @@ fn mapping_ids_on_a_file_system_without_support_names_the_mount() {
 }
 
 #[test]
-fn propagation() {
-    let mut bundle = Bundle::new("grep -E ' (/|/a|/b|/c) ' /proc/self/mountinfo | cut -d' ' -f5,7 | sed 's/:[0-9]*//'");
+fn mount_propagation_is_applied() {
+    let mut bundle =
+        TestBundle::new("grep -E ' (/|/a|/b|/c) ' /proc/self/mountinfo | cut -d' ' -f5,7 | sed 's/:[0-9]*//'");
     let shared = bundle.dir.path().join("shared");
     fs::create_dir(&shared).unwrap();
     for (target, word) in [("/a", "rprivate"), ("/b", "rshared"), ("/c", "runbindable")] {
@@ -214,7 +215,7 @@ fn propagation() {
 }
 
 #[test]
-fn mistakes_in_mounts_are_refused() {
+fn invalid_mounts_are_rejected() {
     for (mount, word) in [
         (json!({"destination": "/x"}), "neither a type nor bind"),
         (json!({"destination": "/x", "type": "nosuchfs", "source": "none"}), "nosuchfs"),
@@ -224,7 +225,7 @@ fn mistakes_in_mounts_are_refused() {
         (json!({"destination": "/x", "type": "tmpfs", "source": "x", "options": ["nonsense=1"]}), "nonsense"),
         (json!({"destination": "/proc/self/attr", "type": "tmpfs", "source": "x"}), "proc file system"),
     ] {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         bundle.mount(mount);
         let done = bundle.run();
         assert_eq!(done.code, 1);
@@ -233,8 +234,8 @@ fn mistakes_in_mounts_are_refused() {
 }
 
 #[test]
-fn remounting_changes_what_is_there() {
-    let mut bundle = Bundle::new("touch /t/x; echo $?; stat -f -c %b*%S /t | tr '*' ' ' | awk '{print $1*$2}'");
+fn remount_changes_existing_mount() {
+    let mut bundle = TestBundle::new("touch /t/x; echo $?; stat -f -c %b*%S /t | tr '*' ' ' | awk '{print $1*$2}'");
     bundle.mount(json!({"destination": "/t", "type": "tmpfs", "source": "x", "options": ["size=64k"]}));
     bundle
         .mount(json!({"destination": "/t", "type": "tmpfs", "source": "x", "options": ["remount", "ro", "size=128k"]}));
@@ -243,9 +244,9 @@ fn remounting_changes_what_is_there() {
 }
 
 #[test]
-fn cgroups_are_shown_as_the_host_has_them() {
+fn cgroup_mount_mirrors_host_layout() {
     let mut bundle =
-        Bundle::new("ls /sys/fs/cgroup; cat /proc/self/cgroup; mkdir /sys/fs/cgroup/pids/x /sys/fs/cgroup/x");
+        TestBundle::new("ls /sys/fs/cgroup; cat /proc/self/cgroup; mkdir /sys/fs/cgroup/pids/x /sys/fs/cgroup/x");
     bundle.spec["root"]["readonly"] = json!(true);
     let done = bundle.run();
     assert!(done.out.contains("cgroup.procs") || done.out.contains("memory"), "{}\n{}", done.out, done.err);

@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use crate::harness::{Bundle, Change};
+use crate::harness::{SpecMutation, TestBundle};
 
 fn link(pid: i64, kind: &str) -> String {
     std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).unwrap().to_string_lossy().into_owned()
 }
 
 #[test]
-fn every_kind_is_new_if_asked_for() {
-    let mut bundle = Bundle::new("sleep 1000");
+fn requested_namespaces_are_created() {
+    let mut bundle = TestBundle::new("sleep 1000");
     bundle.namespace("time", Some(json!({"type": "time"})));
     bundle.start();
     let (own, pid) = (i64::from(std::process::id()), bundle.pid());
@@ -21,8 +21,8 @@ fn every_kind_is_new_if_asked_for() {
 }
 
 #[test]
-fn what_is_not_asked_for_is_shared() {
-    let mut bundle = Bundle::new("sleep 1000");
+fn unlisted_namespaces_are_shared_with_host() {
+    let mut bundle = TestBundle::new("sleep 1000");
     for kind in ["network", "ipc", "uts", "cgroup"] {
         bundle.namespace(kind, None);
     }
@@ -35,11 +35,11 @@ fn what_is_not_asked_for_is_shared() {
 }
 
 #[test]
-fn another_containers_are_joined() {
-    let first = Bundle::new("sleep 1000; true");
+fn namespaces_of_another_container_are_joined() {
+    let first = TestBundle::new("sleep 1000; true");
     first.start();
     let pid = first.pid();
-    let mut second = Bundle::new("cat /proc/1/cmdline; hostname");
+    let mut second = TestBundle::new("cat /proc/1/cmdline; hostname");
     for (kind, file) in [("pid", "pid"), ("network", "net"), ("ipc", "ipc"), ("uts", "uts")] {
         second.namespace(kind, Some(json!({"type": kind, "path": format!("/proc/{pid}/ns/{file}")})));
     }
@@ -54,7 +54,7 @@ fn another_containers_are_joined() {
 
 #[test]
 fn a_user_namespace_maps_ids() {
-    let mut bundle = Bundle::new(
+    let mut bundle = TestBundle::new(
         "id -u; stat -c %u /; touch /tmp/x; cat /proc/self/uid_map | tr -s ' '; mknod /tmp/n c 1 3; echo $?; \
                                   head -c 2 /dev/zero | wc -c; sleep 1000",
     );
@@ -69,7 +69,7 @@ fn a_user_namespace_maps_ids() {
     // The mapped user must be able to enter the temporary directory itself.
     std::fs::set_permissions(bundle.dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     bundle.start();
-    bundle.until("the output", || bundle.file("out").lines().count() == 5);
+    bundle.wait_until("the output", || bundle.file("out").lines().count() == 5);
     assert_eq!(bundle.file("out"), "0\n0\n 0 100000 65536\n1\n2\n", "{}", bundle.file("err"));
     use std::os::unix::fs::MetadataExt;
     assert_eq!(std::fs::metadata(root.join("tmp/x")).unwrap().uid(), 100_000);
@@ -81,14 +81,14 @@ fn a_user_namespace_maps_ids() {
 
 #[test]
 fn an_existing_user_namespace_is_joined() {
-    let mut first = Bundle::new("sleep 1000");
+    let mut first = TestBundle::new("sleep 1000");
     let map = json!([{"containerID": 0, "hostID": 100_000, "size": 65536}]);
     first.namespace("user", Some(json!({"type": "user"})));
     first.spec["linux"]["uidMappings"] = map.clone();
     first.spec["linux"]["gidMappings"] = map;
     std::fs::set_permissions(first.dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     first.start();
-    let mut second = Bundle::new("cat /proc/self/uid_map | tr -s ' '; echo $$; readlink /proc/self/ns/user");
+    let mut second = TestBundle::new("cat /proc/self/uid_map | tr -s ' '; echo $$; readlink /proc/self/ns/user");
     let path = format!("/proc/{}/ns/user", first.pid());
     second.namespace("user", Some(json!({"type": "user", "path": path})));
     std::fs::set_permissions(second.dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -97,8 +97,8 @@ fn an_existing_user_namespace_is_joined() {
 }
 
 #[test]
-fn clocks_of_a_time_namespace() {
-    let mut bundle = Bundle::new("cut -d. -f1 /proc/uptime; cat /proc/self/timens_offsets | tr -s ' '");
+fn time_namespace_offsets_clocks() {
+    let mut bundle = TestBundle::new("cut -d. -f1 /proc/uptime; cat /proc/self/timens_offsets | tr -s ' '");
     bundle.namespace("time", Some(json!({"type": "time"})));
     bundle.spec["linux"]["timeOffsets"] =
         json!({"boottime": {"secs": 1_000_000}, "monotonic": {"secs": 500, "nanosecs": 7}});
@@ -111,9 +111,10 @@ fn clocks_of_a_time_namespace() {
 }
 
 #[test]
-fn kernel_parameters_of_the_containers_own_namespaces_only() {
-    let mut bundle =
-        Bundle::new("cat /proc/sys/net/ipv4/ip_forward /proc/sys/kernel/msgmax /proc/sys/net/ipv4/conf/lo/rp_filter");
+fn sysctls_are_limited_to_own_namespaces() {
+    let mut bundle = TestBundle::new(
+        "cat /proc/sys/net/ipv4/ip_forward /proc/sys/kernel/msgmax /proc/sys/net/ipv4/conf/lo/rp_filter",
+    );
     let host = std::fs::read_to_string("/proc/sys/kernel/msgmax").unwrap();
     bundle.spec["linux"]["sysctl"] =
         json!({"net.ipv4.ip_forward": "1", "kernel.msgmax": "4321", "net/ipv4/conf/lo/rp_filter": "2"});
@@ -133,8 +134,8 @@ fn kernel_parameters_of_the_containers_own_namespaces_only() {
 }
 
 #[test]
-fn contradictions_are_refused() {
-    let spoil: [(&str, Change); 5] = [
+fn conflicting_namespace_settings_are_rejected() {
+    let spoil: [(&str, SpecMutation); 5] = [
         ("twice", |bundle| bundle.spec["linux"]["namespaces"].as_array_mut().unwrap().push(json!({"type": "pid"}))),
         ("uidMappings", |bundle| bundle.namespace("user", Some(json!({"type": "user"})))),
         ("user namespace", |bundle| {
@@ -144,7 +145,7 @@ fn contradictions_are_refused() {
         ("mount namespace", |bundle| bundle.namespace("mount", None)),
     ];
     for (word, change) in spoil {
-        let mut bundle = Bundle::new("true");
+        let mut bundle = TestBundle::new("true");
         change(&mut bundle);
         let done = bundle.run();
         assert_eq!(done.code, 1);

@@ -2,18 +2,18 @@
 
 use serde_json::json;
 
-use crate::harness::Bundle;
+use crate::harness::TestBundle;
 
 #[test]
-fn user_groups_and_umask() {
-    let mut bundle = Bundle::new("id -u; id -g; id -G; umask");
+fn user_groups_and_umask_are_applied() {
+    let mut bundle = TestBundle::new("id -u; id -g; id -G; umask");
     bundle.spec["process"]["user"] = json!({"uid": 1000, "gid": 1001, "additionalGids": [5, 6], "umask": 0o27});
     assert_eq!(bundle.run().out, "1000\n1001\n1001 5 6\n0027\n");
 }
 
 #[test]
-fn capabilities_in_all_five_sets() {
-    let mut bundle = Bundle::new("grep Cap /proc/self/status | tr -d '\\t'");
+fn all_five_capability_sets_are_applied() {
+    let mut bundle = TestBundle::new("grep Cap /proc/self/status | tr -d '\\t'");
     bundle.spec["process"]["user"] = json!({"uid": 1000, "gid": 1000});
     bundle.spec["process"]["capabilities"] = json!({
         "bounding": ["CAP_CHOWN", "CAP_KILL", "CAP_SETUID"],
@@ -30,8 +30,8 @@ fn capabilities_in_all_five_sets() {
 }
 
 #[test]
-fn limits_scores_and_privileges() {
-    let mut bundle = Bundle::new(
+fn rlimits_oom_score_and_no_new_privileges_are_applied() {
+    let mut bundle = TestBundle::new(
         "ulimit -n; ulimit -Hn; ulimit -c; cat /proc/self/oom_score_adj; grep NoNewPrivs /proc/self/status | cut -f2",
     );
     bundle.spec["process"]["rlimits"] = json!([
@@ -48,8 +48,8 @@ fn limits_scores_and_privileges() {
 }
 
 #[test]
-fn the_working_directory_is_made_and_stays_inside() {
-    let mut bundle = Bundle::new("pwd");
+fn working_directory_is_created_inside_rootfs() {
+    let mut bundle = TestBundle::new("pwd");
     bundle.spec["process"]["cwd"] = json!("/srv/new/place");
     assert_eq!(bundle.run().out, "/srv/new/place\n");
     bundle.spec["process"]["cwd"] = json!("relative");
@@ -57,8 +57,8 @@ fn the_working_directory_is_made_and_stays_inside() {
 }
 
 #[test]
-fn names_and_environment() {
-    let mut bundle = Bundle::new("hostname; cat /proc/sys/kernel/domainname; echo $A; echo $0 $1");
+fn hostname_and_environment_are_set() {
+    let mut bundle = TestBundle::new("hostname; cat /proc/sys/kernel/domainname; echo $A; echo $0 $1");
     bundle.spec["hostname"] = json!("inside");
     bundle.spec["domainname"] = json!("example.org");
     bundle.spec["process"]["env"] = json!(["PATH=/bin", "A=b=c"]);
@@ -67,8 +67,8 @@ fn names_and_environment() {
 }
 
 #[test]
-fn every_command_has_a_home() {
-    let mut bundle = Bundle::new("echo $HOME; env | grep -c ^HOME=; echo $A");
+fn home_variable_is_always_set() {
+    let mut bundle = TestBundle::new("echo $HOME; env | grep -c ^HOME=; echo $A");
     std::fs::write(bundle.root().join("etc/passwd"), "root:x:0:0::/root:/bin/sh\nuser:x:2000:2000::/home/user:\n")
         .unwrap();
     for (uid, env, home) in [
@@ -91,9 +91,9 @@ fn every_command_has_a_home() {
 }
 
 #[test]
-fn what_keeps_a_command_from_running_is_named() {
+fn command_start_failure_names_its_cause() {
     use std::os::unix::fs::PermissionsExt;
-    let mut bundle = Bundle::new("");
+    let mut bundle = TestBundle::new("");
     let write = |name: &str, content: &str, mode: u32| {
         let path = bundle.root().join(name);
         std::fs::write(&path, content).unwrap();
@@ -120,8 +120,8 @@ fn what_keeps_a_command_from_running_is_named() {
 }
 
 #[test]
-fn the_command_is_looked_for_in_path() {
-    let mut bundle = Bundle::new("");
+fn command_is_resolved_through_path() {
+    let mut bundle = TestBundle::new("");
     bundle.args(&["echo", "found"]);
     assert_eq!(bundle.run().out, "found\n");
     bundle.spec["process"]["env"] = json!(["PATH=/nowhere:/bin"]);
@@ -133,9 +133,9 @@ fn the_command_is_looked_for_in_path() {
 }
 
 #[test]
-fn signals_begin_with_their_defaults() {
+fn signal_dispositions_are_reset() {
     // Rust programs ignore SIGPIPE; a container's command must not inherit that.
-    let done = Bundle::new("grep -E 'Sig(Ign|Blk)' /proc/self/status | tr -d '\\t'").run();
+    let done = TestBundle::new("grep -E 'Sig(Ign|Blk)' /proc/self/status | tr -d '\\t'").run();
     assert_eq!(done.out, "SigBlk:0000000000000000\nSigIgn:0000000000000000\n");
 }
 
@@ -145,7 +145,7 @@ fn the_default_profile_filters_system_calls() {
     let profile = hoist_runtime::seccomp::docker_default(&[], arch);
     let script = "grep -E 'Seccomp:' /proc/self/status | cut -f2; mount -t tmpfs none /mnt 2>&1; echo $?";
     for no_new_privileges in [true, false] {
-        let mut bundle = Bundle::new(script);
+        let mut bundle = TestBundle::new(script);
         let every = json!(["CAP_SYS_ADMIN"]);
         bundle.spec["process"]["capabilities"] = json!({"bounding": every, "effective": every, "permitted": every});
         bundle.spec["process"]["noNewPrivileges"] = json!(no_new_privileges);
@@ -159,8 +159,8 @@ fn the_default_profile_filters_system_calls() {
 }
 
 #[test]
-fn a_filter_holds_for_further_processes_too() {
-    let mut bundle = Bundle::new("sleep 1000");
+fn seccomp_filter_applies_to_exec() {
+    let mut bundle = TestBundle::new("sleep 1000");
     bundle.spec["linux"]["seccomp"] = json!({"defaultAction": "SCMP_ACT_ALLOW",
         "syscalls": [{"names": ["chmod", "fchmodat", "fchmodat2"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]});
     bundle.start();
@@ -171,7 +171,7 @@ fn a_filter_holds_for_further_processes_too() {
 #[test]
 fn a_terminal_is_sent_to_the_console_socket() {
     use std::io::{Read, Write};
-    let mut bundle = Bundle::new("tty; test -c /dev/console && echo console; stty size; read line; echo got $line");
+    let mut bundle = TestBundle::new("tty; test -c /dev/console && echo console; stty size; read line; echo got $line");
     bundle.spec["process"]["terminal"] = json!(true);
     bundle.spec["process"]["consoleSize"] = json!({"height": 31, "width": 97});
     let path = bundle.dir.path().join("console.sock");
@@ -198,8 +198,8 @@ fn a_terminal_is_sent_to_the_console_socket() {
 }
 
 #[test]
-fn a_listener_is_told_of_system_calls() {
-    let mut bundle = Bundle::new("mkdir /tmp/x; echo $?");
+fn seccomp_listener_receives_notifications() {
+    let mut bundle = TestBundle::new("mkdir /tmp/x; echo $?");
     let path = bundle.dir.path().join("seccomp.sock");
     let listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
     bundle.spec["linux"]["seccomp"] = json!({"defaultAction": "SCMP_ACT_ALLOW", "listenerPath": path,
@@ -221,7 +221,7 @@ fn a_listener_is_told_of_system_calls() {
         let told: serde_json::Value = serde_json::from_slice(&heard).unwrap();
         assert_eq!((told["metadata"].as_str(), told["fds"][0].as_str()), (Some("m"), Some("seccompFd")));
         assert_eq!(told["state"]["id"], json!(bundle.id));
-        bundle.until("the end", || bundle.state()["status"] == "stopped");
+        bundle.wait_until("the end", || bundle.state()["status"] == "stopped");
         assert_eq!(bundle.file("out"), "1\n");
         assert!(bundle.file("err").contains("Function not implemented"), "{}", bundle.file("err"));
         assert_eq!(bundle.oci(&["delete", "{}"]).code, 0);
@@ -229,8 +229,8 @@ fn a_listener_is_told_of_system_calls() {
 }
 
 #[test]
-fn security_labels_where_the_kernel_has_them() {
-    let mut bundle = Bundle::new("cat /proc/self/attr/apparmor/current");
+fn security_labels_depend_on_kernel_support() {
+    let mut bundle = TestBundle::new("cat /proc/self/attr/apparmor/current");
     bundle.spec["process"]["apparmorProfile"] = json!("unconfined");
     let done = bundle.run();
     if std::fs::read("/sys/module/apparmor/parameters/enabled").is_ok_and(|text| text.starts_with(b"Y")) {
@@ -240,15 +240,15 @@ fn security_labels_where_the_kernel_has_them() {
     } else {
         assert!(done.err.contains("has no AppArmor"), "{}", done.err);
     }
-    let mut bundle = Bundle::new("true");
+    let mut bundle = TestBundle::new("true");
     bundle.spec["process"]["selinuxLabel"] = json!("system_u:system_r:svirt_lxc_net_t:s0:c124,c675");
     let done = bundle.run();
     assert!(std::path::Path::new("/sys/fs/selinux").is_dir() || done.err.contains("has no SELinux"), "{}", done.err);
 }
 
 #[test]
-fn scheduling_and_io_priority() {
-    let mut bundle = Bundle::new("cut -d' ' -f19,41 /proc/self/stat");
+fn scheduler_policy_and_io_priority_are_applied() {
+    let mut bundle = TestBundle::new("cut -d' ' -f19,41 /proc/self/stat");
     bundle.spec["process"]["scheduler"] = json!({"policy": "SCHED_BATCH", "nice": 5});
     bundle.spec["process"]["ioPriority"] = json!({"class": "IOPRIO_CLASS_IDLE", "priority": 4});
     let done = bundle.run();
@@ -258,8 +258,8 @@ fn scheduling_and_io_priority() {
 }
 
 #[test]
-fn personality_and_memory_policy() {
-    let mut bundle = Bundle::new("cat /proc/self/personality; head -n1 /proc/self/numa_maps | cut -d' ' -f2");
+fn personality_and_memory_policy_are_applied() {
+    let mut bundle = TestBundle::new("cat /proc/self/personality; head -n1 /proc/self/numa_maps | cut -d' ' -f2");
     bundle.spec["linux"]["personality"] = json!({"domain": "LINUX32"});
     let done = bundle.run();
     assert!(done.out.starts_with("00000008"), "{} {}", done.out, done.err);

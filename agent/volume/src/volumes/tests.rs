@@ -6,16 +6,16 @@ fn spec(name: &str, options: &[(&str, &str)]) -> VolumeSpec {
 }
 
 #[test]
-fn volumes_are_found_again() {
+fn volumes_persist_across_reopen() {
     let dir = tempfile::tempdir().unwrap();
-    let volumes = Volumes::open(dir.path()).unwrap();
+    let volumes = VolumeStore::open(dir.path()).unwrap();
     let made = volumes.create(VolumeSpec { labels: [("a".into(), "b".into())].into(), ..spec("data", &[]) }).unwrap();
     let anonymous = volumes.create(spec("", &[])).unwrap();
     assert!(anonymous.anonymous && anonymous.name.len() == 64);
     std::fs::write(made.mountpoint.join("file"), "kept").unwrap();
     assert_eq!(volumes.create(spec("data", &[])).unwrap(), made);
 
-    let volumes = Volumes::open(dir.path()).unwrap();
+    let volumes = VolumeStore::open(dir.path()).unwrap();
     assert_eq!(volumes.inspect("data").unwrap(), made);
     assert_eq!(volumes.inspect(&anonymous.name).unwrap(), anonymous);
     volumes.remove("data").unwrap();
@@ -24,9 +24,9 @@ fn volumes_are_found_again() {
 }
 
 #[test]
-fn what_is_used_stays() {
+fn volume_in_use_is_not_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let volumes = Volumes::open(dir.path()).unwrap();
+    let volumes = VolumeStore::open(dir.path()).unwrap();
     let anonymous = volumes.create(spec("", &[])).unwrap();
     volumes.create(spec("named", &[])).unwrap();
     volumes.acquire(&anonymous.name, "0123456789abcdef").unwrap();
@@ -41,9 +41,9 @@ fn what_is_used_stays() {
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn a_file_system_is_there_as_long_as_somebody_uses_it() {
+fn volume_stays_mounted_until_last_user_stops() {
     let dir = tempfile::tempdir().unwrap();
-    let volumes = Volumes::open(dir.path()).unwrap();
+    let volumes = VolumeStore::open(dir.path()).unwrap();
     let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", "size=64k,uid=7")];
     volumes.create(spec("ram", &options)).unwrap();
     assert!(matches!(volumes.create(spec("ram", &options[..2])), Err(Error::Exists(_))));
@@ -60,7 +60,7 @@ fn a_file_system_is_there_as_long_as_somebody_uses_it() {
 #[test]
 fn bad_names_and_paths_are_refused() {
     let dir = tempfile::tempdir().unwrap();
-    let volumes = Volumes::open(dir.path()).unwrap();
+    let volumes = VolumeStore::open(dir.path()).unwrap();
     for name in ["a", "../x", ".hidden", "with space", "a/b"] {
         assert!(matches!(volumes.create(spec(name, &[])), Err(Error::Invalid(_))), "{name}");
     }

@@ -1,13 +1,13 @@
 //! Reports a build in the format of Docker's classic builder: one step after the other, although steps run in parallel.
 
 use hoist_build::{
-    BuildError, BuildEvent, StepId, Stream,
-    dockerfile::{Dockerfile, Kind, Plan},
+    BuildError, BuildEvent, StepId, StepOutputStream,
+    dockerfile::{Dockerfile, InstructionKind, StagePlan},
 };
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]
-struct Step {
+struct ClassicBuildStep {
     source: String,
     line: u32,
     /// Whether this is a `FROM`, for which the cache is not mentioned.
@@ -23,27 +23,32 @@ struct Step {
 
 /// The report of a build, as if its steps ran in the order of the file.
 #[derive(Debug)]
-pub struct Classic {
-    steps: Vec<Step>,
+pub struct ClassicBuildReporter {
+    steps: Vec<ClassicBuildStep>,
     at: usize,
     quiet: bool,
 }
 
-impl Classic {
+impl ClassicBuildReporter {
     /// Reports the steps of the stages that the plan needs, and the `ARG`s before them.
-    pub fn new(file: &Dockerfile, plan: &Plan, quiet: bool) -> Self {
+    pub fn new(file: &Dockerfile, plan: &StagePlan, quiet: bool) -> Self {
         let needed = |index: usize| {
             let stage = plan.stages.iter().position(|stage| stage.from == index || stage.body.contains(&index));
             stage.is_none_or(|stage| plan.order.contains(&stage))
         };
         let steps = file.instructions.iter().enumerate().filter(|(index, _)| needed(*index)).map(|(_, instruction)| {
-            let from = matches!(instruction.kind, Kind::From(_));
-            Step { source: instruction.source.clone(), line: instruction.span.start.line, from, ..Step::default() }
+            let from = matches!(instruction.kind, InstructionKind::From(_));
+            ClassicBuildStep {
+                source: instruction.source.clone(),
+                line: instruction.span.start.line,
+                from,
+                ..ClassicBuildStep::default()
+            }
         });
         Self { steps: steps.collect(), at: 0, quiet }
     }
 
-    fn of(&mut self, id: StepId) -> Option<&mut Step> {
+    fn of(&mut self, id: StepId) -> Option<&mut ClassicBuildStep> {
         self.steps.iter_mut().find(|step| step.id == Some(id))
     }
 
@@ -70,9 +75,9 @@ impl Classic {
             BuildEvent::Output { step, stream, line } => {
                 if let Some(step) = self.of(step) {
                     let line = match stream {
-                        Stream::Stdout => format!("{line}\n"),
+                        StepOutputStream::Stdout => format!("{line}\n"),
                         // Docker shows it in red.
-                        Stream::Stderr => format!("\u{1b}[91m{line}\n\u{1b}[0m"),
+                        StepOutputStream::Stderr => format!("\u{1b}[91m{line}\n\u{1b}[0m"),
                     };
                     step.output.push(json!({ "stream": line }));
                 }
@@ -91,11 +96,11 @@ impl Classic {
             }
             BuildEvent::Started { .. } => {}
         }
-        self.go_on(false)
+        self.flush_steps(false)
     }
 
     /// Returns the messages of the steps whose turn has come, or of all steps at the end.
-    fn go_on(&mut self, to_the_end: bool) -> Vec<Value> {
+    fn flush_steps(&mut self, to_the_end: bool) -> Vec<Value> {
         let mut said = Vec::new();
         let count = self.steps.len();
         // Before the plan is known, steps cannot be distinguished from instructions that do nothing.
@@ -122,7 +127,7 @@ impl Classic {
 
     /// Returns the last messages of a successful build.
     pub fn succeeded(&mut self, image: &str, tags: &[String]) -> Vec<Value> {
-        let mut said = self.go_on(true);
+        let mut said = self.flush_steps(true);
         let short: String = image.trim_start_matches("sha256:").chars().take(12).collect();
         said.push(json!({ "aux": { "ID": image } }));
         if self.quiet {
@@ -141,8 +146,8 @@ impl Classic {
 
     /// Returns the last messages of a failed build.
     pub fn failed(&mut self, error: &BuildError) -> Vec<Value> {
-        let mut said = self.go_on(false);
-        let (code, message) = super::words(error);
+        let mut said = self.flush_steps(false);
+        let (code, message) = super::docker_exit_code_and_message(error);
         let detail = match code {
             Some(code) => json!({ "code": code, "message": message }),
             None => json!({ "message": message }),
@@ -158,7 +163,7 @@ mod tests {
 
     use hoist_build::{
         StepInfo,
-        dockerfile::{GlobalScope, Platform, Pos, Span, parse},
+        dockerfile::{GlobalScope, Platform, SourcePos, Span, parse},
     };
 
     use super::*;
@@ -168,15 +173,15 @@ mod tests {
     }
 
     #[test]
-    fn steps_come_in_the_files_order() {
+    fn steps_are_reported_in_dockerfile_order() {
         let file = parse("Dockerfile", b"FROM a AS x\nRUN 1\nFROM b AS unused\nFROM c\nENV A=b\nRUN 2\n").unwrap();
         let local = Platform::host();
         let global = GlobalScope::new(&file, &BTreeMap::new(), &local, &local).unwrap();
-        let mut plan = Plan::new(&file, &global, [], None).unwrap();
+        let mut plan = StagePlan::new(&file, &global, [], None).unwrap();
         plan.order = vec![0, 2];
-        let mut classic = Classic::new(&file, &plan, false);
+        let mut classic = ClassicBuildReporter::new(&file, &plan, false);
         let planned = |id, line| {
-            let at = Pos { line, column: 1 };
+            let at = SourcePos { line, column: 1 };
             let span = Some(Span { start: at, end: at });
             BuildEvent::Planned(StepInfo { id: StepId(id), name: String::new(), stage: None, span, inputs: Vec::new() })
         };
@@ -185,8 +190,11 @@ mod tests {
         for event in [planned(1, 1), planned(2, 2), planned(3, 4), planned(4, 6)] {
             assert!(classic.event(event).is_empty());
         }
-        let output =
-            |id, line: &str| BuildEvent::Output { step: StepId(id), stream: Stream::Stdout, line: line.into() };
+        let output = |id, line: &str| BuildEvent::Output {
+            step: StepId(id),
+            stream: StepOutputStream::Stdout,
+            line: line.into(),
+        };
         assert_eq!(text(&classic.event(output(4, "two"))), "Step 1/5 : FROM a AS x\n");
         assert_eq!(text(&classic.event(BuildEvent::Cached { step: StepId(2) })), "");
         assert_eq!(text(&classic.event(BuildEvent::Done { step: StepId(3) })), "");

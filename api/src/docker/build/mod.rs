@@ -19,15 +19,15 @@ use hoist_build::{
 };
 use serde_json::{Value, json};
 
-use self::classic::Classic;
+use self::classic::ClassicBuildReporter;
 use super::images::reader;
 use crate::{
-    State,
-    build::{self, ReadyContext, Run, Waiting},
+    ApiState,
+    build::{self, PendingBuildData, ReadyContext, RunningBuild},
     buildkit,
     error::ApiError,
-    params::Params,
-    stream::alive::kept_alive,
+    params::QueryParams,
+    stream::alive::with_keepalive,
 };
 
 /// `POST /build`.
@@ -35,9 +35,9 @@ use crate::{
 /// # Errors
 /// 400 for unsupported parameters and for an invalid Dockerfile; later errors are reported in the stream.
 pub async fn build(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     headers: HeaderMap,
-    query: Params,
+    query: QueryParams,
     body: Body,
 ) -> Result<Response, ApiError> {
     if query.text("version") == Some("2") {
@@ -57,24 +57,25 @@ pub async fn build(
     if name.starts_with('/') {
         name = "Dockerfile".to_owned();
     }
-    order.dockerfile = build::read_in(context.path(), &name)?;
+    order.dockerfile = build::read_context_file(context.path(), &name)?;
     order.dockerfile_name = name.rsplit('/').next().unwrap_or("Dockerfile").to_owned();
-    let ignore = ignore_file_names(&name).into_iter().find_map(|file| build::read_in(context.path(), &file).ok());
+    let ignore =
+        ignore_file_names(&name).into_iter().find_map(|file| build::read_context_file(context.path(), &file).ok());
     order.platforms.iter().try_for_each(|platform| known_platform(platform))?;
     let wrong = |error: dockerfile::Error| ApiError::bad_request(format!("dockerfile parse error: {error}"));
     let (file, _, plan) = build::plan(&order).map_err(wrong)?;
-    let mut classic = Classic::new(&file, &plan, query.flag("q"));
-    let id = state.builds.wait(Waiting::Ready(context));
+    let mut classic = ClassicBuildReporter::new(&file, &plan, query.flag("q"));
+    let id = state.builds.store_pending(PendingBuildData::Ready(context));
     order.context = Some(id.clone());
     let ordered = build::request(&state.builds, order);
-    // From here on, the order keeps the context.
+    // From here on, the prepared build keeps the context alive.
     drop(state.builds.take(&id));
     let mut ordered = ordered?;
     if let (Some(context), Some(text)) = (&mut ordered.request.context, ignore) {
         context.ignore = text.lines().map(str::to_owned).collect();
     }
     let tags = ordered.request.tags.clone();
-    let mut run = Run::start(&state, &state.builds, ordered);
+    let mut run = RunningBuild::start(&state, &state.builds, ordered);
     let lines = async_stream::stream! {
         while let Some(event) = run.next().await {
             let lines = classic.event(event);
@@ -88,7 +89,7 @@ pub async fn build(
         };
         yield Ok(encode(&last));
     };
-    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(kept_alive(lines))).into_response())
+    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(with_keepalive(lines))).into_response())
 }
 
 /// Rejects platforms for which no image can be built. Call it after the request has been read: a client that is still
@@ -117,7 +118,7 @@ fn encode(lines: &[Value]) -> Bytes {
 ///
 /// # Errors
 /// 400 for an unknown filter.
-pub async fn prune(With(state): With<State>, query: Params) -> Result<Json<Value>, ApiError> {
+pub async fn prune(With(state): With<ApiState>, query: QueryParams) -> Result<Json<Value>, ApiError> {
     let filters = query.filters()?.only(&["until", "unused-for", "id", "type", "label", "label!"])?;
     // "docker system prune" sends one filter for all kinds of objects, but the build cache has no labels.
     if !filters.get("label").is_empty() {
@@ -127,7 +128,7 @@ pub async fn prune(With(state): With<State>, query: Params) -> Result<Json<Value
     let bytes = |name: &str| Ok::<_, ApiError>(query.number(name)?.filter(|bytes: &u64| *bytes > 0));
     let age = |name: &str| -> Result<Option<u64>, ApiError> {
         let Some(text) = filters.get(name).first() else { return Ok(None) };
-        let moment = crate::params::moment(text, name, now)?;
+        let moment = crate::params::parse_timestamp(text, name, now)?;
         Ok(Some(u64::try_from(now.as_second() - moment.as_second()).unwrap_or(0)))
     };
     let options = PruneOptions {
@@ -156,7 +157,7 @@ pub async fn cancel() -> ApiError {
 }
 
 /// Returns Docker's exit code and message for a failed command, with the command as it ran.
-fn words(error: &BuildError) -> (Option<i32>, String) {
+fn docker_exit_code_and_message(error: &BuildError) -> (Option<i32>, String) {
     match error {
         BuildError::Command { instruction, exit_code, .. } => {
             let command = instruction.split_once(char::is_whitespace).map_or("", |(_, command)| command.trim());
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn platforms_are_linux() {
+    fn only_linux_platforms_are_accepted() {
         for text in ["linux", "arm64", "x86_64", "linux/arm/v7", "linux/amd64"] {
             assert!(known_platform(text).is_ok(), "{text}");
         }

@@ -11,25 +11,25 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     docker::auth,
-    dto::build::{BuildOrder, OutputOrder},
+    dto::build::{BuildRequestBody, RequestedOutput},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
 };
 
 /// Options of the classic builder that are not supported, with the values that change nothing, and the reason.
-const UNSUPPORTED: [(&str, &[&str], &str); 4] = [
+const UNSUPPORTED_BUILD_OPTIONS: [(&str, &[&str], &str); 4] = [
     ("squash", &["0", "false", "False"], "a final stage with COPY --from has the same effect"),
     ("isolation", &["default"], "it only applies to Windows"),
     ("securityopt", &["null", "[]"], "use RUN --security=insecure for commands that need more privileges"),
     ("outputs", &["null", "[]"], "it needs BuildKit; use hoist build --output"),
 ];
 
-/// Translates the parameters into an order.
+/// Translates the query parameters into build options.
 ///
 /// # Errors
 /// 400 for malformed parameters, and for unsupported ones by name.
-pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError> {
-    for (name, nothing, why) in UNSUPPORTED {
+pub fn order(query: &QueryParams, headers: &HeaderMap) -> Result<BuildRequestBody, ApiError> {
+    for (name, nothing, why) in UNSUPPORTED_BUILD_OPTIONS {
         if name == "outputs" && query.text("version") == Some("2") {
             continue;
         }
@@ -39,7 +39,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
     }
     let args: BTreeMap<String, Option<String>> = json(query, "buildargs")?;
     let labels: BTreeMap<String, String> = json(query, "labels")?;
-    let ulimits: Vec<Limit> = json(query, "ulimits")?;
+    let ulimits: Vec<UlimitParam> = json(query, "ulimits")?;
     let cache_from: Vec<String> = json(query, "cachefrom")?;
     let mut hosts = Vec::new();
     for entry in query.all("extrahosts").flat_map(|hosts| hosts.split(',')).filter(|entry| !entry.is_empty()) {
@@ -49,7 +49,7 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
         hosts.push((name.to_owned(), address.trim_matches(['[', ']']).to_owned()));
     }
     let tags = query.all("t").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
-    Ok(BuildOrder {
+    Ok(BuildRequestBody {
         target: query.text("target").map(str::to_owned),
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels,
@@ -59,12 +59,12 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
         network: query.text("networkmode").unwrap_or_default().to_owned(),
         extra_hosts: hosts,
         shm_size: query.number("shmsize")?.filter(|bytes| *bytes > 0),
-        ulimits: ulimits.into_iter().map(|Limit { name, soft, hard }| Ulimit { name, soft, hard }).collect(),
+        ulimits: ulimits.into_iter().map(|UlimitParam { name, soft, hard }| Ulimit { name, soft, hard }).collect(),
         cgroup_parent: query.text("cgroupparent").map(str::to_owned),
         resources: resources(query)?,
         // The classic API allows the host's network to any build that requests it.
         allow: if query.text("networkmode") == Some("host") { vec!["network.host".to_owned()] } else { Vec::new() },
-        outputs: vec![OutputOrder::an_image(false)],
+        outputs: vec![RequestedOutput::stored_image(false)],
         tags,
         auth: credentials(headers),
         cache_from: cache_from
@@ -74,12 +74,12 @@ pub fn order(query: &Params, headers: &HeaderMap) -> Result<BuildOrder, ApiError
                 options: BTreeMap::from([("ref".to_owned(), image)]),
             })
             .collect(),
-        ..BuildOrder::default()
+        ..BuildRequestBody::default()
     })
 }
 
 /// Returns the limits of the containers in which steps run; 0 or an empty value means no limit.
-fn resources(query: &Params) -> Result<Resources, ApiError> {
+fn resources(query: &QueryParams) -> Result<Resources, ApiError> {
     let text = |name: &str| query.text(name).filter(|text| !text.is_empty()).map(str::to_owned);
     let memory = query.number::<u64>("memory")?.filter(|bytes| *bytes > 0);
     let swap = query.number::<i64>("memswap")?.filter(|bytes| *bytes != 0);
@@ -97,25 +97,25 @@ fn resources(query: &Params) -> Result<Resources, ApiError> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Limit {
+struct UlimitParam {
     name: String,
     soft: i64,
     hard: i64,
 }
 
 /// Parses a parameter that contains JSON; a missing one, an empty one and `null` mean the default.
-fn json<T: DeserializeOwned + Default>(query: &Params, name: &str) -> Result<T, ApiError> {
+fn json<T: DeserializeOwned + Default>(query: &QueryParams, name: &str) -> Result<T, ApiError> {
     let Some(text) = query.text(name) else { return Ok(T::default()) };
     let value: Option<T> =
         json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of {name}: {error}")))?;
     Ok(value.unwrap_or_default())
 }
 
-/// Parses `X-Registry-Config`: credentials by registry, each in the format of the builder's orders. Those that cannot
+/// Parses `X-Registry-Config`: credentials by registry, each in the format that build requests use. Entries that cannot
 /// be parsed are ignored, as in dockerd: base images may need no credentials.
 fn credentials(headers: &HeaderMap) -> BTreeMap<String, String> {
     let text = headers.get("x-registry-config").and_then(|header| header.to_str().ok());
-    let Some(bytes) = text.and_then(auth::bytes) else { return BTreeMap::new() };
+    let Some(bytes) = text.and_then(auth::decode_base64) else { return BTreeMap::new() };
     let configs: Option<BTreeMap<String, serde_json::Value>> = json::from_slice(&bytes).unwrap_or_default();
     let mut found = BTreeMap::new();
     for (registry, config) in configs.unwrap_or_default() {

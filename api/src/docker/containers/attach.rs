@@ -6,33 +6,33 @@ use axum::{
     extract::{Path, Request, State as With},
     response::Response,
 };
-use hoist_engine::{AttachOptions, Attached, Engine, LogOptions, LogStream, WaitCondition};
+use hoist_engine::{AttachOptions, AttachedStreams, Engine, LogOptions, LogStream, WaitCondition};
 
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     stream::{
         self,
         detach::DetachKeys,
-        hijack::Hijack,
-        pump::{self, Parting, Plan},
+        hijack::HijackRequest,
+        pump::{self, PumpOptions, PumpOutcome},
     },
     version::ApiVersion,
 };
 
-/// How long to wait for the end of a process that seems to be running after its output has ended.
-const EXIT: Duration = Duration::from_secs(1);
+/// How long to wait for a process to exit if it still seems to be running after its output has closed.
+const EXIT_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 pub async fn attach(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
     request: Request,
 ) -> Result<Response, ApiError> {
     let keys = detach_keys(&params)?;
-    let wish = Wish {
+    let wish = RequestedStreams {
         running: params.flag("running"),
         logs: params.flag("logs"),
         stream: params.flag("stream"),
@@ -41,7 +41,7 @@ pub async fn attach(
         stderr: params.flag("stderr"),
     };
     let (attached, earlier) = wish.connect(&state, &id).await?;
-    let plan = Plan {
+    let plan = PumpOptions {
         stdin: wish.stdin && wish.stream,
         stdout: wish.stdout && wish.stream,
         stderr: wish.stderr && wish.stream,
@@ -51,19 +51,20 @@ pub async fn attach(
     let kind = stream::content_type(attached.tty, version);
     if !wish.stream {
         let raw = attached.tty;
-        return Ok(Hijack::new(request).answer(kind, &state.tasks, move |taken| pump::recall(taken, earlier, raw)));
+        return Ok(HijackRequest::new(request)
+            .answer(kind, &state.tasks, move |taken| pump::replay_output(taken, earlier, raw)));
     }
     let (stop, engine) = (state.stop.clone(), state.engine.clone());
     // Clients remove the container as soon as the stream ends, which happens just before the process ends. Do not wait
     // for a process that closes its output and continues to run.
-    Ok(Hijack::new(request).answer(kind, &state.tasks, move |taken| async move {
+    Ok(HijackRequest::new(request).answer(kind, &state.tasks, move |taken| async move {
         let exited = async {
             let mut ended = std::pin::pin!(engine.wait(&id, WaitCondition::NotRunning));
             // On a busy machine, releasing the container's resources may take longer than that.
-            while tokio::time::timeout(EXIT, &mut ended).await.is_err() && !lives(&engine, &id).await {}
+            while tokio::time::timeout(EXIT_GRACE_PERIOD, &mut ended).await.is_err() && !lives(&engine, &id).await {}
         };
         tokio::select! {
-            parting = pump::run(taken, attached, earlier, plan, exited) => if parting == Parting::Detached {
+            parting = pump::run(taken, attached, earlier, plan, exited) => if parting == PumpOutcome::Detached {
                 engine.detached(&id);
             },
             () = stop.cancelled() => {}
@@ -79,13 +80,13 @@ async fn lives(engine: &Engine, id: &str) -> bool {
 }
 
 /// Parses `detachKeys`.
-pub fn detach_keys(params: &Params) -> Result<DetachKeys, ApiError> {
+pub fn detach_keys(params: &QueryParams) -> Result<DetachKeys, ApiError> {
     DetachKeys::parse(params.text("detachKeys").unwrap_or_default())
 }
 
 /// The streams that a client wants to attach to.
 #[derive(Debug, Clone, Copy)]
-pub struct Wish {
+pub struct RequestedStreams {
     /// Hoist's own addition: the client has seen the container run, so do not wait for a start.
     pub running: bool,
     pub logs: bool,
@@ -95,9 +96,9 @@ pub struct Wish {
     pub stderr: bool,
 }
 
-impl Wish {
+impl RequestedStreams {
     /// Connects to the streams, and to the log up to this moment, so that no output is sent twice.
-    pub async fn connect(self, state: &State, id: &str) -> Result<(Attached, Option<LogStream>), ApiError> {
+    pub async fn connect(self, state: &ApiState, id: &str) -> Result<(AttachedStreams, Option<LogStream>), ApiError> {
         let id = state.engine.resolve(id)?;
         let options = AttachOptions {
             stdin: self.stdin && self.stream,

@@ -10,25 +10,25 @@ use hoist_image::{ChangeKind, CommitOptions, ContainerConfig};
 use serde_json::{Value, json};
 
 use crate::{
-    State,
+    ApiState,
     body::OptionalBody,
     docker::images::{publish_with, pull::reference},
     dto::{
         config::Config,
-        container::{Change, Committed},
+        container::{CommitResponse, FilesystemChange},
     },
     error::ApiError,
-    params::Params,
+    params::QueryParams,
 };
 
 /// `GET /containers/{id}/changes`.
-pub async fn changes(With(state): With<State>, Path(id): Path<String>) -> Result<Json<Value>, ApiError> {
-    let changes: Vec<Change> = state
+pub async fn changes(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<Value>, ApiError> {
+    let changes: Vec<FilesystemChange> = state
         .engine
         .changes(&id)
         .await?
         .into_iter()
-        .map(|change| Change {
+        .map(|change| FilesystemChange {
             path: change.path,
             kind: match change.kind {
                 ChangeKind::Modified => 0,
@@ -42,7 +42,7 @@ pub async fn changes(With(state): With<State>, Path(id): Path<String>) -> Result
 }
 
 /// `GET /containers/{id}/export`.
-pub async fn export(With(state): With<State>, Path(id): Path<String>) -> Result<Response, ApiError> {
+pub async fn export(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Response, ApiError> {
     let archive = state.engine.export(&id).await?;
     let body = axum::body::Body::from_stream(tokio_util::io::ReaderStream::with_capacity(archive, 64 << 10));
     Ok(([(header::CONTENT_TYPE, "application/x-tar")], body).into_response())
@@ -50,10 +50,10 @@ pub async fn export(With(state): With<State>, Path(id): Path<String>) -> Result<
 
 /// `POST /commit`.
 pub async fn commit(
-    With(state): With<State>,
-    params: Params,
+    With(state): With<ApiState>,
+    params: QueryParams,
     OptionalBody(body): OptionalBody<Config>,
-) -> Result<(StatusCode, Json<Committed>), ApiError> {
+) -> Result<(StatusCode, Json<CommitResponse>), ApiError> {
     let id = params.text("container").ok_or_else(|| ApiError::bad_request("missing parameter: container"))?;
     let name = params.text("repo").map(|repo| reference(repo, params.text("tag"))).transpose()?;
     let text = |name: &str| params.text(name).map(str::to_owned);
@@ -74,7 +74,7 @@ pub async fn commit(
     if let Some(name) = name {
         publish_with(&state, "tag", (&image.id.to_string(), &name.familiar()), &image);
     }
-    Ok((StatusCode::CREATED, Json(Committed { id: image.id.to_string() })))
+    Ok((StatusCode::CREATED, Json(CommitResponse { id: image.id.to_string() })))
 }
 
 /// Converts the part of a container's configuration that an image can have.

@@ -8,11 +8,11 @@ use axum::{
 use hoist_engine::CheckpointOptions;
 use serde::Deserialize;
 
-use crate::{State, body::JsonBody, dto::container::Checkpoint, error::ApiError, params::Params};
+use crate::{ApiState, body::JsonBody, dto::container::CheckpointListEntry, error::ApiError, params::QueryParams};
 
 /// The request's body.
 #[derive(Debug, Deserialize)]
-pub struct Wanted {
+pub struct CreateCheckpointBody {
     #[serde(rename = "CheckpointID")]
     id: String,
     #[serde(rename = "CheckpointDir", default)]
@@ -23,9 +23,9 @@ pub struct Wanted {
 }
 
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    JsonBody(wanted): JsonBody<Wanted>,
+    JsonBody(wanted): JsonBody<CreateCheckpointBody>,
 ) -> Result<StatusCode, ApiError> {
     let dir = Some(wanted.dir).filter(|dir| !dir.is_empty()).map(Into::into);
     let options = CheckpointOptions { name: wanted.id, dir, leave_running: !wanted.exit };
@@ -34,18 +34,18 @@ pub async fn create(
 }
 
 pub async fn list(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
-) -> Result<Json<Vec<Checkpoint>>, ApiError> {
+    params: QueryParams,
+) -> Result<Json<Vec<CheckpointListEntry>>, ApiError> {
     let names = state.engine.checkpoints(&id, params.text("dir").map(AsRef::as_ref)).await?;
-    Ok(Json(names.into_iter().map(|name| Checkpoint { name }).collect()))
+    Ok(Json(names.into_iter().map(|name| CheckpointListEntry { name }).collect()))
 }
 
 pub async fn remove(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path((id, checkpoint)): Path<(String, String)>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<StatusCode, ApiError> {
     state.engine.remove_checkpoint(&id, &checkpoint, params.text("dir").map(AsRef::as_ref)).await?;
     Ok(StatusCode::NO_CONTENT)

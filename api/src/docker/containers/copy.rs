@@ -10,42 +10,52 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_engine::{CopyOptions, PathStat};
 use tokio_util::io::ReaderStream;
 
-use crate::{State, docker::images::reader, dto::container as dto, error::ApiError, params::Params, translate::time};
+use crate::{
+    ApiState, docker::images::reader, dto::container as dto, error::ApiError, params::QueryParams, translate::time,
+};
 
-const STAT: &str = "x-docker-container-path-stat";
+const PATH_STAT_HEADER: &str = "x-docker-container-path-stat";
 
-fn path(params: &Params) -> Result<&str, ApiError> {
+fn path(params: &QueryParams) -> Result<&str, ApiError> {
     params.text("path").ok_or_else(|| ApiError::bad_request("missing parameter: path"))
 }
 
 /// `HEAD`: returns information about a file.
-pub async fn stat(With(state): With<State>, Path(id): Path<String>, params: Params) -> Result<Response, ApiError> {
+pub async fn stat(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    params: QueryParams,
+) -> Result<Response, ApiError> {
     let stat = state.engine.stat_path(&id, path(&params)?).await?;
-    Ok(([(STAT, header_of(&stat))], ()).into_response())
+    Ok(([(PATH_STAT_HEADER, header_of(&stat))], ()).into_response())
 }
 
 /// `GET`: returns a file or directory as a tar archive.
-pub async fn get(With(state): With<State>, Path(id): Path<String>, params: Params) -> Result<Response, ApiError> {
+pub async fn get(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    params: QueryParams,
+) -> Result<Response, ApiError> {
     let (stat, archive) = state.engine.copy_from(&id, path(&params)?).await?;
     let kind = HeaderValue::from_static("application/x-tar");
-    let headers = [(header::CONTENT_TYPE.as_str(), kind), (STAT, header_of(&stat))];
+    let headers = [(header::CONTENT_TYPE.as_str(), kind), (PATH_STAT_HEADER, header_of(&stat))];
     Ok((headers, Body::from_stream(ReaderStream::with_capacity(archive, 64 << 10))).into_response())
 }
 
 /// The maximum number of bytes to read of an archive that is refused.
-const UNWANTED: usize = 256 << 10;
+const MAX_DISCARDED_BODY_BYTES: usize = 256 << 10;
 
 /// `PUT`: unpacks a tar archive into a directory.
 pub async fn put(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
+    params: QueryParams,
     body: Body,
 ) -> Result<StatusCode, ApiError> {
     if let Err(err) = state.engine.resolve(&id) {
         // A client reads the response only after it has sent its data, so read some of that; a larger archive need not
         // be sent completely.
-        let _ = axum::body::to_bytes(body, UNWANTED).await;
+        let _ = axum::body::to_bytes(body, MAX_DISCARDED_BODY_BYTES).await;
         return Err(err.into());
     }
     let options = CopyOptions {
@@ -61,7 +71,7 @@ fn header_of(stat: &PathStat) -> HeaderValue {
         name: stat.name.clone(),
         size: i64::try_from(stat.size).unwrap_or(i64::MAX),
         mode: go_mode(stat.mode),
-        mtime: time::moment(Some(stat.modified)),
+        mtime: time::format_rfc3339(Some(stat.modified)),
         link_target: stat.link_target.clone(),
     };
     let json = serde_json::to_vec(&shown).expect("numbers and strings can be serialised");
@@ -89,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modes_as_go_has_them() {
+    fn stat_modes_convert_to_go_file_modes() {
         assert_eq!(go_mode(0o100_644), 0o644);
         assert_eq!(go_mode(0o041_777), (1 << 31) | (1 << 20) | 0o777);
         assert_eq!(go_mode(0o104_755), (1 << 23) | 0o755);

@@ -3,30 +3,30 @@
 use axum::{Json, extract::State as With, http::StatusCode};
 
 use crate::{
-    State,
+    ApiState,
     body::JsonBody,
     docker::exec::console_size,
-    dto::{config::Config, container::Created},
+    dto::{config::Config, container::ContainerCreateResponse},
     error::ApiError,
-    params::Params,
-    translate::create::{self, Query},
+    params::QueryParams,
+    translate::create::{self, CreateContainerQuery},
     version::ApiVersion,
 };
 
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
     JsonBody(body): JsonBody<Config>,
-) -> Result<(StatusCode, Json<Created>), ApiError> {
+) -> Result<(StatusCode, Json<ContainerCreateResponse>), ApiError> {
     let size = body.host_config.as_ref().and_then(|host| console_size(Some(host.console_size)));
     let size = size.filter(|_| body.tty);
-    let query = Query { name: params.text("name"), platform: params.text("platform") };
+    let query = CreateContainerQuery { name: params.text("name"), platform: params.text("platform") };
     let translated = create::container(query, body, version)?;
     let made = state.engine.create(translated.spec).await?;
     if let Some(size) = size {
-        state.engine.set_first_size(made.id.as_str(), size)?;
+        state.engine.set_initial_terminal_size(made.id.as_str(), size)?;
     }
     let warnings = translated.warnings.into_iter().chain(made.warnings).collect();
-    Ok((StatusCode::CREATED, Json(Created { id: made.id.to_string(), warnings })))
+    Ok((StatusCode::CREATED, Json(ContainerCreateResponse { id: made.id.to_string(), warnings })))
 }

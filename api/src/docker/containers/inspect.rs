@@ -6,21 +6,21 @@ use axum::{
 };
 
 use crate::{
-    State,
-    dto::container::{Inspect, Top},
+    ApiState,
+    dto::container::{ContainerInspectResponse, ContainerTopResponse},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     translate::inspect,
     version::{ApiVersion, IsVersioned},
 };
 
 pub async fn inspect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     versioned: IsVersioned,
-    params: Params,
-) -> Result<Json<Inspect>, ApiError> {
+    params: QueryParams,
+) -> Result<Json<ContainerInspectResponse>, ApiError> {
     let container = state.engine.inspect(&id).await?;
     let mut shown = inspect::inspect(&container, version);
     shown.host_config.runtime = versioned.runtime(&shown.host_config.runtime).to_owned();
@@ -44,7 +44,11 @@ pub async fn inspect(
     Ok(Json(shown))
 }
 
-pub async fn top(With(state): With<State>, Path(id): Path<String>, params: Params) -> Result<Json<Top>, ApiError> {
+pub async fn top(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    params: QueryParams,
+) -> Result<Json<ContainerTopResponse>, ApiError> {
     let top = state.engine.top(&id, params.text("ps_args").unwrap_or("-ef")).await?;
-    Ok(Json(Top { titles: top.titles, processes: top.processes }))
+    Ok(Json(ContainerTopResponse { titles: top.titles, processes: top.processes }))
 }

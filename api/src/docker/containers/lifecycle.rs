@@ -7,13 +7,13 @@ use axum::{
     extract::{Path, State as With},
     http::StatusCode,
 };
-use hoist_engine::{EngineError, PruneOptions, RemoveOptions, StopOptions, TerminalSize, Timeout};
+use hoist_engine::{ContainerRemoveOptions, EngineError, PruneOptions, StopOptions, StopTimeout, TerminalSize};
 
-use crate::{State, dto::container::ContainersPruned, error::ApiError, params::Params, version::ApiVersion};
+use crate::{ApiState, dto::container::ContainersPruned, error::ApiError, params::QueryParams, version::ApiVersion};
 
-type Answer = Result<StatusCode, ApiError>;
+type StatusResult = Result<StatusCode, ApiError>;
 
-pub async fn start(With(state): With<State>, Path(id): Path<String>, params: Params) -> Answer {
+pub async fn start(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     super::attach::detach_keys(&params)?;
     let dir = params.text("checkpoint-dir");
     if let Some(checkpoint) = params.text("checkpoint") {
@@ -27,71 +27,81 @@ pub async fn start(With(state): With<State>, Path(id): Path<String>, params: Par
         // A container that is removed when it ends is also removed if it cannot start, which notifies waiting clients.
         let cannot_run = matches!(err, EngineError::Start { .. });
         if cannot_run && state.engine.inspect(&id).await.is_ok_and(|container| container.spec.auto_remove) {
-            let _ = state.engine.remove(&id, RemoveOptions { force: true, volumes: true }).await;
+            let _ = state.engine.remove(&id, ContainerRemoveOptions { force: true, volumes: true }).await;
         }
         return Err(err.into());
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn stop(With(state): With<State>, Path(id): Path<String>, version: ApiVersion, params: Params) -> Answer {
+pub async fn stop(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    version: ApiVersion,
+    params: QueryParams,
+) -> StatusResult {
     state.engine.stop(&id, stop_options(version, &params)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn restart(With(state): With<State>, Path(id): Path<String>, version: ApiVersion, params: Params) -> Answer {
+pub async fn restart(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+    version: ApiVersion,
+    params: QueryParams,
+) -> StatusResult {
     state.engine.restart(&id, stop_options(version, &params)?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Reads `t` in seconds, where -1 waits forever, and `signal`, which exists since version 1.42.
-fn stop_options(version: ApiVersion, params: &Params) -> Result<StopOptions, ApiError> {
+fn stop_options(version: ApiVersion, params: &QueryParams) -> Result<StopOptions, ApiError> {
     let timeout = params.number::<i64>("t")?.map(|seconds| match u64::try_from(seconds) {
-        Ok(seconds) => Timeout::After(Duration::from_secs(seconds)),
-        Err(_) => Timeout::Never,
+        Ok(seconds) => StopTimeout::After(Duration::from_secs(seconds)),
+        Err(_) => StopTimeout::Never,
     });
     let signal = params.text("signal").filter(|_| version >= ApiVersion(1, 42)).map(str::to_owned);
     Ok(StopOptions { signal, timeout })
 }
 
-pub async fn kill(With(state): With<State>, Path(id): Path<String>, params: Params) -> Answer {
+pub async fn kill(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     state.engine.kill(&id, params.text("signal")).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn pause(With(state): With<State>, Path(id): Path<String>) -> Answer {
+pub async fn pause(With(state): With<ApiState>, Path(id): Path<String>) -> StatusResult {
     state.engine.pause(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn unpause(With(state): With<State>, Path(id): Path<String>) -> Answer {
+pub async fn unpause(With(state): With<ApiState>, Path(id): Path<String>) -> StatusResult {
     state.engine.unpause(&id).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn rename(With(state): With<State>, Path(id): Path<String>, params: Params) -> Answer {
+pub async fn rename(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     let name = params.text("name").ok_or_else(|| ApiError::bad_request("missing parameter: name"))?;
     state.engine.rename(&id, name.strip_prefix('/').unwrap_or(name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn remove(With(state): With<State>, Path(id): Path<String>, params: Params) -> Answer {
+pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     if params.flag("link") {
         state.engine.unlink(&id).await?;
         return Ok(StatusCode::NO_CONTENT);
     }
-    let options = RemoveOptions { force: params.flag("force"), volumes: params.flag("v") };
+    let options = ContainerRemoveOptions { force: params.flag("force"), volumes: params.flag("v") };
     state.engine.remove(&id, options).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn resize(With(state): With<State>, Path(id): Path<String>, params: Params) -> Answer {
+pub async fn resize(With(state): With<ApiState>, Path(id): Path<String>, params: QueryParams) -> StatusResult {
     state.engine.resize(&id, terminal_size(&params)?).await?;
     Ok(StatusCode::OK)
 }
 
 /// Parses `h` and `w`.
-pub fn terminal_size(params: &Params) -> Result<TerminalSize, ApiError> {
+pub fn terminal_size(params: &QueryParams) -> Result<TerminalSize, ApiError> {
     let number = |name: &str, what: &str| {
         let text = params.raw(name).unwrap_or_default();
         text.parse::<u16>().map_err(|_| {
@@ -101,7 +111,7 @@ pub fn terminal_size(params: &Params) -> Result<TerminalSize, ApiError> {
     Ok(TerminalSize { rows: number("h", "height")?, columns: number("w", "width")? })
 }
 
-pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<ContainersPruned>, ApiError> {
+pub async fn prune(With(state): With<ApiState>, params: QueryParams) -> Result<Json<ContainersPruned>, ApiError> {
     let filters = params.filters()?.only(&["label", "label!", "until"])?;
     let options = PruneOptions {
         until: filters.until(state.now())?,

@@ -1,20 +1,20 @@
 //! `GET /containers/json`.
 
 use axum::{Json, extract::State as With};
-use hoist_engine::{Container, ListOptions, Status};
+use hoist_engine::{Container, ContainerListOptions, ContainerStatus};
 use hoist_proto::clock::Timestamp;
 use regex::Regex;
 
 use crate::{
-    State,
-    dto::container::Summary,
+    ApiState,
+    dto::container::ContainerListEntry,
     error::ApiError,
-    params::{Filters, Params},
+    params::{QueryFilters, QueryParams},
     translate::inspect,
     version::ApiVersion,
 };
 
-const FILTERS: [&str; 18] = [
+const CONTAINER_FILTERS: [&str; 18] = [
     "ancestor",
     "before",
     "exited",
@@ -34,14 +34,14 @@ const FILTERS: [&str; 18] = [
     "annotation",
     "annotation!",
 ];
-const STATES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
+const CONTAINER_STATES: [&str; 7] = ["created", "restarting", "running", "removing", "paused", "exited", "dead"];
 
 pub async fn list(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
-    params: Params,
-) -> Result<Json<Vec<Summary>>, ApiError> {
-    let filters = params.filters()?.only(&FILTERS)?;
+    params: QueryParams,
+) -> Result<Json<Vec<ContainerListEntry>>, ApiError> {
+    let filters = params.filters()?.only(&CONTAINER_FILTERS)?;
     let limit: Option<i64> = params.number("limit")?;
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).filter(|limit| *limit > 0);
     // A limit, or a filter by state, exit code or age, also selects containers that are not running.
@@ -51,8 +51,9 @@ pub async fn list(
         || filters.has("exited")
         || filters.has("before")
         || filters.has("since");
-    let condition = Condition::read(&state, filters).await?;
-    let containers = state.engine.list(ListOptions { all, labels: condition.filters.get("label").to_vec() }).await?;
+    let condition = ContainerListFilter::read(&state, filters).await?;
+    let containers =
+        state.engine.list(ContainerListOptions { all, labels: condition.filters.get("label").to_vec() }).await?;
     let now = state.now();
     let chosen = containers.iter().filter(|one| condition.fits(one)).take(limit.unwrap_or(usize::MAX));
     let links = state.engine.links();
@@ -71,7 +72,7 @@ pub async fn list(
 }
 
 /// Returns a container's summary with the sizes of its files, if they can be read.
-pub async fn sized_summary(state: &State, container: &Container, version: ApiVersion) -> Summary {
+pub async fn sized_summary(state: &ApiState, container: &Container, version: ApiVersion) -> ContainerListEntry {
     let mut line = inspect::summary(container, state.now(), version);
     if let Ok((own, all)) = state.engine.size(container.id.as_str()).await {
         line.size_rw = i64::try_from(own).ok();
@@ -81,8 +82,8 @@ pub async fn sized_summary(state: &State, container: &Container, version: ApiVer
 }
 
 /// The filters, with the values that must be looked up first.
-struct Condition {
-    filters: Filters,
+struct ContainerListFilter {
+    filters: QueryFilters,
     names: Vec<Regex>,
     before: Option<Timestamp>,
     since: Option<Timestamp>,
@@ -91,9 +92,9 @@ struct Condition {
     ports: Vec<(&'static str, String)>,
 }
 
-impl Condition {
-    async fn read(state: &State, filters: Filters) -> Result<Self, ApiError> {
-        if let Some(bad) = filters.get("status").iter().find(|value| !STATES.contains(&value.as_str())) {
+impl ContainerListFilter {
+    async fn read(state: &ApiState, filters: QueryFilters) -> Result<Self, ApiError> {
+        if let Some(bad) = filters.get("status").iter().find(|value| !CONTAINER_STATES.contains(&value.as_str())) {
             return Err(ApiError::bad_request(format!("invalid filter 'status={bad}'")));
         }
         let known = ["starting", "healthy", "unhealthy", "none"];
@@ -133,7 +134,7 @@ impl Condition {
         let filters = &self.filters;
         let state = &one.state;
         let health = state.health.as_ref().map_or("none", |health| health.status.as_str());
-        let exited = matches!(state.status, Status::Exited | Status::Dead);
+        let exited = matches!(state.status, ContainerStatus::Exited | ContainerStatus::Dead);
         let networks = || inspect::networks(one, ApiVersion::NEWEST);
         filters.any("id", |id| one.id.as_str().starts_with(id.as_str()))
             && (self.names.is_empty()

@@ -11,30 +11,30 @@ use futures_util::{FutureExt, StreamExt};
 use hoist_engine::{LogEntry, LogOptions, StreamKind};
 
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     stream::{self, frames},
     translate::time,
     version::ApiVersion,
 };
 
 /// Lines are sent together up to this size, but only as long as more are available.
-const BATCH: usize = 32 << 10;
+const LOG_BATCH_BYTES: usize = 32 << 10;
 
 pub async fn logs(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
     let now = state.now();
     let options = LogOptions {
         stdout: params.flag("stdout"),
         stderr: params.flag("stderr"),
         follow: params.flag("follow"),
-        since: params.moment("since", now)?,
-        until: params.moment("until", now)?,
+        since: params.timestamp("since", now)?,
+        until: params.timestamp("until", now)?,
         tail: tail(&params)?,
     };
     if !options.stdout && !options.stderr {
@@ -47,7 +47,7 @@ pub async fn logs(
         Err(error) => (state.engine.kept_log_has_tty(&id).ok_or(error)?, Vec::new()),
     };
     let details = params.flag("details").then(|| details(&attributes));
-    let form = Form { timestamps: params.flag("timestamps"), details };
+    let form = LogLineFormat { timestamps: params.flag("timestamps"), details };
     let mut lines = state.engine.logs(&id, options).await?;
     let is_cut = lines.is_cut;
     let body = async_stream::stream! {
@@ -60,7 +60,7 @@ pub async fn logs(
                     Ok(entry) => form.put(&mut batch, &entry, tty),
                     Err(err) => failed = Some(err),
                 }
-                if batch.len() < BATCH && failed.is_none() {
+                if batch.len() < LOG_BATCH_BYTES && failed.is_none() {
                     // Add lines that are already available to the same chunk.
                     next = StreamExt::next(&mut lines).now_or_never().flatten();
                 }
@@ -77,13 +77,13 @@ pub async fn logs(
     let mut response =
         ([(header::CONTENT_TYPE, stream::content_type(tty, version))], Body::from_stream(body)).into_response();
     if is_cut {
-        response.headers_mut().insert(hoist_docker::LOG_CUT, HeaderValue::from_static("true"));
+        response.headers_mut().insert(hoist_docker::LOG_TRUNCATED_HEADER, HeaderValue::from_static("true"));
     }
     Ok(response)
 }
 
 /// Parses `all` or a number; anything else means all, as in Docker.
-pub fn tail(params: &Params) -> Result<Option<usize>, ApiError> {
+pub fn tail(params: &QueryParams) -> Result<Option<usize>, ApiError> {
     match params.text("tail") {
         None | Some("all") => Ok(None),
         Some(text) => Ok(text.parse::<i64>().ok().and_then(|lines| usize::try_from(lines).ok())),
@@ -99,18 +99,18 @@ fn details(pairs: &[(String, String)]) -> String {
 
 /// Escapes a value, so that it cannot contain the separators.
 fn escaped(text: &str) -> String {
-    hoist_toolbox::percent(text, hoist_toolbox::UNRESERVED)
+    hoist_toolbox::percent_encode(text, hoist_toolbox::URL_UNRESERVED)
 }
 
 /// The format of a line.
 #[derive(Debug, Clone, Default)]
-pub struct Form {
+pub struct LogLineFormat {
     pub timestamps: bool,
     /// The text before each line.
     pub details: Option<String>,
 }
 
-impl Form {
+impl LogLineFormat {
     /// Appends a line: unchanged for a terminal, otherwise in a frame.
     pub fn put(&self, out: &mut BytesMut, entry: &LogEntry, tty: bool) {
         let mut head = String::new();
@@ -142,10 +142,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_with_its_time() {
+    fn log_line_is_prefixed_with_timestamp() {
         let entry =
             LogEntry { time: "2024-01-02T03:04:05Z".parse().unwrap(), stream: StreamKind::Stderr, line: "x\n".into() };
-        let form = Form { timestamps: true, details: None };
+        let form = LogLineFormat { timestamps: true, details: None };
         let mut out = BytesMut::new();
         form.put(&mut out, &entry, true);
         assert_eq!(out, "2024-01-02T03:04:05.000000000Z x\n");

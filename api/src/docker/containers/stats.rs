@@ -9,30 +9,30 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use hoist_engine::{EngineError, ErrorKind, Stats};
+use hoist_engine::{ContainerStats, EngineError, ErrorKind};
 use tokio::sync::Semaphore;
 
-use crate::{State, dto::stats as dto, error::ApiError, params::Params, translate::time, version::ApiVersion};
+use crate::{ApiState, dto::stats as dto, error::ApiError, params::QueryParams, translate::time, version::ApiVersion};
 
 /// The time between two measurements.
-const PERIOD: Duration = Duration::from_secs(1);
+const STATS_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the measurements that run at the same time: clients ask for all containers at once, also if there are a
 /// thousand, and other requests must not wait for those.
-static MEASURING: Semaphore = Semaphore::const_new(8);
+static STATS_PERMITS: Semaphore = Semaphore::const_new(8);
 
-async fn measure(state: &State, id: &str) -> Result<Option<Stats>, EngineError> {
-    let _turn = MEASURING.acquire().await;
+async fn measure(state: &ApiState, id: &str) -> Result<Option<ContainerStats>, EngineError> {
+    let _turn = STATS_PERMITS.acquire().await;
     state.engine.stats(id).await
 }
 
 pub async fn stats(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
     let container = {
-        let _turn = MEASURING.acquire().await;
+        let _turn = STATS_PERMITS.acquire().await;
         state.engine.inspect(&id).await?
     };
     let (id, name) = (container.id.to_string(), format!("/{}", container.name));
@@ -45,7 +45,7 @@ pub async fn stats(
         if !params.flag("one-shot") && container.state.status.is_up() {
             // Rates need two measurements.
             before = measure(&state, &id).await?;
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(STATS_INTERVAL).await;
         }
         let now = measure(&state, &id).await?;
         let mut shown = show(&id, &name, now.as_ref(), before.as_ref(), version);
@@ -54,7 +54,7 @@ pub async fn stats(
     }
     let body = async_stream::stream! {
         let mut before = None;
-        let mut ticks = tokio::time::interval(PERIOD);
+        let mut ticks = tokio::time::interval(STATS_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -79,27 +79,33 @@ pub async fn stats(
 }
 
 /// Returns the measured activity of the container's devices, if there is any.
-fn devices(state: &State, id: &str) -> Vec<hoist_proto::spec::DeviceFigures> {
+fn devices(state: &ApiState, id: &str) -> Vec<hoist_proto::spec::DeviceMetrics> {
     let devices = state.engine.devices();
-    if devices.are_measured() { devices.figures_of(id) } else { Vec::new() }
+    if devices.are_measured() { devices.metrics_of(id) } else { Vec::new() }
 }
 
-fn show(id: &str, name: &str, now: Option<&Stats>, before: Option<&Stats>, version: ApiVersion) -> dto::Stats {
-    let mut shown = dto::Stats {
+fn show(
+    id: &str,
+    name: &str,
+    now: Option<&ContainerStats>,
+    before: Option<&ContainerStats>,
+    version: ApiVersion,
+) -> dto::ContainerStatsResponse {
+    let mut shown = dto::ContainerStatsResponse {
         id: id.to_owned(),
         name: name.to_owned(),
         os_type: (version >= ApiVersion(1, 52)).then(|| "linux".to_owned()),
-        read: time::moment(now.map(|stats| stats.read)),
-        preread: time::moment(before.map(|stats| stats.read)),
+        read: time::format_rfc3339(now.map(|stats| stats.read)),
+        preread: time::format_rfc3339(before.map(|stats| stats.read)),
         precpu_stats: before.map(cpu).unwrap_or_default(),
-        ..dto::Stats::default()
+        ..dto::ContainerStatsResponse::default()
     };
     let Some(stats) = now else { return shown };
     shown.cpu_stats = cpu(stats);
     let pids = &stats.cgroup.pids;
-    shown.pids_stats = dto::Pids { current: Some(pids.current), limit: pids.limit };
+    shown.pids_stats = dto::ContainerPidsStats { current: Some(pids.current), limit: pids.limit };
     let memory = &stats.cgroup.memory;
-    shown.memory_stats = dto::Memory {
+    shown.memory_stats = dto::ContainerMemoryStats {
         usage: Some(memory.usage),
         max_usage: memory.max_usage,
         stats: memory.stat.clone(),
@@ -112,7 +118,7 @@ fn show(id: &str, name: &str, now: Option<&Stats>, before: Option<&Stats>, versi
         .networks
         .iter()
         .map(|(name, net)| {
-            let net = dto::Network {
+            let net = dto::ContainerNetworkStats {
                 rx_bytes: net.rx_bytes,
                 rx_packets: net.rx_packets,
                 rx_errors: net.rx_errors,
@@ -128,9 +134,9 @@ fn show(id: &str, name: &str, now: Option<&Stats>, before: Option<&Stats>, versi
     shown
 }
 
-fn cpu(stats: &Stats) -> dto::Cpu {
+fn cpu(stats: &ContainerStats) -> dto::ContainerCpuStats {
     let cpu = &stats.cgroup.cpu;
-    dto::Cpu {
+    dto::ContainerCpuStats {
         cpu_usage: dto::CpuUsage {
             total_usage: cpu.usage,
             percpu_usage: cpu.per_cpu.clone(),
@@ -139,7 +145,7 @@ fn cpu(stats: &Stats) -> dto::Cpu {
         },
         system_cpu_usage: Some(stats.system_cpu),
         online_cpus: Some(stats.online_cpus),
-        throttling_data: dto::Throttling {
+        throttling_data: dto::ThrottlingData {
             periods: cpu.periods,
             throttled_periods: cpu.throttled_periods,
             throttled_time: cpu.throttled,
@@ -147,7 +153,7 @@ fn cpu(stats: &Stats) -> dto::Cpu {
     }
 }
 
-fn blkio(stats: &Stats) -> dto::Blkio {
+fn blkio(stats: &ContainerStats) -> dto::ContainerBlkioStats {
     let devices = &stats.cgroup.blkio.devices;
     let entries = |read: fn(&hoist_runtime::cgroup::DeviceIo) -> u64,
                    write: fn(&hoist_runtime::cgroup::DeviceIo) -> u64| {
@@ -165,11 +171,11 @@ fn blkio(stats: &Stats) -> dto::Blkio {
             .collect()
     };
     if devices.is_empty() {
-        return dto::Blkio::default();
+        return dto::ContainerBlkioStats::default();
     }
-    dto::Blkio {
+    dto::ContainerBlkioStats {
         io_service_bytes_recursive: Some(entries(|device| device.read_bytes, |device| device.write_bytes)),
         io_serviced_recursive: Some(entries(|device| device.reads, |device| device.writes)),
-        ..dto::Blkio::default()
+        ..dto::ContainerBlkioStats::default()
     }
 }

@@ -7,20 +7,20 @@ use axum::{
 use hoist_engine::UpdateOptions;
 
 use crate::{
-    State,
+    ApiState,
     body::JsonBody,
-    dto::{container::Updated, host_config::HostConfig},
+    dto::{container::ContainerUpdateResponse, host_config::HostConfig},
     error::ApiError,
     translate::{restart_policy, update_limits},
     version::ApiVersion,
 };
 
 pub async fn update(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
     JsonBody(mut body): JsonBody<HostConfig>,
-) -> Result<Json<Updated>, ApiError> {
+) -> Result<Json<ContainerUpdateResponse>, ApiError> {
     let restart = match body.restart_policy.name.as_str() {
         "" if body.restart_policy.maximum_retry_count == 0 => None,
         _ => Some(restart_policy(&body.restart_policy)?),
@@ -28,5 +28,5 @@ pub async fn update(
     let current = state.engine.inspect(&id).await?.spec.resources;
     let options = UpdateOptions { resources: update_limits(&mut body, &current, version)?, restart };
     let warnings = state.engine.update(&id, options).await?;
-    Ok(Json(Updated { warnings }))
+    Ok(Json(ContainerUpdateResponse { warnings }))
 }

@@ -11,18 +11,18 @@ use bytes::Bytes;
 use hoist_engine::WaitCondition;
 
 use crate::{
-    State,
-    dto::container::{WaitError, Waited},
+    ApiState,
+    dto::container::{ContainerWaitResponse, WaitError},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     version::ApiVersion,
 };
 
 pub async fn wait(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
     let condition = match params.text("condition") {
         None | Some("not-running") => WaitCondition::NotRunning,
@@ -35,11 +35,11 @@ pub async fn wait(
     let id = state.engine.resolve(&id)?;
     let mut waiting = Box::pin(async move { state.engine.wait(id.as_str(), condition).await });
     let answer = |result: hoist_engine::Result<hoist_engine::WaitResult>| match result {
-        Ok(result) => Waited {
+        Ok(result) => ContainerWaitResponse {
             status_code: result.exit_code.into(),
             error: Some(WaitError { message: result.error }).filter(|error| !error.message.is_empty()),
         },
-        Err(err) => Waited { status_code: 125, error: Some(WaitError { message: err.message() }) },
+        Err(err) => ContainerWaitResponse { status_code: 125, error: Some(WaitError { message: err.message() }) },
     };
     if version < ApiVersion(1, 30) {
         return Ok(Json(answer(waiting.await)).into_response());

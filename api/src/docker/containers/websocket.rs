@@ -8,28 +8,28 @@ use axum::{
     response::Response,
 };
 use futures_util::{SinkExt, StreamExt};
-use hoist_engine::{Attached, LogStream, StreamKind};
+use hoist_engine::{AttachedStreams, LogStream, StreamKind};
 
-use super::attach::{Wish, detach_keys};
+use super::attach::{RequestedStreams, detach_keys};
 use crate::{
-    State,
+    ApiState,
     error::ApiError,
-    params::Params,
-    stream::{detach::DetachKeys, pump::Parting},
+    params::QueryParams,
+    stream::{detach::DetachKeys, pump::PumpOutcome},
     version::ApiVersion,
 };
 
 pub async fn attach(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, ApiError> {
     let keys = detach_keys(&params)?;
     // Before version 1.42, all streams were attached, whatever the client requested.
     let flag = |name: &str| version < ApiVersion(1, 42) || params.flag(name);
-    let wish = Wish {
+    let wish = RequestedStreams {
         running: false,
         logs: params.flag("logs"),
         stream: params.flag("stream"),
@@ -41,7 +41,7 @@ pub async fn attach(
     let (stop, engine) = (state.stop.clone(), state.engine.clone());
     Ok(upgrade.on_upgrade(move |socket| async move {
         tokio::select! {
-            parting = talk(socket, attached, earlier, wish, keys) => if parting == Parting::Detached {
+            parting = talk(socket, attached, earlier, wish, keys) => if parting == PumpOutcome::Detached {
                 engine.detached(&id);
             },
             () = stop.cancelled() => {}
@@ -51,18 +51,18 @@ pub async fn attach(
 
 async fn talk(
     socket: WebSocket,
-    attached: Attached,
+    attached: AttachedStreams,
     earlier: Option<LogStream>,
-    wish: Wish,
+    wish: RequestedStreams,
     mut keys: DetachKeys,
-) -> Parting {
+) -> PumpOutcome {
     let (mut sink, mut source) = socket.split();
-    let Attached { mut output, mut input, tty } = attached;
+    let AttachedStreams { mut output, mut input, tty } = attached;
     let outward = async {
         if let Some(mut lines) = earlier {
             while let Ok(Some(entry)) = lines.next().await {
                 if sink.send(Message::Binary(entry.line)).await.is_err() {
-                    return Parting::Detached;
+                    return PumpOutcome::Detached;
                 }
             }
         }
@@ -72,11 +72,11 @@ async fn talk(
                 StreamKind::Stderr => wish.stderr,
             };
             if wanted && wish.stream && sink.send(Message::Binary(chunk.data)).await.is_err() {
-                return Parting::Detached;
+                return PumpOutcome::Detached;
             }
         }
         let _ = sink.send(Message::Close(None)).await;
-        Parting::Over
+        PumpOutcome::Over
     };
     let inward = async {
         let mut passed = Vec::new();
@@ -92,7 +92,7 @@ async fn talk(
             }
             passed.clear();
             if tty && keys.watch(&data, &mut passed) {
-                return Parting::Detached;
+                return PumpOutcome::Detached;
             }
             let data = if tty { &passed[..] } else { &data[..] };
             if input.write(data).await.is_err() {
@@ -101,7 +101,7 @@ async fn talk(
         }
         // A WebSocket cannot be closed in one direction only, so the client has disconnected.
         let _ = input.close().await;
-        Parting::Detached
+        PumpOutcome::Detached
     };
     tokio::select! {
         parting = outward => parting,

@@ -14,18 +14,18 @@ use tokio_util::io::ReaderStream;
 
 use super::{inspect::platforms, publish, publish_with, reader};
 use crate::{
-    State,
-    dto::image::Progress,
+    ApiState,
+    dto::image::ProgressMessage,
     error::ApiError,
-    params::Params,
-    stream::progress::{self, Board},
+    params::QueryParams,
+    stream::progress::{self, ProgressQueue},
 };
 
 /// The size of the buffer between writing and sending an archive.
-const BUFFER: usize = 256 << 10;
+const ARCHIVE_BUFFER_BYTES: usize = 256 << 10;
 
 /// `GET /images/get?names=…`.
-pub async fn save_many(With(state): With<State>, params: Params) -> Result<Response, ApiError> {
+pub async fn save_many(With(state): With<ApiState>, params: QueryParams) -> Result<Response, ApiError> {
     let names: Vec<String> = params
         .all("names")
         .flat_map(|names| names.split(','))
@@ -39,7 +39,7 @@ pub async fn save_many(With(state): With<State>, params: Params) -> Result<Respo
 }
 
 /// Sends an archive while it is being written.
-pub async fn save(state: State, names: Vec<String>, params: Params) -> Result<Response, ApiError> {
+pub async fn save(state: ApiState, names: Vec<String>, params: QueryParams) -> Result<Response, ApiError> {
     let platforms = platforms(&params, "platform")?;
     // Report missing images before the first byte is sent.
     state.engine.images().can_save(&names, &platforms).await?;
@@ -49,13 +49,13 @@ pub async fn save(state: State, names: Vec<String>, params: Params) -> Result<Re
             publish_with(&state, "save", (&image.id.to_string(), name), &image);
         }
     }
-    let (writer, ours) = tokio::io::duplex(BUFFER);
+    let (writer, ours) = tokio::io::duplex(ARCHIVE_BUFFER_BYTES);
     let images = state.engine.images().clone();
     let work = async move {
         let saved = images.save(&names, &platforms, writer, SaveFormat::Docker).await;
         saved.map_err(|err| std::io::Error::other(ApiError::from(err)))
     };
-    Ok(tar(while_sending(ours, work)))
+    Ok(tar(streaming_body(ours, work)))
 }
 
 /// Returns a response with a tar archive.
@@ -65,13 +65,13 @@ pub fn tar(body: Body) -> Response {
 
 /// Returns a body with the reader's data that ends with the result of the writer. An error aborts the transfer, so that
 /// nobody mistakes an incomplete archive for a complete one.
-pub fn while_sending(
+pub fn streaming_body(
     reader: impl tokio::io::AsyncRead + Send + 'static,
     work: impl Future<Output = std::io::Result<()>> + Send + 'static,
 ) -> Body {
     Body::from_stream(async_stream::stream! {
         let mut work = Box::pin(work);
-        let mut pieces = Box::pin(ReaderStream::with_capacity(reader, BUFFER / 4));
+        let mut pieces = Box::pin(ReaderStream::with_capacity(reader, ARCHIVE_BUFFER_BYTES / 4));
         let mut written = None;
         loop {
             tokio::select! {
@@ -93,10 +93,10 @@ pub fn while_sending(
 }
 
 /// `POST /images/load`.
-pub async fn load(With(state): With<State>, params: Params, body: Body) -> Result<Response, ApiError> {
+pub async fn load(With(state): With<ApiState>, params: QueryParams, body: Body) -> Result<Response, ApiError> {
     let platforms = platforms(&params, "platform")?;
     let quiet = params.flag("quiet");
-    let board = Arc::new(Board::default());
+    let board = Arc::new(ProgressQueue::default());
     let progress = board.clone();
     let work = async move {
         let loaded = state.engine.images().load(reader(body), platforms, progress).await?;
@@ -106,7 +106,7 @@ pub async fn load(With(state): With<State>, params: Params, body: Body) -> Resul
         Ok(loaded)
     };
     let answer = progress::respond(board, work, quiet, |loaded: Vec<LoadedImage>| {
-        let line = |text: String| Progress { stream: Some(format!("{text}\n")), ..Progress::default() };
+        let line = |text: String| ProgressMessage { stream: Some(format!("{text}\n")), ..ProgressMessage::default() };
         loaded
             .into_iter()
             .flat_map(|image| match image.names.as_slice() {

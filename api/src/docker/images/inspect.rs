@@ -10,10 +10,10 @@ use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use crate::{
-    State,
+    ApiState,
     dto::{container::GraphDriver, image as dto},
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     translate::time,
     version::ApiVersion,
 };
@@ -22,7 +22,7 @@ use crate::{
 ///
 /// # Errors
 /// 400 if it is neither, or if there are several.
-pub fn platform(params: &Params) -> Result<Option<Platform>, ApiError> {
+pub fn platform(params: &QueryParams) -> Result<Option<Platform>, ApiError> {
     let mut given = platforms(params, "platform")?;
     let first = given.pop();
     if !given.is_empty() {
@@ -35,7 +35,7 @@ pub fn platform(params: &Params) -> Result<Option<Platform>, ApiError> {
 ///
 /// # Errors
 /// 400 if one is neither.
-pub fn platforms(params: &Params, name: &str) -> Result<Vec<Platform>, ApiError> {
+pub fn platforms(params: &QueryParams, name: &str) -> Result<Vec<Platform>, ApiError> {
     let read = |text: &str| {
         if text.starts_with('{') {
             json::from_str(text).map_err(|err| ApiError::bad_request(format!("invalid platform {text:?}: {err}")))
@@ -47,23 +47,23 @@ pub fn platforms(params: &Params, name: &str) -> Result<Vec<Platform>, ApiError>
 }
 
 /// Returns the image with a name; with a platform, exactly the one for that platform.
-async fn find(state: &State, name: &str, params: &Params) -> Result<Image, ApiError> {
+async fn find(state: &ApiState, name: &str, params: &QueryParams) -> Result<Image, ApiError> {
     Ok(state.engine.images().get_exactly(name, platform(params)?.as_ref()).await?)
 }
 
 /// Returns the API version in which to show an image. Compose 1 uses the daemon's newest version, but needs fields that
 /// were removed in version 1.45.
-pub fn spoken(version: ApiVersion, headers: &HeaderMap) -> ApiVersion {
+pub fn effective_api_version(version: ApiVersion, headers: &HeaderMap) -> ApiVersion {
     let agent = headers.get(header::USER_AGENT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if agent.starts_with("docker-compose/1.") { version.min(ApiVersion(1, 44)) } else { version }
 }
 
 pub async fn inspect(
-    state: State,
+    state: ApiState,
     name: &str,
     version: ApiVersion,
-    params: Params,
-) -> Result<Json<dto::Inspect>, ApiError> {
+    params: QueryParams,
+) -> Result<Json<dto::ImageInspectResponse>, ApiError> {
     let manifests = version >= ApiVersion(1, 48) && params.flag("manifests");
     if manifests && platform(&params)?.is_some() {
         return Err(ApiError::bad_request("conflicting options: manifests and platform cannot be both given"));
@@ -75,17 +75,20 @@ pub async fn inspect(
     } else {
         None
     };
-    Ok(Json(dto::Inspect { manifests: shown, ..show(image, version) }))
+    Ok(Json(dto::ImageInspectResponse { manifests: shown, ..show(image, version) }))
 }
 
 /// `GET /hoist/v1/containers/{id}/image`: shows the image from which a container was created. It exists on the
 /// container's node.
-pub async fn of_container(With(state): With<State>, Path(id): Path<String>) -> Result<Json<dto::Inspect>, ApiError> {
+pub async fn of_container(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+) -> Result<Json<dto::ImageInspectResponse>, ApiError> {
     let image = state.engine.inspect(&id).await?.image_id;
     Ok(Json(show(state.engine.images().get(&image).await?, ApiVersion::NEWEST)))
 }
 
-fn show(image: Image, version: ApiVersion) -> dto::Inspect {
+fn show(image: Image, version: ApiVersion) -> dto::ImageInspectResponse {
     // Since version 1.52, empty fields are left out.
     let text = |text: String| Some(text).filter(|text| !text.is_empty() || version < ApiVersion(1, 52));
     let comment = image.config.history.last().map(|entry| entry.comment.clone()).unwrap_or_default();
@@ -97,7 +100,7 @@ fn show(image: Image, version: ApiVersion) -> dto::Inspect {
     });
     let container = image.config.extra.get("container").and_then(Value::as_str).unwrap_or_default().to_owned();
     let docker_version = image.config.extra.get("docker_version").and_then(Value::as_str).unwrap_or_default();
-    dto::Inspect {
+    dto::ImageInspectResponse {
         id: image.id.to_string(),
         repo_tags: image.repo_tags,
         repo_digests: image.repo_digests,
@@ -120,7 +123,7 @@ fn show(image: Image, version: ApiVersion) -> dto::Inspect {
             layers: image.layers.iter().map(ToString::to_string).collect(),
         },
         manifests: None,
-        metadata: dto::Metadata { last_tag_time: time::moment(image.last_tagged) },
+        metadata: dto::ImageInspectMetadata { last_tag_time: time::format_rfc3339(image.last_tagged) },
     }
 }
 
@@ -164,13 +167,17 @@ fn config(config: ContainerConfig, version: ApiVersion) -> Value {
     Value::Object(shown)
 }
 
-pub async fn history(state: State, name: &str, params: Params) -> Result<Json<Vec<dto::History>>, ApiError> {
+pub async fn history(
+    state: ApiState,
+    name: &str,
+    params: QueryParams,
+) -> Result<Json<Vec<dto::ImageHistoryItem>>, ApiError> {
     let image = find(&state, name, &params).await?;
     let lines = state.engine.images().history(&image.id.to_string()).await?;
     Ok(Json(
         lines
             .into_iter()
-            .map(|entry| dto::History {
+            .map(|entry| dto::ImageHistoryItem {
                 id: entry.id.map_or_else(|| "<missing>".to_owned(), |id| id.to_string()),
                 created: entry.created.map_or(0, |created| created.as_second()),
                 created_by: entry.created_by,

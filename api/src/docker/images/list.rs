@@ -1,36 +1,36 @@
 //! `GET /images/json`.
 
 use axum::{Json, extract::State as With};
-use hoist_image::{ContainerUse, ImageSummary, ListFilter, Variant};
+use hoist_image::{ContainerUse, ImageListFilter, ImageSummary, PlatformVariant};
 use hoist_toolbox::path_match;
 
 use crate::{
-    State,
-    dto::image::{self as dto, Summary},
+    ApiState,
+    dto::image::{self as dto, ImageListEntry},
     error::ApiError,
-    params::{Params, moment},
+    params::{QueryParams, parse_timestamp},
     version::ApiVersion,
 };
 
 pub async fn list(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     version: ApiVersion,
-    params: Params,
-) -> Result<Json<Vec<Summary>>, ApiError> {
+    params: QueryParams,
+) -> Result<Json<Vec<ImageListEntry>>, ApiError> {
     let filters = params.filters()?.only(&["before", "dangling", "label", "label!", "reference", "since", "until"])?;
     let one = |key: &str| match filters.get(key) {
         [] => Ok(None),
         [value] => Ok(Some(value.clone())),
         _ => Err(ApiError::bad_request(format!("invalid filter '{key}': it was given more than once"))),
     };
-    let mut filter = ListFilter {
+    let mut filter = ImageListFilter {
         dangling: filters.flag("dangling")?,
         reference: filters.get("reference").to_vec(),
         label: filters.get("label").to_vec(),
         before: one("before")?,
         since: one("since")?,
         // If there are several, the last one counts.
-        until: filters.get("until").last().map(|text| moment(text, "until", state.now())).transpose()?,
+        until: filters.get("until").last().map(|text| parse_timestamp(text, "until", state.now())).transpose()?,
     };
     // The older form of the reference filter.
     if version < ApiVersion(1, 41)
@@ -67,8 +67,8 @@ pub async fn list(
 }
 
 /// Returns the platforms that are stored here for an image's name (from version 1.47 on).
-pub fn manifests(variants: &[Variant], users: &[ContainerUse]) -> Vec<dto::Manifest> {
-    let manifest = |variant: &Variant| dto::Manifest {
+pub fn manifests(variants: &[PlatformVariant], users: &[ContainerUse]) -> Vec<dto::ImageManifestSummary> {
+    let manifest = |variant: &PlatformVariant| dto::ImageManifestSummary {
         id: variant.manifest.digest.to_string(),
         descriptor: Some(variant.manifest.clone()),
         available: true,
@@ -77,21 +77,21 @@ pub fn manifests(variants: &[Variant], users: &[ContainerUse]) -> Vec<dto::Manif
         image_data: Some(dto::ManifestImage {
             platform: variant.platform.clone(),
             containers: users.iter().filter(|u| u.image == variant.id).map(|u| u.container.clone()).collect(),
-            size: dto::Unpacked { unpacked: variant.unpacked },
+            size: dto::UnpackedSize { unpacked: variant.unpacked },
         }),
     };
     variants.iter().map(manifest).collect()
 }
 
 /// Converts an image to an entry of the list.
-pub fn line(image: &ImageSummary, version: ApiVersion) -> Summary {
+pub fn line(image: &ImageSummary, version: ApiVersion) -> ImageListEntry {
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
     // Up to version 1.42, images without names were shown like this.
     let none = |list: &[String], word: &str| match list {
         [] if version < ApiVersion(1, 43) => vec![word.to_owned()],
         list => list.to_vec(),
     };
-    Summary {
+    ImageListEntry {
         containers: -1,
         created: image.created.map_or(0, |created| created.as_second()),
         id: image.id.to_string(),

@@ -17,16 +17,16 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{State, error::ApiError, params::Params, version::ApiVersion};
+use crate::{ApiState, error::ApiError, params::QueryParams, version::ApiVersion};
 
 /// `/images/{name}` and `/images/{name}/{verb}`.
 pub async fn named(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(path): Path<String>,
     method: Method,
     version: ApiVersion,
     headers: HeaderMap,
-    params: Params,
+    params: QueryParams,
     body: Body,
 ) -> Result<Response, ApiError> {
     let page_not_found = || ApiError::not_found("page not found");
@@ -35,9 +35,11 @@ pub async fn named(
     }
     let (name, verb) = path.rsplit_once('/').ok_or_else(page_not_found)?;
     match (method.as_str(), verb) {
-        ("GET" | "HEAD", "json") => inspect::inspect(state, name, inspect::spoken(version, &headers), params)
-            .await
-            .map(IntoResponse::into_response),
+        ("GET" | "HEAD", "json") => {
+            inspect::inspect(state, name, inspect::effective_api_version(version, &headers), params)
+                .await
+                .map(IntoResponse::into_response)
+        }
         ("GET", "history") => inspect::history(state, name, params).await.map(IntoResponse::into_response),
         ("GET", "get") => archive::save(state, vec![name.to_owned()], params).await,
         // They are stored in an index beside the image, and only the image is stored here. An empty list would mean
@@ -59,8 +61,8 @@ pub fn reader(body: Body) -> impl tokio::io::AsyncRead + Send + Unpin + 'static 
 ///
 /// # Errors
 /// Errors of the engine.
-pub async fn used_by(state: &State) -> Result<Vec<hoist_image::ContainerUse>, ApiError> {
-    let options = hoist_engine::ListOptions { all: true, ..hoist_engine::ListOptions::default() };
+pub async fn used_by(state: &ApiState) -> Result<Vec<hoist_image::ContainerUse>, ApiError> {
+    let options = hoist_engine::ContainerListOptions { all: true, ..hoist_engine::ContainerListOptions::default() };
     Ok(users(state.engine.list(options).await?))
 }
 
@@ -70,16 +72,16 @@ pub fn users(containers: Vec<hoist_engine::Container>) -> Vec<hoist_image::Conta
 }
 
 /// Publishes an event about an image without labels, for example after its removal.
-pub fn publish(state: &State, action: &str, id: &str, name: &str) {
+pub fn publish(state: &ApiState, action: &str, id: &str, name: &str) {
     told(state, action, (id, name), BTreeMap::new());
 }
 
 /// Publishes an event about an image, with its labels as in Docker.
-pub fn publish_with(state: &State, action: &str, named: (&str, &str), image: &hoist_image::Image) {
+pub fn publish_with(state: &ApiState, action: &str, named: (&str, &str), image: &hoist_image::Image) {
     told(state, action, named, image.config.config.labels.clone());
 }
 
-fn told(state: &State, action: &str, (id, name): (&str, &str), mut attributes: BTreeMap<String, String>) {
+fn told(state: &ApiState, action: &str, (id, name): (&str, &str), mut attributes: BTreeMap<String, String>) {
     attributes.insert("name".to_owned(), name.to_owned());
-    state.engine.events().publish("image", action, hoist_engine::Actor { id: id.to_owned(), attributes });
+    state.engine.events().publish("image", action, hoist_engine::EventActor { id: id.to_owned(), attributes });
 }

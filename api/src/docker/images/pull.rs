@@ -3,29 +3,29 @@
 use std::sync::Arc;
 
 use axum::{body::Body, extract::State as With, http::HeaderMap, response::Response};
-use hoist_image::{Credentials, Image, ImportOptions, Platform, PullOptions, PullPolicy, Reference};
+use hoist_image::{Image, ImportOptions, Platform, PullOptions, PullPolicy, Reference, RegistryCredentials};
 
 use super::{inspect::platform, publish_with, reader};
 use crate::{
-    State,
+    ApiState,
     docker::auth,
-    dto::image::Progress,
+    dto::image::ProgressMessage,
     error::ApiError,
-    params::Params,
-    stream::progress::{self, Board},
+    params::QueryParams,
+    stream::progress::{self, ProgressQueue},
 };
 
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     headers: HeaderMap,
-    params: Params,
+    params: QueryParams,
     body: Body,
 ) -> Result<Response, ApiError> {
     match (params.text("fromImage"), params.text("fromSrc")) {
         (Some(name), _) => {
             let options = PullOptions {
                 platform: platform(&params)?,
-                auth: auth::readable(&headers),
+                auth: auth::from_headers_lenient(&headers),
                 policy: PullPolicy::Always,
                 ..PullOptions::default()
             };
@@ -37,8 +37,8 @@ pub async fn create(
             let tag = params.text("tag").filter(|_| parsed.digest().is_none());
             pull(state, reference(name, tag)?, options).await
         }
-        (None, Some("-")) => import(state, &params, Source::Body(body)).await,
-        (None, Some(source)) => import(state, &params, Source::Address(address(source)?)).await,
+        (None, Some("-")) => import(state, &params, ImportSource::Body(body)).await,
+        (None, Some(source)) => import(state, &params, ImportSource::Address(address(source)?)).await,
         (None, None) => Err(ApiError::bad_request("missing parameter: fromImage or fromSrc")),
     }
 }
@@ -56,8 +56,8 @@ pub fn reference(name: &str, tag: Option<&str>) -> Result<Reference, ApiError> {
     }
 }
 
-async fn pull(state: State, reference: Reference, options: PullOptions) -> Result<Response, ApiError> {
-    let board = Arc::new(Board::default());
+async fn pull(state: ApiState, reference: Reference, options: PullOptions) -> Result<Response, ApiError> {
+    let board = Arc::new(ProgressQueue::default());
     let progress = board.clone();
     let work = async move {
         let pulled = state.engine.images().pull(&reference, options, progress).await;
@@ -69,8 +69,8 @@ async fn pull(state: State, reference: Reference, options: PullOptions) -> Resul
 }
 
 /// Pulls all tags of a repository, as in Docker if the request has none.
-async fn pull_all(state: State, repository: Reference, options: PullOptions) -> Result<Response, ApiError> {
-    let board = Arc::new(Board::default());
+async fn pull_all(state: ApiState, repository: Reference, options: PullOptions) -> Result<Response, ApiError> {
+    let board = Arc::new(ProgressQueue::default());
     let progress = board.clone();
     let work = async move {
         let images = state.engine.images();
@@ -108,12 +108,12 @@ fn missing(reference: &Reference, error: hoist_image::Error) -> ApiError {
 /// # Errors
 /// Errors of the image store.
 pub async fn pull_for(
-    state: &State,
+    state: &ApiState,
     name: &str,
     platform: Option<&str>,
-    auth: Option<Credentials>,
+    auth: Option<RegistryCredentials>,
     policy: PullPolicy,
-    board: Arc<Board>,
+    board: Arc<ProgressQueue>,
 ) -> Result<Image, ApiError> {
     let reference = Reference::parse(name)?.with_default_tag();
     let platform =
@@ -129,7 +129,7 @@ pub async fn pull_for(
 }
 
 /// The source of an import's archive.
-enum Source {
+enum ImportSource {
     Body(Body),
     Address(String),
 }
@@ -153,13 +153,13 @@ fn address(source: &str) -> Result<String, ApiError> {
     }
 }
 
-async fn import(state: State, params: &Params, source: Source) -> Result<Response, ApiError> {
+async fn import(state: ApiState, params: &QueryParams, source: ImportSource) -> Result<Response, ApiError> {
     let name = params.text("repo").map(|repo| reference(repo, params.text("tag"))).transpose()?;
     let options = ImportOptions {
         reference: name.clone(),
         changes: params.all("changes").filter(|line| !line.is_empty()).map(str::to_owned).collect(),
         message: match (params.text("message"), &source) {
-            (None, Source::Address(address)) => Some(format!("Imported from {address}")),
+            (None, ImportSource::Address(address)) => Some(format!("Imported from {address}")),
             (message, _) => message.map(str::to_owned),
         },
         platform: platform(params)?,
@@ -167,8 +167,8 @@ async fn import(state: State, params: &Params, source: Source) -> Result<Respons
     let work = async move {
         let images = state.engine.images();
         let image = match source {
-            Source::Body(body) => images.import(reader(body), options).await?,
-            Source::Address(address) => {
+            ImportSource::Body(body) => images.import(reader(body), options).await?,
+            ImportSource::Address(address) => {
                 let dir = state.builds.scratch()?;
                 let file = dir.path().join("archive");
                 images.fetch(&address, None, &file, &|_, _| ()).await?;
@@ -181,7 +181,7 @@ async fn import(state: State, params: &Params, source: Source) -> Result<Respons
         Ok(image)
     };
     progress::respond(Arc::default(), work, false, |image: Image| {
-        vec![Progress { status: Some(image.id.to_string()), ..Progress::default() }]
+        vec![ProgressMessage { status: Some(image.id.to_string()), ..ProgressMessage::default() }]
     })
     .await
 }
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_to_import_from() {
+    fn import_urls_are_validated() {
         assert_eq!(address("example.com/a.tar").unwrap(), "http://example.com/a.tar");
         assert_eq!(address("https://example.com/a.tar").unwrap(), "https://example.com/a.tar");
         assert!(address("ftp://example.com/a.tar").unwrap_err().message.contains("\"ftp\""));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_and_digests() {
+    fn pull_reference_accepts_tag_or_digest() {
         let digest = format!("sha256:{}", "a".repeat(64));
         assert_eq!(reference("busybox", None).unwrap().familiar(), "busybox:latest");
         assert_eq!(reference("busybox:1", None).unwrap().familiar(), "busybox:1");

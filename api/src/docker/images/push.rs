@@ -3,39 +3,39 @@
 use std::sync::Arc;
 
 use axum::{body::Body, http::HeaderMap, response::Response};
-use hoist_image::{ListFilter, PushOptions, Pushed, Reference};
+use hoist_image::{ImageListFilter, PushOptions, PushedManifest, Reference};
 use serde_json::json;
 
 use super::{inspect::platform, publish, pull::reference};
 use crate::{
-    State,
+    ApiState,
     docker::auth,
-    dto::image::Progress,
+    dto::image::ProgressMessage,
     error::ApiError,
-    params::Params,
-    stream::progress::{self, Board},
+    params::QueryParams,
+    stream::progress::{self, ProgressQueue},
 };
 
 /// Bodies up to this size are read before the response.
-const BODY: usize = 64 << 10;
+const MAX_PUSH_BODY_BYTES: usize = 64 << 10;
 
 pub async fn push(
-    state: State,
+    state: ApiState,
     name: &str,
     headers: &HeaderMap,
-    params: Params,
+    params: QueryParams,
     body: Body,
 ) -> Result<Response, ApiError> {
     // Clients that are still sending when the response arrives may see a broken pipe instead of it. Old ones send
     // credentials in the body, new ones nothing useful.
-    let body = axum::body::to_bytes(body, BODY).await.unwrap_or_default();
+    let body = axum::body::to_bytes(body, MAX_PUSH_BODY_BYTES).await.unwrap_or_default();
     let platform = platform(&params)?;
     let auth = auth::from_headers(headers)?.or_else(|| auth::from_body(&body));
     let references = match params.text("tag") {
         None if Reference::parse(name)?.tag().is_none() => all_tags(&state, name).await?,
         tag => vec![reference(name, tag)?],
     };
-    let board = Arc::new(Board::default());
+    let board = Arc::new(ProgressQueue::default());
     let progress = board.clone();
     let work = async move {
         let mut pushed = Vec::new();
@@ -47,10 +47,13 @@ pub async fn push(
         }
         Ok(pushed)
     };
-    progress::respond(board, work, false, |pushed: Vec<(String, Pushed)>| {
-        let line = |(tag, done): (String, Pushed)| {
+    progress::respond(board, work, false, |pushed: Vec<(String, PushedManifest)>| {
+        let line = |(tag, done): (String, PushedManifest)| {
             let (digest, size) = (done.digest.to_string(), done.size);
-            Progress { aux: Some(json!({"Tag": tag, "Digest": digest, "Size": size})), ..Progress::default() }
+            ProgressMessage {
+                aux: Some(json!({"Tag": tag, "Digest": digest, "Size": size})),
+                ..ProgressMessage::default()
+            }
         };
         pushed.into_iter().map(line).collect()
     })
@@ -58,9 +61,9 @@ pub async fn push(
 }
 
 /// Returns all tags of a repository that exist on this machine.
-async fn all_tags(state: &State, name: &str) -> Result<Vec<Reference>, ApiError> {
+async fn all_tags(state: &ApiState, name: &str) -> Result<Vec<Reference>, ApiError> {
     let repository = Reference::parse(name)?;
-    let images = state.engine.images().list(&ListFilter::default()).await?;
+    let images = state.engine.images().list(&ImageListFilter::default()).await?;
     let names = images.iter().flat_map(|image| &image.repo_tags).filter_map(|tag| Reference::parse(tag).ok());
     let mut found: Vec<Reference> = names.filter(|one| one.name() == repository.name()).collect();
     found.sort_by_key(Reference::familiar);

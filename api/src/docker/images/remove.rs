@@ -1,13 +1,13 @@
 //! Adds and removes names of images, and prunes them.
 
 use axum::{Json, extract::State as With, http::StatusCode};
-use hoist_image::{ContainerUse, PruneOptions, RemoveOptions, Removed};
+use hoist_image::{ContainerUse, ImageRemoveOptions, PruneOptions, RemovedItem};
 
 use super::{inspect::platforms, publish, publish_with, pull::reference, used_by};
-use crate::{State, dto::image as dto, error::ApiError, params::Params};
+use crate::{ApiState, dto::image as dto, error::ApiError, params::QueryParams};
 
 /// `POST /images/{name}/tag`.
-pub async fn tag(state: State, name: &str, params: Params) -> Result<StatusCode, ApiError> {
+pub async fn tag(state: ApiState, name: &str, params: QueryParams) -> Result<StatusCode, ApiError> {
     let repo = params.text("repo").ok_or_else(|| ApiError::bad_request("missing parameter: repo"))?;
     let target = reference(repo, params.text("tag"))?;
     if target.digest().is_some() {
@@ -20,9 +20,13 @@ pub async fn tag(state: State, name: &str, params: Params) -> Result<StatusCode,
 }
 
 /// `DELETE /images/{name}`.
-pub async fn remove(state: State, name: &str, params: Params) -> Result<Json<Vec<dto::Removed>>, ApiError> {
+pub async fn remove(
+    state: ApiState,
+    name: &str,
+    params: QueryParams,
+) -> Result<Json<Vec<dto::ImageDeleteItem>>, ApiError> {
     let platforms = platforms(&params, "platforms")?;
-    let options = RemoveOptions {
+    let options = ImageRemoveOptions {
         force: params.flag("force"),
         no_prune: params.flag("noprune"),
         used_by: used_by(&state).await?,
@@ -32,25 +36,28 @@ pub async fn remove(state: State, name: &str, params: Params) -> Result<Json<Vec
     Ok(Json(tell(&state, removed)))
 }
 
-fn tell(state: &State, removed: Vec<Removed>) -> Vec<dto::Removed> {
+fn tell(state: &ApiState, removed: Vec<RemovedItem>) -> Vec<dto::ImageDeleteItem> {
     removed
         .into_iter()
         .map(|one| match one {
-            Removed::Untagged { name, image } => {
+            RemovedItem::Untagged { name, image } => {
                 publish(state, "untag", &image.to_string(), &name);
-                dto::Removed::Untagged(name)
+                dto::ImageDeleteItem::Untagged(name)
             }
-            Removed::Deleted(id) => {
+            RemovedItem::Deleted(id) => {
                 publish(state, "delete", &id, &id);
-                dto::Removed::Deleted(id)
+                dto::ImageDeleteItem::Deleted(id)
             }
-            Removed::Layer(id) => dto::Removed::Deleted(id),
+            RemovedItem::Layer(id) => dto::ImageDeleteItem::Deleted(id),
         })
         .collect()
 }
 
 /// `POST /images/prune`.
-pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto::Pruned>, ApiError> {
+pub async fn prune(
+    With(state): With<ApiState>,
+    params: QueryParams,
+) -> Result<Json<dto::ImagePruneResponse>, ApiError> {
     let filters = params.filters()?.only(&["dangling", "label", "label!", "until"])?;
     let options = PruneOptions {
         all: filters.flag("dangling")? == Some(false),
@@ -62,15 +69,15 @@ pub async fn prune(With(state): With<State>, params: Params) -> Result<Json<dto:
     let report = state.engine.images().prune(options).await?;
     let removed = tell(&state, report.removed);
     let attributes = [("reclaimed".to_owned(), report.reclaimed.to_string())].into();
-    state.engine.events().publish("image", "prune", hoist_engine::Actor { id: String::new(), attributes });
-    Ok(Json(dto::Pruned {
+    state.engine.events().publish("image", "prune", hoist_engine::EventActor { id: String::new(), attributes });
+    Ok(Json(dto::ImagePruneResponse {
         images_deleted: (!removed.is_empty()).then_some(removed),
         space_reclaimed: report.reclaimed,
     }))
 }
 
 /// Returns the images that services and jobs need, now or for a rollback, as if stopped containers used them.
-async fn needed_by_services(state: &State) -> Vec<ContainerUse> {
+async fn needed_by_services(state: &ApiState) -> Vec<ContainerUse> {
     let mut uses = Vec::new();
     for image_name in state.engine.resources_in_use().await.unwrap_or_default().images {
         if let Ok(image) = state.engine.images().get(&image_name).await {

@@ -2,17 +2,17 @@
 
 use axum::{Json, extract::State as With, http::HeaderMap};
 
-use crate::{State, docker::auth, dto::image::SearchResult, error::ApiError, params::Params};
+use crate::{ApiState, docker::auth, dto::image::SearchResult, error::ApiError, params::QueryParams};
 
 /// Docker Hub searches on a different host than it serves images from.
-const HUB: &str = "index.docker.io";
+const DOCKER_HUB_SEARCH_HOST: &str = "index.docker.io";
 /// The default limit, and the largest one allowed.
-const LIMITS: (u32, u32) = (25, 100);
+const SEARCH_RESULT_LIMITS: (u32, u32) = (25, 100);
 
 pub async fn search(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     headers: HeaderMap,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Json<Vec<SearchResult>>, ApiError> {
     let term = params.text("term").ok_or_else(|| ApiError::bad_request("missing parameter: term"))?;
     if term.contains("://") {
@@ -21,10 +21,13 @@ pub async fn search(
         )));
     }
     let limit = match params.number::<u32>("limit")? {
-        None | Some(0) => LIMITS.0,
-        Some(limit) if limit <= LIMITS.1 => limit,
+        None | Some(0) => SEARCH_RESULT_LIMITS.0,
+        Some(limit) if limit <= SEARCH_RESULT_LIMITS.1 => limit,
         Some(limit) => {
-            return Err(ApiError::bad_request(format!("limit {limit} is outside the range of [1, {}]", LIMITS.1)));
+            return Err(ApiError::bad_request(format!(
+                "limit {limit} is outside the range of [1, {}]",
+                SEARCH_RESULT_LIMITS.1
+            )));
         }
     };
     let filters = params.filters()?.only(&["is-automated", "is-official", "stars"])?;
@@ -35,8 +38,8 @@ pub async fn search(
         stars = stars.max(number);
     }
     let (domain, words) = split(term);
-    let found = state.engine.images().search(domain, words, limit, auth::readable(&headers)).await?;
-    let fits = |line: &hoist_image::Found| {
+    let found = state.engine.images().search(domain, words, limit, auth::from_headers_lenient(&headers)).await?;
+    let fits = |line: &hoist_image::RegistrySearchResult| {
         automated != Some(true)
             && official.is_none_or(|official| line.is_official == official)
             && line.star_count >= stars
@@ -54,10 +57,10 @@ pub async fn search(
 /// Splits a search term into the registry, if it begins with one, and the words to search for.
 fn split(term: &str) -> (&str, &str) {
     match term.split_once('/') {
-        Some(("docker.io" | "index.docker.io", words)) => (HUB, words),
+        Some(("docker.io" | "index.docker.io", words)) => (DOCKER_HUB_SEARCH_HOST, words),
         Some((host, words)) if host.contains(['.', ':']) || host == "localhost" => (host, words),
-        Some(("library", words)) => (HUB, words),
-        _ => (HUB, term),
+        Some(("library", words)) => (DOCKER_HUB_SEARCH_HOST, words),
+        _ => (DOCKER_HUB_SEARCH_HOST, term),
     }
 }
 
@@ -66,11 +69,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_registry_before_the_words() {
-        assert_eq!(split("busybox"), (HUB, "busybox"));
-        assert_eq!(split("library/busybox"), (HUB, "busybox"));
-        assert_eq!(split("me/app"), (HUB, "me/app"));
+    fn registry_prefix_is_split_from_search_term() {
+        assert_eq!(split("busybox"), (DOCKER_HUB_SEARCH_HOST, "busybox"));
+        assert_eq!(split("library/busybox"), (DOCKER_HUB_SEARCH_HOST, "busybox"));
+        assert_eq!(split("me/app"), (DOCKER_HUB_SEARCH_HOST, "me/app"));
         assert_eq!(split("localhost:5000/app"), ("localhost:5000", "app"));
-        assert_eq!(split("docker.io/app"), (HUB, "app"));
+        assert_eq!(split("docker.io/app"), (DOCKER_HUB_SEARCH_HOST, "app"));
     }
 }

@@ -7,7 +7,7 @@ use axum::{
     extract::{Path, State as With},
     http::{HeaderMap, StatusCode},
 };
-use hoist_engine::{Actor, friendly_name};
+use hoist_engine::{EventActor, friendly_name};
 use hoist_manager::control::{ControlError, RegistryAuthFrom, ServiceChange};
 use hoist_proto::{
     id::{ContainerId, ServiceId},
@@ -15,24 +15,24 @@ use hoist_proto::{
 };
 
 use crate::{
-    State,
+    ApiState,
     body::JsonBody,
     docker::{auth, swarm},
     dto::service as dto,
     error::ApiError,
-    params::Params,
-    proxy::said_on,
-    translate::service::{self, Around},
+    params::QueryParams,
+    proxy::origin_node,
+    translate::service::{self, ServiceTranslationContext},
 };
 
 pub async fn create(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     headers: HeaderMap,
     JsonBody(body): JsonBody<dto::ServiceSpec>,
-) -> Result<(StatusCode, Json<dto::Created>), ApiError> {
-    swarm::required(&state)?;
+) -> Result<(StatusCode, Json<dto::ServiceCreateResponse>), ApiError> {
+    swarm::require_manager(&state)?;
     let mut spec = translate(&state, &headers, body, None).await?;
-    spec.task.registry_auth = auth::to_be_kept(&headers)?;
+    spec.task.registry_auth = auth::raw_registry_auth(&headers)?;
     if spec.name.is_empty() {
         let control = state.control()?;
         spec.name = friendly_name(&ContainerId::random(), |name| control.service(name).is_ok());
@@ -44,27 +44,27 @@ pub async fn create(
     };
     publish(&state, "create", id.as_str(), &name);
     let warnings = warnings(&state, &id)?;
-    Ok((StatusCode::CREATED, Json(dto::Created { id: id.to_string(), warnings })))
+    Ok((StatusCode::CREATED, Json(dto::ServiceCreateResponse { id: id.to_string(), warnings })))
 }
 
 /// Returns what keeps the service's tasks from starting, so that the user learns it at once.
-fn warnings(state: &State, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
+fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
-    let found: Vec<String> = control.missing_mesh(id).into_iter().chain(control.unmet_devices(id)).collect();
+    let found: Vec<String> = control.missing_ingress_warning(id).into_iter().chain(control.unmet_devices(id)).collect();
     Ok((!found.is_empty()).then_some(found))
 }
 
 pub async fn update(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
+    params: QueryParams,
     headers: HeaderMap,
     JsonBody(body): JsonBody<dto::ServiceSpec>,
-) -> Result<Json<dto::Updated>, ApiError> {
-    swarm::required(&state)?;
+) -> Result<Json<dto::ServiceUpdateResponse>, ApiError> {
+    swarm::require_manager(&state)?;
     let version = params
         .number("version")?
-        .ok_or_else(|| ApiError::bad_request("invalid service version '': give the version that was read"))?;
+        .ok_or_else(|| ApiError::bad_request("invalid service version '': pass the version that inspect returned"))?;
     let auth = match params.text("registryAuthFrom") {
         None | Some("spec") => RegistryAuthFrom::Spec,
         Some("previous-spec") => RegistryAuthFrom::PreviousSpec,
@@ -78,7 +78,7 @@ pub async fn update(
     let change = match params.text("rollback") {
         None | Some("none") => {
             let mut spec = translate(&state, &headers, body, Some(&there.spec)).await?;
-            spec.task.registry_auth = auth::to_be_kept(&headers)?;
+            spec.task.registry_auth = auth::raw_registry_auth(&headers)?;
             ServiceChange::To(Box::new(spec))
         }
         Some("previous") => ServiceChange::Back,
@@ -88,25 +88,28 @@ pub async fn update(
         return Err(explain(&state, error).await);
     }
     publish(&state, "update", there.id.as_str(), &there.spec.name);
-    Ok(Json(dto::Updated { warnings: warnings(&state, &there.id)? }))
+    Ok(Json(dto::ServiceUpdateResponse { warnings: warnings(&state, &there.id)? }))
 }
 
-pub async fn remove(With(state): With<State>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
-    swarm::required(&state)?;
+pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Result<StatusCode, ApiError> {
+    swarm::require_manager(&state)?;
     let removed = state.control()?.remove_service(&id).await?;
     publish(&state, "remove", removed.id.as_str(), &removed.spec.name);
     Ok(StatusCode::OK)
 }
 
 /// `POST /hoist/v1/services/{id}/rebalance`.
-pub async fn rebalance(With(state): With<State>, Path(id): Path<String>) -> Result<Json<serde_json::Value>, ApiError> {
-    swarm::required(&state)?;
+pub async fn rebalance(
+    With(state): With<ApiState>,
+    Path(id): Path<String>,
+) -> Result<Json<serde_json::Value>, ApiError> {
+    swarm::require_manager(&state)?;
     let moved = state.control()?.rebalance(&id).await?;
     Ok(Json(serde_json::json!({ "Moved": moved })))
 }
 
 async fn translate(
-    state: &State,
+    state: &ApiState,
     headers: &HeaderMap,
     body: dto::ServiceSpec,
     base: Option<&ServiceSpec>,
@@ -120,19 +123,19 @@ async fn translate(
         .filter(|network| network.is_predefined())
         .map(|network| (network.id, network.spec.name))
         .collect::<BTreeMap<_, _>>();
-    let mut spec = service::service(body, Around { base, predefined: &predefined })?;
+    let mut spec = service::service(body, ServiceTranslationContext { base, predefined: &predefined })?;
     let is_same = |base: &&ServiceSpec| {
         (&base.task.container.image, base.task.force_update) == (&spec.task.container.image, spec.task.force_update)
     };
     if base.filter(is_same).is_some() {
         return Ok(spec);
     }
-    spec.task.image = state.member.image_said(&spec.task.container.image, said_on(headers).as_ref()).await;
+    spec.task.image = state.member.resolve_task_image(&spec.task.container.image, origin_node(headers).as_ref()).await;
     Ok(spec)
 }
 
 /// Explains an error: a network that only this machine has differs from one that does not exist.
-async fn explain(state: &State, error: ControlError) -> ApiError {
+async fn explain(state: &ApiState, error: ControlError) -> ApiError {
     if let ControlError::NoSuchNetwork(name) = &error
         && state.engine.networks().inspect(name).await.is_ok()
     {
@@ -146,7 +149,7 @@ async fn explain(state: &State, error: ControlError) -> ApiError {
     error.into()
 }
 
-fn publish(state: &State, action: &str, id: &str, name: &str) {
+fn publish(state: &ApiState, action: &str, id: &str, name: &str) {
     let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
-    state.engine.events().publish("service", action, Actor { id: id.to_owned(), attributes });
+    state.engine.events().publish("service", action, EventActor { id: id.to_owned(), attributes });
 }

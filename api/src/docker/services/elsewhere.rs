@@ -12,14 +12,14 @@ use futures_util::{StreamExt, stream::BoxStream};
 use hoist_engine::{LogEntry, LogOptions, StreamKind};
 use hoist_proto::{clock::Timestamp, id::NodeId};
 
-use crate::{State, error::ApiError, proxy::to_node, stream::frames};
+use crate::{ApiState, error::ApiError, proxy::to_node, stream::frames};
 
 /// Returns a container's log lines from its own node, oldest first.
 ///
 /// # Errors
 /// Fails if the node cannot be reached, or does not know the container.
 pub async fn lines(
-    state: &State,
+    state: &ApiState,
     node: &NodeId,
     container: &str,
     options: &LogOptions,
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_and_lines_are_read_as_they_come() {
+    fn frames_and_lines_are_parsed_incrementally() {
         let text = b"2026-11-28T10:00:00.000000001Z hello world\n";
         let mut buffer = BytesMut::new();
         frames::put(&mut buffer, frames::STDERR, text);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_asked_for_is_asked_for_there() {
+    fn log_options_are_forwarded_to_remote_node() {
         let options = LogOptions {
             stderr: true,
             tail: Some(5),

@@ -9,18 +9,18 @@ use axum::{
 use hoist_proto::spec::{Service, ServiceMode, Task, TaskState, UpdateConfig};
 
 use crate::{
-    State,
+    ApiState,
     docker::swarm,
     dto::service as dto,
     error::ApiError,
-    params::{Filters, Params},
+    params::{QueryFilters, QueryParams},
     translate::{service_back, time},
 };
 
-pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<dto::Service>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Service>>, ApiError> {
     let control = swarm::manager(&state)?;
     let filters = params.filters()?.only(&["id", "label", "label!", "mode", "name", "runtime"])?;
-    if let Some(bad) = filters.get("mode").iter().find(|mode| !MODES.contains(&mode.as_str())) {
+    if let Some(bad) = filters.get("mode").iter().find(|mode| !SERVICE_MODES.contains(&mode.as_str())) {
         return Err(ApiError::bad_request(format!("unsupported mode filter: {bad}")));
     }
     let with_status = params.flag("status");
@@ -38,9 +38,9 @@ pub async fn list(With(state): With<State>, params: Params) -> Result<Json<Vec<d
 }
 
 pub async fn inspect(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Json<dto::Service>, ApiError> {
     let control = swarm::manager(&state)?;
     let service = control.service(&id)?;
@@ -62,7 +62,7 @@ fn without_defaults(shown: &mut dto::Service) {
     }
 }
 
-const MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
+const SERVICE_MODES: [&str; 4] = ["replicated", "global", "replicated-job", "global-job"];
 
 fn mode_name(mode: ServiceMode) -> &'static str {
     match mode {
@@ -73,7 +73,7 @@ fn mode_name(mode: ServiceMode) -> &'static str {
     }
 }
 
-fn fits(service: &Service, filters: &Filters) -> bool {
+fn fits(service: &Service, filters: &QueryFilters) -> bool {
     filters.any("id", |value| service.id.as_str().starts_with(value.as_str()))
         && filters.any("name", |value| service.spec.name.starts_with(value.as_str()))
         && filters.any("mode", |value| value == mode_name(service.spec.mode))
@@ -86,8 +86,11 @@ pub fn status(service: &Service, tasks: &[Arc<Task>]) -> dto::ServiceStatus {
     let current = || tasks.iter().filter(|task| task.spec_hash == service.spec_hash);
     let job = service.spec.mode.is_job();
     let counted = |task: &&Arc<Task>| !job || task.spec_hash == service.spec_hash;
-    let running =
-        tasks.iter().filter(counted).filter(|task| task.status.serves() && task.desired == TaskState::Running).count();
+    let running = tasks
+        .iter()
+        .filter(counted)
+        .filter(|task| task.status.is_serving() && task.desired == TaskState::Running)
+        .count();
     let desired = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
         ServiceMode::ReplicatedJob { total_completions, max_concurrent } => {
@@ -120,7 +123,7 @@ fn job_status(service: &Service, tasks: &[Arc<Task>]) -> Option<dto::JobStatus> 
     }
     let newest = tasks.iter().filter(|task| task.spec_hash == service.spec_hash).map(|task| task.meta.created).max();
     Some(dto::JobStatus {
-        job_iteration: dto::Version { index: service.spec.task.force_update },
-        last_execution: time::moment(newest.or(Some(service.meta.created))),
+        job_iteration: dto::ObjectVersion { index: service.spec.task.force_update },
+        last_execution: time::format_rfc3339(newest.or(Some(service.meta.created))),
     })
 }

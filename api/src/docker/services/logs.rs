@@ -14,7 +14,7 @@ use futures_util::{
     stream::{self as streams, BoxStream, SelectAll},
 };
 use hoist_engine::{LogEntry, LogOptions, StreamKind};
-use hoist_manager::control::Control;
+use hoist_manager::control::ControlApi;
 use hoist_proto::{
     id::{ServiceId, TaskId},
     spec::{ProjectEvent, Task},
@@ -22,61 +22,68 @@ use hoist_proto::{
 
 use super::elsewhere;
 use crate::{
-    State,
+    ApiState,
     docker::{
-        containers::logs::{Form, tail},
+        containers::logs::{LogLineFormat, tail},
         swarm,
     },
     error::ApiError,
-    params::Params,
+    params::QueryParams,
     stream,
     version::ApiVersion,
 };
 
 /// The service or task whose logs are requested.
 #[derive(Debug, Clone)]
-enum Of {
+enum LogTarget {
     Service(ServiceId),
     Task(TaskId),
 }
 
 pub async fn of_service(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
-    swarm::required(&state)?;
+    swarm::require_manager(&state)?;
     let service = state.control()?.service(&id)?;
     let tty = service.spec.task.container.tty;
-    logs(state, Of::Service(service.id.clone()), tty, version, &params)
+    logs(state, LogTarget::Service(service.id.clone()), tty, version, &params)
 }
 
 pub async fn of_task(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(id): Path<String>,
     version: ApiVersion,
-    params: Params,
+    params: QueryParams,
 ) -> Result<Response, ApiError> {
-    swarm::required(&state)?;
+    swarm::require_manager(&state)?;
     let task = state.control()?.task(&id)?;
-    logs(state, Of::Task(task.id.clone()), task.spec.container.tty, version, &params)
+    logs(state, LogTarget::Task(task.id.clone()), task.spec.container.tty, version, &params)
 }
 
-fn logs(state: State, of: Of, tty: bool, version: ApiVersion, params: &Params) -> Result<Response, ApiError> {
+fn logs(
+    state: ApiState,
+    of: LogTarget,
+    tty: bool,
+    version: ApiVersion,
+    params: &QueryParams,
+) -> Result<Response, ApiError> {
     let now = state.now();
     let options = LogOptions {
         stdout: params.flag("stdout"),
         stderr: params.flag("stderr"),
         follow: params.flag("follow"),
-        since: params.moment("since", now)?,
+        since: params.timestamp("since", now)?,
         until: None,
         tail: tail(params)?,
     };
     if !options.stdout && !options.stderr {
         return Err(ApiError::bad_request("Bad parameters: you must choose at least one stream"));
     }
-    let asked = Asked { of, options, timestamps: params.flag("timestamps"), details: params.flag("details") };
+    let asked =
+        ServiceLogRequest { of, options, timestamps: params.flag("timestamps"), details: params.flag("details") };
     let follow = asked.options.follow;
     let control = state.control()?;
     let body = async_stream::stream! {
@@ -90,7 +97,7 @@ fn logs(state: State, of: Of, tty: bool, version: ApiVersion, params: &Params) -
             }
         }
         if !follow {
-            let mut lines = Merged::new(sources).await;
+            let mut lines = MergedLogs::new(sources).await;
             while let Some((form, line)) = lines.next().await {
                 yield put(&form, line, tty);
             }
@@ -119,7 +126,7 @@ fn logs(state: State, of: Of, tty: bool, version: ApiVersion, params: &Params) -
     Ok(([(header::CONTENT_TYPE, stream::content_type(tty, version))], Body::from_stream(body)).into_response())
 }
 
-fn put(form: &Form, line: io::Result<LogEntry>, tty: bool) -> io::Result<bytes::Bytes> {
+fn put(form: &LogLineFormat, line: io::Result<LogEntry>, tty: bool) -> io::Result<bytes::Bytes> {
     let entry = line?;
     let mut out = BytesMut::new();
     form.put(&mut out, &entry, tty);
@@ -127,27 +134,27 @@ fn put(form: &Form, line: io::Result<LogEntry>, tty: bool) -> io::Result<bytes::
 }
 
 /// The parameters of the request.
-struct Asked {
-    of: Of,
+struct ServiceLogRequest {
+    of: LogTarget,
     options: LogOptions,
     timestamps: bool,
     details: bool,
 }
 
-impl Asked {
+impl ServiceLogRequest {
     fn wants(&self, task: &Task) -> bool {
         match &self.of {
-            Of::Service(id) => task.service == *id,
-            Of::Task(id) => task.id == *id,
+            LogTarget::Service(id) => task.service == *id,
+            LogTarget::Task(id) => task.id == *id,
         }
     }
 
-    fn tasks(&self, control: &Control) -> Vec<Arc<Task>> {
+    fn tasks(&self, control: &ControlApi) -> Vec<Arc<Task>> {
         let mut tasks = match &self.of {
-            Of::Service(id) => control.tasks_of(id),
-            Of::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
+            LogTarget::Service(id) => control.tasks_of(id),
+            LogTarget::Task(id) => control.task(id.as_str()).into_iter().map(Arc::new).collect(),
         };
-        // Tasks of a compose service may have used one container after the other; its log belongs to the last.
+        // Successive tasks of a compose service may have used the same container; its log belongs to the last one.
         tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created));
         let mut containers = BTreeSet::new();
         tasks.retain(|task| task.status.container_id.clone().is_none_or(|id| containers.insert(id)));
@@ -156,7 +163,7 @@ impl Asked {
     }
 
     /// Opens the log of a task's container, unless it is already open or does not exist.
-    async fn open(&self, state: &State, task: &Task, known: &mut BTreeSet<TaskId>) -> Option<Source> {
+    async fn open(&self, state: &ApiState, task: &Task, known: &mut BTreeSet<TaskId>) -> Option<TaskLogSource> {
         let container = task.status.container_id.as_ref().filter(|_| !known.contains(&task.id))?;
         let lines = match (state.engine.logs(container, self.options.clone()).await, &task.node) {
             (Ok(lines), _) => lines.map(|line| line.map_err(io::Error::other)).boxed(),
@@ -179,38 +186,38 @@ impl Asked {
                 task.service, task.id
             )
         });
-        Some(Source { form: Arc::new(Form { timestamps: self.timestamps, details }), lines })
+        Some(TaskLogSource { form: Arc::new(LogLineFormat { timestamps: self.timestamps, details }), lines })
     }
 }
 
 /// Returns a line that reports the missing log of a task.
-fn unread(state: &State, task: &Task, error: &ApiError) -> LogEntry {
+fn unread(state: &ApiState, task: &Task, error: &ApiError) -> LogEntry {
     let text = format!("hoist: cannot read the log of {}.{}: {}\n", task.service_name, task.slot, error.message);
     LogEntry { time: state.now(), stream: StreamKind::Stderr, line: text.into() }
 }
 
 /// The log of one container, and the format of its lines.
-struct Source {
-    form: Arc<Form>,
+struct TaskLogSource {
+    form: Arc<LogLineFormat>,
     lines: BoxStream<'static, io::Result<LogEntry>>,
 }
 
-type Line = (Arc<Form>, io::Result<LogEntry>);
+type TaskLogLine = (Arc<LogLineFormat>, io::Result<LogEntry>);
 
-impl Source {
-    fn lines(self) -> impl futures_util::Stream<Item = Line> + Send + Unpin {
+impl TaskLogSource {
+    fn lines(self) -> impl futures_util::Stream<Item = TaskLogLine> + Send + Unpin {
         let form = self.form;
         self.lines.map(move |line| (form.clone(), line))
     }
 }
 
 /// Finite logs, merged by time.
-struct Merged {
-    sources: Vec<(Source, Option<io::Result<LogEntry>>)>,
+struct MergedLogs {
+    sources: Vec<(TaskLogSource, Option<io::Result<LogEntry>>)>,
 }
 
-impl Merged {
-    async fn new(all: Vec<Source>) -> Self {
+impl MergedLogs {
+    async fn new(all: Vec<TaskLogSource>) -> Self {
         let mut sources = Vec::new();
         for mut source in all {
             let first = StreamExt::next(&mut source.lines).await;
@@ -219,7 +226,7 @@ impl Merged {
         Self { sources }
     }
 
-    async fn next(&mut self) -> Option<Line> {
+    async fn next(&mut self) -> Option<TaskLogLine> {
         let time =
             |line: &Option<io::Result<LogEntry>>| line.as_ref().and_then(|line| line.as_ref().ok()).map(|l| l.time);
         let ready = self.sources.iter_mut().filter(|(_, line)| line.is_some());

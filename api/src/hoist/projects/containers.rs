@@ -15,7 +15,7 @@ use axum::{
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, future::join_all};
-use hoist_engine::{ListOptions, Status};
+use hoist_engine::{ContainerListOptions, ContainerStatus};
 use hoist_proto::{
     id::NodeId,
     label::{self, PROJECT},
@@ -28,49 +28,54 @@ use tokio_stream::StreamMap;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
 use crate::{
-    State,
+    ApiState,
     docker::events,
-    dto::container::{OfProject, PortSummary, Summary},
+    dto::container::{ContainerListEntry, PortSummary, ProjectContainerList},
     error::ApiError,
-    params::{Filters, Params},
-    proxy::{fetch, was_passed},
+    params::{QueryFilters, QueryParams},
+    proxy::{fetch, was_forwarded},
     translate::inspect,
     version::ApiVersion,
 };
 
 /// The longest line of an event, in bytes; labels can make it long.
-const LONGEST: usize = 1 << 20;
+const MAX_EVENT_LINE_BYTES: usize = 1 << 20;
 
 /// `GET /hoist/v1/projects/{name}/containers`: with `all`, includes those that are not running.
 pub async fn list(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
     request: Request,
-) -> Result<Json<OfProject>, ApiError> {
-    let options = ListOptions { all: params.flag("all"), labels: vec![format!("{PROJECT}={name}")] };
+) -> Result<Json<ProjectContainerList>, ApiError> {
+    let options = ContainerListOptions { all: params.flag("all"), labels: vec![format!("{PROJECT}={name}")] };
     let now = state.now();
-    let mut listed = OfProject::default();
+    let mut listed = ProjectContainerList::default();
     for container in state.engine.list(options).await? {
-        // Docker's list mentions it only in a sentence.
-        let has_ended = matches!(container.state.status, Status::Exited | Status::Restarting | Status::Dead);
+        // Docker's list has it only in the human-readable status.
+        let has_ended = matches!(
+            container.state.status,
+            ContainerStatus::Exited | ContainerStatus::Restarting | ContainerStatus::Dead
+        );
         let exit_code = container.state.exit_code.filter(|_| has_ended).map(i64::from);
-        listed.containers.push(Summary { exit_code, ..inspect::summary(&container, now, ApiVersion::NEWEST) });
+        listed
+            .containers
+            .push(ContainerListEntry { exit_code, ..inspect::summary(&container, now, ApiVersion::NEWEST) });
     }
-    let Some((own, others)) = nodes(&state, &name, was_passed(&request)) else { return Ok(Json(listed)) };
-    call(&mut listed.containers, &own, false);
+    let Some((own, others)) = nodes(&state, &name, was_forwarded(&request)) else { return Ok(Json(listed)) };
+    set_node_of_containers(&mut listed.containers, &own, false);
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-    let answers = join_all(others.iter().map(|node| fetch::json::<OfProject>(&state, node, path))).await;
+    let answers = join_all(others.iter().map(|node| fetch::json::<ProjectContainerList>(&state, node, path))).await;
     for (node, answer) in others.iter().zip(answers) {
         match answer {
             Ok(mut theirs) => {
                 // Containers that users start by hand can only be reached on their own node.
                 theirs.containers.retain(|container| container.labels.contains_key(label::TASK));
-                call(&mut theirs.containers, node, true);
+                set_node_of_containers(&mut theirs.containers, node, true);
                 listed.containers.append(&mut theirs.containers);
             }
             Err(why) => {
-                listed.warnings.push(format!("cannot list the containers on node {}: {why}", node.called()));
+                listed.warnings.push(format!("cannot list the containers on node {}: {why}", node.display_name()));
             }
         }
     }
@@ -80,7 +85,7 @@ pub async fn list(
 
 /// Returns this node, and the others that have tasks of the project. Returns `None` if only this node's containers are
 /// wanted: on a standalone machine, on a worker, and when another manager asks.
-fn nodes(state: &State, project: &str, passed: bool) -> Option<(Node, Vec<Node>)> {
+fn nodes(state: &ApiState, project: &str, passed: bool) -> Option<(Node, Vec<Node>)> {
     if !state.member.is_active() || passed {
         return None;
     }
@@ -90,14 +95,14 @@ fn nodes(state: &State, project: &str, passed: bool) -> Option<(Node, Vec<Node>)
 }
 
 /// Sets the node of containers.
-fn call(containers: &mut [Summary], node: &Node, elsewhere: bool) {
+fn set_node_of_containers(containers: &mut [ContainerListEntry], node: &Node, elsewhere: bool) {
     for container in containers {
-        (container.node, container.elsewhere) = (Some(node.called().to_owned()), elsewhere);
+        (container.node, container.elsewhere) = (Some(node.display_name().to_owned()), elsewhere);
     }
 }
 
 /// Adds the ports that every node publishes for the containers' services.
-fn add_mesh(state: &State, containers: &mut [Summary]) {
+fn add_mesh(state: &ApiState, containers: &mut [ContainerListEntry]) {
     let Some(control) = state.member.control() else { return };
     let mut known = BTreeMap::<String, Vec<PortSummary>>::new();
     for container in containers {
@@ -120,22 +125,28 @@ fn add_mesh(state: &State, containers: &mut [Summary]) {
     }
 }
 
-type Lines = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
+type EventLineStream = Pin<Box<dyn Stream<Item = Bytes> + Send>>;
 
 /// `GET /hoist/v1/projects/{name}/containers/events`: like `GET /events`, one event per line. Includes nodes that only
 /// later get a task of the project.
 pub async fn events(
-    With(state): With<State>,
+    With(state): With<ApiState>,
     Path(name): Path<String>,
-    params: Params,
+    params: QueryParams,
     request: Request,
 ) -> Result<Response, ApiError> {
     let now = state.now();
-    let span = events::Span::read(&params, now)?;
+    let span = events::EventTimeRange::read(&params, now)?;
     let filters = json!({ "type": ["container"], "label": [format!("{PROJECT}={name}")] }).to_string();
-    let own = events::lines(&state, span, Filters::parse(&filters)?, events::Form::Json, ApiVersion::NEWEST);
+    let own = events::lines(
+        &state,
+        span,
+        QueryFilters::parse(&filters)?,
+        events::EventStreamFormat::Json,
+        ApiVersion::NEWEST,
+    );
     let head = [(header::CONTENT_TYPE, "application/json")];
-    if nodes(&state, &name, was_passed(&request)).is_none() {
+    if nodes(&state, &name, was_forwarded(&request)).is_none() {
         return Ok((head, Body::from_stream(own)).into_response());
     }
     // Nodes that are added later are asked for their events since now.
@@ -145,7 +156,7 @@ pub async fn events(
     let mut changes = state.control()?.events();
     let stop = state.stop.clone().cancelled_owned();
     let lines = async_stream::stream! {
-        let mut all = StreamMap::<Option<NodeId>, Lines>::new();
+        let mut all = StreamMap::<Option<NodeId>, EventLineStream>::new();
         all.insert(None, Box::pin(own.filter_map(async |line| line.ok())));
         let mut heard = BTreeMap::<NodeId, i128>::new();
         loop {
@@ -183,26 +194,26 @@ fn stamp(nanoseconds: i128) -> String {
 /// Returns the time of the event in a line.
 fn moment(line: &[u8]) -> Option<i128> {
     #[derive(Deserialize)]
-    struct Moment {
+    struct EventTimeField {
         #[serde(rename = "timeNano")]
         nanoseconds: i64,
     }
-    json::from_slice::<Moment>(line).ok().map(|moment| moment.nanoseconds.into())
+    json::from_slice::<EventTimeField>(line).ok().map(|moment| moment.nanoseconds.into())
 }
 
 /// Returns another node's events as whole lines; ends if the node cannot be reached.
-fn elsewhere(state: State, node: Node, path: String) -> Lines {
+fn elsewhere(state: ApiState, node: Node, path: String) -> EventLineStream {
     Box::pin(async_stream::stream! {
         let answer = match fetch::open(&state, &node, &path).await {
             Ok(answer) => answer,
             Err(why) => {
-                tracing::debug!(node = node.called(), why, "cannot get a project's events from the node");
+                tracing::debug!(node = node.display_name(), why, "cannot get a project's events from the node");
                 return;
             }
         };
         let body = answer.into_body().into_data_stream().map(|part| part.map_err(std::io::Error::other));
         let reader = tokio_util::io::StreamReader::new(body);
-        let mut lines = FramedRead::new(reader, LinesCodec::new_with_max_length(LONGEST));
+        let mut lines = FramedRead::new(reader, LinesCodec::new_with_max_length(MAX_EVENT_LINE_BYTES));
         while let Some(Ok(mut line)) = lines.next().await {
             line.push('\n');
             yield Bytes::from(line);

@@ -6,8 +6,8 @@ use hoist_build::{
     Attestations, BuildEvent, BuildResult, CacheLocation, ImageOutput,
     dockerfile::{
         Span,
-        check::Warning,
-        describe::{Description, Question},
+        check::CheckWarning,
+        describe::{DescribeRequest, DockerfileDescription},
     },
 };
 use hoist_proto::spec::{Resources, Ulimit};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// The body of `POST /hoist/v1/build`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct BuildOrder {
+pub struct BuildRequestBody {
     pub dockerfile: String,
     pub dockerfile_name: String,
     /// The ID of a context that was sent earlier.
@@ -43,11 +43,11 @@ pub struct BuildOrder {
     pub ssh: BTreeMap<String, String>,
     /// `network.host`, `security.insecure`, `device`, `device=NAME`.
     pub allow: Vec<String>,
-    pub outputs: Vec<OutputOrder>,
+    pub outputs: Vec<RequestedOutput>,
     pub tags: Vec<String>,
     /// By registry, in the format of `X-Registry-Auth`.
     pub auth: BTreeMap<String, String>,
-    /// Whether the client responds to [`BuildLine::Login`]. If so, `auth` is ignored.
+    /// Whether the client responds to [`BuildLine::CredentialsResponse`]. If so, `auth` is ignored.
     pub answers_logins: bool,
     pub source_date_epoch: Option<i64>,
     pub attestations: Attestations,
@@ -59,14 +59,14 @@ pub struct BuildOrder {
     pub ignore: String,
     /// Whether to run only the checks, without building.
     pub check: bool,
-    /// A question about the Dockerfile, which is answered without building.
-    pub call: Option<Question>,
+    /// A subrequest about the Dockerfile, which is answered without building.
+    pub call: Option<DescribeRequest>,
 }
 
-impl BuildOrder {
+impl BuildRequestBody {
     /// Returns all names for the image.
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.tags.iter().chain(self.outputs.iter().filter_map(OutputOrder::image).flat_map(|how| &how.names))
+        self.tags.iter().chain(self.outputs.iter().filter_map(RequestedOutput::image).flat_map(|how| &how.names))
     }
 }
 
@@ -82,7 +82,7 @@ pub enum ContextRef {
 /// The destination of a result. Files are downloaded from `/hoist/v1/build/{id}/outputs/{index}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-pub enum OutputOrder {
+pub enum RequestedOutput {
     Image(ImageOutput),
     /// Sent as a tar archive with a single directory at its top.
     Local,
@@ -94,7 +94,7 @@ pub enum OutputOrder {
 
 /// The response to `POST /hoist/v1/build/contexts`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ContextAnswer {
+pub struct ContextUploadResponse {
     pub id: String,
     /// The files to send, as indices of the manifest. If there are none, the context is complete.
     pub missing: Vec<u32>,
@@ -106,17 +106,17 @@ pub struct ContextAnswer {
 pub enum BuildLine {
     /// The first line, with the build's ID for later requests.
     Id(String),
-    /// The build needs credentials for a registry. The client sends a [`LoginAnswer`] to `/hoist/v1/build/{id}/login`.
+    /// The build needs credentials for a registry. The client sends a [`BuildLoginReply`] to `/hoist/v1/build/{id}/login`.
     Login {
         id: String,
         registry: String,
     },
     Event(BuildEvent),
-    /// The answer to a question about the Dockerfile. It is the last line.
-    Called(Description),
+    /// The result of a subrequest about the Dockerfile. It is the last line.
+    Called(DockerfileDescription),
     /// The results of the checks.
     Checks {
-        warnings: Vec<Warning>,
+        warnings: Vec<CheckWarning>,
         fail: bool,
     },
     /// The last line of a successful build.
@@ -128,7 +128,7 @@ pub enum BuildLine {
 /// The body of `POST /hoist/v1/build/{id}/login`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LoginAnswer {
+pub struct BuildLoginReply {
     /// The credentials in the format of `X-Registry-Auth`; `None` means anonymous access.
     pub auth: Option<String>,
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use hoist_build::{Compression, ImageOutput, Push};
+use hoist_build::{Compression, ImageOutput, PushMode};
 
-use super::build::OutputOrder;
+use super::build::RequestedOutput;
 
 /// The attributes of an output, parsed one by one.
 #[derive(Debug, Default)]
@@ -17,20 +17,20 @@ pub struct ImageAttributes {
     rewrite: bool,
 }
 
-/// `true`, `false`, or nothing for true.
+/// Parses `true` or `false`; an empty value means true.
 ///
 /// # Errors
-/// Another value.
-pub fn truth(key: &str, value: &str) -> Result<bool, String> {
+/// Fails for any other value.
+pub fn parse_bool_attribute(key: &str, value: &str) -> Result<bool, String> {
     if value.is_empty() {
         return Ok(true);
     }
-    hoist_toolbox::truth(value).ok_or_else(|| format!("{key} is true or false, not {value:?}"))
+    hoist_toolbox::parse_bool(value).ok_or_else(|| format!("{key} is true or false, not {value:?}"))
 }
 
 impl ImageAttributes {
     /// All keys except those of annotations.
-    pub const KEYS: [&str; 9] = [
+    pub const SUPPORTED_KEYS: [&str; 9] = [
         "name",
         "push",
         "push-by-digest",
@@ -45,7 +45,7 @@ impl ImageAttributes {
     /// Parses one attribute, and returns false if it is not an image's.
     ///
     /// # Errors
-    /// When it is malformed or not supported, with the reason.
+    /// Fails with the reason if the attribute is malformed or not supported.
     pub fn read(&mut self, key: &str, value: &str) -> Result<bool, String> {
         let how = &mut self.how;
         match key {
@@ -55,22 +55,22 @@ impl ImageAttributes {
                 let mut seen = BTreeSet::new();
                 how.names.retain(|name| seen.insert(name.clone()));
             }
-            "push" => self.push = truth(key, value)?,
-            "push-by-digest" => self.by_digest = truth(key, value)?,
-            "name-canonical" => self.canonical = truth(key, value)?,
-            "oci-mediatypes" => self.oci = Some(truth(key, value)?),
-            "rewrite-timestamp" => self.rewrite = truth(key, value)?,
-            "force-compression" => how.layers.force = truth(key, value)?,
+            "push" => self.push = parse_bool_attribute(key, value)?,
+            "push-by-digest" => self.by_digest = parse_bool_attribute(key, value)?,
+            "name-canonical" => self.canonical = parse_bool_attribute(key, value)?,
+            "oci-mediatypes" => self.oci = Some(parse_bool_attribute(key, value)?),
+            "rewrite-timestamp" => self.rewrite = parse_bool_attribute(key, value)?,
+            "force-compression" => how.layers.force = parse_bool_attribute(key, value)?,
             "compression" => {
                 how.layers.compression = Some(match value {
                     "gzip" => Compression::Gzip,
                     "zstd" => Compression::Zstd,
                     "uncompressed" => Compression::Uncompressed,
                     "estargz" => {
-                        return Err("compression=estargz is not supported: gzip, zstd and uncompressed are".into());
+                        return Err("compression=estargz is not supported: expected gzip, zstd or uncompressed".into());
                     }
                     other => {
-                        return Err(format!("compression={other} is unknown: gzip, zstd and uncompressed are known"));
+                        return Err(format!("compression={other} is unknown: expected gzip, zstd or uncompressed"));
                     }
                 });
             }
@@ -78,15 +78,17 @@ impl ImageAttributes {
                 let level = value.parse().map_err(|_| format!("compression-level={value}: expected a number"))?;
                 how.layers.level = Some(level);
             }
-            "store" | "unpack" if !truth(key, value)? => {
-                return Err(format!("{key}=false is not supported: every image is kept, and unpacked"));
+            "store" | "unpack" if !parse_bool_attribute(key, value)? => {
+                return Err(format!("{key}=false is not supported: images are always stored and unpacked"));
             }
             "store" | "unpack" => {}
             "dangling-name-prefix" => {
-                return Err("dangling-name-prefix is not supported: an image without a name is known by its id".into());
+                return Err("dangling-name-prefix is not supported: refer to an unnamed image by its id".into());
             }
             "registry.insecure" => {
-                return Err("registry.insecure is not supported: the daemon's settings say which registries are".into());
+                return Err(
+                    "registry.insecure is not supported: configure insecure registries in the daemon's settings".into(),
+                );
             }
             _ => return self.annotation(key, value),
         }
@@ -102,7 +104,7 @@ impl ImageAttributes {
             "annotation-index" => &mut self.how.index_annotations,
             _ => {
                 return Err(format!(
-                    "{kind}.… is not supported: all manifests of an output are annotated alike, and its index"
+                    "{kind}.… is not supported: annotations apply to all manifests of an output, or to its index"
                 ));
             }
         };
@@ -114,27 +116,27 @@ impl ImageAttributes {
     /// a `SOURCE_DATE_EPOCH`.
     ///
     /// # Errors
-    /// When attributes contradict each other.
+    /// Fails if attributes contradict each other.
     pub fn finish(mut self, kind: &str, epoch: bool) -> Result<ImageOutput, String> {
         let layers = self.how.layers;
         let image = matches!(kind, "image" | "registry" | "moby");
         let push = image && (self.push || kind == "registry");
         if self.push && !image {
-            return Err(format!("type={kind} cannot be pushed: type=image can"));
+            return Err(format!("type={kind} cannot be pushed: use type=image"));
         }
         if self.rewrite && !epoch {
-            return Err("rewrite-timestamp=true needs a time to write: set SOURCE_DATE_EPOCH".into());
+            return Err("rewrite-timestamp=true requires a timestamp: set SOURCE_DATE_EPOCH".into());
         }
         if self.by_digest && !push {
-            return Err("push-by-digest=true is for what is pushed: add push=true".into());
+            return Err("push-by-digest=true applies only to pushed images: add push=true".into());
         }
         if self.canonical && !push {
-            return Err("name-canonical=true is for what is pushed: only then has a name a digest".into());
+            return Err("name-canonical=true applies only to pushed images: add push=true".into());
         }
         if self.by_digest
             && let Some(name) = self.how.names.iter().find(|name| tagged(name))
         {
-            return Err(format!("push-by-digest=true pushes no tag: write {name:?} without one"));
+            return Err(format!("push-by-digest=true pushes no tag: remove the tag from {name:?}"));
         }
         let range = match layers.compression {
             Some(Compression::Zstd) => 1..=22,
@@ -142,7 +144,9 @@ impl ImageAttributes {
             Some(Compression::Uncompressed) => i32::MAX..=i32::MAX,
         };
         if let Some(level) = layers.level.filter(|level| !range.contains(level)) {
-            return Err(format!("compression-level={level} is none of gzip (0 to 9) or zstd (1 to 22)"));
+            return Err(format!(
+                "compression-level={level} is out of range: expected 0 to 9 for gzip, 1 to 22 for zstd"
+            ));
         }
         if (layers.force || layers.level.is_some()) && layers.compression.is_none() {
             self.how.layers.compression = Some(Compression::Gzip);
@@ -150,7 +154,7 @@ impl ImageAttributes {
         let kept = image && !push;
         if kept && (layers.compression == Some(Compression::Zstd) || layers.level.is_some() || layers.force) {
             return Err(
-                "an image that is kept here is not compressed: compression counts with push=true or a file".into()
+                "locally stored images are not compressed: compression requires push=true or a file output".into()
             );
         }
         if layers.compression == Some(Compression::Zstd) {
@@ -169,7 +173,7 @@ impl ImageAttributes {
             _ => self.how.oci = self.oci.unwrap_or(false),
         }
         if push {
-            self.how.push = Some(if self.by_digest { Push::Digest } else { Push::Tag });
+            self.how.push = Some(if self.by_digest { PushMode::Digest } else { PushMode::Tag });
         }
         Ok(self.how)
     }
@@ -179,7 +183,7 @@ fn tagged(name: &str) -> bool {
     hoist_image::Reference::parse(name).is_ok_and(|name| name.tag().is_some() || name.digest().is_some())
 }
 
-impl OutputOrder {
+impl RequestedOutput {
     /// The attributes of the image in the output.
     pub fn image(&self) -> Option<&ImageOutput> {
         match self {
@@ -188,9 +192,9 @@ impl OutputOrder {
         }
     }
 
-    /// An image that is kept on this machine, and may be pushed as well.
-    pub fn an_image(push: bool) -> Self {
-        Self::Image(ImageOutput { push: push.then_some(Push::Tag), ..ImageOutput::default() })
+    /// Returns an output for an image that is stored locally and optionally pushed.
+    pub fn stored_image(push: bool) -> Self {
+        Self::Image(ImageOutput { push: push.then_some(PushMode::Tag), ..ImageOutput::default() })
     }
 
     pub fn pushes(&self) -> bool {
@@ -211,11 +215,11 @@ mod tests {
     }
 
     #[test]
-    fn attributes_of_an_image() {
+    fn image_output_attributes_are_parsed() {
         let how =
             read("image", &[("name", "a/b, c"), ("push", "true"), ("push-by-digest", ""), ("name-canonical", "true")]);
         let how = how.unwrap();
-        assert_eq!((how.names, how.push), (vec!["a/b".to_owned(), "c".to_owned()], Some(Push::Digest)));
+        assert_eq!((how.names, how.push), (vec!["a/b".to_owned(), "c".to_owned()], Some(PushMode::Digest)));
         let how = read("registry", &[("compression", "zstd"), ("compression-level", "19"), ("force-compression", "1")]);
         let how = how.unwrap();
         assert_eq!((how.oci, how.layers.compression, how.layers.level), (true, Some(Compression::Zstd), Some(19)));
@@ -225,13 +229,15 @@ mod tests {
         assert_eq!(how.layers.compression, Some(Compression::Gzip));
         assert!(!ImageAttributes::default().read("dest", "x").unwrap());
         // Every key is known, even if its value is refused.
-        assert!(ImageAttributes::KEYS.iter().all(|key| ImageAttributes::default().read(key, "x") != Ok(false)));
+        assert!(
+            ImageAttributes::SUPPORTED_KEYS.iter().all(|key| ImageAttributes::default().read(key, "x") != Ok(false))
+        );
     }
 
     #[test]
-    fn what_is_not_supported_is_refused_with_its_reason() {
+    fn unsupported_output_attributes_are_rejected_with_reason() {
         for (kind, attributes, words) in [
-            ("image", [("compression", "zstd")].as_slice(), "an image that is kept here is not compressed"),
+            ("image", [("compression", "zstd")].as_slice(), "locally stored images are not compressed"),
             ("image", &[("compression", "estargz")], "compression=estargz is not supported"),
             ("image", &[("compression", "lz4")], "compression=lz4 is unknown"),
             ("registry", &[("compression-level", "10")], "compression-level=10"),
@@ -241,13 +247,13 @@ mod tests {
             ("docker", &[("oci-mediatypes", "true")], "use type=oci"),
             ("oci", &[("push", "true")], "type=oci cannot be pushed"),
             ("image", &[("push-by-digest", "true")], "add push=true"),
-            ("registry", &[("push-by-digest", "true"), ("name", "a:1")], "write \"a:1\" without one"),
-            ("image", &[("name-canonical", "true")], "for what is pushed"),
+            ("registry", &[("push-by-digest", "true"), ("name", "a:1")], "remove the tag from \"a:1\""),
+            ("image", &[("name-canonical", "true")], "applies only to pushed images"),
             ("image", &[("store", "false")], "store=false is not supported"),
             ("image", &[("unpack", "false")], "unpack=false is not supported"),
-            ("image", &[("dangling-name-prefix", "x")], "known by its id"),
+            ("image", &[("dangling-name-prefix", "x")], "unnamed image by its id"),
             ("image", &[("rewrite-timestamp", "true")], "set SOURCE_DATE_EPOCH"),
-            ("image", &[("annotation-manifest-descriptor.a", "1")], "annotated alike"),
+            ("image", &[("annotation-manifest-descriptor.a", "1")], "apply to all manifests"),
             ("image", &[("push", "perhaps")], "push is true or false"),
         ] {
             let error = read(kind, attributes).unwrap_err();

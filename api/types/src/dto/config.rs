@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, endpoint::NetworkingConfig, host_config::HostConfig, is_false, words};
+use super::{EmptyObject, endpoint::NetworkingConfig, host_config::HostConfig, is_false, words};
 
 /// `ContainerConfig`, and with the last two fields the body of `POST /containers/create`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -18,7 +18,7 @@ pub struct Config {
     pub attach_stdout: bool,
     pub attach_stderr: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub exposed_ports: BTreeMap<String, Empty>,
+    pub exposed_ports: BTreeMap<String, EmptyObject>,
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
@@ -30,7 +30,7 @@ pub struct Config {
     #[serde(skip_serializing_if = "is_false")]
     pub args_escaped: bool,
     pub image: String,
-    pub volumes: Option<BTreeMap<String, Empty>>,
+    pub volumes: Option<BTreeMap<String, EmptyObject>>,
     pub working_dir: String,
     #[serde(deserialize_with = "words")]
     pub entrypoint: Option<Vec<String>>,

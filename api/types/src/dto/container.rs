@@ -14,7 +14,7 @@ use super::{
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Created {
+pub struct ContainerCreateResponse {
     pub id: String,
     pub warnings: Vec<String>,
 }
@@ -22,7 +22,7 @@ pub struct Created {
 /// `ContainerSummary`: an entry of `GET /containers/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Summary {
+pub struct ContainerListEntry {
     pub id: String,
     pub names: Vec<String>,
     pub image: String,
@@ -47,7 +47,7 @@ pub struct Summary {
     /// The manifest of its image. Hoist does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_manifest_descriptor: Option<hoist_image::Descriptor>,
-    /// In lists of a project: the exit code, if it has ended, even if it is about to start again.
+    /// Only in a project's list: the exit code if it has exited, even if it is about to restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i64>,
     /// In lists of a project in a cluster: the node's name.
@@ -61,8 +61,8 @@ pub struct Summary {
 /// The response to `GET /hoist/v1/projects/{name}/containers`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct OfProject {
-    pub containers: Vec<Summary>,
+pub struct ProjectContainerList {
+    pub containers: Vec<ContainerListEntry>,
     /// Warnings about nodes whose containers could not be listed.
     pub warnings: Vec<String>,
 }
@@ -104,12 +104,12 @@ pub struct PortSummary {
 /// `ContainerInspectResponse`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Inspect {
+pub struct ContainerInspectResponse {
     pub id: String,
     pub created: String,
     pub path: String,
     pub args: Vec<String>,
-    pub state: State,
+    pub state: ContainerInspectState,
     pub image: String,
     pub resolv_conf_path: String,
     pub hostname_path: String,
@@ -137,7 +137,7 @@ pub struct Inspect {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct State {
+pub struct ContainerInspectState {
     pub status: String,
     pub running: bool,
     pub paused: bool,
@@ -151,12 +151,12 @@ pub struct State {
     pub started_at: String,
     pub finished_at: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub health: Option<Health>,
+    pub health: Option<ContainerInspectHealth>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Health {
+pub struct ContainerInspectHealth {
     pub status: String,
     pub failing_streak: u32,
     pub log: Vec<HealthResult>,
@@ -223,7 +223,7 @@ pub struct LegacyNetworkSettings {
 /// The response to `POST /containers/{id}/wait`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Waited {
+pub struct ContainerWaitResponse {
     pub status_code: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<WaitError>,
@@ -237,13 +237,13 @@ pub struct WaitError {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Updated {
+pub struct ContainerUpdateResponse {
     pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Top {
+pub struct ContainerTopResponse {
     pub titles: Vec<String>,
     pub processes: Vec<Vec<String>>,
 }
@@ -251,21 +251,21 @@ pub struct Top {
 /// The response to `POST /commit`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Committed {
+pub struct CommitResponse {
     pub id: String,
 }
 
 /// An entry of `GET /containers/{id}/checkpoints`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Checkpoint {
+pub struct CheckpointListEntry {
     pub name: String,
 }
 
 /// An entry of `GET /containers/{id}/changes`: 0 means modified, 1 added, 2 deleted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Change {
+pub struct FilesystemChange {
     pub path: String,
     pub kind: u8,
 }

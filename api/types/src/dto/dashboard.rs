@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// The body of `POST /hoist/v1/dashboard`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Open {
+pub struct DashboardOpenRequest {
     /// The port of 127.0.0.1 to listen on; `None` is any free one, or the one that is in use already.
     pub port: Option<u16>,
     /// `ADDRESS:PORT` for other machines, with TLS and passwords.
@@ -15,10 +15,10 @@ pub struct Open {
     pub key: String,
 }
 
-/// The response to it.
+/// The response to `POST /hoist/v1/dashboard`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Opened {
+pub struct DashboardOpenResponse {
     /// For this machine, an address that signs in one browser once, and expires soon. For other machines, the page that
     /// asks for a password.
     #[serde(rename = "URL")]
@@ -26,10 +26,10 @@ pub struct Opened {
     pub port: u16,
 }
 
-/// A person who signs in with a password, from another machine.
+/// A user who signs in with a password from another machine.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct User {
+pub struct DashboardUser {
     pub name: String,
     /// `look` or `act`.
     pub role: String,
@@ -39,7 +39,7 @@ pub struct User {
 }
 
 // Requests are logged; passwords must not be.
-impl std::fmt::Debug for User {
+impl std::fmt::Debug for DashboardUser {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("User").field("name", &self.name).field("role", &self.role).finish_non_exhaustive()
     }

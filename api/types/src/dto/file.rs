@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::service::{Driver, Version};
+use super::service::{ObjectVersion, SwarmDriver};
 
 /// `Secret`, `Config`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct File {
+pub struct SecretOrConfig {
     #[serde(rename = "ID")]
     pub id: String,
-    pub version: Version,
+    pub version: ObjectVersion,
     pub created_at: String,
     pub updated_at: String,
-    pub spec: FileSpec,
+    pub spec: SecretOrConfigSpec,
 }
 
 /// `SecretSpec`, `ConfigSpec`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct FileSpec {
+pub struct SecretOrConfigSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     /// In base64. The data of a secret is never returned.
@@ -29,15 +29,15 @@ pub struct FileSpec {
     pub data: Option<String>,
     /// Of secrets only.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub driver: Option<Driver>,
+    pub driver: Option<SwarmDriver>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub templating: Option<Driver>,
+    pub templating: Option<SwarmDriver>,
 }
 
 /// The answer of `POST /secrets/create` and `POST /configs/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Created {
+pub struct SecretOrConfigCreated {
     #[serde(rename = "ID")]
     pub id: String,
 }
@@ -45,7 +45,7 @@ pub struct Created {
 /// The body of `POST /hoist/v1/secrets/{id}/rotate` and `POST /hoist/v1/configs/{id}/rotate`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Rotate {
+pub struct RotateRequestBody {
     /// Base64.
     pub data: String,
 }
@@ -53,7 +53,7 @@ pub struct Rotate {
 /// The response: the new secret or config, and the services that now use it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Rotated {
+pub struct RotateResponseBody {
     #[serde(rename = "ID")]
     pub id: String,
     pub services: Vec<String>,

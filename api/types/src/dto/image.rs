@@ -8,7 +8,7 @@ use serde_json::Value;
 /// `ImageSummary`: an entry of `GET /images/json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Summary {
+pub struct ImageListEntry {
     pub containers: i64,
     pub created: i64,
     pub id: String,
@@ -24,13 +24,13 @@ pub struct Summary {
     pub virtual_size: Option<i64>,
     /// From version 1.47 on, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub manifests: Option<Vec<Manifest>>,
+    pub manifests: Option<Vec<ImageManifestSummary>>,
 }
 
 /// `ImageManifestSummary`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Manifest {
+pub struct ImageManifestSummary {
     #[serde(rename = "ID")]
     pub id: String,
     /// Its fields and their names are those of OCI.
@@ -62,19 +62,19 @@ pub struct ManifestImage {
     #[serde(default)]
     pub containers: Vec<String>,
     #[serde(default)]
-    pub size: Unpacked,
+    pub size: UnpackedSize,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Unpacked {
+pub struct UnpackedSize {
     pub unpacked: u64,
 }
 
 /// `ImageInspect`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Inspect {
+pub struct ImageInspectResponse {
     pub id: String,
     pub repo_tags: Vec<String>,
     pub repo_digests: Vec<String>,
@@ -106,8 +106,8 @@ pub struct Inspect {
     pub root_fs: RootFs,
     /// From version 1.48 on, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub manifests: Option<Vec<Manifest>>,
-    pub metadata: Metadata,
+    pub manifests: Option<Vec<ImageManifestSummary>>,
+    pub metadata: ImageInspectMetadata,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,14 +120,14 @@ pub struct RootFs {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Metadata {
+pub struct ImageInspectMetadata {
     pub last_tag_time: String,
 }
 
 /// `DistributionInspect`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Distribution {
+pub struct DistributionInspect {
     pub descriptor: hoist_image::Descriptor,
     pub platforms: Vec<hoist_image::Platform>,
 }
@@ -147,7 +147,7 @@ pub struct SearchResult {
 /// `ImageHistoryResponseItem`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct History {
+pub struct ImageHistoryItem {
     pub id: String,
     pub created: i64,
     pub created_by: String,
@@ -158,22 +158,22 @@ pub struct History {
 
 /// `ImageDeleteResponseItem`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Removed {
+pub enum ImageDeleteItem {
     Untagged(String),
     Deleted(String),
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Pruned {
-    pub images_deleted: Option<Vec<Removed>>,
+pub struct ImagePruneResponse {
+    pub images_deleted: Option<Vec<ImageDeleteItem>>,
     pub space_reclaimed: u64,
 }
 
 /// A line in the response to a pull, push, load or import.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Progress {
+pub struct ProgressMessage {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stream: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

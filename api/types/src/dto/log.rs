@@ -7,9 +7,9 @@ use super::is_false;
 /// The response to `GET /hoist/v1/logs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Found {
+pub struct LogSearchResponse {
     /// The newest first.
-    pub lines: Vec<Line>,
+    pub lines: Vec<LogSearchMatch>,
     /// Whether there may be more lines: the search has reached its limit or has taken too long.
     pub more: bool,
     /// Number of logs that were searched, and of the bytes that were read for it.
@@ -22,7 +22,7 @@ pub struct Found {
 /// One line of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Line {
+pub struct LogSearchMatch {
     /// RFC 3339.
     pub time: String,
     /// The container's name and id.

@@ -31,19 +31,19 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 /// `{}`, the value in maps that represent sets.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Empty {}
+pub struct EmptyObject {}
 
 /// Parses a list of strings or a single string, as `Cmd`, `Entrypoint` and `Shell` can be either.
 pub fn words<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a string or a list of strings")]
-    enum Words {
+    enum StringOrStringList {
         One(String),
         Many(Vec<String>),
     }
-    Ok(Option::<Words>::deserialize(deserializer)?.map(|words| match words {
-        Words::One(word) => vec![word],
-        Words::Many(words) => words,
+    Ok(Option::<StringOrStringList>::deserialize(deserializer)?.map(|words| match words {
+        StringOrStringList::One(word) => vec![word],
+        StringOrStringList::Many(words) => words,
     }))
 }
 

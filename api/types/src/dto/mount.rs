@@ -28,7 +28,7 @@ pub struct Mount {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tmpfs_options: Option<TmpfsOptions>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster_options: Option<super::Empty>,
+    pub cluster_options: Option<super::EmptyObject>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -80,7 +80,7 @@ pub struct NetworkContainer {
 /// The body of `POST /networks/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Create {
+pub struct NetworkCreateRequest {
     pub name: String,
     pub check_duplicate: bool,
     pub driver: String,
@@ -102,7 +102,7 @@ pub struct Create {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Created {
+pub struct NetworkCreateResponse {
     pub id: String,
     pub warning: String,
 }
@@ -110,7 +110,7 @@ pub struct Created {
 /// The body of `POST /networks/{id}/connect`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Connect {
+pub struct NetworkConnectRequest {
     pub container: String,
     pub endpoint_config: Option<EndpointSettings>,
 }
@@ -118,13 +118,13 @@ pub struct Connect {
 /// The body of `POST /networks/{id}/disconnect`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Disconnect {
+pub struct NetworkDisconnectRequest {
     pub container: String,
     pub force: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Pruned {
+pub struct NetworkPruneResponse {
     pub networks_deleted: Option<Vec<String>>,
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Empty, config::HealthConfig, host_config::Ulimit, is_false, is_zero, mount::Mount};
+use super::{EmptyObject, config::HealthConfig, host_config::Ulimit, is_false, is_zero, mount::Mount};
 
-/// `ObjectVersion`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Version {
+pub struct ObjectVersion {
     pub index: u64,
 }
 
@@ -18,7 +17,7 @@ pub struct Version {
 pub struct Service {
     #[serde(rename = "ID")]
     pub id: String,
-    pub version: Version,
+    pub version: ObjectVersion,
     pub created_at: String,
     pub updated_at: String,
     pub spec: ServiceSpec,
@@ -46,7 +45,7 @@ pub struct ServiceStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobStatus {
-    pub job_iteration: Version,
+    pub job_iteration: ObjectVersion,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_execution: String,
 }
@@ -71,7 +70,7 @@ pub struct ServiceSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
     pub task_template: TaskSpec,
-    pub mode: Mode,
+    pub mode: ServiceModeConfig,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_config: Option<UpdateConfig>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -85,20 +84,20 @@ pub struct ServiceSpec {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Mode {
+pub struct ServiceModeConfig {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub replicated: Option<Replicated>,
+    pub replicated: Option<ReplicatedMode>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub global: Option<Empty>,
+    pub global: Option<EmptyObject>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicated_job: Option<ReplicatedJob>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub global_job: Option<Empty>,
+    pub global_job: Option<EmptyObject>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Replicated {
+pub struct ReplicatedMode {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u64>,
 }
@@ -191,7 +190,7 @@ pub struct TaskSpec {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NetworkTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub log_driver: Option<Driver>,
+    pub log_driver: Option<SwarmDriver>,
     pub force_update: u64,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub runtime: String,
@@ -210,7 +209,7 @@ pub struct NetworkTarget {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Driver {
+pub struct SwarmDriver {
     pub name: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub options: BTreeMap<String, String>,
@@ -235,7 +234,7 @@ pub struct Placement {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub constraints: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub preferences: Vec<Preference>,
+    pub preferences: Vec<PlacementPreferenceEntry>,
     #[serde(skip_serializing_if = "is_none")]
     pub max_replicas: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -249,14 +248,14 @@ fn is_none(number: &u64) -> bool {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Preference {
+pub struct PlacementPreferenceEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub spread: Option<Spread>,
+    pub spread: Option<SpreadPreference>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Spread {
+pub struct SpreadPreference {
     pub spread_descriptor: String,
 }
 
@@ -274,9 +273,9 @@ pub struct Platform {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Resources {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub limits: Option<Limit>,
+    pub limits: Option<TaskResourceLimit>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reservations: Option<Reservation>,
+    pub reservations: Option<TaskResourceReservation>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub swap_bytes: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -285,7 +284,7 @@ pub struct Resources {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Limit {
+pub struct TaskResourceLimit {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_zero")]
     pub nano_cpus: i64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -296,7 +295,7 @@ pub struct Limit {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Reservation {
+pub struct TaskResourceReservation {
     #[serde(rename = "NanoCPUs", skip_serializing_if = "is_zero")]
     pub nano_cpus: i64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -470,7 +469,7 @@ pub struct ConfigReference {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<FileTarget>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub runtime: Option<Empty>,
+    pub runtime: Option<EmptyObject>,
     #[serde(rename = "ConfigID")]
     pub config_id: String,
     pub config_name: String,
@@ -479,7 +478,7 @@ pub struct ConfigReference {
 /// The answer of `POST /services/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Created {
+pub struct ServiceCreateResponse {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -489,6 +488,6 @@ pub struct Created {
 /// The answer of `POST /services/{id}/update`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Updated {
+pub struct ServiceUpdateResponse {
     pub warnings: Option<Vec<String>>,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Stats {
+pub struct ContainerStatsResponse {
     pub id: String,
     pub name: String,
     /// From version 1.52 on.
@@ -15,22 +15,22 @@ pub struct Stats {
     pub read: String,
     pub preread: String,
     pub num_procs: u32,
-    pub pids_stats: Pids,
-    pub cpu_stats: Cpu,
-    pub precpu_stats: Cpu,
-    pub memory_stats: Memory,
-    pub blkio_stats: Blkio,
+    pub pids_stats: ContainerPidsStats,
+    pub cpu_stats: ContainerCpuStats,
+    pub precpu_stats: ContainerCpuStats,
+    pub memory_stats: ContainerMemoryStats,
+    pub blkio_stats: ContainerBlkioStats,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub networks: BTreeMap<String, Network>,
-    pub storage_stats: super::Empty,
+    pub networks: BTreeMap<String, ContainerNetworkStats>,
+    pub storage_stats: super::EmptyObject,
     /// Hoist's addition to Docker's API: the usage of the container's devices.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub hoist_devices: Vec<hoist_proto::spec::DeviceFigures>,
+    pub hoist_devices: Vec<hoist_proto::spec::DeviceMetrics>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Pids {
+pub struct ContainerPidsStats {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,13 +39,13 @@ pub struct Pids {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Cpu {
+pub struct ContainerCpuStats {
     pub cpu_usage: CpuUsage,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub system_cpu_usage: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub online_cpus: Option<u32>,
-    pub throttling_data: Throttling,
+    pub throttling_data: ThrottlingData,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ pub struct CpuUsage {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Throttling {
+pub struct ThrottlingData {
     pub periods: u64,
     pub throttled_periods: u64,
     pub throttled_time: u64,
@@ -68,7 +68,7 @@ pub struct Throttling {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Memory {
+pub struct ContainerMemoryStats {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,7 +83,7 @@ pub struct Memory {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Blkio {
+pub struct ContainerBlkioStats {
     pub io_service_bytes_recursive: Option<Vec<BlkioEntry>>,
     pub io_serviced_recursive: Option<Vec<BlkioEntry>>,
     pub io_queue_recursive: Option<Vec<BlkioEntry>>,
@@ -105,7 +105,7 @@ pub struct BlkioEntry {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Network {
+pub struct ContainerNetworkStats {
     pub rx_bytes: u64,
     pub rx_packets: u64,
     pub rx_errors: u64,

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 /// The header with the key that encrypts a snapshot. It is sent only over the socket, or between nodes.
-pub const SNAPSHOT_KEY: &str = "hoist-snapshot-key";
+pub const SNAPSHOT_KEY_HEADER: &str = "hoist-snapshot-key";
 
 /// `POST /swarm/init`
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Init {
+pub struct SwarmInitRequest {
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
@@ -26,7 +26,7 @@ pub struct Init {
 /// `POST /swarm/join`
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Join {
+pub struct SwarmJoinRequest {
     pub listen_addr: String,
     pub advertise_addr: String,
     pub data_path_addr: String,
@@ -38,7 +38,7 @@ pub struct Join {
 /// `POST /swarm/unlock`
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Unlock {
+pub struct SwarmUnlockRequest {
     pub unlock_key: String,
 }
 
@@ -47,9 +47,9 @@ pub struct Unlock {
 pub struct SwarmSpec {
     pub name: String,
     pub labels: Option<BTreeMap<String, String>>,
-    pub orchestration: Option<Orchestration>,
-    pub raft: Option<Raft>,
-    pub dispatcher: Option<Dispatcher>,
+    pub orchestration: Option<SwarmOrchestrationConfig>,
+    pub raft: Option<SwarmRaftConfig>,
+    pub dispatcher: Option<SwarmDispatcherConfig>,
     #[serde(rename = "CAConfig")]
     pub ca_config: Option<CaConfig>,
     pub encryption_config: Option<EncryptionConfig>,
@@ -58,13 +58,13 @@ pub struct SwarmSpec {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Orchestration {
+pub struct SwarmOrchestrationConfig {
     pub task_history_retention_limit: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Raft {
+pub struct SwarmRaftConfig {
     pub snapshot_interval: Option<u64>,
     pub keep_old_snapshots: Option<u64>,
     pub log_entries_for_slow_followers: Option<u64>,
@@ -74,7 +74,7 @@ pub struct Raft {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Dispatcher {
+pub struct SwarmDispatcherConfig {
     /// Nanoseconds.
     pub heartbeat_period: Option<i64>,
 }

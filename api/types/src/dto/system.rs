@@ -9,9 +9,9 @@ use super::{container, image, volume};
 /// `SystemVersion`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Version {
+pub struct SystemVersionResponse {
     pub platform: PlatformName,
-    pub components: Vec<Component>,
+    pub components: Vec<ComponentVersion>,
     pub version: String,
     pub api_version: String,
     #[serde(rename = "MinAPIVersion")]
@@ -32,7 +32,7 @@ pub struct PlatformName {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Component {
+pub struct ComponentVersion {
     pub name: String,
     pub version: String,
     pub details: BTreeMap<String, String>,
@@ -41,7 +41,7 @@ pub struct Component {
 /// `SystemInfo`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Info {
+pub struct SystemInfoResponse {
     #[serde(rename = "ID")]
     pub id: String,
     pub containers: usize,
@@ -51,7 +51,7 @@ pub struct Info {
     pub images: usize,
     pub driver: String,
     pub driver_status: Vec<(String, String)>,
-    pub plugins: Plugins,
+    pub plugins: PluginsInfo,
     pub memory_limit: bool,
     pub swap_limit: bool,
     pub cpu_cfs_period: bool,
@@ -102,18 +102,18 @@ pub struct Info {
     pub server_version: String,
     pub runtimes: BTreeMap<String, RuntimeInfo>,
     pub default_runtime: String,
-    pub swarm: Swarm,
+    pub swarm: SwarmInfo,
     pub live_restore_enabled: bool,
     pub isolation: String,
     pub init_binary: String,
-    pub containerd_commit: Commit,
-    pub runc_commit: Commit,
-    pub init_commit: Commit,
+    pub containerd_commit: ComponentCommit,
+    pub runc_commit: ComponentCommit,
+    pub init_commit: ComponentCommit,
     pub security_options: Vec<String>,
     pub default_address_pools: Vec<AddressPool>,
     /// From version 1.49 on.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub firewall_backend: Option<Firewall>,
+    pub firewall_backend: Option<FirewallInfo>,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
     /// From version 1.50 on.
@@ -133,7 +133,7 @@ pub struct DiscoveredDevice {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Plugins {
+pub struct PluginsInfo {
     pub volume: Vec<String>,
     pub network: Vec<String>,
     pub authorization: Option<Vec<String>>,
@@ -168,7 +168,7 @@ pub struct RuntimeInfo {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Swarm {
+pub struct SwarmInfo {
     #[serde(rename = "NodeID")]
     pub node_id: String,
     pub node_addr: String,
@@ -184,12 +184,12 @@ pub struct Swarm {
     pub cluster: Option<serde_json::Value>,
     /// Hoist's addition: the end of this manager's log.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub log: Option<LogEnd>,
+    pub log: Option<RaftLogEnd>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct LogEnd {
+pub struct RaftLogEnd {
     pub term: u64,
     pub index: u64,
 }
@@ -202,14 +202,14 @@ pub struct RemoteManager {
     pub addr: String,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Commit {
+pub struct ComponentCommit {
     #[serde(rename = "ID")]
     pub id: String,
 }
@@ -225,15 +225,15 @@ pub struct AddressPool {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Firewall {
+pub struct FirewallInfo {
     #[serde(rename = "Driver")]
     pub driver: String,
 }
 
-/// `EventMessage`.
+/// An entry of `GET /events`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Event {
+pub struct EventMessage {
     /// Up to version 1.51, like the next two fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
@@ -246,7 +246,7 @@ pub struct Event {
     #[serde(rename = "Action")]
     pub action: String,
     #[serde(rename = "Actor")]
-    pub actor: Actor,
+    pub actor: EventActor,
     pub scope: String,
     pub time: i64,
     #[serde(rename = "timeNano")]
@@ -255,7 +255,7 @@ pub struct Event {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Actor {
+pub struct EventActor {
     #[serde(rename = "ID")]
     pub id: String,
     #[serde(rename = "Attributes")]
@@ -269,21 +269,21 @@ pub struct DiskUsage {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layers_size: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub images: Option<Vec<image::Summary>>,
+    pub images: Option<Vec<image::ImageListEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub containers: Option<Vec<container::Summary>>,
+    pub containers: Option<Vec<container::ContainerListEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes: Option<Vec<volume::Volume>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_cache: Option<Vec<BuildCache>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub image_usage: Option<Usage<image::Summary>>,
+    pub image_usage: Option<ObjectDiskUsage<image::ImageListEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub container_usage: Option<Usage<container::Summary>>,
+    pub container_usage: Option<ObjectDiskUsage<container::ContainerListEntry>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub volume_usage: Option<Usage<volume::Volume>>,
+    pub volume_usage: Option<ObjectDiskUsage<volume::Volume>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub build_cache_usage: Option<Usage<BuildCache>>,
+    pub build_cache_usage: Option<ObjectDiskUsage<BuildCache>>,
 }
 
 /// A cached result of builds.
@@ -308,7 +308,7 @@ pub struct BuildCache {
 /// The disk usage of one type of object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Usage<T> {
+pub struct ObjectDiskUsage<T> {
     pub active_count: i64,
     pub total_count: i64,
     pub reclaimable: i64,

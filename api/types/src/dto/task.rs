@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::service::{PortConfig, TaskSpec, Version};
+use super::service::{ObjectVersion, PortConfig, TaskSpec};
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Task {
     #[serde(rename = "ID")]
     pub id: String,
-    pub version: Version,
+    pub version: ObjectVersion,
     pub created_at: String,
     pub updated_at: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -32,7 +32,7 @@ pub struct Task {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks_attachments: Vec<serde_json::Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub job_iteration: Option<Version>,
+    pub job_iteration: Option<ObjectVersion>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature is serde's")]

@@ -40,7 +40,7 @@ pub struct VolumeList {
 /// The body of `POST /volumes/create`.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Create {
+pub struct VolumeCreateRequest {
     pub name: String,
     pub driver: String,
     pub driver_opts: BTreeMap<String, String>,
@@ -50,7 +50,7 @@ pub struct Create {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Pruned {
+pub struct VolumePruneResponse {
     pub volumes_deleted: Option<Vec<String>>,
     pub space_reclaimed: u64,
 }

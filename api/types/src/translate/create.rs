@@ -2,24 +2,24 @@
 
 use std::{str::FromStr, time::Duration};
 
-use hoist_proto::spec::{ContainerSpec, Healthcheck, NetworkMode, Noted};
+use hoist_proto::spec::{ContainerSpec, Healthcheck, NetworkMode, StoredClientSettings};
 
 use super::{host, mounts, networks, ports};
 use crate::{
-    ApiVersion, Refusal,
+    ApiVersion, InvalidRequest,
     dto::config::{Config, HealthConfig},
 };
 
 /// The parameters of the request besides its body.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Query<'a> {
+pub struct CreateContainerQuery<'a> {
     pub name: Option<&'a str>,
     pub platform: Option<&'a str>,
 }
 
 /// The specification, with warnings for the user.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Translated {
+pub struct TranslatedContainer {
     pub spec: ContainerSpec,
     pub warnings: Vec<String>,
 }
@@ -28,7 +28,11 @@ pub struct Translated {
 ///
 /// # Errors
 /// 400 for invalid and unsupported values, with the field's name.
-pub fn container(query: Query<'_>, mut body: Config, version: ApiVersion) -> Result<Translated, Refusal> {
+pub fn container(
+    query: CreateContainerQuery<'_>,
+    mut body: Config,
+    version: ApiVersion,
+) -> Result<TranslatedContainer, InvalidRequest> {
     let mut host = *body.host_config.take().unwrap_or_default();
     if version < ApiVersion(1, 44) {
         mounts::read_only_alone(&mut host);
@@ -36,13 +40,13 @@ pub fn container(query: Query<'_>, mut body: Config, version: ApiVersion) -> Res
     let networking = body.networking_config.take().unwrap_or_default();
     if version < ApiVersion(1, 44) && networking.endpoints_config.len() > 1 {
         let names: Vec<&str> = networking.endpoints_config.keys().map(String::as_str).collect();
-        return Err(Refusal::new(format!(
+        return Err(InvalidRequest::new(format!(
             "Container cannot be created with multiple network endpoints: {} (API version 1.44 and newer can)",
             names.join(", ")
         )));
     }
     let mut warnings = Vec::new();
-    let noted = Noted {
+    let noted = StoredClientSettings {
         attached: [body.attach_stdin, body.attach_stdout, body.attach_stderr],
         console_size: host.console_size,
         id_file: host.container_id_file.clone(),
@@ -61,13 +65,13 @@ pub fn container(query: Query<'_>, mut body: Config, version: ApiVersion) -> Res
     host::apply(&mut spec, host, version, &mut warnings)?;
     config(&mut spec, body, &mut warnings)?;
     if spec.auto_remove && spec.restart != hoist_proto::spec::RestartPolicy::No {
-        return Err(Refusal::new("can't create 'AutoRemove' container with restart policy"));
+        return Err(InvalidRequest::new("can't create 'AutoRemove' container with restart policy"));
     }
-    Ok(Translated { spec, warnings })
+    Ok(TranslatedContainer { spec, warnings })
 }
 
 /// A container's name, without the slash that older clients put before it.
-fn name(text: &str) -> Result<String, Refusal> {
+fn name(text: &str) -> Result<String, InvalidRequest> {
     let name = text.strip_prefix('/').unwrap_or(text);
     let mut chars = name.chars();
     let valid = chars.next().is_some_and(|c| c.is_ascii_alphanumeric())
@@ -76,22 +80,22 @@ fn name(text: &str) -> Result<String, Refusal> {
     if valid {
         Ok(name.to_owned())
     } else {
-        Err(Refusal::new(format!("Invalid container name ({text}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")))
+        Err(InvalidRequest::new(format!("Invalid container name ({text}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")))
     }
 }
 
-fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) -> Result<(), Refusal> {
+fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) -> Result<(), InvalidRequest> {
     if body.image.is_empty() {
-        return Err(Refusal::new("no image was given: Image is empty"));
+        return Err(InvalidRequest::new("no image was given: Image is empty"));
     }
     if let Some(bad) = body.env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
-        return Err(Refusal::new(format!("invalid environment variable: {bad}")));
+        return Err(InvalidRequest::new(format!("invalid environment variable: {bad}")));
     }
     if body.on_build.is_some_and(|list| !list.is_empty()) {
-        return Err(Refusal::new("OnBuild is a part of images; a container cannot have it"));
+        return Err(InvalidRequest::new("OnBuild is a part of images; a container cannot have it"));
     }
     if body.args_escaped {
-        return Err(Refusal::new("ArgsEscaped is supported on Windows only"));
+        return Err(InvalidRequest::new("ArgsEscaped is supported on Windows only"));
     }
     if body.shell.is_some_and(|shell| !shell.is_empty()) {
         warnings.push("Shell is a part of images and has no effect on a container".to_owned());
@@ -106,7 +110,9 @@ fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) ->
     spec.env = body.env;
     spec.working_dir = text(body.working_dir);
     if let Some(dir) = spec.working_dir.as_deref().filter(|dir| !dir.starts_with('/')) {
-        return Err(Refusal::new(format!("the working directory '{dir}' is invalid, it needs to be an absolute path")));
+        return Err(InvalidRequest::new(format!(
+            "the working directory '{dir}' is invalid, it needs to be an absolute path"
+        )));
     }
     spec.user = text(body.user);
     spec.hostname = text(body.hostname);
@@ -126,11 +132,13 @@ fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) ->
     Ok(())
 }
 
-pub fn healthcheck(config: HealthConfig) -> Result<Healthcheck, Refusal> {
+pub fn healthcheck(config: HealthConfig) -> Result<Healthcheck, InvalidRequest> {
     if let Some(first) = config.test.first()
         && !matches!(first.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")
     {
-        return Err(Refusal::new(format!("unknown type of healthcheck {first:?}: expected NONE, CMD or CMD-SHELL")));
+        return Err(InvalidRequest::new(format!(
+            "unknown type of healthcheck {first:?}: expected NONE, CMD or CMD-SHELL"
+        )));
     }
     let times = [
         ("Interval", config.interval),
@@ -139,13 +147,13 @@ pub fn healthcheck(config: HealthConfig) -> Result<Healthcheck, Refusal> {
         ("StartInterval", config.start_interval),
     ];
     if let Some((name, _)) = times.iter().find(|(_, nanos)| *nanos != 0 && *nanos < 1_000_000) {
-        return Err(Refusal::new(format!("{name} in Healthcheck cannot be less than 1ms")));
+        return Err(InvalidRequest::new(format!("{name} in Healthcheck cannot be less than 1ms")));
     }
     if config.retries < 0 {
-        return Err(Refusal::new("Retries in Healthcheck cannot be negative"));
+        return Err(InvalidRequest::new("Retries in Healthcheck cannot be negative"));
     }
     if u32::try_from(config.retries).is_err() {
-        return Err(Refusal::new(format!("Retries in Healthcheck cannot be {}", config.retries)));
+        return Err(InvalidRequest::new(format!("Retries in Healthcheck cannot be {}", config.retries)));
     }
     Ok(config.into())
 }
@@ -156,8 +164,8 @@ pub fn text(value: String) -> Option<String> {
 }
 
 /// Parses a part of the body, with an error that names the field.
-pub fn parsed<T: FromStr>(field: &str, value: &str, expected: &str) -> Result<T, Refusal> {
-    value.parse().map_err(|_| Refusal::new(format!("invalid {field} {value:?}: expected {expected}")))
+pub fn parsed<T: FromStr>(field: &str, value: &str, expected: &str) -> Result<T, InvalidRequest> {
+    value.parse().map_err(|_| InvalidRequest::new(format!("invalid {field} {value:?}: expected {expected}")))
 }
 
 #[cfg(test)]
@@ -165,12 +173,16 @@ mod tests {
     use super::*;
     use crate::json;
 
-    fn translate(json: &str) -> Result<Translated, Refusal> {
-        container(Query { name: Some("/web"), platform: None }, json::parse(json.as_bytes())?, ApiVersion::NEWEST)
+    fn translate(json: &str) -> Result<TranslatedContainer, InvalidRequest> {
+        container(
+            CreateContainerQuery { name: Some("/web"), platform: None },
+            json::parse(json.as_bytes())?,
+            ApiVersion::NEWEST,
+        )
     }
 
     #[test]
-    fn a_plain_container() {
+    fn plain_create_request_translates_to_spec() {
         let made = translate(
             r#"{"Image":"busybox","Cmd":"ls","Entrypoint":null,"Env":["A=b","C"],"Tty":true,"Labels":{"x":"y"},
                 "Healthcheck":{"Test":["CMD","true"],"Interval":2000000000},"StopTimeout":3}"#,
@@ -186,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_by_name() {
+    fn invalid_create_request_error_names_the_field() {
         for (json, message) in [
             ("{}", "Image is empty"),
             (r#"{"Image":"x","Env":["=x"]}"#, "invalid environment variable: =x"),
@@ -200,7 +212,11 @@ mod tests {
             let err = translate(json).unwrap_err();
             assert!(err.message.contains(message), "{json}: {}", err.message);
         }
-        let err = container(Query { name: Some("a b"), platform: None }, Config::default(), ApiVersion::NEWEST);
+        let err = container(
+            CreateContainerQuery { name: Some("a b"), platform: None },
+            Config::default(),
+            ApiVersion::NEWEST,
+        );
         assert!(err.unwrap_err().message.starts_with("Invalid container name (a b)"));
     }
 }

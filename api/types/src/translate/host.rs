@@ -3,17 +3,17 @@
 use hoist_proto::spec::{ContainerSpec, Logging, NamespaceMode, Namespaces};
 
 use super::{create::text, resources, security};
-use crate::{ApiVersion, Refusal, dto::host_config::HostConfig};
+use crate::{ApiVersion, InvalidRequest, dto::host_config::HostConfig};
 
 pub fn apply(
     spec: &mut ContainerSpec,
     mut host: HostConfig,
     version: ApiVersion,
     warnings: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidRequest> {
     refuse_foreign(&host)?;
     if host.annotations.contains_key("") {
-        return Err(Refusal::new("invalid Annotations: the empty string is not permitted as an annotation key"));
+        return Err(InvalidRequest::new("invalid Annotations: the empty string is not permitted as an annotation key"));
     }
     spec.resources = resources::limits(&mut host, version)?;
     spec.security = security::security(&host)?;
@@ -29,10 +29,10 @@ pub fn apply(
         let (name, address) = entry
             .split_once([':', '='])
             .filter(|(name, address)| !name.is_empty() && !address.is_empty())
-            .ok_or_else(|| Refusal::new(format!("bad format for add-host: \"{entry}\"")))?;
+            .ok_or_else(|| InvalidRequest::new(format!("bad format for add-host: \"{entry}\"")))?;
         let address = address.trim_start_matches('[').trim_end_matches(']');
         if address != "host-gateway" && address.parse::<std::net::IpAddr>().is_err() {
-            return Err(Refusal::new(format!("invalid IP address in add-host: \"{address}\"")));
+            return Err(InvalidRequest::new(format!("invalid IP address in add-host: \"{address}\"")));
         }
         spec.extra_hosts.push((name.to_owned(), address.to_owned()));
     }
@@ -48,13 +48,15 @@ pub fn apply(
         0 => None,
         adjustment @ -1000..=1000 => Some(adjustment),
         other => {
-            return Err(Refusal::new(format!("Invalid value {other}, range for oom score adj is [-1000, 1000]")));
+            return Err(InvalidRequest::new(format!(
+                "Invalid value {other}, range for oom score adj is [-1000, 1000]"
+            )));
         }
     };
     spec.shm_size = match host.shm_size {
         0 => None,
         size if size < 0 => {
-            return Err(Refusal::new(format!("SHM size can not be less than 0 (it is {size})")));
+            return Err(InvalidRequest::new(format!("SHM size can not be less than 0 (it is {size})")));
         }
         size => Some(size.unsigned_abs()),
     };
@@ -70,7 +72,7 @@ pub fn apply(
 }
 
 /// Refuses fields that exist only on other systems.
-fn refuse_foreign(host: &HostConfig) -> Result<(), Refusal> {
+fn refuse_foreign(host: &HostConfig) -> Result<(), InvalidRequest> {
     let given = [
         ("Isolation", !host.isolation.is_empty() && !host.isolation.eq_ignore_ascii_case("default")),
         ("CpuCount", host.cpu_count != 0),
@@ -79,16 +81,16 @@ fn refuse_foreign(host: &HostConfig) -> Result<(), Refusal> {
         ("IOMaximumBandwidth", host.io_maximum_bandwidth != 0),
     ];
     if let Some((name, _)) = given.iter().find(|(_, given)| *given) {
-        return Err(Refusal::new(format!("{name} is supported on Windows only")));
+        return Err(InvalidRequest::new(format!("{name} is supported on Windows only")));
     }
     if !host.cgroup.is_empty() {
-        return Err(Refusal::new(format!("invalid Cgroup {:?}: not supported on this platform", host.cgroup)));
+        return Err(InvalidRequest::new(format!("invalid Cgroup {:?}: not supported on this platform", host.cgroup)));
     }
     Ok(())
 }
 
-fn namespaces(host: &HostConfig, version: ApiVersion) -> Result<Namespaces, Refusal> {
-    let refuse = |kind: &str, mode: &str| Refusal::new(format!("invalid {kind} mode: {mode}"));
+fn namespaces(host: &HostConfig, version: ApiVersion) -> Result<Namespaces, InvalidRequest> {
+    let refuse = |kind: &str, mode: &str| InvalidRequest::new(format!("invalid {kind} mode: {mode}"));
     let container = |mode: &str| {
         mode.strip_prefix("container:")
             .filter(|name| !name.is_empty())
@@ -135,14 +137,14 @@ fn namespaces(host: &HostConfig, version: ApiVersion) -> Result<Namespaces, Refu
 mod tests {
     use super::*;
 
-    fn applied(host: HostConfig) -> Result<ContainerSpec, Refusal> {
+    fn applied(host: HostConfig) -> Result<ContainerSpec, InvalidRequest> {
         let mut spec = ContainerSpec::default();
         apply(&mut spec, host, ApiVersion::NEWEST, &mut Vec::new())?;
         Ok(spec)
     }
 
     #[test]
-    fn namespaces_in_all_modes() {
+    fn all_namespace_modes_are_translated() {
         let spec = applied(HostConfig {
             pid_mode: "container:db".into(),
             ipc_mode: "shareable".into(),
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_in_both_forms() {
+    fn extra_hosts_parse_in_both_forms() {
         let host = HostConfig {
             extra_hosts: Some(vec!["a:10.0.0.1".into(), "b=host-gateway".into(), "c:::1".into(), "d:[::2]".into()]),
             ..HostConfig::default()

@@ -4,7 +4,7 @@ use hoist_proto::spec::{ContainerSpec, Mount, MountKind};
 
 use super::create::text;
 use crate::{
-    Refusal,
+    InvalidRequest,
     dto::{config::Config, host_config::HostConfig, mount as dto},
 };
 
@@ -13,7 +13,7 @@ pub fn apply(
     config: &Config,
     host: &HostConfig,
     warnings: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidRequest> {
     let driver = text(host.volume_driver.clone());
     for bind in host.binds.iter().flatten() {
         let mut mount = bind_text(bind)?;
@@ -53,17 +53,17 @@ pub fn read_only_alone(host: &mut HostConfig) {
     }
 }
 
-fn add(spec: &mut ContainerSpec, mount: Mount) -> Result<(), Refusal> {
+fn add(spec: &mut ContainerSpec, mount: Mount) -> Result<(), InvalidRequest> {
     if spec.mounts.iter().any(|other| other.target == mount.target) {
-        return Err(Refusal::new(format!("Duplicate mount point: {}", mount.target)));
+        return Err(InvalidRequest::new(format!("Duplicate mount point: {}", mount.target)));
     }
     spec.mounts.push(mount);
     Ok(())
 }
 
 /// `/host/path:/target[:options]`, `name:/target[:options]` or `/target`.
-fn bind_text(text: &str) -> Result<Mount, Refusal> {
-    let refuse = |why: &str| Refusal::new(format!("invalid volume specification: '{text}': {why}"));
+fn bind_text(text: &str) -> Result<Mount, InvalidRequest> {
+    let refuse = |why: &str| InvalidRequest::new(format!("invalid volume specification: '{text}': {why}"));
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts.as_slice() {
         [target] => ("", *target, ""),
@@ -99,15 +99,15 @@ fn bind_text(text: &str) -> Result<Mount, Refusal> {
     Ok(mount)
 }
 
-pub fn mount_object(asked: &dto::Mount) -> Result<Mount, Refusal> {
-    let refuse = |why: String| Refusal::new(format!("invalid mount config for type \"{}\": {why}", asked.kind));
+pub fn mount_object(asked: &dto::Mount) -> Result<Mount, InvalidRequest> {
+    let refuse = |why: String| InvalidRequest::new(format!("invalid mount config for type \"{}\": {why}", asked.kind));
     let kind = match asked.kind.as_str() {
         "bind" => MountKind::Bind,
         "volume" => MountKind::Volume,
         "tmpfs" => MountKind::Tmpfs,
         "image" => MountKind::Image,
         "npipe" | "cluster" => return Err(refuse("it is not supported on this node".to_owned())),
-        _ => return Err(Refusal::new(format!("mount type unknown: {:?}", asked.kind))),
+        _ => return Err(InvalidRequest::new(format!("mount type unknown: {:?}", asked.kind))),
     };
     for (field, given, belongs) in [
         ("BindOptions", asked.bind_options.is_some(), MountKind::Bind),
@@ -164,7 +164,7 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, Refusal> {
             .ok()
             .filter(|mode| *mode <= 0o7777)
             .map(|mode| Some(mode).filter(|mode| *mode > 0))
-            .ok_or_else(|| refuse(format!("mode {:o} is none", options.mode)))?;
+            .ok_or_else(|| refuse(format!("mode {:o} is not a valid file mode", options.mode)))?;
         mount.tmpfs_options = options.options.iter().map(|pair| pair.join("=")).collect();
     }
     Ok(mount)
@@ -173,8 +173,8 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, Refusal> {
 /// A mount of a service's tasks, whose source may have placeholders that each task fills in.
 ///
 /// # Errors
-/// Those of [`mount_object`].
-pub fn task_mount(asked: &dto::Mount) -> Result<Mount, Refusal> {
+/// The same errors as [`mount_object`].
+pub fn task_mount(asked: &dto::Mount) -> Result<Mount, InvalidRequest> {
     let (mut plain, mut rest) = (String::new(), asked.source.as_str());
     while let Some((before, (_, after))) =
         rest.split_once("{{").and_then(|(before, after)| Some((before, after.split_once("}}")?)))
@@ -213,15 +213,15 @@ fn bind_options(mount: &mut Mount, options: &dto::BindOptions) -> Result<(), Str
 }
 
 /// An absolute path that is not the root, without doubled or trailing slashes.
-fn absolute(path: &str, whole: &str) -> Result<String, Refusal> {
+fn absolute(path: &str, whole: &str) -> Result<String, InvalidRequest> {
     if !path.starts_with('/') {
-        return Err(Refusal::new(format!(
+        return Err(InvalidRequest::new(format!(
             "invalid volume specification: '{whole}': invalid mount path: '{path}' mount path must be absolute"
         )));
     }
     let path = clean(path);
     if path == "/" {
-        return Err(Refusal::new(format!("invalid volume specification: '{whole}': destination can't be '/'")));
+        return Err(InvalidRequest::new(format!("invalid volume specification: '{whole}': destination can't be '/'")));
     }
     Ok(path)
 }
@@ -241,14 +241,14 @@ fn clean(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-fn volume_name(name: &str) -> Result<String, Refusal> {
+fn volume_name(name: &str) -> Result<String, InvalidRequest> {
     let mut chars = name.chars();
     let valid = chars.next().is_some_and(|c| c.is_ascii_alphanumeric())
         && chars.all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-'));
     if valid && name.len() > 1 {
         Ok(name.to_owned())
     } else {
-        Err(Refusal::new(format!(
+        Err(InvalidRequest::new(format!(
             "create {name}: \"{name}\" includes invalid characters for a local volume name, only \"[a-zA-Z0-9][a-zA-Z0-9_.-]\" are allowed. If you intended to pass a host directory, use absolute path"
         )))
     }
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
     use crate::json;
 
-    fn mounts(json: &str) -> Result<Vec<Mount>, Refusal> {
+    fn mounts(json: &str) -> Result<Vec<Mount>, InvalidRequest> {
         let mut config: Config = json::parse(json.as_bytes())?;
         let host = *config.host_config.take().unwrap_or_default();
         let mut spec = ContainerSpec::default();
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn binds() {
+    fn bind_strings_are_parsed() {
         let got = mounts(r#"{"HostConfig":{"Binds":["/a//b/:/c:ro,rshared,z","data:/d:nocopy","/e"]}}"#).unwrap();
         assert_eq!(got[0].source.as_deref(), Some("/a/b"));
         assert!(got[0].read_only && got[0].create_host_path);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn mounts_of_every_kind() {
+    fn all_mount_types_are_translated() {
         let got = mounts(
             r#"{"Volumes":{"/v":{},"/t":{}},"HostConfig":{"Tmpfs":{"/t":"size=1m,noexec"},"Mounts":[
                 {"Type":"tmpfs","Target":"/u","TmpfsOptions":{"SizeBytes":10,"Mode":1023,"Options":[["noexec"],["nr_inodes","5"]]}},
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_mounts_are_rejected() {
         for (json, message) in [
             (r#"{"HostConfig":{"Binds":["a:b"]}}"#, "mount path must be absolute"),
             (r#"{"HostConfig":{"Binds":["./a:/b"]}}"#, "use absolute path"),

@@ -4,7 +4,7 @@ use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode};
 
 use super::create::{parsed, text};
 use crate::{
-    Refusal,
+    InvalidRequest,
     dto::{
         config::Config,
         endpoint::{EndpointSettings, NetworkingConfig},
@@ -13,21 +13,21 @@ use crate::{
 };
 
 /// The driver option by which Docker's clients name the interface in the container.
-const INTERFACE: &str = "com.docker.network.endpoint.ifname";
+const INTERFACE_NAME_OPTION: &str = "com.docker.network.endpoint.ifname";
 
 pub fn apply(
     spec: &mut ContainerSpec,
     config: &Config,
     host: &HostConfig,
     networking: NetworkingConfig,
-) -> Result<(), Refusal> {
+) -> Result<(), InvalidRequest> {
     let mode = host.network_mode.as_str();
     let mut endpoints = networking.endpoints_config;
     let alone = match mode {
         "none" => Some(NetworkMode::None),
         "host" => Some(NetworkMode::Host),
         _ => match mode.strip_prefix("container:") {
-            Some("") => return Err(Refusal::new("invalid network mode: container: needs a name or id")),
+            Some("") => return Err(InvalidRequest::new("invalid network mode: container: needs a name or id")),
             Some(name) => Some(NetworkMode::Container(name.to_owned())),
             None => None,
         },
@@ -59,7 +59,7 @@ pub fn apply(
             let network = "bridge".to_owned();
             spec.networks.push(NetworkAttachment { network, mac: Some(mac.clone()), ..NetworkAttachment::default() });
         } else if spec.networks[0].mac.as_ref() != Some(mac) {
-            return Err(Refusal::new(
+            return Err(InvalidRequest::new(
                 "the container-wide MAC address must match the endpoint-specific MAC address for the main network, or be left empty",
             ));
         }
@@ -68,10 +68,12 @@ pub fn apply(
 }
 
 /// Refuses options that need a network of the container's own.
-fn refuse_beside(mode: &str, config: &Config, host: &HostConfig, other: Option<&String>) -> Result<(), Refusal> {
-    let conflict = |what: &str| Err(Refusal::new(format!("conflicting options: {what} and the network mode")));
+fn refuse_beside(mode: &str, config: &Config, host: &HostConfig, other: Option<&String>) -> Result<(), InvalidRequest> {
+    let conflict = |what: &str| Err(InvalidRequest::new(format!("conflicting options: {what} and the network mode")));
     if let Some(other) = other {
-        return Err(Refusal::new(format!("container cannot be connected to network {other} with network mode {mode}")));
+        return Err(InvalidRequest::new(format!(
+            "container cannot be connected to network {other} with network mode {mode}"
+        )));
     }
     if mode.starts_with("container:") {
         if !config.hostname.is_empty() {
@@ -103,9 +105,9 @@ fn refuse_beside(mode: &str, config: &Config, host: &HostConfig, other: Option<&
 ///
 /// # Errors
 /// 400 for an invalid address.
-pub fn endpoint(network: &str, settings: EndpointSettings) -> Result<NetworkAttachment, Refusal> {
+pub fn endpoint(network: &str, settings: EndpointSettings) -> Result<NetworkAttachment, InvalidRequest> {
     if network.is_empty() {
-        return Err(Refusal::new("a network without a name"));
+        return Err(InvalidRequest::new("a network without a name"));
     }
     let ipam = settings.ipam_config.unwrap_or_default();
     let mut driver_options = settings.driver_opts.unwrap_or_default();
@@ -121,7 +123,7 @@ pub fn endpoint(network: &str, settings: EndpointSettings) -> Result<NetworkAtta
             .map(|text| parsed("link-local address", text, "an IP address"))
             .collect::<Result<_, _>>()?,
         mac: text(settings.mac_address),
-        interface_name: driver_options.remove(INTERFACE),
+        interface_name: driver_options.remove(INTERFACE_NAME_OPTION),
         driver_options,
         priority: 0,
         gateway_priority: settings.gw_priority,
@@ -133,7 +135,7 @@ mod tests {
     use super::*;
     use crate::json;
 
-    fn networks(json: &str) -> Result<ContainerSpec, Refusal> {
+    fn networks(json: &str) -> Result<ContainerSpec, InvalidRequest> {
         let mut config: Config = json::parse(json.as_bytes())?;
         let host = *config.host_config.take().unwrap_or_default();
         let networking = config.networking_config.take().unwrap_or_default();
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mode_s_network_comes_first() {
+    fn network_from_network_mode_comes_first() {
         let spec = networks(
             r#"{"HostConfig":{"NetworkMode":"web"},"NetworkingConfig":{"EndpointsConfig":{
                 "api":{"Aliases":["x"]},"web":{"IPAMConfig":{"IPv4Address":"10.1.0.5"},"GwPriority":3}}}}"#,
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn modes_without_networks() {
+    fn special_network_modes_attach_no_networks() {
         assert_eq!(networks(r#"{"HostConfig":{"NetworkMode":"default"}}"#).unwrap().networks, []);
         assert_eq!(networks(r#"{"HostConfig":{"NetworkMode":"host"}}"#).unwrap().network_mode, NetworkMode::Host);
         let other = r#"{"HostConfig":{"NetworkMode":"none"},"NetworkingConfig":{"EndpointsConfig":{"web":{}}}}"#;

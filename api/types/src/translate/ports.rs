@@ -6,11 +6,11 @@ use hoist_proto::spec::{ContainerSpec, PortSpec, Protocol, PublishMode};
 
 use super::create::parsed;
 use crate::{
-    Refusal,
+    InvalidRequest,
     dto::{config::Config, endpoint::PortBinding, host_config::HostConfig},
 };
 
-pub fn apply(spec: &mut ContainerSpec, config: &Config, host: &HostConfig) -> Result<(), Refusal> {
+pub fn apply(spec: &mut ContainerSpec, config: &Config, host: &HostConfig) -> Result<(), InvalidRequest> {
     for key in config.exposed_ports.keys() {
         let (range, protocol) = container_ports(key)?;
         spec.expose.push(show(range, protocol));
@@ -40,28 +40,28 @@ fn show((first, last): (u16, u16), protocol: Protocol) -> String {
 }
 
 /// `80`, `80/tcp`, `8000-8010/udp`.
-fn container_ports(key: &str) -> Result<((u16, u16), Protocol), Refusal> {
+fn container_ports(key: &str) -> Result<((u16, u16), Protocol), InvalidRequest> {
     let (ports, protocol) = key.split_once('/').unwrap_or((key, "tcp"));
     let protocol = parsed("protocol of port", protocol, "tcp, udp or sctp")?;
     let range = range("port", ports)?;
     if range.0 == 0 {
-        return Err(Refusal::new(format!("invalid port {key:?}: 0 is not a port")));
+        return Err(InvalidRequest::new(format!("invalid port {key:?}: 0 is not a port")));
     }
     Ok((range, protocol))
 }
 
-fn range(field: &str, text: &str) -> Result<(u16, u16), Refusal> {
+fn range(field: &str, text: &str) -> Result<(u16, u16), InvalidRequest> {
     let expected = "a port or a range of ports";
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range: (u16, u16) = (parsed(field, first, expected)?, parsed(field, last, expected)?);
     if range.0 <= range.1 {
         Ok(range)
     } else {
-        Err(Refusal::new(format!("invalid {field} {text:?}: the range is empty")))
+        Err(InvalidRequest::new(format!("invalid {field} {text:?}: the range is empty")))
     }
 }
 
-fn published(range_in: (u16, u16), protocol: Protocol, binding: &PortBinding) -> Result<PortSpec, Refusal> {
+fn published(range_in: (u16, u16), protocol: Protocol, binding: &PortBinding) -> Result<PortSpec, InvalidRequest> {
     let host_ip: Option<IpAddr> = match binding.host_ip.trim_start_matches('[').trim_end_matches(']') {
         "" => None,
         text => Some(parsed("IP address to publish on", text, "an IPv4 or IPv6 address")?),
@@ -84,20 +84,20 @@ fn published(range_in: (u16, u16), protocol: Protocol, binding: &PortBinding) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dto::Empty;
+    use crate::dto::EmptyObject;
 
-    fn ports(key: &str, ip: &str, port: &str) -> Result<ContainerSpec, Refusal> {
+    fn ports(key: &str, ip: &str, port: &str) -> Result<ContainerSpec, InvalidRequest> {
         let binding = PortBinding { host_ip: ip.to_owned(), host_port: port.to_owned() };
         let host =
             HostConfig { port_bindings: [(key.to_owned(), Some(vec![binding]))].into(), ..HostConfig::default() };
-        let config = Config { exposed_ports: [("9/udp".to_owned(), Empty {})].into(), ..Config::default() };
+        let config = Config { exposed_ports: [("9/udp".to_owned(), EmptyObject {})].into(), ..Config::default() };
         let mut spec = ContainerSpec::default();
         apply(&mut spec, &config, &host)?;
         Ok(spec)
     }
 
     #[test]
-    fn one_port_and_a_range() {
+    fn single_port_and_port_range_are_translated() {
         let spec = ports("80/tcp", "127.0.0.1", "8080").unwrap();
         assert_eq!(spec.expose, ["9/udp", "80/tcp"]);
         assert_eq!(spec.ports[0].host_port, Some((8080, 8080)));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused() {
+    fn invalid_ports_are_rejected() {
         for (key, ip, port) in [
             ("x", "", ""),
             ("0/tcp", "", ""),

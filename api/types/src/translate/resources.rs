@@ -4,15 +4,15 @@ use hoist_proto::spec::{DeviceMapping, DeviceRequest, Resources, RestartPolicy, 
 
 use super::create::text;
 use crate::{
-    ApiVersion, Refusal,
+    ApiVersion, InvalidRequest,
     dto::host_config::{self as dto, HostConfig},
 };
 
 /// The lowest memory limit that Docker accepts.
-const LEAST_MEMORY: i64 = 6 << 20;
+const MIN_MEMORY_BYTES: i64 = 6 << 20;
 
 /// Translates the limits of a `HostConfig`, in which 0 means that a limit is not set.
-pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, Refusal> {
+pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, InvalidRequest> {
     check(host, version)?;
     let positive = |value: i64| (value > 0).then(|| value.unsigned_abs());
     let throttle = |list: Option<Vec<dto::ThrottleDevice>>| {
@@ -59,7 +59,7 @@ pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, R
 ///
 /// # Errors
 /// As [`limits`].
-pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion) -> Result<Resources, Refusal> {
+pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion) -> Result<Resources, InvalidRequest> {
     let given = host.clone();
     if host.memory == 0 {
         host.memory = now.memory.and_then(|now| i64::try_from(now).ok()).unwrap_or(0);
@@ -79,15 +79,15 @@ pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion
     Ok(limits)
 }
 
-fn check(host: &HostConfig, version: ApiVersion) -> Result<(), Refusal> {
-    let refuse = |message: String| Err(Refusal::new(message));
+fn check(host: &HostConfig, version: ApiVersion) -> Result<(), InvalidRequest> {
+    let refuse = |message: String| Err(InvalidRequest::new(message));
     if host.kernel_memory > 0 && version < ApiVersion(1, 42) {
         return refuse("KernelMemory is not supported: Linux has no such limit any more".to_owned());
     }
     if host.kernel_memory_tcp > 0 && version < ApiVersion(1, 52) {
         return refuse("KernelMemoryTCP is not supported".to_owned());
     }
-    if host.memory != 0 && host.memory < LEAST_MEMORY {
+    if host.memory != 0 && host.memory < MIN_MEMORY_BYTES {
         return refuse("Minimum memory limit allowed is 6MB".to_owned());
     }
     if host.memory_swap < -1 {
@@ -102,7 +102,7 @@ fn check(host: &HostConfig, version: ApiVersion) -> Result<(), Refusal> {
     if let Some(value) = host.memory_swappiness.filter(|value| !(-1..=100).contains(value)) {
         return refuse(format!("Invalid value: {value}, valid memory swappiness range is 0-100"));
     }
-    if host.memory_reservation != 0 && host.memory_reservation < LEAST_MEMORY {
+    if host.memory_reservation != 0 && host.memory_reservation < MIN_MEMORY_BYTES {
         return refuse("Minimum memory reservation allowed is 6MB".to_owned());
     }
     if host.memory > 0 && host.memory_reservation > host.memory {
@@ -131,12 +131,12 @@ fn check(host: &HostConfig, version: ApiVersion) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn device(device: dto::DeviceMapping) -> Result<DeviceMapping, Refusal> {
+fn device(device: dto::DeviceMapping) -> Result<DeviceMapping, InvalidRequest> {
     if device.path_on_host.is_empty() {
-        return Err(Refusal::new("Devices: PathOnHost is empty"));
+        return Err(InvalidRequest::new("Devices: PathOnHost is empty"));
     }
     if let Some(bad) = device.cgroup_permissions.chars().find(|c| !matches!(c, 'r' | 'w' | 'm')) {
-        return Err(Refusal::new(format!(
+        return Err(InvalidRequest::new(format!(
             "invalid device mode {:?} of {}: {bad:?} is none of r, w, m",
             device.cgroup_permissions, device.path_on_host
         )));
@@ -156,11 +156,11 @@ fn request(request: dto::DeviceRequest) -> DeviceRequest {
 }
 
 /// The limits per process.
-pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, Refusal> {
+pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, InvalidRequest> {
     list.into_iter()
         .map(|limit| {
             if limit.hard != -1 && (limit.soft > limit.hard || limit.soft == -1) {
-                return Err(Refusal::new(format!(
+                return Err(InvalidRequest::new(format!(
                     "ulimit soft limit must be less than or equal to hard limit: {} {} > {}",
                     limit.name, limit.soft, limit.hard
                 )));
@@ -174,10 +174,10 @@ pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, Refusal> {
 ///
 /// # Errors
 /// 400 for an unknown name, and for a retry count that the policy does not support.
-pub fn restart_policy(policy: &dto::RestartPolicy) -> Result<RestartPolicy, Refusal> {
+pub fn restart_policy(policy: &dto::RestartPolicy) -> Result<RestartPolicy, InvalidRequest> {
     let count = policy.maximum_retry_count;
     if count < 0 {
-        return Err(Refusal::new("invalid restart policy: maximum retry count cannot be negative"));
+        return Err(InvalidRequest::new("invalid restart policy: maximum retry count cannot be negative"));
     }
     let made = match policy.name.as_str() {
         "" | "no" => RestartPolicy::No,
@@ -185,17 +185,19 @@ pub fn restart_policy(policy: &dto::RestartPolicy) -> Result<RestartPolicy, Refu
         "unless-stopped" => RestartPolicy::UnlessStopped,
         "on-failure" => {
             let max_retries = u32::try_from(count)
-                .map_err(|_| Refusal::new("invalid restart policy: maximum retry count is too large"))?;
+                .map_err(|_| InvalidRequest::new("invalid restart policy: maximum retry count is too large"))?;
             return Ok(RestartPolicy::OnFailure { max_retries: (max_retries > 0).then_some(max_retries) });
         }
         other => {
-            return Err(Refusal::new(format!(
+            return Err(InvalidRequest::new(format!(
                 "invalid restart policy: unknown policy '{other}'; use one of 'no', 'always', 'on-failure', or 'unless-stopped'"
             )));
         }
     };
     if count > 0 {
-        return Err(Refusal::new("invalid restart policy: maximum retry count can only be used with 'on-failure'"));
+        return Err(InvalidRequest::new(
+            "invalid restart policy: maximum retry count can only be used with 'on-failure'",
+        ));
     }
     Ok(made)
 }
@@ -205,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zero_is_not_given() {
+    fn zero_limit_means_unset() {
         let limits = limits(&mut HostConfig::default(), ApiVersion::NEWEST).unwrap();
         assert_eq!(limits, Resources::default());
     }
@@ -226,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn restart_policies() {
+    fn restart_policies_are_parsed_and_validated() {
         let policy = |name: &str, count| {
             restart_policy(&dto::RestartPolicy { name: name.to_owned(), maximum_retry_count: count })
         };

@@ -3,10 +3,10 @@
 use hoist_proto::spec::{SeccompChoice, Security};
 use hoist_toolbox::json;
 
-use crate::{Refusal, dto::host_config::HostConfig};
+use crate::{InvalidRequest, dto::host_config::HostConfig};
 
 /// What a container's processes may do.
-pub fn security(host: &HostConfig) -> Result<Security, Refusal> {
+pub fn security(host: &HostConfig) -> Result<Security, InvalidRequest> {
     let mut security = Security {
         privileged: host.privileged,
         cap_add: host.cap_add.clone().unwrap_or_default(),
@@ -21,8 +21,8 @@ pub fn security(host: &HostConfig) -> Result<Security, Refusal> {
     Ok(security)
 }
 
-fn apply(security: &mut Security, option: &str) -> Result<(), Refusal> {
-    let refuse = || Refusal::new(format!("invalid --security-opt: {option:?}"));
+fn apply(security: &mut Security, option: &str) -> Result<(), InvalidRequest> {
+    let refuse = || InvalidRequest::new(format!("invalid --security-opt: {option:?}"));
     if option == "no-new-privileges" {
         security.no_new_privileges = true;
         return Ok(());
@@ -31,7 +31,7 @@ fn apply(security: &mut Security, option: &str) -> Result<(), Refusal> {
         security.selinux.push("disable".to_owned());
         return Ok(());
     }
-    // `key:value` is the older form; a profile's text may have either sign in it.
+    // `key:value` is the older form; a profile's text may contain either separator.
     let (key, value) = match (option.split_once('='), option.split_once(':')) {
         (Some(new), Some(old)) if old.0.len() < new.0.len() => old,
         (Some(new), _) => new,
@@ -48,7 +48,7 @@ fn apply(security: &mut Security, option: &str) -> Result<(), Refusal> {
         ("seccomp", value) if !value.is_empty() => {
             let valid = json::from_str::<serde_json::Value>(value).is_ok_and(|value| value.is_object());
             if !valid {
-                return Err(Refusal::new("decoding seccomp profile failed: it is not a JSON object"));
+                return Err(InvalidRequest::new("decoding seccomp profile failed: it is not a JSON object"));
             }
             security.seccomp = SeccompChoice::Profile(value.to_owned());
         }
@@ -69,13 +69,13 @@ fn is_label(value: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn options(options: &[&str]) -> Result<Security, Refusal> {
+    fn options(options: &[&str]) -> Result<Security, InvalidRequest> {
         let options = options.iter().map(|option| (*option).to_owned()).collect();
         security(&HostConfig { security_opt: Some(options), ..HostConfig::default() })
     }
 
     #[test]
-    fn options_in_both_forms() {
+    fn security_options_accept_equals_and_colon_forms() {
         let got = options(&[
             "no-new-privileges",
             "label:type:spc_t",

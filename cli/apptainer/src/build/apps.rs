@@ -6,19 +6,19 @@ use std::path::Path;
 use fs_err as fs;
 use hoist_toolbox::json;
 
-use super::definition::App;
+use super::definition::ScifApp;
 use super::{files, script_text};
 use crate::container::app;
 use crate::failure::Result;
-use crate::image::metadata::{self, DIRECTORY, Labels, write_script};
+use crate::image::metadata::{self, Labels, METADATA_DIR, write_script};
 
 /// Creates the directories, scripts and files of all apps. Returns the script that installs them, which runs after
 /// `%post`.
-pub(super) fn add(apps: &[App], root: &Path) -> Result<String> {
+pub(super) fn add(apps: &[ScifApp], root: &Path) -> Result<String> {
     let (mut install, mut shared) = (String::new(), "#!/bin/sh\n".to_owned());
     for app in apps {
         let name = &app.name;
-        let (base, data) = (format!("{}/{name}", app::APPS), format!("{}/{name}", app::DATA));
+        let (base, data) = (format!("{}/{name}", app::SCIF_APPS_DIR), format!("{}/{name}", app::SCIF_DATA_DIR));
         for directory in ["bin", "lib", "scif/env"].map(|part| format!("{base}/{part}")) {
             fs::create_dir_all(root.join(directory))?;
         }
@@ -61,28 +61,28 @@ pub(super) fn add(apps: &[App], root: &Path) -> Result<String> {
         shared.push_str(&exports(name));
     }
     if !apps.is_empty() {
-        fs::create_dir_all(root.join(DIRECTORY).join("env"))?;
+        fs::create_dir_all(root.join(METADATA_DIR).join("env"))?;
         write_script(root, "env/94-appsbase.sh", &shared)?;
-        write_script(root, "env/95-apps.sh", metadata::APPS)?;
+        write_script(root, "env/95-apps.sh", metadata::APPS_ENV_SCRIPT)?;
     }
     Ok(install)
 }
 
-/// The script with which the variables of an app begin.
+/// Returns the script that sets an app's base environment variables.
 fn variables(name: &str) -> String {
-    let (base, data) = (format!("/{}/{name}", app::APPS), format!("/{}/{name}", app::DATA));
+    let (base, data) = (format!("/{}/{name}", app::SCIF_APPS_DIR), format!("/{}/{name}", app::SCIF_DATA_DIR));
     format!(
         "#!/bin/sh\nexport SCIF_APPNAME=\"{name}\"\nexport SCIF_APPROOT=\"{base}\"\nexport SCIF_APPMETA=\"{base}/scif\"\n\
          export SCIF_DATA=\"/{}\"\nexport SCIF_APPDATA=\"{data}\"\nexport SCIF_APPINPUT=\"{data}/input\"\n\
          export SCIF_APPOUTPUT=\"{data}/output\"\n",
-        app::DATA
+        app::SCIF_DATA_DIR
     )
 }
 
 /// Variables with which programs find an app while another one is active.
 fn exports(name: &str) -> String {
     let id: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
-    let (base, data) = (format!("/{}/{name}", app::APPS), format!("/{}/{name}", app::DATA));
+    let (base, data) = (format!("/{}/{name}", app::SCIF_APPS_DIR), format!("/{}/{name}", app::SCIF_DATA_DIR));
     let parts = [
         ("DATA", data),
         ("META", format!("{base}/scif")),

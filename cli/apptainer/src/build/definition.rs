@@ -6,22 +6,22 @@ use crate::container::app;
 
 /// One stage of a definition: everything from a `Bootstrap:` line to the next.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Stage {
+pub(crate) struct DefinitionStage {
     /// Keys in lower case.
     pub header: BTreeMap<String, String>,
     /// Scripts by the name of their section; several with the same name are joined.
-    pub sections: BTreeMap<String, Section>,
-    pub files: Vec<Files>,
+    pub sections: BTreeMap<String, DefinitionSection>,
+    pub files: Vec<FilesSection>,
     pub labels: BTreeMap<String, String>,
     /// In the order in which they first occur.
-    pub apps: Vec<App>,
+    pub apps: Vec<ScifApp>,
 }
 
 /// A part of an image with its own programs and run script, from sections such as `%apprun NAME`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct App {
+pub(crate) struct ScifApp {
     pub name: String,
-    pub sections: BTreeMap<String, Section>,
+    pub sections: BTreeMap<String, DefinitionSection>,
     /// Each with its source and its target in the app's directory, which may be empty.
     pub files: Vec<(String, String)>,
     pub labels: BTreeMap<String, String>,
@@ -29,7 +29,7 @@ pub(crate) struct App {
 
 /// A section's text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Section {
+pub(crate) struct DefinitionSection {
     /// What follows the name, such as `-c /bin/bash`.
     pub options: String,
     pub text: String,
@@ -37,7 +37,7 @@ pub(crate) struct Section {
 
 /// A `%files` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Files {
+pub(crate) struct FilesSection {
     /// The stage from which the files come; `None` for the host.
     pub from: Option<String>,
     /// Each with its source and its target, which may be empty.
@@ -49,9 +49,9 @@ pub(crate) struct Files {
 pub(crate) enum DefinitionError {
     #[error("line {0}: expected \"KEY: VALUE\" or a section that begins with %")]
     Header(usize),
-    #[error("line {0}: unknown key {1:?}; expected one of {keys}", keys = KEYS.join(", "))]
+    #[error("line {0}: unknown key {1:?}; expected one of {keys}", keys = HEADER_KEYS.join(", "))]
     Key(usize, String),
-    #[error("line {0}: unknown section %{1}; expected one of {sections}", sections = SECTIONS.join(", "))]
+    #[error("line {0}: unknown section %{1}; expected one of {sections}", sections = SECTION_NAMES.join(", "))]
     Section(usize, String),
     #[error("line {0}: %{1} needs the name of an app, such as: %{1} plot (letters, digits and \"_-.+\")")]
     App(usize, String),
@@ -61,8 +61,8 @@ pub(crate) enum DefinitionError {
     Empty,
 }
 
-/// The last ones are for sources that are refused with a better message.
-const KEYS: [&str; 16] = [
+/// The known header keys. The last ones belong to unsupported sources, which are rejected later with a better message.
+const HEADER_KEYS: [&str; 16] = [
     "bootstrap",
     "from",
     "registry",
@@ -80,14 +80,14 @@ const KEYS: [&str; 16] = [
     "confurl",
     "setopt",
 ];
-const SECTIONS: [&str; 11] =
+const SECTION_NAMES: [&str; 11] =
     ["arguments", "environment", "files", "help", "labels", "post", "pre", "runscript", "setup", "startscript", "test"];
 /// Sections that belong to the app whose name follows.
 const APP_SECTIONS: [&str; 8] =
     ["appenv", "appfiles", "apphelp", "appinstall", "applabels", "apprun", "appstart", "apptest"];
 
 /// Replaces `{{ NAME }}` by the variable's value. `given` are from the command line, and override `%arguments`.
-pub(crate) fn fill(text: &str, given: &BTreeMap<String, String>) -> Result<String, DefinitionError> {
+pub(crate) fn substitute_variables(text: &str, given: &BTreeMap<String, String>) -> Result<String, DefinitionError> {
     let mut values = BTreeMap::new();
     let mut is_inside = false;
     for line in text.lines().map(str::trim) {
@@ -131,9 +131,9 @@ fn variable(text: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Parses a definition whose variables have been filled in.
-pub(crate) fn parse(text: &str) -> Result<Vec<Stage>, DefinitionError> {
-    let mut stages: Vec<Stage> = Vec::new();
-    let mut section: Option<(String, Section)> = None;
+pub(crate) fn parse(text: &str) -> Result<Vec<DefinitionStage>, DefinitionError> {
+    let mut stages: Vec<DefinitionStage> = Vec::new();
+    let mut section: Option<(String, DefinitionSection)> = None;
     // A header line that ends with a backslash continues on the next line.
     let mut open: Option<(String, String)> = None;
     for (number, line) in text.lines().enumerate().map(|(index, line)| (index + 1, line)) {
@@ -145,23 +145,23 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Stage>, DefinitionError> {
             stage.end(done);
         }
         if is_stage {
-            stages.push(Stage::default());
+            stages.push(DefinitionStage::default());
         }
         if let Some(head) = trimmed.strip_prefix('%') {
             let (name, options) = head.split_once(char::is_whitespace).unwrap_or((head, ""));
             let name = name.to_ascii_lowercase();
             let is_app = APP_SECTIONS.contains(&name.as_str());
-            if !is_app && !SECTIONS.contains(&name.as_str()) {
+            if !is_app && !SECTION_NAMES.contains(&name.as_str()) {
                 return Err(DefinitionError::Section(number, name));
             }
             if stages.is_empty() {
                 return Err(DefinitionError::Empty);
             }
             let options = options.split('#').next().unwrap_or_default().trim().to_owned();
-            if is_app && !app::is_name(&options) {
+            if is_app && !app::is_valid_app_name(&options) {
                 return Err(DefinitionError::App(number, name));
             }
-            section = Some((name, Section { options, text: String::new() }));
+            section = Some((name, DefinitionSection { options, text: String::new() }));
         } else if let Some((_, section)) = &mut section {
             section.text.push_str(line);
             section.text.push('\n');
@@ -175,7 +175,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Stage>, DefinitionError> {
                     (key.trim().to_ascii_lowercase(), value.trim().to_owned())
                 }
             };
-            if !KEYS.contains(&key.as_str()) {
+            if !HEADER_KEYS.contains(&key.as_str()) {
                 return Err(DefinitionError::Key(number, key));
             }
             if let Some(value) = value.strip_suffix('\\') {
@@ -191,12 +191,12 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Stage>, DefinitionError> {
     if stages.is_empty() { Err(DefinitionError::Empty) } else { Ok(stages) }
 }
 
-impl Stage {
-    fn end(&mut self, (name, section): (String, Section)) {
+impl DefinitionStage {
+    fn end(&mut self, (name, section): (String, DefinitionSection)) {
         match name.as_str() {
             "files" => {
                 let from = section.options.strip_prefix("from").map(|stage| stage.trim().to_owned());
-                self.files.push(Files { from, files: files(&section.text) });
+                self.files.push(FilesSection { from, files: files(&section.text) });
             }
             "labels" => self.labels.extend(labels(&section.text)),
             name if APP_SECTIONS.contains(&name) => self.app(&section.options).end(name, section.text),
@@ -211,21 +211,21 @@ impl Stage {
     }
 
     /// Returns the app with this name, which is created if it is new.
-    fn app(&mut self, name: &str) -> &mut App {
+    fn app(&mut self, name: &str) -> &mut ScifApp {
         let place = self.apps.iter().position(|app| app.name == name).unwrap_or_else(|| {
-            self.apps.push(App { name: name.to_owned(), ..App::default() });
+            self.apps.push(ScifApp { name: name.to_owned(), ..ScifApp::default() });
             self.apps.len() - 1
         });
         &mut self.apps[place]
     }
 
     /// Returns the script of a section, unless it is missing or empty.
-    pub fn script(&self, name: &str) -> Option<&Section> {
+    pub fn script(&self, name: &str) -> Option<&DefinitionSection> {
         self.sections.get(name).filter(|section| !section.text.trim().is_empty())
     }
 }
 
-impl App {
+impl ScifApp {
     fn end(&mut self, name: &str, text: String) {
         match name {
             "appfiles" => self.files.extend(files(&text)),
@@ -235,7 +235,7 @@ impl App {
     }
 
     /// Returns the script of a section, unless it is missing or empty.
-    pub fn script(&self, name: &str) -> Option<&Section> {
+    pub fn script(&self, name: &str) -> Option<&DefinitionSection> {
         self.sections.get(name).filter(|section| !section.text.trim().is_empty())
     }
 }
@@ -290,7 +290,7 @@ fn words(line: &str) -> Vec<String> {
 mod tests {
     use super::*;
 
-    const TEXT: &str = r#"# A comment
+    const SAMPLE_DEFINITION: &str = r#"# A comment
 Bootstrap: docker
 From: debian:{{ VERSION }} # the base
 Stage: build
@@ -324,7 +324,7 @@ From: /a/b\
     #[test]
     fn definitions_are_parsed() {
         let given = BTreeMap::from([("VERSION".to_owned(), "13".to_owned())]);
-        let stages = parse(&fill(TEXT, &given).unwrap()).unwrap();
+        let stages = parse(&substitute_variables(SAMPLE_DEFINITION, &given).unwrap()).unwrap();
         let [first, second] = &stages[..] else { panic!("{stages:?}") };
         assert_eq!((first.header["from"].as_str(), first.header["stage"].as_str()), ("debian:13", "build"));
         assert_eq!(first.files[0].files, [("a.txt".into(), String::new()), ("b c.txt".into(), "/opt/b".into())]);
@@ -338,7 +338,7 @@ From: /a/b\
     }
 
     #[test]
-    fn mistakes_are_explained() {
+    fn invalid_definitions_have_clear_errors() {
         for (text, wanted) in [
             ("", DefinitionError::Empty),
             ("%post\necho", DefinitionError::Empty),
@@ -351,6 +351,9 @@ From: /a/b\
         ] {
             assert_eq!(parse(text).unwrap_err(), wanted, "{text}");
         }
-        assert_eq!(fill("From: {{X}}", &BTreeMap::new()).unwrap_err(), DefinitionError::Variable("X".into()));
+        assert_eq!(
+            substitute_variables("From: {{X}}", &BTreeMap::new()).unwrap_err(),
+            DefinitionError::Variable("X".into())
+        );
     }
 }

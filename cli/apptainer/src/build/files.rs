@@ -6,7 +6,7 @@ use fs_err as fs;
 use hoist_toolbox::path_match;
 
 use crate::container::points::find;
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 
 /// Copies the files of a `%files` line. `from` is the root in which the source is: that of the host or of a stage.
 /// Links in the host's files are followed; those of a stage stay links.
@@ -16,7 +16,7 @@ pub(crate) fn copy(source: &str, target: &str, from: Option<&Path>, root: &Path)
         None => expand(Path::new(""), source)?,
     };
     if found.is_empty() {
-        return Err(Failure::new(format!("%files: {source} does not exist")));
+        return Err(ApptainerError::new(format!("%files: {source} does not exist")));
     }
     for path in found {
         let (source, name) = match from {
@@ -24,7 +24,7 @@ pub(crate) fn copy(source: &str, target: &str, from: Option<&Path>, root: &Path)
                 let name = Path::new("/").join(&path);
                 let inside = find(stage, &path)?;
                 if !inside.missing.as_os_str().is_empty() {
-                    return Err(Failure::new(format!("%files: {} does not exist", name.display())));
+                    return Err(ApptainerError::new(format!("%files: {} does not exist", name.display())));
                 }
                 (stage.join(inside.existing), name)
             }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_go_where_cp_would_put_them() {
+    fn copy_destinations_match_cp() {
         let place = tempfile::tempdir().unwrap();
         let host = place.path().join("host");
         std::fs::create_dir_all(host.join("d/inner")).unwrap();

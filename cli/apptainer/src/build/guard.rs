@@ -17,34 +17,34 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 
 use crate::container::{not_started, own_program, supervise};
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::image::cache;
 
 /// The hidden commands that start these processes.
-pub(crate) const GUARD: &str = "build-guard";
-pub(crate) const CLEANER: &str = "build-cleaner";
+pub(crate) const GUARD_SUBCOMMAND: &str = "build-guard";
+pub(crate) const CLEANER_SUBCOMMAND: &str = "build-cleaner";
 
-/// How long processes may take to end after a signal that they can handle.
-const GRACE: Duration = Duration::from_secs(2);
-/// When to stop trying to end processes, which may belong to another user, or to remove files that change.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long processes may take to exit after a signal that they can handle.
+const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// When to give up killing processes, which may belong to another user, or removing files that keep changing.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a command below a guard, and waits until all its processes have ended.
 pub(super) fn run(command: &Command) -> Result<ExitStatus> {
     let mut guarded = own_program()?;
-    guarded.arg(GUARD).arg("--").arg(command.get_program()).args(command.get_args());
+    guarded.arg(GUARD_SUBCOMMAND).arg("--").arg(command.get_program()).args(command.get_args());
     guarded.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    supervise::bind_to_this(&mut guarded, rustix::process::Signal::TERM);
+    supervise::set_parent_death_signal(&mut guarded, rustix::process::Signal::TERM);
     Ok(guarded.status()?)
 }
 
 /// Runs as a guard: starts a program, and ends everything that it has started once it exits or the build is killed.
 pub(crate) fn guard(words: &[OsString]) -> Result<u8> {
-    let (program, arguments) = words.split_first().ok_or_else(|| Failure::new("the program is missing"))?;
+    let (program, arguments) = words.split_first().ok_or_else(|| ApptainerError::new("the program is missing"))?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     let mut command = Command::new(program);
     command.args(arguments);
-    // This program's file may have another name, which would select another command line.
+    // This binary may have another file name, which would select a different CLI.
     if std::env::current_exe().is_ok_and(|own| own == Path::new(program)) {
         command.arg0("hoist");
     }
@@ -58,16 +58,16 @@ pub(crate) fn guard(words: &[OsString]) -> Result<u8> {
     code
 }
 
-/// Ends all processes below this one. When one ends, those that it has started become children of this process.
+/// Kills all descendants of this process. When one exits, its children are reparented to this process.
 fn end_children() {
     let begin = Instant::now();
-    while begin.elapsed() < PATIENCE {
+    while begin.elapsed() < CLEANUP_TIMEOUT {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             Err(Errno::ECHILD) => return,
             Ok(WaitStatus::StillAlive) => {}
             _ => continue,
         }
-        let signal = if begin.elapsed() < GRACE { Signal::SIGTERM } else { Signal::SIGKILL };
+        let signal = if begin.elapsed() < TERMINATION_GRACE_PERIOD { Signal::SIGTERM } else { Signal::SIGKILL };
         for child in children() {
             let _ = kill(child, signal);
         }
@@ -89,14 +89,14 @@ fn children() -> Vec<Pid> {
 }
 
 /// A process that removes directories when this one has ended.
-pub(super) struct Cleaner(ChildStdin);
+pub(super) struct BuildCleanerProcess(ChildStdin);
 
-impl Cleaner {
+impl BuildCleanerProcess {
     pub fn start() -> Result<Self> {
         let mut command = own_program()?;
-        command.arg(CLEANER).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = command.spawn().doing(|| "cannot start this program again".into())?;
-        child.stdin.take().map(Self).ok_or_else(|| Failure::new("the process that cleans up has no input"))
+        command.arg(CLEANER_SUBCOMMAND).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = command.spawn().doing(|| "cannot re-execute this binary".into())?;
+        child.stdin.take().map(Self).ok_or_else(|| ApptainerError::new("the cleanup process has no stdin"))
     }
 
     /// Lets the process remove `path` if it is still there at the end.
@@ -118,7 +118,10 @@ pub(crate) fn cleaner() -> Result<u8> {
     for path in paths.split(|byte| *byte == 0).filter(|path| !path.is_empty()) {
         let path = PathBuf::from(OsString::from_vec(path.to_vec()));
         // Processes of the build may still be ending.
-        while std::fs::symlink_metadata(&path).is_ok() && cache::remove(&path).is_err() && begin.elapsed() < PATIENCE {
+        while std::fs::symlink_metadata(&path).is_ok()
+            && cache::remove(&path).is_err()
+            && begin.elapsed() < CLEANUP_TIMEOUT
+        {
             std::thread::sleep(Duration::from_millis(50));
         }
     }

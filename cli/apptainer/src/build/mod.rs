@@ -17,29 +17,29 @@ use std::process::Command;
 use fs_err as fs;
 use hoist_image::Platform;
 
-use crate::args::{Build, Pull, Registry};
-use crate::container::plan::APT;
+use crate::args::{ImageBuildArgs, ImagePullArgs, RegistryFlags};
+use crate::container::plan::APT_CONFIG_PATH;
 use crate::container::supervise::code;
 use crate::container::{own_program, script};
-use crate::failure::{Doing, Failure, Result};
-use crate::image::cache::{Cache, Temporary, make_accessible};
+use crate::failure::{ApptainerError, ErrorContext, Result};
+use crate::image::cache::{BuildTempDir, ImageCache, make_accessible};
 use crate::image::registry::{self, platform};
-use crate::image::source::Source;
-use crate::image::{forget_blobs, local, metadata, write_oci};
+use crate::image::source::ImageSource;
+use crate::image::{local, metadata, remove_uncached_blobs, write_oci};
 use crate::inspect;
 use crate::say;
-use crate::sif::{self, DataType, Image};
+use crate::sif::{self, SifDataType, SifImage};
 use crate::squashfs;
-use definition::{Section, Stage};
-use guard::Cleaner;
+use definition::{DefinitionSection, DefinitionStage};
+use guard::BuildCleanerProcess;
 
 /// Where `%post` can write labels.
-const LABELS: &str = ".build.labels";
+const BUILD_LABELS_FILE: &str = ".build.labels";
 
 /// Settings of a build.
-struct Builder<'a> {
-    cache: Cache,
-    registry: &'a Registry,
+struct DefinitionBuilder<'a> {
+    cache: ImageCache,
+    registry: &'a RegistryFlags,
     platform: Platform,
     /// Flags for the containers in which scripts run.
     flags: Vec<String>,
@@ -48,11 +48,11 @@ struct Builder<'a> {
 }
 
 /// A stage that is built.
-struct Done {
+struct BuiltStage {
     name: Option<String>,
     root: PathBuf,
     architecture: String,
-    _directory: Temporary,
+    _directory: BuildTempDir,
 }
 
 /// Returns an error if the target exists and must not be replaced.
@@ -61,36 +61,40 @@ fn check_target(target: &Path, force: bool) -> Result<()> {
         return Ok(());
     }
     if !force {
-        return Err(Failure::new(format!("{} already exists; replace it with --force", target.display())));
+        return Err(ApptainerError::new(format!("{} already exists; replace it with --force", target.display())));
     }
     // Replace only images, because other directories may contain any data.
-    if target.is_dir() && !target.join(metadata::DIRECTORY).is_dir() {
-        return Err(Failure::new(format!("{} is a directory but not an image", target.display())));
+    if target.is_dir() && !target.join(metadata::METADATA_DIR).is_dir() {
+        return Err(ApptainerError::new(format!("{} is a directory but not an image", target.display())));
     }
     Ok(())
 }
 
 /// Runs `pull`.
-pub(crate) fn pull(args: Pull) -> Result<u8> {
+pub(crate) fn pull(args: ImagePullArgs) -> Result<u8> {
     let (file, source) = match &args.words[..] {
         [file, source] => (Some(file), source),
         [source, ..] => (None, source),
-        [] => return Err(Failure::new("pull needs an image")),
+        [] => return Err(ApptainerError::new("pull needs an image")),
     };
-    let source = Source::parse(source)?;
-    if matches!(source, Source::Path(_) | Source::Instance(_)) {
-        return Err(Failure::new("pull needs an image in a registry or an archive, such as docker://python:3.13"));
+    let source = ImageSource::parse(source)?;
+    if matches!(source, ImageSource::Path(_) | ImageSource::Instance(_)) {
+        return Err(ApptainerError::new(
+            "pull needs an image in a registry or an archive, such as docker://python:3.13",
+        ));
     }
     let file = args.name.as_ref().or(file).map_or_else(|| source.file_name().into(), PathBuf::from);
     let folder = || ["PULLDIR", "PULLFOLDER"].into_iter().find_map(crate::settings::variable).map(PathBuf::from);
     let target = args.dir.or_else(folder).unwrap_or_default().join(file);
     check_target(&target, args.force)?;
     let registry = args.registry.complete();
-    if let Source::Oras(name) = &source {
+    if let ImageSource::Oras(name) = &source {
         if args.sandbox {
-            return Err(Failure::new("--sandbox cannot be used with oras://; pull the file, then use build --sandbox"));
+            return Err(ApptainerError::new(
+                "--sandbox cannot be used with oras://; pull the file, then use build --sandbox",
+            ));
         }
-        let cache = Cache::open()?;
+        let cache = ImageCache::open()?;
         let platform = platform(args.arch.as_deref())?;
         let blob = registry::wait(async { registry::find(name, &platform, &registry).await?.fetch_sif(&cache).await })?;
         // Use a temporary name until the file is complete.
@@ -98,11 +102,11 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
         fs::copy(&blob, &part)?;
         fs::set_permissions(&part, PermissionsExt::from_mode(0o755))?;
         fs::rename(&part, &target)?;
-        forget_blobs(&cache, &registry, &[blob])?;
+        remove_uncached_blobs(&cache, &registry, &[blob])?;
         return Ok(0);
     }
-    let builder = Builder {
-        cache: Cache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
+    let builder = DefinitionBuilder {
+        cache: ImageCache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
         registry: &registry,
         platform: platform(args.arch.as_deref())?,
         flags: Vec::new(),
@@ -113,26 +117,27 @@ pub(crate) fn pull(args: Pull) -> Result<u8> {
 }
 
 /// Runs `build`.
-pub(crate) fn build(args: Build) -> Result<u8> {
+pub(crate) fn build(args: ImageBuildArgs) -> Result<u8> {
     let target = args.target.strip_prefix("./").unwrap_or(&args.target).to_owned();
     check_target(&target, args.force)?;
     let mut given = BTreeMap::new();
     if let Some(path) = &args.build_arg_file
-        && !script::follow_file(&fs::read_to_string(path)?, &mut given)
+        && !script::interpret_env_file(&fs::read_to_string(path)?, &mut given)
     {
-        return Err(Failure::new(format!("{}: expected lines like NAME=value", path.display())));
+        return Err(ApptainerError::new(format!("{}: expected lines like NAME=value", path.display())));
     }
     for text in &args.build_arg {
         let (name, value) = text.split_once('=').ok_or_else(|| {
-            Failure::new(format!("invalid --build-arg {text:?}: expected NAME=VALUE")).code(Failure::USAGE)
+            ApptainerError::new(format!("invalid --build-arg {text:?}: expected NAME=VALUE"))
+                .code(ApptainerError::USAGE)
         })?;
         given.insert(name.to_owned(), value.to_owned());
     }
-    let source = Source::parse(&args.source)?;
+    let source = ImageSource::parse(&args.source)?;
     let text = match &source {
-        Source::Path(path) if path.is_file() && matches!(Image::open(path), Err(sif::SifError::Unknown)) => {
+        ImageSource::Path(path) if path.is_file() && matches!(SifImage::open(path), Err(sif::SifError::Unknown)) => {
             let text = hoist_toolbox::text_file::read(path)?;
-            definition::fill(&text, &given).doing(|| path.display().to_string())?
+            definition::substitute_variables(&text, &given).doing(|| path.display().to_string())?
         }
         source => text_of(source)?,
     };
@@ -142,8 +147,8 @@ pub(crate) fn build(args: Build) -> Result<u8> {
         [(args.nv, "--nv"), (args.rocm, "--rocm")].iter().filter(|(on, _)| *on).map(|(_, flag)| (*flag).into()),
     );
     let registry = args.registry.complete();
-    let builder = Builder {
-        cache: Cache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
+    let builder = DefinitionBuilder {
+        cache: ImageCache::open()?.with_tmpdir(args.tmpdir.as_deref())?,
         registry: &registry,
         platform: platform(args.arch.as_deref())?,
         flags,
@@ -154,44 +159,45 @@ pub(crate) fn build(args: Build) -> Result<u8> {
 }
 
 /// Returns the text of a definition that only copies a single image.
-fn text_of(source: &Source) -> Result<String> {
+fn text_of(source: &ImageSource) -> Result<String> {
     let tagged = |path: &Path, tag: &Option<String>| {
         tag.iter().fold(path.display().to_string(), |path, tag| format!("{path}:{tag}"))
     };
     let (kind, from) = match source {
-        Source::Docker(name) => ("docker", name.familiar()),
-        Source::DockerArchive(path, tag) => ("docker-archive", tagged(path, tag)),
-        Source::OciArchive(path, tag) => ("oci-archive", tagged(path, tag)),
-        Source::Oci(path, tag) => ("oci", tagged(path, tag)),
-        // As it was typed: the image keeps this text, and must not tell others about the builder's directories.
-        Source::Path(path) => ("localimage", fs::metadata(path).map(|_| path.display().to_string())?),
-        Source::Oras(_) => return Err(Failure::new("an image from oras:// needs no build; use pull")),
-        Source::Instance(_) => return Err(Failure::new("an instance cannot be built")),
+        ImageSource::Docker(name) => ("docker", name.familiar()),
+        ImageSource::DockerArchive(path, tag) => ("docker-archive", tagged(path, tag)),
+        ImageSource::OciArchive(path, tag) => ("oci-archive", tagged(path, tag)),
+        ImageSource::Oci(path, tag) => ("oci", tagged(path, tag)),
+        // Keep the path as it was typed: the image stores this text, and must not reveal the builder's directories.
+        ImageSource::Path(path) => ("localimage", fs::metadata(path).map(|_| path.display().to_string())?),
+        ImageSource::Oras(_) => return Err(ApptainerError::new("an image from oras:// needs no build; use pull")),
+        ImageSource::Instance(_) => return Err(ApptainerError::new("an instance cannot be built")),
     };
     Ok(format!("bootstrap: {kind}\nfrom: {from}\n"))
 }
 
-impl Builder<'_> {
+impl DefinitionBuilder<'_> {
     fn build(&self, text: &str, target: &Path, sandbox: bool) -> Result<u8> {
         let stages = definition::parse(text)?;
-        let mut done: Vec<Done> = Vec::new();
-        let mut cleaner = Cleaner::start()?;
+        let mut done: Vec<BuiltStage> = Vec::new();
+        let mut cleaner = BuildCleanerProcess::start()?;
         let last = stages.len() - 1;
         let parent = target.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
         for (number, stage) in stages.iter().enumerate() {
             // A directory can only be moved within its file system.
-            let directory = if sandbox && number == last { Temporary::new(parent)? } else { self.cache.temporary()? };
+            let directory =
+                if sandbox && number == last { BuildTempDir::new(parent)? } else { self.cache.temporary()? };
             cleaner.add(directory.path())?;
             let built = self.stage(stage, directory, &done)?;
             done.push(built);
         }
-        let image = done.pop().ok_or_else(|| Failure::new("the definition has no stages"))?;
+        let image = done.pop().ok_or_else(|| ApptainerError::new("the definition has no stages"))?;
         self.describe(&stages[last], text, &image)?;
         if !self.notest && stages[last].script("test").is_some() {
             say::info("Running %test");
             self.run_in(&image, "test", &[], &[])?;
         }
-        let _ = fs::remove_file(image.root.join(&APT[1..]));
+        let _ = fs::remove_file(image.root.join(&APT_CONFIG_PATH[1..]));
         fs::set_permissions(&image.root, PermissionsExt::from_mode(0o755))?;
         if sandbox {
             if target.exists() {
@@ -201,14 +207,14 @@ impl Builder<'_> {
         } else {
             say::info(format!("Writing {}", target.display()));
             make_accessible(&image.root)?;
-            cleaner.add(&sif::unfinished(target))?;
+            cleaner.add(&sif::partial_path(target))?;
             if target.is_dir() {
                 crate::image::cache::remove(target)?;
             }
             let about = serde_json::to_vec(&inspect::describe(&image.root)?)?;
             let objects = [
-                (DataType::DEFINITION, "", text.as_bytes().to_vec()),
-                (DataType::JSON, "inspect-metadata.json", about),
+                (SifDataType::DEFINITION, "", text.as_bytes().to_vec()),
+                (SifDataType::JSON, "inspect-metadata.json", about),
             ];
             sif::create(target, &image.root, &image.architecture, &objects).doing(|| target.display().to_string())?;
         }
@@ -216,7 +222,7 @@ impl Builder<'_> {
         Ok(0)
     }
 
-    fn stage(&self, stage: &Stage, directory: Temporary, earlier: &[Done]) -> Result<Done> {
+    fn stage(&self, stage: &DefinitionStage, directory: BuildTempDir, earlier: &[BuiltStage]) -> Result<BuiltStage> {
         let root = directory.path().join("rootfs");
         fs::create_dir(&root)?;
         if let Some(pre) = stage.script("pre") {
@@ -224,14 +230,15 @@ impl Builder<'_> {
         }
         let architecture = self.base(stage, &root)?;
         metadata::add_base(&root)?;
-        let done = Done { name: stage.header.get("stage").cloned(), root, architecture, _directory: directory };
+        let done = BuiltStage { name: stage.header.get("stage").cloned(), root, architecture, _directory: directory };
         let (from_stages, from_host): (Vec<_>, Vec<_>) = stage.files.iter().partition(|files| files.from.is_some());
         for files in from_stages {
             let name = files.from.as_deref().unwrap_or_default();
             let by_number = || name.parse().ok().and_then(|number: usize| earlier.get(number));
             let from = earlier.iter().find(|done| done.name.as_deref() == Some(name)).or_else(by_number);
-            let from = from
-                .ok_or_else(|| Failure::new(format!("%files from {name}: there is no earlier stage with this name")))?;
+            let from = from.ok_or_else(|| {
+                ApptainerError::new(format!("%files from {name}: there is no earlier stage with this name"))
+            })?;
             for (source, target) in &files.files {
                 files::copy(source, target, Some(&from.root), &done.root)?;
             }
@@ -264,33 +271,34 @@ impl Builder<'_> {
     }
 
     /// Writes the files of a stage's base image, and returns its architecture.
-    fn base(&self, stage: &Stage, root: &Path) -> Result<String> {
+    fn base(&self, stage: &DefinitionStage, root: &Path) -> Result<String> {
         let kind = stage.header.get("bootstrap").map(|kind| kind.to_ascii_lowercase()).unwrap_or_default();
         let from = || {
             let from = stage.header.get("from").filter(|from| !from.is_empty());
-            from.ok_or_else(|| Failure::new(format!("Bootstrap: {kind} needs a \"From:\" line")))
+            from.ok_or_else(|| ApptainerError::new(format!("Bootstrap: {kind} needs a \"From:\" line")))
         };
         let native = || sif::architecture().to_owned();
         if stage.header.get("fingerprints").is_some_and(|keys| !keys.is_empty()) {
-            return Err(Failure::new("\"Fingerprints:\" is not supported: image signatures cannot be checked"));
+            return Err(ApptainerError::new("\"Fingerprints:\" is not supported: image signatures cannot be checked"));
         }
         match kind.as_str() {
             "docker" => {
                 let parts = ["registry", "namespace"].map(|key| stage.header.get(key).filter(|part| !part.is_empty()));
                 let name: String = parts.into_iter().flatten().map(|part| format!("{part}/")).collect();
-                let Source::Docker(name) = Source::parse(OsStr::new(&format!("docker://{name}{}", from()?)))? else {
-                    return Err(Failure::new("invalid image name"));
+                let ImageSource::Docker(name) = ImageSource::parse(OsStr::new(&format!("docker://{name}{}", from()?)))?
+                else {
+                    return Err(ApptainerError::new("invalid image name"));
                 };
                 let image = registry::wait(async {
                     registry::find(&name, &self.platform, self.registry).await?.fetch(&self.cache).await
                 })?;
                 say::info(format!("Unpacking {}", name.familiar()));
                 write_oci(&image, root)?;
-                forget_blobs(&self.cache, self.registry, &image.layers)?;
+                remove_uncached_blobs(&self.cache, self.registry, &image.layers)?;
                 Ok(image.config.platform().architecture)
             }
             "docker-archive" | "oci" | "oci-archive" => {
-                let source = Source::parse(OsStr::new(&format!("{kind}:{}", from()?)))?;
+                let source = ImageSource::parse(OsStr::new(&format!("{kind}:{}", from()?)))?;
                 let image = local(&source, &self.cache, &self.platform)?;
                 say::info(format!("Unpacking {}", from()?));
                 write_oci(&image.fetched, root)?;
@@ -302,24 +310,25 @@ impl Builder<'_> {
                     files::tree(path, root, false)?;
                     return Ok(native());
                 }
-                let reader = Image::open(path).and_then(|image| image.root()).doing(|| path.display().to_string())?;
+                let reader =
+                    SifImage::open(path).and_then(|image| image.root()).doing(|| path.display().to_string())?;
                 squashfs::extract(&reader, root)?;
                 Ok(native())
             }
             "scratch" => Ok(native()),
             "debootstrap" | "yum" | "dnf" | "zypper" | "arch" | "busybox" | "library" | "shub" | "oras"
-            | "docker-daemon" => Err(Failure::new(format!(
+            | "docker-daemon" => Err(ApptainerError::new(format!(
                 "Bootstrap: {kind} is not supported; use an image of the distribution instead (Bootstrap: docker)"
             ))),
-            "" => Err(Failure::new("the \"Bootstrap:\" line is empty")),
-            _ => Err(Failure::new(format!(
+            "" => Err(ApptainerError::new("the \"Bootstrap:\" line is empty")),
+            _ => Err(ApptainerError::new(format!(
                 "unknown Bootstrap: {kind}; expected docker, docker-archive, oci, oci-archive, localimage or scratch"
             ))),
         }
     }
 
     /// Runs this program again with a command for the image of a stage.
-    fn run_in(&self, image: &Done, action: &str, more: &[&str], words: &[String]) -> Result<()> {
+    fn run_in(&self, image: &BuiltStage, action: &str, more: &[&str], words: &[String]) -> Result<()> {
         let temporary = image._directory.path().join("tmp");
         fs::create_dir_all(&temporary)?;
         let mut command = own_program()?;
@@ -334,7 +343,7 @@ impl Builder<'_> {
     }
 
     /// Runs a section on the host, as the caller.
-    fn run_on_host(&self, name: &str, section: &Section, root: &Path, beside: &Path) -> Result<()> {
+    fn run_on_host(&self, name: &str, section: &DefinitionSection, root: &Path, beside: &Path) -> Result<()> {
         say::info(format!("Running %{name} on this machine"));
         let path = beside.join(name);
         fs::write(&path, &section.text)?;
@@ -346,8 +355,8 @@ impl Builder<'_> {
     }
 
     /// Writes the sections that are part of the image.
-    fn describe(&self, stage: &Stage, text: &str, image: &Done) -> Result<()> {
-        let (root, own) = (&image.root, image.root.join(metadata::DIRECTORY));
+    fn describe(&self, stage: &DefinitionStage, text: &str, image: &BuiltStage) -> Result<()> {
+        let (root, own) = (&image.root, image.root.join(metadata::METADATA_DIR));
         if let Some(section) = stage.script("environment") {
             let path = own.join("env/90-environment.sh");
             let before = fs::read_to_string(&path).unwrap_or_else(|_| "#!/bin/sh\n".into());
@@ -362,7 +371,7 @@ impl Builder<'_> {
             fs::write(own.join("runscript.help"), &section.text)?;
         }
         let mut labels = metadata::labels(&std::fs::read(own.join("labels.json")).unwrap_or_default());
-        let written = root.join(LABELS);
+        let written = root.join(BUILD_LABELS_FILE);
         if let Ok(text) = std::fs::read_to_string(&written) {
             labels.extend(definition::labels(&text));
             fs::remove_file(&written)?;
@@ -370,7 +379,7 @@ impl Builder<'_> {
         labels.extend(metadata::build_labels(&stage.header, &image.architecture));
         if stage.script("help").is_some() {
             for name in ["org.label-schema.usage", "org.label-schema.usage.apptainer.runscript.help"] {
-                labels.insert(name.into(), format!("/{}/runscript.help", metadata::DIRECTORY));
+                labels.insert(name.into(), format!("/{}/runscript.help", metadata::METADATA_DIR));
             }
         }
         for (name, value) in &stage.labels {
@@ -394,7 +403,7 @@ impl Builder<'_> {
 }
 
 /// Returns a section's text as an executable script.
-fn script_text(section: &Section) -> String {
+fn script_text(section: &DefinitionSection) -> String {
     let text = section.text.trim_start();
     let (first, rest) = if text.starts_with("#!") {
         text.split_once('\n').unwrap_or((text, ""))
@@ -406,7 +415,7 @@ fn script_text(section: &Section) -> String {
 }
 
 /// Returns the command that runs a section's script: the shell, or the program given with `-c PROGRAM`.
-fn interpreter(section: &Section, path: &Path) -> Vec<String> {
+fn interpreter(section: &DefinitionSection, path: &Path) -> Vec<String> {
     let path = path.display().to_string();
     let options: Vec<String> = section.options.split_whitespace().map(str::to_owned).collect();
     match &options[..] {
@@ -421,6 +430,6 @@ fn finished(command: &Command, section: &str) -> Result<()> {
     if status.success() {
         Ok(())
     } else {
-        Err(Failure::new(format!("%{section} failed with exit code {}", code(status))))
+        Err(ApptainerError::new(format!("%{section} failed with exit code {}", code(status))))
     }
 }

@@ -8,7 +8,7 @@ use super::points::find;
 
 /// The caller.
 #[derive(Debug, Clone)]
-pub(crate) struct Account {
+pub(crate) struct CallerAccount {
     pub name: String,
     pub user: u32,
     pub group: u32,
@@ -16,18 +16,18 @@ pub(crate) struct Account {
     shell: PathBuf,
 }
 
-impl Account {
+impl CallerAccount {
     /// Returns the caller's account. If it cannot be looked up, as on nodes that cannot reach the directory service,
     /// uses environment variables instead. The first process of a container may appear to be root, but the account is
     /// the caller's.
-    pub fn of_caller(inside: bool) -> Account {
+    pub fn of_caller(inside: bool) -> CallerAccount {
         let (user, group) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
         let outer = |file, id| if inside { outer(file, id) } else { id };
         let (user, group) = (outer("uid_map", user), outer("gid_map", group));
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
         match User::from_uid(user.into()) {
-            Ok(Some(found)) => Account { name: found.name, user, group, home: found.dir, shell: found.shell },
-            _ => Account {
+            Ok(Some(found)) => CallerAccount { name: found.name, user, group, home: found.dir, shell: found.shell },
+            _ => CallerAccount {
                 name: variable("USER").and_then(|name| name.into_string().ok()).unwrap_or_else(|| user.to_string()),
                 user,
                 group,
@@ -90,13 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_caller_replaces_others_with_the_same_name_or_number() {
+    fn caller_entry_replaces_entries_with_same_name_or_id() {
         let image = tempfile::tempdir().unwrap();
         std::fs::create_dir(image.path().join("etc")).unwrap();
         std::fs::write(image.path().join("etc/passwd"), "root:x:0:0::/root:/bin/sh\nme:x:5:5::/:\nyou:x:1000:5::/:\n")
             .unwrap();
         let account =
-            Account { name: "me".into(), user: 1000, group: 100, home: "/h".into(), shell: "/bin/bash".into() };
+            CallerAccount { name: "me".into(), user: 1000, group: 100, home: "/h".into(), shell: "/bin/bash".into() };
         let text = String::from_utf8(account.passwd(image.path(), Path::new("/home/me"))).unwrap();
         assert_eq!(text, "root:x:0:0::/root:/bin/sh\nme:x:1000:100::/home/me:/bin/bash\n");
     }

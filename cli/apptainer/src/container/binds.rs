@@ -2,27 +2,27 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::truth;
+use hoist_toolbox::parse_bool;
 
-use crate::failure::{Failure, Result};
+use crate::failure::{ApptainerError, Result};
 
 /// Apptainer's configuration files, in which a site may list paths to mount in every container.
-const SITE_FILES: [&str; 2] = ["/etc/apptainer/apptainer.conf", "/etc/singularity/singularity.conf"];
+const SITE_CONFIG_FILES: [&str; 2] = ["/etc/apptainer/apptainer.conf", "/etc/singularity/singularity.conf"];
 
 /// A file or directory of the host, and where it is in the container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bind {
+pub(crate) struct BindSpec {
     pub source: PathBuf,
     pub target: PathBuf,
     pub read_only: bool,
 }
 
-impl Bind {
-    fn new(source: &str, target: Option<&str>) -> Result<Bind> {
+impl BindSpec {
+    fn new(source: &str, target: Option<&str>) -> Result<BindSpec> {
         let (source, target) = (PathBuf::from(source), PathBuf::from(target.unwrap_or(source)));
         // A relative source without a target is found at its full path.
         let target = if target.is_absolute() { target } else { std::path::absolute(&target)? };
-        Ok(Bind { source, target, read_only: false })
+        Ok(BindSpec { source, target, read_only: false })
     }
 }
 
@@ -42,10 +42,11 @@ fn split(text: &str, at: char) -> Vec<String> {
 }
 
 /// Parses `SOURCE[:TARGET[:OPTION]]`, several with commas between them.
-pub(crate) fn parse(text: &str) -> Result<Vec<Bind>> {
-    let mut binds: Vec<Bind> = Vec::new();
+pub(crate) fn parse(text: &str) -> Result<Vec<BindSpec>> {
+    let mut binds: Vec<BindSpec> = Vec::new();
     for part in split(text, ',').iter().filter(|part| !part.is_empty()) {
-        let bad = |why: &str| Failure::new(format!("invalid --bind {part:?}: {why}")).code(Failure::USAGE);
+        let bad =
+            |why: &str| ApptainerError::new(format!("invalid --bind {part:?}: {why}")).code(ApptainerError::USAGE);
         let fields = split(part, ':');
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let (source, target, option) = match fields[..] {
@@ -65,14 +66,14 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Bind>> {
             }
             Some(_) => return Err(bad("expected the option ro or rw")),
         };
-        binds.push(Bind { read_only, ..Bind::new(source, target)? });
+        binds.push(BindSpec { read_only, ..BindSpec::new(source, target)? });
     }
     Ok(binds)
 }
 
 /// Parses `type=bind,source=PATH,destination=PATH[,ro]`.
-pub(crate) fn parse_mount(text: &str) -> Result<Bind> {
-    let bad = |why: String| Failure::new(format!("invalid --mount {text:?}: {why}")).code(Failure::USAGE);
+pub(crate) fn parse_mount(text: &str) -> Result<BindSpec> {
+    let bad = |why: String| ApptainerError::new(format!("invalid --mount {text:?}: {why}")).code(ApptainerError::USAGE);
     let (mut source, mut target, mut read_only, mut kind) = (None, None, false, None);
     for field in fields(text).ok_or_else(|| bad("a quote is not closed".into()))? {
         let (key, value) = field.split_once('=').map_or((field.as_str(), None), |(key, value)| (key, Some(value)));
@@ -82,7 +83,7 @@ pub(crate) fn parse_mount(text: &str) -> Result<Bind> {
             ("destination" | "dst" | "target", Some(value)) => target = Some(value.to_owned()),
             ("ro" | "readonly", value) => {
                 read_only =
-                    value.map_or(Some(true), truth).ok_or_else(|| bad(format!("{key} must be true or false")))?;
+                    value.map_or(Some(true), parse_bool).ok_or_else(|| bad(format!("{key} must be true or false")))?;
             }
             ("image-src" | "id", _) => {
                 return Err(bad("cannot mount files inside an image; unpack them first".into()));
@@ -99,7 +100,7 @@ pub(crate) fn parse_mount(text: &str) -> Result<Bind> {
     if !target.starts_with('/') {
         return Err(bad("the destination is not an absolute path".into()));
     }
-    Ok(Bind { read_only, ..Bind::new(&source, Some(&target))? })
+    Ok(BindSpec { read_only, ..BindSpec::new(&source, Some(&target))? })
 }
 
 /// Splits a line of comma-separated values, in which quoted ones may contain commas.
@@ -119,15 +120,16 @@ fn fields(text: &str) -> Option<Vec<String>> {
 }
 
 /// Returns the `bind path` lines of the site's Apptainer configuration, if there is one.
-pub(crate) fn of_site() -> Vec<Bind> {
-    let text = SITE_FILES.iter().find_map(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+pub(crate) fn load_site_binds() -> Vec<BindSpec> {
+    let text = SITE_CONFIG_FILES.iter().find_map(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
     site_binds(&text)
 }
 
-fn site_binds(text: &str) -> Vec<Bind> {
+fn site_binds(text: &str) -> Vec<BindSpec> {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix("bind path")?.trim().strip_prefix('='));
     // These two are always mounted.
-    let usual = |bind: &Bind| [Path::new("/etc/localtime"), Path::new("/etc/hosts")].contains(&bind.target.as_path());
+    let usual =
+        |bind: &BindSpec| [Path::new("/etc/localtime"), Path::new("/etc/hosts")].contains(&bind.target.as_path());
     lines.filter_map(|value| parse(value.trim()).ok()).flatten().filter(|bind| !usual(bind)).collect()
 }
 
@@ -135,8 +137,8 @@ fn site_binds(text: &str) -> Vec<Bind> {
 mod tests {
     use super::*;
 
-    fn shown(binds: &[Bind]) -> String {
-        let one = |bind: &Bind| {
+    fn shown(binds: &[BindSpec]) -> String {
+        let one = |bind: &BindSpec| {
             format!("{} {}{}", bind.source.display(), bind.target.display(), if bind.read_only { " ro" } else { "" })
         };
         binds.iter().map(one).collect::<Vec<_>>().join(" | ")
@@ -150,7 +152,7 @@ mod tests {
             assert_eq!(shown(&parse(text).unwrap()), wanted, "{text}");
         }
         for text in ["/a:b", ":/b", "/a:/b:exec", "/a:/b:ro:x", "/x.sif:/b:image-src=/b"] {
-            assert_eq!(parse(text).unwrap_err().code, Failure::USAGE, "{text}");
+            assert_eq!(parse(text).unwrap_err().code, ApptainerError::USAGE, "{text}");
         }
         let mount = |text| parse_mount(text).map(|bind| shown(&[bind])).map_err(|error| error.message);
         assert_eq!(mount("type=bind,source=/a,dst=/b,ro").unwrap(), "/a /b ro");
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_s_file_systems_are_found() {
+    fn bind_paths_are_read_from_site_config() {
         let text = "# bind path = /no\nbind path = /etc/hosts\n bind path=/scratch\nbind path = /a:/b\nbindpath = /c\n";
         assert_eq!(shown(&site_binds(text)), "/scratch /scratch | /a /b");
     }

@@ -6,21 +6,21 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::app;
-use super::script::{self, Variables, is_name};
-use crate::args::Flags;
-use crate::failure::{Doing, Failure, Result};
+use super::script::{self, ShellVariables, is_name};
+use crate::args::ContainerFlags;
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
-use crate::settings::PREFIXES;
+use crate::settings::ENV_PREFIXES;
 
 /// Where the image's scripts are.
-const SCRIPTS: &str = "/.singularity.d/env";
+const ENV_SCRIPTS_DIR: &str = "/.singularity.d/env";
 /// Where the host's libraries for GPUs are.
-pub(crate) const LIBRARIES: &str = "/.singularity.d/libs";
+pub(crate) const GPU_LIBRARIES_DIR: &str = "/.singularity.d/libs";
 /// Scripts of Apptainer that are replaced by this module.
-const OWN_SCRIPTS: [&str; 4] = ["01-base.sh", "95-apps.sh", "99-base.sh", "99-runtimevars.sh"];
+const REPLACED_ENV_SCRIPTS: [&str; 4] = ["01-base.sh", "95-apps.sh", "99-base.sh", "99-runtimevars.sh"];
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Variables of the host that are kept even in a clean environment.
-const ALWAYS: [&str; 11] = [
+const ALWAYS_KEPT_VARIABLES: [&str; 11] = [
     "TERM",
     "http_proxy",
     "HTTP_PROXY",
@@ -34,7 +34,7 @@ const ALWAYS: [&str; 11] = [
     "FTP_PROXY",
 ];
 /// Variables with which a batch system tells a job which GPUs to use.
-const GPUS: [&str; 7] = [
+const GPU_SELECTION_VARIABLES: [&str; 7] = [
     "CUDA_VISIBLE_DEVICES",
     "CUDA_DEVICE_ORDER",
     "NVIDIA_VISIBLE_DEVICES",
@@ -45,26 +45,26 @@ const GPUS: [&str; 7] = [
 ];
 
 /// The marker after the output of the image's scripts.
-const MARKER: &str = "-- variables --";
+const ENV_OUTPUT_MARKER: &str = "-- variables --";
 
 /// The variables that are known before the container's root is entered.
 #[derive(Debug, Default)]
-pub(crate) struct Request {
-    host: Variables,
-    asked: Variables,
+pub(crate) struct EnvironmentRequest {
+    host: ShellVariables,
+    asked: ShellVariables,
     pub home: PathBuf,
     /// The image's app that was selected.
     pub app: Option<String>,
     /// Variables that describe the container.
-    pub about: Variables,
+    pub about: ShellVariables,
     /// Whether the values that were asked for are taken literally.
     no_eval: bool,
 }
 
-impl Request {
+impl EnvironmentRequest {
     /// Reads the host's variables and those of the flags.
-    pub fn new(flags: &Flags) -> Result<Request> {
-        let (mut host, mut asked) = (Variables::new(), Variables::new());
+    pub fn new(flags: &ContainerFlags) -> Result<EnvironmentRequest> {
+        let (mut host, mut asked) = (ShellVariables::new(), ShellVariables::new());
         // Skip names that shells do not accept, such as those of exported bash functions.
         let variables = std::env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok().filter(|name| is_name(name))?;
@@ -77,17 +77,17 @@ impl Request {
             }
         });
         for (name, value) in variables {
-            let prefix = PREFIXES.iter().position(|prefix| name.starts_with(&format!("{prefix}ENV_")));
+            let prefix = ENV_PREFIXES.iter().position(|prefix| name.starts_with(&format!("{prefix}ENV_")));
             if let Some(prefix) = prefix {
-                let name = &name[PREFIXES[prefix].len() + "ENV_".len()..];
+                let name = &name[ENV_PREFIXES[prefix].len() + "ENV_".len()..];
                 // The newer prefix wins.
                 if prefix == 0 || !asked.contains_key(name) {
                     asked.insert(name.to_owned(), value);
                 }
-            } else if PREFIXES.iter().any(|prefix| name.starts_with(&format!("{prefix}_"))) || is_own(&name) {
-            } else if ALWAYS.contains(&name.as_str())
+            } else if ENV_PREFIXES.iter().any(|prefix| name.starts_with(&format!("{prefix}_"))) || is_own(&name) {
+            } else if ALWAYS_KEPT_VARIABLES.contains(&name.as_str())
                 || (!flags.cleanenv && !flags.no_env.contains(&name))
-                || ((flags.nv || flags.rocm) && GPUS.contains(&name.as_str()))
+                || ((flags.nv || flags.rocm) && GPU_SELECTION_VARIABLES.contains(&name.as_str()))
             {
                 host.insert(name, value);
             }
@@ -96,11 +96,11 @@ impl Request {
             host.insert("LANG".into(), "C".into());
         }
         let text = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.into_string().ok()?));
-        let of_host: Variables = std::env::vars_os().filter_map(text).collect();
+        let of_host: ShellVariables = std::env::vars_os().filter_map(text).collect();
         for path in &flags.env_file {
             let text = fs_err::read_to_string(path)?;
             let found = script::assigned(&text, &of_host)
-                .ok_or_else(|| Failure::new(format!("{}: expected lines like NAME=value", path.display())))?;
+                .ok_or_else(|| ApptainerError::new(format!("{}: expected lines like NAME=value", path.display())))?;
             asked.extend(found);
         }
         for text in &flags.env {
@@ -113,16 +113,22 @@ impl Request {
             }
             !is_fixed
         });
-        Ok(Request { host, asked, app: flags.app.clone(), no_eval: flags.no_eval, ..Request::default() })
+        Ok(EnvironmentRequest {
+            host,
+            asked,
+            app: flags.app.clone(),
+            no_eval: flags.no_eval,
+            ..EnvironmentRequest::default()
+        })
     }
 
     /// Sets `APPTAINER_NAME`, and the same variable with the older prefix.
     pub fn describe(&mut self, name: &str, value: &str) {
-        self.about.extend(PREFIXES.map(|prefix| (format!("{prefix}_{name}"), value.to_owned())));
+        self.about.extend(ENV_PREFIXES.map(|prefix| (format!("{prefix}_{name}"), value.to_owned())));
     }
 
     /// Returns the variables for the program. The container's root must have been entered.
-    pub fn compose(mut self) -> Result<Variables> {
+    pub fn compose(mut self) -> Result<ShellVariables> {
         let home = self.home.to_string_lossy().into_owned();
         let mut variables = self.about.clone();
         variables.insert("HOME".into(), home);
@@ -137,8 +143,8 @@ impl Request {
         }
 
         let libraries = |value: Option<String>| match value.filter(|value| !value.is_empty()) {
-            Some(value) => format!("{value}:{LIBRARIES}"),
-            None => LIBRARIES.to_owned(),
+            Some(value) => format!("{value}:{GPU_LIBRARIES_DIR}"),
+            None => GPU_LIBRARIES_DIR.to_owned(),
         };
         let asked = self.asked.remove("LD_LIBRARY_PATH");
         let value = libraries(asked.or_else(|| variables.remove("LD_LIBRARY_PATH")));
@@ -162,7 +168,7 @@ impl Request {
 }
 
 /// Expands a value as a shell in the container does between double quotes, so that `PATH=/opt:$PATH` works.
-fn expanded(name: &str, value: &str, variables: &Variables) -> Result<String> {
+fn expanded(name: &str, value: &str, variables: &ShellVariables) -> Result<String> {
     if !value.contains(['$', '`']) {
         return Ok(value.to_owned());
     }
@@ -175,7 +181,7 @@ fn expanded(name: &str, value: &str, variables: &Variables) -> Result<String> {
     shell.env_clear().envs(variables).args(["-c", &format!("printf %s {quoted}")]).stdin(Stdio::null());
     let output = shell.output().ok().filter(|output| output.status.success());
     output.and_then(|output| String::from_utf8(output.stdout).ok()).ok_or_else(|| {
-        Failure::new(format!(
+        ApptainerError::new(format!(
             "cannot expand the value of {name} with the image's /bin/sh; use --no-eval to pass it unchanged"
         ))
     })
@@ -183,19 +189,20 @@ fn expanded(name: &str, value: &str, variables: &Variables) -> Result<String> {
 
 /// Returns whether a variable is always set by the container itself.
 fn is_own(name: &str) -> bool {
-    name == super::INSIDE
+    name == super::CONTAINER_ROOT_ENV
         || matches!(name, "PATH" | "LD_LIBRARY_PATH" | "HOME" | "PS1" | "PWD" | "OLDPWD" | "SHLVL" | "_")
 }
 
 /// Parses `NAME=value`, several with commas between them; a comma may also be part of a value.
-fn assignments(text: &str) -> Result<Variables> {
+fn assignments(text: &str) -> Result<ShellVariables> {
     let mut found: Vec<(String, String)> = Vec::new();
     for part in text.split(',') {
         match part.split_once('=').filter(|(name, _)| is_name(name)) {
             Some((name, value)) => found.push((name.to_owned(), value.to_owned())),
             None => {
                 let last = found.last_mut().ok_or_else(|| {
-                    Failure::new(format!("invalid --env {text:?}: expected NAME=VALUE")).code(Failure::USAGE)
+                    ApptainerError::new(format!("invalid --env {text:?}: expected NAME=VALUE"))
+                        .code(ApptainerError::USAGE)
                 })?;
                 last.1.push(',');
                 last.1.push_str(part);
@@ -206,8 +213,8 @@ fn assignments(text: &str) -> Result<Variables> {
 }
 
 /// Adds the variables that the image's scripts set.
-fn of_image(variables: &mut Variables) -> Result<()> {
-    let mut scripts: Vec<PathBuf> = match fs_err::read_dir(SCRIPTS) {
+fn of_image(variables: &mut ShellVariables) -> Result<()> {
+    let mut scripts: Vec<PathBuf> = match fs_err::read_dir(ENV_SCRIPTS_DIR) {
         Ok(entries) => entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect(),
         // Images from before Singularity 2.3 have a single script.
         Err(_) => vec!["/environment".into()],
@@ -215,7 +222,7 @@ fn of_image(variables: &mut Variables) -> Result<()> {
     let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     scripts.retain(|path| {
         let is_script = path.extension().is_some_and(|end| end == "sh") || name(path) == "environment";
-        is_script && path.is_file() && !OWN_SCRIPTS.contains(&name(path).as_str())
+        is_script && path.is_file() && !REPLACED_ENV_SCRIPTS.contains(&name(path).as_str())
     });
     scripts.sort();
     source(&scripts, variables)?;
@@ -228,13 +235,13 @@ fn of_image(variables: &mut Variables) -> Result<()> {
 }
 
 /// Adds the variables of an app, whose programs and libraries come before the image's.
-fn of_app(name: &str, variables: &mut Variables) -> Result<()> {
+fn of_app(name: &str, variables: &mut ShellVariables) -> Result<()> {
     let directory = app::find(name)?;
     let shown = directory.display();
-    for prefix in PREFIXES {
+    for prefix in ENV_PREFIXES {
         variables.insert(format!("{prefix}_APPNAME"), name.to_owned());
     }
-    variables.insert("SCIF_APPS".into(), format!("/{}", app::APPS));
+    variables.insert("SCIF_APPS".into(), format!("/{}", app::SCIF_APPS_DIR));
     let path = variables.remove("PATH").unwrap_or_default();
     variables.insert("PATH".into(), format!("{shown}/bin:{shown}:{path}"));
     let libraries = variables.remove("LD_LIBRARY_PATH").map(|value| format!(":{value}")).unwrap_or_default();
@@ -244,21 +251,21 @@ fn of_app(name: &str, variables: &mut Variables) -> Result<()> {
 }
 
 /// Adds the variables that scripts set.
-fn source(scripts: &[PathBuf], variables: &mut Variables) -> Result<()> {
+fn source(scripts: &[PathBuf], variables: &mut ShellVariables) -> Result<()> {
     let mut known = variables.clone();
     known.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
     let is_simple =
-        scripts.iter().all(|path| fs_err::read_to_string(path).is_ok_and(|text| script::follow(&text, &mut known)));
+        scripts.iter().all(|path| fs_err::read_to_string(path).is_ok_and(|text| script::interpret(&text, &mut known)));
     *variables = if is_simple { known } else { by_shell(scripts, variables)? };
     Ok(())
 }
 
 /// Runs the scripts with the image's shell, and returns the resulting variables.
-fn by_shell(scripts: &[PathBuf], variables: &Variables) -> Result<Variables> {
+fn by_shell(scripts: &[PathBuf], variables: &ShellVariables) -> Result<ShellVariables> {
     // Redirect the scripts' output, so that it is not mixed with the program's.
     let program = format!(
         "for apptainer_script in \"$@\"; do . \"$apptainer_script\"; done >&2; unset apptainer_script; \
-         printf '\\n%s\\n' '{MARKER}'; export -p"
+         printf '\\n%s\\n' '{ENV_OUTPUT_MARKER}'; export -p"
     );
     let shell = Command::new("/bin/sh")
         .env_clear()
@@ -278,11 +285,13 @@ fn by_shell(scripts: &[PathBuf], variables: &Variables) -> Result<Variables> {
         Err(error) => return Err(error).doing(|| "cannot run /bin/sh in the container".into()),
     };
     let text = String::from_utf8_lossy(&output.stdout);
-    let mut found = Variables::new();
-    let is_read = text.split_once(&format!("\n{MARKER}\n")).is_some_and(|(_, text)| script::follow(text, &mut found));
+    let mut found = ShellVariables::new();
+    let is_read = text
+        .split_once(&format!("\n{ENV_OUTPUT_MARKER}\n"))
+        .is_some_and(|(_, text)| script::interpret(text, &mut found));
     if !is_read {
         let names: Vec<_> = scripts.iter().map(|path| path.display().to_string()).collect();
-        return Err(Failure::new(format!("the image's environment scripts failed ({})", names.join(", "))));
+        return Err(ApptainerError::new(format!("the image's environment scripts failed ({})", names.join(", "))));
     }
     for name in ["PWD", "OLDPWD", "SHLVL", "_"] {
         found.remove(name);
@@ -299,6 +308,6 @@ mod tests {
         let found = |text| assignments(text).map(|found| format!("{found:?}")).map_err(|error| error.code);
         assert_eq!(found("A=1,B=x=y").unwrap(), r#"{"A": "1", "B": "x=y"}"#);
         assert_eq!(found("A=0,1,2").unwrap(), r#"{"A": "0,1,2"}"#);
-        assert_eq!(found("0=1").unwrap_err(), Failure::USAGE);
+        assert_eq!(found("0=1").unwrap_err(), ApptainerError::USAGE);
     }
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use hoist_device::LoaderCache;
 
-use super::environment::LIBRARIES;
-use super::root::{Mount, Source};
+use super::environment::GPU_LIBRARIES_DIR;
+use super::root::{ContainerMountSource, PlannedMount};
 use crate::say;
 
 /// The prefixes of ROCm libraries that must match the host's driver.
-const ROCM: [&str; 20] = [
+const ROCM_LIBRARY_PREFIXES: [&str; 20] = [
     "libamd_comgr.so",
     "libamdhip64.so",
     "libdrm.so",
@@ -36,12 +36,12 @@ const ROCM_PROGRAMS: [&str; 3] = ["rocm-smi", "rocminfo", "amd-smi"];
 
 /// Files of the host with their names in the library directory, and mounts for everything else.
 #[derive(Debug, Default)]
-pub(crate) struct Driver {
+pub(crate) struct GpuDriverFiles {
     libraries: Vec<(String, PathBuf)>,
-    mounts: Vec<Mount>,
+    mounts: Vec<PlannedMount>,
 }
 
-impl Driver {
+impl GpuDriverFiles {
     /// Finds the files of NVIDIA's driver.
     pub fn add_nvidia(&mut self) {
         let Some(found) = hoist_device::driver_files() else {
@@ -58,7 +58,7 @@ impl Driver {
                 let names = std::fs::read_dir(file.join("lib")).into_iter().flatten().flatten();
                 let names = names.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
                 self.libraries.extend(names.filter(|(name, _)| name.contains(".so")));
-                self.mounts.push(Mount::usual(Source::Host(file), place));
+                self.mounts.push(PlannedMount::default_mount(ContainerMountSource::Host(file), place));
             } else if place.starts_with("/lib/firmware") {
                 // Firmware is only read by the kernel.
             } else {
@@ -70,14 +70,14 @@ impl Driver {
     /// Finds the files of ROCm.
     pub fn add_rocm(&mut self) {
         if !Path::new("/dev/kfd").exists() {
-            return say::info("no AMD driver for computing found on this machine; ignoring --rocm");
+            return say::info("no AMD compute driver found on this machine; ignoring --rocm");
         }
         let cache =
             std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file)).unwrap_or_default();
         let libraries: Vec<PathBuf> = cache.paths().map(PathBuf::from).collect();
         for path in libraries {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            if ROCM.iter().any(|known| name.starts_with(known))
+            if ROCM_LIBRARY_PREFIXES.iter().any(|known| name.starts_with(known))
                 && let Ok(file) = std::fs::canonicalize(&path)
             {
                 self.add(file, &path);
@@ -86,14 +86,16 @@ impl Driver {
         let directories = ["/usr/bin", "/opt/rocm/bin"].map(Path::new);
         for name in ROCM_PROGRAMS {
             let found = directories.iter().find_map(|directory| std::fs::canonicalize(directory.join(name)).ok());
-            self.mounts.extend(found.map(|file| Mount::usual(Source::Host(file), Path::new("/usr/bin").join(name))));
+            self.mounts.extend(found.map(|file| {
+                PlannedMount::default_mount(ContainerMountSource::Host(file), Path::new("/usr/bin").join(name))
+            }));
         }
     }
 
     fn add(&mut self, file: PathBuf, place: &Path) {
         let Some(name) = place.file_name().map(|name| name.to_string_lossy().into_owned()) else { return };
         if !name.contains(".so") {
-            return self.mounts.push(Mount::usual(Source::Host(file), place));
+            return self.mounts.push(PlannedMount::default_mount(ContainerMountSource::Host(file), place));
         }
         // The GBM loader expects its drivers in a subdirectory.
         let name =
@@ -104,11 +106,11 @@ impl Driver {
     }
 
     /// Returns everything that a container needs.
-    pub fn mounts(self) -> Vec<Mount> {
+    pub fn mounts(self) -> Vec<PlannedMount> {
         let mut mounts = self.mounts;
         if !self.libraries.is_empty() {
-            let source = Source::Files(self.libraries);
-            mounts.push(Mount { source, target: LIBRARIES.into(), read_only: false, optional: false });
+            let source = ContainerMountSource::Files(self.libraries);
+            mounts.push(PlannedMount { source, target: GPU_LIBRARIES_DIR.into(), read_only: false, optional: false });
         }
         mounts
     }

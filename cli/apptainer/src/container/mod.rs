@@ -1,6 +1,6 @@
 //! Runs containers, which are programs with another root directory that replace this process.
 //!
-//! [`Plan`] determines from flags and variables what the container sees. [`run`] then enters the namespaces, builds the
+//! [`ContainerLaunchPlan`] determines from flags and variables what the container sees. [`run`] then enters the namespaces, builds the
 //! root and executes the program in place of this process, so that streams, signals and the exit code need no
 //! forwarding. Only with a separate PID namespace this program stays, as the container's first process and as its
 //! parent outside.
@@ -24,39 +24,39 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
-pub(crate) use environment::Request;
-pub(crate) use plan::Plan;
-pub(crate) use program::Action;
+pub(crate) use environment::EnvironmentRequest;
+pub(crate) use plan::ContainerLaunchPlan;
+pub(crate) use program::ContainerAction;
 
 /// Tells a child that it is the first process of a container, and where the image is.
-pub(crate) const INSIDE: &str = "HOIST_APPTAINER_ROOT";
+pub(crate) const CONTAINER_ROOT_ENV: &str = "HOIST_APPTAINER_ROOT";
 
 /// Returns the image's directory if this process was started as the first one of a container.
-pub(crate) fn inside() -> Option<PathBuf> {
-    std::env::var_os(INSIDE).map(PathBuf::from)
+pub(crate) fn inherited_root() -> Option<PathBuf> {
+    std::env::var_os(CONTAINER_ROOT_ENV).map(PathBuf::from)
 }
 
-/// Returns a command that executes this program again, with an image whose directory is known, in a container that has
-/// just been entered.
-pub(crate) fn again(line: &[OsString], image: &Path) -> Result<Command> {
+/// Returns a command that re-executes this binary in a container that has just been entered, with an image whose
+/// directory is known.
+pub(crate) fn reexec_command(line: &[OsString], image: &Path) -> Result<Command> {
     let mut command = own_program()?;
-    command.args(line).env(INSIDE, image);
+    command.args(line).env(CONTAINER_ROOT_ENV, image);
     Ok(command)
 }
 
-/// Returns this program as a command, up to the word `apptainer`.
+/// Returns a command for this binary, with the arguments up to `apptainer`.
 pub(crate) fn own_program() -> Result<Command> {
-    let program = std::env::current_exe().doing(|| "cannot find this program".into())?;
+    let program = std::env::current_exe().doing(|| "cannot locate the current executable".into())?;
     let mut command = Command::new(program);
     command.arg0("hoist").arg("apptainer");
     Ok(command)
 }
 
 /// Runs the container. `line` is the whole command line, for processes that start this program again.
-pub(crate) fn run(plan: Plan, line: &[OsString]) -> Result<u8> {
-    if inside().is_some() {
+pub(crate) fn run(plan: ContainerLaunchPlan, line: &[OsString]) -> Result<u8> {
+    if inherited_root().is_some() {
         namespace::enter_mounts()?;
         let no_init = plan.no_init;
         return match plan.enter()? {
@@ -73,8 +73,8 @@ pub(crate) fn run(plan: Plan, line: &[OsString]) -> Result<u8> {
     }
     namespace::enter(plan.separate, plan.as_root)?;
     if plan.separate.pid {
-        namespace::keep_rights()?;
-        let mut first = again(line, &plan.image)?;
+        namespace::keep_capabilities()?;
+        let mut first = reexec_command(line, &plan.image)?;
         let child = supervise::start(&mut first).doing(|| "cannot start the container".into())?;
         return supervise::supervise(&child);
     }
@@ -88,20 +88,21 @@ pub(crate) fn run(plan: Plan, line: &[OsString]) -> Result<u8> {
 }
 
 /// Explains why a program in a container cannot be started, with the exit code of shells.
-pub(crate) fn not_started(program: &Command, error: &std::io::Error) -> Failure {
+pub(crate) fn not_started(program: &Command, error: &std::io::Error) -> ApptainerError {
     let name = program.get_program();
     let shown = name.to_string_lossy();
     match error.kind() {
         std::io::ErrorKind::NotFound if Path::new(name).is_file() => {
-            Failure::new(format!("cannot run {shown}: its interpreter does not exist in the container")).code(127)
+            ApptainerError::new(format!("cannot run {shown}: its interpreter does not exist in the container"))
+                .code(127)
         }
         std::io::ErrorKind::NotFound if shown.contains('/') => {
-            Failure::new(format!("{shown}: no such file or directory in the container")).code(127)
+            ApptainerError::new(format!("{shown}: no such file or directory in the container")).code(127)
         }
         std::io::ErrorKind::NotFound => {
-            Failure::new(format!("{shown:?}: executable file not found in $PATH")).code(127)
+            ApptainerError::new(format!("{shown:?}: executable file not found in $PATH")).code(127)
         }
-        _ => Failure::new(format!("cannot run {shown}: {error}")).code(126),
+        _ => ApptainerError::new(format!("cannot run {shown}: {error}")).code(126),
     }
 }
 
@@ -132,15 +133,15 @@ pub(crate) fn working_directory() -> PathBuf {
 /// Returns the program to start in the container that this process has entered, or `None` if the image has none for
 /// this action. The directories are the requested one, if any, and the caller's.
 pub(crate) fn program_in(
-    variables: Request,
-    action: &Action,
+    variables: EnvironmentRequest,
+    action: &ContainerAction,
     arguments: Vec<OsString>,
     (asked, host): (Option<&Path>, &Path),
     as_root: bool,
 ) -> Result<Option<Command>> {
-    namespace::drop_rights()?;
+    namespace::drop_capabilities()?;
     if as_root {
-        pretend::pretend().doing(|| "cannot install a system call filter".into())?;
+        pretend::install_fakeroot_filter().doing(|| "cannot install a system call filter".into())?;
     }
     let directory = change_directory(asked, host, &variables.home)?;
     let app = variables.app.clone();

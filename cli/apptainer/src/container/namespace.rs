@@ -7,12 +7,12 @@ use nix::sched::CloneFlags;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
 
 /// The namespaces of a container in addition to the mount namespace.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Separate {
+pub(crate) struct UnsharedNamespaces {
     /// Whether to use a user namespace even for root, who then has no privileges on the host. Other users always get
     /// one.
     pub user: bool,
@@ -23,7 +23,7 @@ pub(crate) struct Separate {
 }
 
 /// Moves this process into new namespaces, in which the caller has its own ID, or appears as root with `as_root`.
-pub(crate) fn enter(separate: Separate, as_root: bool) -> Result<()> {
+pub(crate) fn enter(separate: UnsharedNamespaces, as_root: bool) -> Result<()> {
     let (user, group) = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
     let mut flags = CloneFlags::empty();
     for (wanted, flag) in [
@@ -38,7 +38,7 @@ pub(crate) fn enter(separate: Separate, as_root: bool) -> Result<()> {
     }
     // Root needs no user namespace, unless it is root only in a container.
     if user != 0 || separate.user || unshare(flags).is_err() {
-        unshare(flags | CloneFlags::CLONE_NEWUSER).map_err(refused)?;
+        unshare(flags | CloneFlags::CLONE_NEWUSER).map_err(user_namespace_error)?;
         let (inner_user, inner_group) = if as_root { (0, 0) } else { (user, group) };
         // The kernel only allows mapping the caller's group if setgroups(2) is disabled.
         for (file, text) in [
@@ -73,35 +73,35 @@ fn setting(name: &str) -> Option<i64> {
 }
 
 /// Explains why a user namespace could not be created or used, with the remedy.
-pub(crate) fn refused(error: Errno) -> Failure {
+pub(crate) fn user_namespace_error(error: Errno) -> ApptainerError {
     if error == Errno::ENOSPC || setting("user/max_user_namespaces") == Some(0) {
         let limit = setting("user/max_user_namespaces").map_or_else(|| "unknown".into(), |limit| limit.to_string());
-        return Failure::new(format!(
+        return ApptainerError::new(format!(
             "cannot create a user namespace: user.max_user_namespaces is {limit}; an administrator can raise it \
              with: sysctl -w user.max_user_namespaces=15000"
         ));
     }
     if setting("kernel/unprivileged_userns_clone") == Some(0) {
-        return Failure::new(
+        return ApptainerError::new(
             "cannot create a user namespace: kernel.unprivileged_userns_clone is 0; an administrator can allow \
              them with: sysctl -w kernel.unprivileged_userns_clone=1",
         );
     }
     if setting("kernel/apparmor_restrict_unprivileged_userns") == Some(1) {
         let program = std::env::current_exe().map_or_else(|_| "hoist".into(), |path| path.display().to_string());
-        return Failure::new(format!(
+        return ApptainerError::new(format!(
             "cannot use a user namespace: AppArmor allows them only to known programs. An administrator can add this one \
              by writing the following to /etc/apparmor.d/hoist, and then: apparmor_parser -r /etc/apparmor.d/hoist\n\n\
              abi <abi/4.0>,\ninclude <tunables/global>\nprofile hoist \"{program}\" flags=(unconfined) {{\n  userns,\n}}\n"
         ));
     }
     let hint = if error == Errno::EPERM { "; if this is inside another container, that one must allow it" } else { "" };
-    Failure::new(format!("cannot create a user namespace: {}{hint}", error.desc()))
+    ApptainerError::new(format!("cannot create a user namespace: {}{hint}", error.desc()))
 }
 
 /// Keeps the capabilities in the new namespace when this process executes itself. Without this, only root would keep
 /// them.
-pub(crate) fn keep_rights() -> Result<()> {
+pub(crate) fn keep_capabilities() -> Result<()> {
     let all = rustix::thread::capabilities(None)?.permitted;
     rustix::thread::set_capabilities(None, CapabilitySets { effective: all, permitted: all, inheritable: all })?;
     for one in all.iter() {
@@ -111,8 +111,8 @@ pub(crate) fn keep_rights() -> Result<()> {
     Ok(())
 }
 
-/// Drops the capabilities that [`keep_rights`] has kept, so that the container's program does not get them.
-pub(crate) fn drop_rights() -> Result<()> {
+/// Drops the capabilities that [`keep_capabilities`] has kept, so that the container's program does not get them.
+pub(crate) fn drop_capabilities() -> Result<()> {
     rustix::thread::clear_ambient_capability_set()?;
     let now = rustix::thread::capabilities(None)?;
     rustix::thread::set_capabilities(None, CapabilitySets { inheritable: CapabilitySet::empty(), ..now })?;
@@ -125,20 +125,20 @@ pub(crate) fn drop_rights() -> Result<()> {
 
 /// Activates the loopback interface in a new network namespace, through netlink.
 fn loopback_up() -> Result<()> {
-    const NEW_LINK: u16 = 16;
-    const REQUEST_AND_ACKNOWLEDGE: u16 = 5;
-    const UP: u32 = 1;
+    const RTM_NEWLINK: u16 = 16;
+    const NLM_F_REQUEST_ACK: u16 = 5;
+    const IFF_UP: u32 = 1;
     let socket = rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None)?;
     let message = [
         32u32.to_ne_bytes().as_slice(),
-        &NEW_LINK.to_ne_bytes(),
-        &REQUEST_AND_ACKNOWLEDGE.to_ne_bytes(),
+        &RTM_NEWLINK.to_ne_bytes(),
+        &NLM_F_REQUEST_ACK.to_ne_bytes(),
         &[0; 8],
         // The first interface of a namespace is always the loopback interface.
         &[0; 4],
         &1i32.to_ne_bytes(),
-        &UP.to_ne_bytes(),
-        &UP.to_ne_bytes(),
+        &IFF_UP.to_ne_bytes(),
+        &IFF_UP.to_ne_bytes(),
     ]
     .concat();
     rustix::net::send(&socket, &message, SendFlags::empty())?;
@@ -159,7 +159,7 @@ pub(crate) fn set_hostname(name: &str) -> Result<()> {
 
 /// Moves this process, which is the first one in its PID namespace, to a new mount namespace.
 pub(crate) fn enter_mounts() -> Result<()> {
-    unshare(CloneFlags::CLONE_NEWNS).map_err(refused)
+    unshare(CloneFlags::CLONE_NEWNS).map_err(user_namespace_error)
 }
 
 /// Moves this process to all namespaces of another one. The PID namespace only applies to its children.

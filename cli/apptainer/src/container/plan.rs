@@ -6,44 +6,44 @@ use std::process::Command;
 
 use hoist_toolbox::SYSTEM_DIRS;
 
-use super::account::Account;
-use super::binds::{self, Bind};
-use super::environment::Request;
-use super::gpu::{self, Driver};
-use super::namespace::{self, Separate};
-use super::program::Action;
-use super::root::{self, Mount, Source, Surface};
+use super::account::CallerAccount;
+use super::binds::{self, BindSpec};
+use super::environment::EnvironmentRequest;
+use super::gpu::{self, GpuDriverFiles};
+use super::namespace::{self, UnsharedNamespaces};
+use super::program::ContainerAction;
+use super::root::{self, ContainerMountSource, PlannedMount, RootWriteMode};
 use super::working_directory;
-use crate::args::Flags;
-use crate::failure::{Doing, Failure, Result};
+use crate::args::ContainerFlags;
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
 
 /// Further directories that are not mounted even if they are the working directory.
-const SHARED: [&str; 8] = ["/", "/home", "/media", "/mnt", "/opt", "/srv", "/usr/bin", "/var"];
+const UNMOUNTED_CWD_DIRS: [&str; 8] = ["/", "/home", "/media", "/mnt", "/opt", "/srv", "/usr/bin", "/var"];
 /// The names that `--no-mount` accepts besides paths.
-const USUAL: [&str; 8] = ["proc", "sys", "dev", "home", "tmp", "cwd", "bind-paths", "hostfs"];
+const DEFAULT_MOUNT_NAMES: [&str; 8] = ["proc", "sys", "dev", "home", "tmp", "cwd", "bind-paths", "hostfs"];
 
 /// Settings for apt, while the caller appears as root.
-pub(crate) const APT: &str = "/.singularity.d/apt.conf";
+pub(crate) const APT_CONFIG_PATH: &str = "/.singularity.d/apt.conf";
 
 /// A container that is not started yet.
-pub(crate) struct Plan {
+pub(crate) struct ContainerLaunchPlan {
     /// The directory that becomes the root.
     pub image: PathBuf,
-    pub separate: Separate,
+    pub separate: UnsharedNamespaces,
     /// Whether the caller appears to be root.
     pub as_root: bool,
     pub home: PathBuf,
     /// Whether the program itself is the first process of a separate PID namespace.
     pub no_init: bool,
-    surface: Surface,
-    mounts: Vec<Mount>,
+    surface: RootWriteMode,
+    mounts: Vec<PlannedMount>,
     hostname: Option<String>,
     no_umask: bool,
     asked_directory: Option<PathBuf>,
     host_directory: PathBuf,
-    variables: Request,
-    action: Action,
+    variables: EnvironmentRequest,
+    action: ContainerAction,
     arguments: Vec<OsString>,
 }
 
@@ -52,22 +52,29 @@ fn on_host(path: &Path) -> Result<PathBuf> {
     std::fs::canonicalize(path).doing(|| format!("cannot mount {}", path.display()))
 }
 
-fn mount(bind: &Bind) -> Result<Mount> {
-    let source = Source::Host(on_host(&bind.source)?);
-    Ok(Mount { source, target: bind.target.clone(), read_only: bind.read_only, optional: false })
+fn mount(bind: &BindSpec) -> Result<PlannedMount> {
+    let source = ContainerMountSource::Host(on_host(&bind.source)?);
+    Ok(PlannedMount { source, target: bind.target.clone(), read_only: bind.read_only, optional: false })
 }
 
-impl Plan {
+impl ContainerLaunchPlan {
     /// Plans a container for `image`, which the caller knows as `name`. `flags` must be complete.
-    pub fn new(image: PathBuf, name: &OsStr, flags: &Flags, action: Action, arguments: Vec<OsString>) -> Result<Plan> {
+    pub fn new(
+        image: PathBuf,
+        name: &OsStr,
+        flags: &ContainerFlags,
+        action: ContainerAction,
+        arguments: Vec<OsString>,
+    ) -> Result<ContainerLaunchPlan> {
         check(flags)?;
-        let account = Account::of_caller(super::inside().is_some());
+        let account = CallerAccount::of_caller(super::inherited_root().is_some());
         let as_root = flags.fakeroot && account.user != 0;
         let (home_source, home) = home(flags, &account, as_root)?;
         let host_directory = working_directory();
-        let binds: Vec<Bind> = flags.bind.iter().map(|text| binds::parse(text)).collect::<Result<Vec<_>>>()?.concat();
-        let long: Vec<Bind> = flags.mount.iter().map(|text| binds::parse_mount(text)).collect::<Result<_>>()?;
-        let asked: Vec<Bind> = binds.into_iter().chain(long).collect();
+        let binds: Vec<BindSpec> =
+            flags.bind.iter().map(|text| binds::parse(text)).collect::<Result<Vec<_>>>()?.concat();
+        let long: Vec<BindSpec> = flags.mount.iter().map(|text| binds::parse_mount(text)).collect::<Result<_>>()?;
+        let asked: Vec<BindSpec> = binds.into_iter().chain(long).collect();
 
         let mut mounts = usual(flags, &account, &image, &home);
         let without = |name: &str| flags.no_mount.iter().any(|other| other == name);
@@ -77,20 +84,20 @@ impl Plan {
             let home_source = home_source.filter(|_| is_shared);
             home_source.iter().for_each(|home| mention_packages(home, &image));
             let source = match home_source {
-                Some(path) => Source::Host(path),
+                Some(path) => ContainerMountSource::Host(path),
                 None if flags.contain && !flags.no_home && flags.workdir.is_some() => scratch(flags, "home")?,
-                None => Source::Empty(0o700),
+                None => ContainerMountSource::Empty(0o700),
             };
             // With a work directory, the home may lie in its /tmp, where the mount point must then be created.
             let optional = flags.home.is_none() && !(flags.contain && flags.workdir.is_some());
-            mounts.push(Mount { source, target: home.clone(), read_only: false, optional });
+            mounts.push(PlannedMount { source, target: home.clone(), read_only: false, optional });
         }
         let apt = as_root && image.join("etc/apt").is_dir();
         if apt {
-            let source = Source::Text(b"APT::Sandbox::User \"root\";\n".to_vec());
-            mounts.push(Mount { source, target: APT.into(), read_only: false, optional: false });
+            let source = ContainerMountSource::Text(b"APT::Sandbox::User \"root\";\n".to_vec());
+            mounts.push(PlannedMount { source, target: APT_CONFIG_PATH.into(), read_only: false, optional: false });
         }
-        let mut driver = Driver::default();
+        let mut driver = GpuDriverFiles::default();
         if flags.nv {
             driver.add_nvidia();
         }
@@ -108,15 +115,18 @@ impl Plan {
             let flat = relative.replace('/', "_");
             let is_flat = flags.workdir.as_ref().is_some_and(|workdir| workdir.join(&flat).is_dir());
             let name = if is_flat && flat != "scratch" { flat } else { format!("scratch/{relative}") };
-            mounts.push(Mount { source: scratch(flags, &name)?, target, read_only: false, optional: false });
+            mounts.push(PlannedMount { source: scratch(flags, &name)?, target, read_only: false, optional: false });
         }
-        let is_shared = SYSTEM_DIRS.iter().chain(&SHARED).any(|path| Path::new(path) == host_directory);
+        let is_shared = SYSTEM_DIRS.iter().chain(&UNMOUNTED_CWD_DIRS).any(|path| Path::new(path) == host_directory);
         if !flags.contain && !without("cwd") && !is_shared {
-            mounts.extend(on_host(&host_directory).map(|path| Mount::usual(Source::Host(path), &host_directory)));
+            mounts.extend(
+                on_host(&host_directory)
+                    .map(|path| PlannedMount::default_mount(ContainerMountSource::Host(path), &host_directory)),
+            );
         }
         mounts.retain(|mount| !flags.no_mount.iter().any(|path| mount.target == Path::new(path)));
 
-        let mut variables = Request::new(flags)?;
+        let mut variables = EnvironmentRequest::new(flags)?;
         variables.home.clone_from(&home);
         // Only the targets: a container that is started in this one takes the variable as its own binds.
         let bound: Vec<String> = asked.iter().map(|bind| bind.target.display().to_string()).collect();
@@ -136,10 +146,10 @@ impl Plan {
             variables.describe(name, value);
         }
         // Apt cannot switch to another user in a namespace with a single ID.
-        variables.about.extend(apt.then(|| ("APT_CONFIG".to_owned(), APT.to_owned())));
+        variables.about.extend(apt.then(|| ("APT_CONFIG".to_owned(), APT_CONFIG_PATH.to_owned())));
         let user = flags.userns || flags.no_privs;
-        let separate = Separate { user, pid: flags.pid, ipc: flags.ipc, net: flags.net, uts: flags.uts };
-        Ok(Plan {
+        let separate = UnsharedNamespaces { user, pid: flags.pid, ipc: flags.ipc, net: flags.net, uts: flags.uts };
+        Ok(ContainerLaunchPlan {
             surface: surface(flags, &image)?,
             image,
             separate,
@@ -177,8 +187,8 @@ impl Plan {
 }
 
 /// Returns an error for flags that cannot be combined.
-fn check(flags: &Flags) -> Result<()> {
-    let refuse = |why: &str| Err(Failure::new(why).code(Failure::USAGE));
+fn check(flags: &ContainerFlags) -> Result<()> {
+    let refuse = |why: &str| Err(ApptainerError::new(why).code(ApptainerError::USAGE));
     if flags.network.as_deref().is_some_and(|name| name != "none") || (flags.net && flags.network.is_none()) {
         return refuse("only --net --network none is supported; without --net, a container uses the host's network");
     }
@@ -188,20 +198,24 @@ fn check(flags: &Flags) -> Result<()> {
     if flags.writable && (flags.writable_tmpfs || !flags.overlay.is_empty()) {
         return refuse("--writable cannot be used with --writable-tmpfs or --overlay");
     }
-    for name in flags.no_mount.iter().filter(|name| !name.starts_with('/') && !USUAL.contains(&name.as_str())) {
-        say::warning(format!("ignoring --no-mount {name}: expected a path, or one of {}", USUAL.join(", ")));
+    for name in
+        flags.no_mount.iter().filter(|name| !name.starts_with('/') && !DEFAULT_MOUNT_NAMES.contains(&name.as_str()))
+    {
+        say::warning(format!(
+            "ignoring --no-mount {name}: expected a path, or one of {}",
+            DEFAULT_MOUNT_NAMES.join(", ")
+        ));
     }
     Ok(())
 }
 
 /// Returns the home directory on the host, if there is one, and in the container.
-fn home(flags: &Flags, account: &Account, as_root: bool) -> Result<(Option<PathBuf>, PathBuf)> {
+fn home(flags: &ContainerFlags, account: &CallerAccount, as_root: bool) -> Result<(Option<PathBuf>, PathBuf)> {
     if let Some(text) = &flags.home {
         let binds = binds::parse(text).doing(|| "--home".into())?;
         let [bind] = &binds[..] else {
-            return Err(
-                Failure::new(format!("invalid --home {text:?}: expected SOURCE[:DESTINATION]")).code(Failure::USAGE)
-            );
+            return Err(ApptainerError::new(format!("invalid --home {text:?}: expected SOURCE[:DESTINATION]"))
+                .code(ApptainerError::USAGE));
         };
         return Ok((Some(on_host(&bind.source)?), bind.target.clone()));
     }
@@ -227,7 +241,7 @@ fn mention_packages(home: &Path, image: &Path) {
         ["PYTHONNOUSERSITE", "APPTAINERENV_PYTHONNOUSERSITE"].iter().any(|name| std::env::var_os(name).is_some());
     if let Some(version) = versions.next()
         && !is_left_out
-        && crate::image::cache::Cache::open().is_ok_and(|cache| cache.is_first("python-packages-mentioned"))
+        && crate::image::cache::ImageCache::open().is_ok_and(|cache| cache.is_first("python-packages-mentioned"))
     {
         say::info(format!(
             "Python in this image also uses the packages in ~/.local/lib/{}, and prefers them to its own; to ignore \
@@ -238,11 +252,14 @@ fn mention_packages(home: &Path, image: &Path) {
 }
 
 /// Returns the default mounts.
-fn usual(flags: &Flags, account: &Account, image: &Path, home: &Path) -> Vec<Mount> {
+fn usual(flags: &ContainerFlags, account: &CallerAccount, image: &Path, home: &Path) -> Vec<PlannedMount> {
     let without = |name: &str| flags.no_mount.iter().any(|other| other == name);
     let mut mounts = Vec::new();
     let mut host = |path: &str| {
-        mounts.extend(std::fs::canonicalize(path).map(|source| Mount::usual(Source::Host(source), path)));
+        mounts.extend(
+            std::fs::canonicalize(path)
+                .map(|source| PlannedMount::default_mount(ContainerMountSource::Host(source), path)),
+        );
     };
     if !without("sys") {
         host("/sys");
@@ -263,7 +280,7 @@ fn usual(flags: &Flags, account: &Account, image: &Path, home: &Path) -> Vec<Mou
     if flags.dns.is_empty() {
         host("/etc/resolv.conf");
     }
-    let text = |content, target: &str| Mount::usual(Source::Text(content), target);
+    let text = |content, target: &str| PlannedMount::default_mount(ContainerMountSource::Text(content), target);
     if !flags.dns.is_empty() {
         let lines: String = flags.dns.iter().map(|address| format!("nameserver {address}\n")).collect();
         mounts.push(text(lines.into_bytes(), "/etc/resolv.conf"));
@@ -274,67 +291,76 @@ fn usual(flags: &Flags, account: &Account, image: &Path, home: &Path) -> Vec<Mou
         mounts.push(text(account.groups(image), "/etc/group"));
     }
     if !without("proc") && flags.pid {
-        mounts.push(Mount { optional: false, ..Mount::usual(Source::Processes, "/proc") });
+        mounts.push(PlannedMount {
+            optional: false,
+            ..PlannedMount::default_mount(ContainerMountSource::Processes, "/proc")
+        });
     }
     if flags.contain {
         if !without("dev") {
-            mounts.push(Mount::usual(Source::Devices(gpu::nodes(flags.nv, flags.rocm)), "/dev"));
+            mounts.push(PlannedMount::default_mount(
+                ContainerMountSource::Devices(gpu::nodes(flags.nv, flags.rocm)),
+                "/dev",
+            ));
         }
         if !without("tmp") {
             for (target, name) in [("/tmp", "tmp"), ("/var/tmp", "var_tmp")] {
-                let source = scratch(flags, name).unwrap_or(Source::Empty(0o1777));
-                mounts.push(Mount::usual(source, target));
+                let source = scratch(flags, name).unwrap_or(ContainerMountSource::Empty(0o1777));
+                mounts.push(PlannedMount::default_mount(source, target));
             }
         }
     } else {
         if !without("bind-paths") {
-            let site = binds::of_site().into_iter().filter_map(|bind| mount(&bind).ok());
-            mounts.extend(site.map(|mount| Mount { optional: true, ..mount }));
+            let site = binds::load_site_binds().into_iter().filter_map(|bind| mount(&bind).ok());
+            mounts.extend(site.map(|mount| PlannedMount { optional: true, ..mount }));
         }
         // A batch job's temporary directory is often elsewhere, and programs expect it.
         let temporary = std::env::var_os("TMPDIR").map(PathBuf::from).filter(|path| path.is_absolute());
         let temporary = temporary.and_then(|path| Some((on_host(&path).ok()?, path)));
-        mounts.extend(temporary.map(|(source, target)| Mount::usual(Source::Host(source), target)));
+        mounts.extend(
+            temporary.map(|(source, target)| PlannedMount::default_mount(ContainerMountSource::Host(source), target)),
+        );
     }
     mounts
 }
 
 /// Returns a temporary directory: in memory, or below `--workdir`.
-fn scratch(flags: &Flags, name: &str) -> Result<Source> {
-    let Some(workdir) = &flags.workdir else { return Ok(Source::Empty(0o1777)) };
+fn scratch(flags: &ContainerFlags, name: &str) -> Result<ContainerMountSource> {
+    let Some(workdir) = &flags.workdir else { return Ok(ContainerMountSource::Empty(0o1777)) };
     let directory = on_host(workdir)?.join(name);
     fs_err::create_dir_all(&directory)?;
-    Ok(Source::Host(directory))
+    Ok(ContainerMountSource::Host(directory))
 }
 
-fn surface(flags: &Flags, image: &Path) -> Result<Surface> {
+fn surface(flags: &ContainerFlags, image: &Path) -> Result<RootWriteMode> {
     if flags.writable {
-        let cache = crate::image::cache::Cache::open()?;
+        let cache = crate::image::cache::ImageCache::open()?;
         if cache.contains(image) {
-            return Err(Failure::new(
+            return Err(ApptainerError::new(
                 "--writable requires a sandbox directory (apptainer build --sandbox DIR IMAGE); use --writable-tmpfs \
                 or --overlay DIR to leave the image unchanged",
             ));
         }
-        return Ok(Surface::Writable);
+        return Ok(RootWriteMode::Writable);
     }
     let (mut upper, mut lower) = (None, Vec::new());
     for text in &flags.overlay {
         let (path, read_only) = text.strip_suffix(":ro").map_or((text.as_str(), false), |path| (path, true));
         let path = on_host(Path::new(path))?;
         if !path.is_dir() {
-            return Err(Failure::new(format!("--overlay {text}: only directories are supported, not images")));
+            return Err(ApptainerError::new(format!("--overlay {text}: only directories are supported, not images")));
         }
         if read_only {
             // If the directory was used as a writable overlay before, its files are in a subdirectory.
             let inner = path.join("upper");
             lower.push(if inner.is_dir() { inner } else { path });
         } else if upper.replace(path).is_some() {
-            return Err(Failure::new("only one --overlay can be writable; add :ro to the others").code(Failure::USAGE));
+            return Err(ApptainerError::new("only one --overlay can be writable; add :ro to the others")
+                .code(ApptainerError::USAGE));
         }
     }
     if upper.is_none() && lower.is_empty() && !flags.writable_tmpfs {
-        return Ok(Surface::ReadOnly);
+        return Ok(RootWriteMode::ReadOnly);
     }
-    Ok(Surface::Overlay { upper, lower })
+    Ok(RootWriteMode::Overlay { upper, lower })
 }

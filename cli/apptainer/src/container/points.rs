@@ -13,24 +13,24 @@ use std::path::{Component, Path, PathBuf};
 use fs_err as fs;
 use rustix::mount::{MountFlags, mount};
 
-use super::root::{NEW, bind, make_read_only};
-use crate::failure::{Doing, Failure, Result};
+use super::root::{NEW_ROOT, bind, make_read_only};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 
 /// For directories with more files, an overlay is cheaper than mounting each file.
-const MANY: usize = 100;
+const OVERLAY_THRESHOLD_FILES: usize = 100;
 /// The maximum number of links to follow in a path.
 const MAX_LINKS: usize = 40;
 
 /// The target of a path inside a root.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct PartiallyResolvedPath {
     /// The part that exists, relative to the root and without links.
     pub existing: PathBuf,
     /// The part that does not exist.
     pub missing: PathBuf,
 }
 
-impl Found {
+impl PartiallyResolvedPath {
     /// Returns the whole path, which may not exist.
     pub fn below(&self, root: &Path) -> PathBuf {
         // An empty part would add a trailing slash, which is invalid for files.
@@ -39,7 +39,7 @@ impl Found {
 }
 
 /// Follows a path inside `root`. Links cannot lead outside.
-pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
+pub(crate) fn find(root: &Path, path: &Path) -> Result<PartiallyResolvedPath> {
     let parts = |path: &Path| -> Vec<OsString> {
         let names = path.components().rev().filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir));
         names.map(|part| part.as_os_str().to_owned()).collect()
@@ -62,7 +62,7 @@ pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
         if kind.is_symlink() {
             links += 1;
             if links > MAX_LINKS {
-                return Err(Failure::new(format!("too many symbolic links in {}", path.display())));
+                return Err(ApptainerError::new(format!("too many symbolic links in {}", path.display())));
             }
             let target = std::fs::read_link(root.join(&next))?;
             if target.is_absolute() {
@@ -74,11 +74,11 @@ pub(crate) fn find(root: &Path, path: &Path) -> Result<Found> {
         }
     }
     left.reverse();
-    Ok(Found { existing, missing: left.iter().collect() })
+    Ok(PartiallyResolvedPath { existing, missing: left.iter().collect() })
 }
 
 /// The missing mount points of each directory, each with whether it must be a directory.
-pub(super) type Missing = BTreeMap<PathBuf, Vec<(PathBuf, bool)>>;
+pub(super) type MissingMountPoints = BTreeMap<PathBuf, Vec<(PathBuf, bool)>>;
 
 /// Creates mount points in a writable directory.
 pub(super) fn create(at: &Path, places: &[(PathBuf, bool)]) -> Result<()> {
@@ -94,15 +94,15 @@ pub(super) fn create(at: &Path, places: &[(PathBuf, bool)]) -> Result<()> {
 }
 
 /// Adds mount points to read-only directories. The map lists parents before children, which may then be in a copy.
-pub(super) fn add(missing: &Missing) -> Result<()> {
+pub(super) fn add(missing: &MissingMountPoints) -> Result<()> {
     for (number, (directory, places)) in missing.iter().enumerate() {
-        let at = Path::new(NEW).join(directory);
+        let at = Path::new(NEW_ROOT).join(directory);
         let copy = PathBuf::from(format!("/points/{number}"));
         fs::create_dir_all(&copy)?;
         let mode = fs::metadata(&at)?.permissions().mode() | 0o700;
         fs::set_permissions(&copy, PermissionsExt::from_mode(mode))?;
         let names: Vec<_> = fs::read_dir(&at)?.collect::<io::Result<_>>()?;
-        if names.len() > MANY && overlay(&at, number).is_ok() {
+        if names.len() > OVERLAY_THRESHOLD_FILES && overlay(&at, number).is_ok() {
             create(&at, places)?;
         } else {
             for entry in names {
@@ -169,7 +169,7 @@ mod tests {
             ("/usr/up/run/x", "run", "x"),
             ("/home/me", "", "home/me"),
         ] {
-            let wanted = Found { existing: existing.into(), missing: missing.into() };
+            let wanted = PartiallyResolvedPath { existing: existing.into(), missing: missing.into() };
             assert_eq!(find(root, Path::new(path)).unwrap(), wanted, "{path}");
         }
         assert!(find(root, Path::new("/loop")).unwrap_err().message.contains("too many symbolic links"));

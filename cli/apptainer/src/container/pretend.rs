@@ -26,7 +26,7 @@ const OLDER: [libc::c_long; 2] = [libc::SYS_chown, libc::SYS_lchown];
 #[cfg(not(target_arch = "x86_64"))]
 const OLDER: [libc::c_long; 0] = [];
 
-const CALLS: [libc::c_long; 12] = [
+const FAKED_SYSCALLS: [libc::c_long; 12] = [
     libc::SYS_fchown,
     libc::SYS_fchownat,
     libc::SYS_setuid,
@@ -48,9 +48,9 @@ const NODES: [(libc::c_long, u32); 2] = [(libc::SYS_mknod, 1), (libc::SYS_mknoda
 const NODES: [(libc::c_long, u32); 1] = [(libc::SYS_mknodat, 2)];
 
 /// Offsets in the kernel's `struct seccomp_data`.
-const NUMBER: u32 = 0;
-const ARCH: u32 = 4;
-const ARGUMENTS: u32 = 16;
+const SYSCALL_NR_OFFSET: u32 = 0;
+const ARCH_OFFSET: u32 = 4;
+const ARGS_OFFSET: u32 = 16;
 
 fn load(offset: u32) -> sock_filter {
     sock_filter { code: (BPF_LD | BPF_W | BPF_ABS) as u16, jt: 0, jf: 0, k: offset }
@@ -67,23 +67,24 @@ fn answer(value: u32) -> sock_filter {
 
 fn program() -> Vec<sock_filter> {
     /// An error number of 0 means success.
-    const DONE: u32 = SECCOMP_RET_ERRNO;
+    const RETURN_FAKE_SUCCESS: u32 = SECCOMP_RET_ERRNO;
     // The filter does not apply to programs for another architecture.
     let jump = sock_filter { code: (BPF_JMP | BPF_JA) as u16, jt: 0, jf: 0, k: 1 };
-    let mut program = vec![load(ARCH), equal(ARCHITECTURE, 1), jump, answer(SECCOMP_RET_ALLOW), load(NUMBER)];
-    for call in OLDER.iter().chain(&CALLS) {
-        program.extend([equal(*call as u32, 1), answer(DONE)]);
+    let mut program =
+        vec![load(ARCH_OFFSET), equal(ARCHITECTURE, 1), jump, answer(SECCOMP_RET_ALLOW), load(SYSCALL_NR_OFFSET)];
+    for call in OLDER.iter().chain(&FAKED_SYSCALLS) {
+        program.extend([equal(*call as u32, 1), answer(RETURN_FAKE_SUCCESS)]);
     }
     for (call, argument) in NODES {
         let mask = sock_filter { code: (BPF_ALU | BPF_AND | BPF_K) as u16, jt: 0, jf: 0, k: libc::S_IFMT };
         program.extend([
             equal(call as u32, 7),
-            load(ARGUMENTS + 8 * argument),
+            load(ARGS_OFFSET + 8 * argument),
             mask,
             equal(libc::S_IFCHR, 1),
-            answer(DONE),
+            answer(RETURN_FAKE_SUCCESS),
             equal(libc::S_IFBLK, 1),
-            answer(DONE),
+            answer(RETURN_FAKE_SUCCESS),
             answer(SECCOMP_RET_ALLOW),
         ]);
     }
@@ -92,14 +93,14 @@ fn program() -> Vec<sock_filter> {
 }
 
 /// Installs the filter for this process and everything that it starts.
-pub(crate) fn pretend() -> io::Result<()> {
+pub(crate) fn install_fakeroot_filter() -> io::Result<()> {
     if ARCHITECTURE == 0 {
         return Ok(());
     }
     let mut program = program();
     let filter = sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
-    const SET_FILTER: libc::c_long = 1;
+    const SECCOMP_MODE_SET_FILTER: libc::c_long = 1;
     // SAFETY: `filter` and the program that it points to live until the call returns; the kernel copies them.
-    let result = unsafe { libc::syscall(libc::SYS_seccomp, SET_FILTER, 0, &filter) };
+    let result = unsafe { libc::syscall(libc::SYS_seccomp, SECCOMP_MODE_SET_FILTER, 0, &filter) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -15,23 +15,23 @@ use rustix::mount::{
     mount_remount, unmount,
 };
 
-use super::namespace::refused;
-use super::points::{self, Missing};
-use crate::failure::{Doing, Failure, Result};
+use super::namespace::user_namespace_error;
+use super::points::{self, MissingMountPoints};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
 
 /// The host's root while the container's is built.
-const OLD: &str = "/old";
+const OLD_ROOT: &str = "/old";
 /// The container's root until it is the only one.
-pub(super) const NEW: &str = "/new";
-/// Directories that exist everywhere, of which one is covered for a moment.
-const BASES: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/mnt"];
+pub(super) const NEW_ROOT: &str = "/new";
+/// Directories that exist on every host; one of them is temporarily mounted over.
+const STAGING_DIR_CANDIDATES: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/mnt"];
 /// The devices that programs expect.
-const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
+const STANDARD_DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];
 
 /// How to handle changes to the image's files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Surface {
+pub(crate) enum RootWriteMode {
     /// Changes are not possible.
     ReadOnly,
     /// Changes apply to the image itself.
@@ -43,7 +43,7 @@ pub(crate) enum Surface {
 
 /// The source of a mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ContainerMountSource {
     /// A file or directory of the host.
     Host(PathBuf),
     /// A new file.
@@ -59,8 +59,8 @@ pub(crate) enum Source {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Mount {
-    pub source: Source,
+pub(crate) struct PlannedMount {
+    pub source: ContainerMountSource,
     /// An absolute path in the container.
     pub target: PathBuf,
     pub read_only: bool,
@@ -68,16 +68,16 @@ pub(crate) struct Mount {
     pub optional: bool,
 }
 
-impl Mount {
+impl PlannedMount {
     /// Creates a default mount, which is skipped if its source does not exist.
-    pub fn usual(source: Source, target: impl Into<PathBuf>) -> Mount {
-        Mount { source, target: target.into(), read_only: false, optional: true }
+    pub fn default_mount(source: ContainerMountSource, target: impl Into<PathBuf>) -> PlannedMount {
+        PlannedMount { source, target: target.into(), read_only: false, optional: true }
     }
 
     fn is_directory(&self) -> Result<bool> {
         Ok(match &self.source {
-            Source::Host(path) => fs::metadata(old(path))?.is_dir(),
-            Source::Text(_) => false,
+            ContainerMountSource::Host(path) => fs::metadata(old(path))?.is_dir(),
+            ContainerMountSource::Text(_) => false,
             _ => true,
         })
     }
@@ -85,7 +85,7 @@ impl Mount {
 
 /// Returns the location of a host path while the container's root is built.
 fn old(path: &Path) -> PathBuf {
-    Path::new(OLD).join(path.strip_prefix("/").unwrap_or(path))
+    Path::new(OLD_ROOT).join(path.strip_prefix("/").unwrap_or(path))
 }
 
 pub(super) fn bind(source: &Path, target: &Path) -> Result<()> {
@@ -95,7 +95,7 @@ pub(super) fn bind(source: &Path, target: &Path) -> Result<()> {
 
 /// Returns a path as the user knows it.
 fn shown(path: &Path) -> PathBuf {
-    let inside = path.strip_prefix(OLD).or_else(|_| path.strip_prefix(NEW)).unwrap_or(path);
+    let inside = path.strip_prefix(OLD_ROOT).or_else(|_| path.strip_prefix(NEW_ROOT)).unwrap_or(path);
     Path::new("/").join(inside)
 }
 
@@ -116,7 +116,7 @@ pub(super) fn make_read_only(target: &Path) -> Result<()> {
 /// Makes everything read-only that is mounted at or below a path.
 fn make_tree_read_only(target: &Path) -> Result<()> {
     make_read_only(target)?;
-    let table = fs::read_to_string(format!("{OLD}/proc/self/mountinfo"))?;
+    let table = fs::read_to_string(format!("{OLD_ROOT}/proc/self/mountinfo"))?;
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(unescaped);
     for point in points.filter(|point| point.starts_with(target) && point.as_path() != target) {
         make_read_only(&point)?;
@@ -145,7 +145,7 @@ fn unescaped(text: &str) -> PathBuf {
 }
 
 /// Makes `image` the root of this process, with the mounts in it. Host paths must not contain links.
-pub(crate) fn enter(image: &Path, surface: &Surface, mounts: &[Mount]) -> Result<()> {
+pub(crate) fn enter(image: &Path, surface: &RootWriteMode, mounts: &[PlannedMount]) -> Result<()> {
     leave_host()?;
     assemble(image, surface)?;
     let mounts = places(mounts, surface)?;
@@ -155,7 +155,7 @@ pub(crate) fn enter(image: &Path, surface: &Surface, mounts: &[Mount]) -> Result
             result => result?,
         }
     }
-    std::env::set_current_dir(NEW)?;
+    std::env::set_current_dir(NEW_ROOT)?;
     // The old root is now mounted over the new one, so unmount it.
     rustix::process::pivot_root(".", ".").doing(|| "cannot change the root directory".into())?;
     unmount(".", UnmountFlags::DETACH).doing(|| "cannot leave the host's root directory".into())?;
@@ -166,14 +166,14 @@ pub(crate) fn enter(image: &Path, surface: &Surface, mounts: &[Mount]) -> Result
 fn leave_host() -> Result<()> {
     // Later mounts of the host, such as home directories on demand, still appear, but not the other way round.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC).map_err(no_rights)?;
-    let base = BASES.iter().find(|path| Path::new(path).is_dir());
-    let base = base.ok_or_else(|| Failure::new("/tmp, /var/tmp, /run and /mnt do not exist on this machine"))?;
+    let base = STAGING_DIR_CANDIDATES.iter().find(|path| Path::new(path).is_dir());
+    let base = base.ok_or_else(|| ApptainerError::new("/tmp, /var/tmp, /run and /mnt do not exist on this machine"))?;
     mount("tmpfs", *base, "tmpfs", MountFlags::NOSUID | MountFlags::NODEV, c"mode=0755").map_err(no_rights)?;
     std::env::set_current_dir(base)?;
-    for name in [OLD, NEW, "/points", "/mounts", "/layers"] {
+    for name in [OLD_ROOT, NEW_ROOT, "/points", "/mounts", "/layers"] {
         fs::create_dir(&name[1..])?;
     }
-    match rustix::process::pivot_root(".", &OLD[1..]) {
+    match rustix::process::pivot_root(".", &OLD_ROOT[1..]) {
         // Nodes without disks may run from the initial RAM disk, which cannot be moved: cover it instead.
         Err(rustix::io::Errno::INVAL) => cover_host(base).doing(|| "cannot change the root directory".into())?,
         result => result.doing(|| "cannot change the root directory".into())?,
@@ -183,7 +183,7 @@ fn leave_host() -> Result<()> {
 
 /// Mounts the working directory, which is a mount at `base`, over the root, with a copy of the host's mounts in it.
 fn cover_host(base: &str) -> Result<()> {
-    let copy = &OLD[1..];
+    let copy = &OLD_ROOT[1..];
     mount_bind_recursive("/", copy)?;
     // The copy includes this mount, which hides the host's directory there.
     unmount(format!("{copy}{base}"), UnmountFlags::DETACH)?;
@@ -191,20 +191,20 @@ fn cover_host(base: &str) -> Result<()> {
     Ok(rustix::process::chroot(".")?)
 }
 
-fn no_rights(error: rustix::io::Errno) -> Failure {
+fn no_rights(error: rustix::io::Errno) -> ApptainerError {
     // Some systems allow creating the namespace, but no mounts in it.
-    refused(Errno::from_raw(error.raw_os_error()))
+    user_namespace_error(Errno::from_raw(error.raw_os_error()))
 }
 
-fn assemble(image: &Path, surface: &Surface) -> Result<()> {
-    let new = Path::new(NEW);
+fn assemble(image: &Path, surface: &RootWriteMode) -> Result<()> {
+    let new = Path::new(NEW_ROOT);
     let (upper, lower) = match surface {
-        Surface::ReadOnly => {
+        RootWriteMode::ReadOnly => {
             bind(&old(image), new)?;
             return make_read_only(new);
         }
-        Surface::Writable => return bind(&old(image), new),
-        Surface::Overlay { upper, lower } => (upper, lower),
+        RootWriteMode::Writable => return bind(&old(image), new),
+        RootWriteMode::Overlay { upper, lower } => (upper, lower),
     };
     let mut layers = Vec::new();
     for (number, directory) in lower.iter().map(PathBuf::as_path).chain([image]).enumerate() {
@@ -227,7 +227,7 @@ fn assemble(image: &Path, surface: &Surface) -> Result<()> {
     }
     points::mount_overlay(&layers.join(":"), "/layers/top/upper", "/layers/top/work", new).map_err(|error| {
         let release = hoist_toolbox::kernel::release();
-        Failure::new(format!(
+        ApptainerError::new(format!(
             "cannot mount an overlay: {} (this requires Linux 5.11 or later, and this is {release}; the directory must \
             be on a local disk)",
             error.message
@@ -236,7 +236,7 @@ fn assemble(image: &Path, surface: &Surface) -> Result<()> {
 }
 
 /// Creates missing mount points. Returns the mounts that can be made.
-fn places<'m>(mounts: &'m [Mount], surface: &Surface) -> Result<Vec<&'m Mount>> {
+fn places<'m>(mounts: &'m [PlannedMount], surface: &RootWriteMode) -> Result<Vec<&'m PlannedMount>> {
     let mut present = Vec::new();
     for mount in mounts {
         match mount.is_directory() {
@@ -247,13 +247,13 @@ fn places<'m>(mounts: &'m [Mount], surface: &Surface) -> Result<Vec<&'m Mount>> 
             Err(error) => return Err(error),
         }
     }
-    let (mut missing, mut usable) = (Missing::new(), Vec::new());
+    let (mut missing, mut usable) = (MissingMountPoints::new(), Vec::new());
     for (mount, is_directory) in &present {
         // Mount points inside another mount are created after that one is mounted.
         let is_covered =
             present.iter().any(|(other, _)| mount.target != other.target && mount.target.starts_with(&other.target));
         if !is_covered {
-            let found = points::find(Path::new(NEW), &mount.target)?;
+            let found = points::find(Path::new(NEW_ROOT), &mount.target)?;
             if !found.missing.as_os_str().is_empty() {
                 // A dangling link, or an image that does not need the file.
                 if mount.optional && !is_directory && found.missing.components().count() > 1 {
@@ -264,27 +264,27 @@ fn places<'m>(mounts: &'m [Mount], surface: &Surface) -> Result<Vec<&'m Mount>> 
         }
         usable.push(*mount);
     }
-    if *surface == Surface::ReadOnly {
+    if *surface == RootWriteMode::ReadOnly {
         points::add(&missing)?;
     } else {
         for (directory, places) in &missing {
-            points::create(&Path::new(NEW).join(directory), places)?;
+            points::create(&Path::new(NEW_ROOT).join(directory), places)?;
         }
     }
     Ok(usable)
 }
 
-fn attach(mount: &Mount, number: usize) -> Result<()> {
-    let found = points::find(Path::new(NEW), &mount.target)?;
-    let target = found.below(Path::new(NEW));
+fn attach(mount: &PlannedMount, number: usize) -> Result<()> {
+    let found = points::find(Path::new(NEW_ROOT), &mount.target)?;
+    let target = found.below(Path::new(NEW_ROOT));
     if !found.missing.as_os_str().is_empty() {
-        let above = Path::new(NEW).join(&found.existing);
+        let above = Path::new(NEW_ROOT).join(&found.existing);
         // In a directory of the host, the mount point stays behind, as with Apptainer. Only the user may ask for that.
         if mount.optional && fs::metadata(&above)?.dev() != fs::metadata("/mounts")?.dev() {
-            return Err(Failure::new(format!("cannot mount at {}: it does not exist", mount.target.display())));
+            return Err(ApptainerError::new(format!("cannot mount at {}: it does not exist", mount.target.display())));
         }
         points::create(&above, &[(found.missing, mount.is_directory()?)]).map_err(|_| {
-            Failure::new(format!(
+            ApptainerError::new(format!(
                 "cannot mount at {}: it does not exist, and cannot be created in {}, which is mounted from the host; \
                  create it there first",
                 mount.target.display(),
@@ -294,12 +294,12 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
     }
     let own = PathBuf::from(format!("/mounts/{number}"));
     match &mount.source {
-        Source::Host(path) => {
+        ContainerMountSource::Host(path) => {
             let source = old(path);
             let (here, there) = (fs::metadata(&source)?, fs::metadata(&target)?);
             if here.is_dir() != there.is_dir() {
                 let kind = |is_directory| if is_directory { "a directory" } else { "a file" };
-                return Err(Failure::new(format!(
+                return Err(ApptainerError::new(format!(
                     "cannot mount {} at {}: the source is {}, but the target is {}",
                     path.display(),
                     mount.target.display(),
@@ -313,16 +313,16 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
             }
             bind(&source, &target)?;
         }
-        Source::Text(content) => {
+        ContainerMountSource::Text(content) => {
             fs::write(&own, content)?;
             bind(&own, &target)?;
         }
-        Source::Empty(mode) => {
+        ContainerMountSource::Empty(mode) => {
             fs::create_dir(&own)?;
             fs::set_permissions(&own, PermissionsExt::from_mode(*mode))?;
             bind(&own, &target)?;
         }
-        Source::Files(files) => {
+        ContainerMountSource::Files(files) => {
             fs::create_dir(&own)?;
             for (name, path) in files {
                 let place = own.join(name);
@@ -331,7 +331,7 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
             }
             bind(&own, &target)?;
         }
-        Source::Processes => {
+        ContainerMountSource::Processes => {
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
             rustix::mount::mount("proc", &target, "proc", flags, None::<&std::ffi::CStr>).doing(|| {
                 "cannot mount /proc for the new PID namespace (inside another container, do not use --pid or \
@@ -339,7 +339,7 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
                     .into()
             })?;
         }
-        Source::Devices(more) => {
+        ContainerMountSource::Devices(more) => {
             devices(&own, more)?;
             bind(&own, &target)?;
         }
@@ -350,14 +350,14 @@ fn attach(mount: &Mount, number: usize) -> Result<()> {
 /// Creates a directory with devices of the host and a new devpts.
 fn devices(at: &Path, more: &[PathBuf]) -> Result<()> {
     fs::create_dir(at)?;
-    let usual = DEVICES.map(|name| Path::new("/dev").join(name));
+    let usual = STANDARD_DEVICES.map(|name| Path::new("/dev").join(name));
     for path in usual.iter().chain(more) {
         let (source, name) = (old(path), path.strip_prefix("/dev").unwrap_or(path));
         points::create(at, &[(name.to_owned(), source.is_dir())])?;
         bind(&source, &at.join(name))?;
     }
     // The new devpts does not contain the terminal on which the program was started, so provide it as /dev/console.
-    let terminals = (0..3).filter_map(|number| fs::read_link(format!("{OLD}/proc/self/fd/{number}")).ok());
+    let terminals = (0..3).filter_map(|number| fs::read_link(format!("{OLD_ROOT}/proc/self/fd/{number}")).ok());
     // It was opened before this process had its own mounts, so its path is the host's.
     if let Some(terminal) = terminals.into_iter().find(|path| path.starts_with("/dev/pts")) {
         fs::File::create(at.join("console"))?;
@@ -384,7 +384,7 @@ fn devices(at: &Path, more: &[PathBuf]) -> Result<()> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_kernel_s_escapes_are_decoded() {
+    fn kernel_octal_escapes_are_decoded() {
         assert_eq!(super::unescaped(r"/a\040b\134c\"), std::path::Path::new("/a b\\c\\"));
     }
 }

@@ -7,17 +7,18 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-pub(crate) type Variables = BTreeMap<String, String>;
+pub(crate) type ShellVariables = BTreeMap<String, String>;
 
-/// Follows a script that only sets variables. Returns false, and leaves the variables in any state, if it does more.
-pub(crate) fn follow(script: &str, variables: &mut Variables) -> bool {
-    let mut reader = Reader::new(script, variables);
+/// Interprets a script that only sets variables. Returns false if it does more; the variables are then in an
+/// unspecified state.
+pub(crate) fn interpret(script: &str, variables: &mut ShellVariables) -> bool {
+    let mut reader = EnvScriptParser::new(script, variables);
     reader.script().is_some()
 }
 
 /// Reads a file with variables, whether or not it exports them. Returns false if it contains anything else.
-pub(crate) fn follow_file(text: &str, variables: &mut Variables) -> bool {
-    let mut reader = Reader::new(text, variables);
+pub(crate) fn interpret_env_file(text: &str, variables: &mut ShellVariables) -> bool {
+    let mut reader = EnvScriptParser::new(text, variables);
     let is_read = reader.script().is_some();
     let local = std::mem::take(&mut reader.local);
     variables.extend(local);
@@ -26,11 +27,11 @@ pub(crate) fn follow_file(text: &str, variables: &mut Variables) -> bool {
 
 /// Returns the variables that a file sets, whose values may refer to those in `known`. `None` if it contains anything
 /// else.
-pub(crate) fn assigned(text: &str, known: &Variables) -> Option<Variables> {
+pub(crate) fn assigned(text: &str, known: &ShellVariables) -> Option<ShellVariables> {
     let mut variables = known.clone();
-    let mut reader = Reader::new(text, &mut variables);
+    let mut reader = EnvScriptParser::new(text, &mut variables);
     reader.script()?;
-    let Reader { local, names, .. } = reader;
+    let EnvScriptParser { local, names, .. } = reader;
     variables.extend(local);
     variables.retain(|name, _| names.contains(name));
     Some(variables)
@@ -38,8 +39,8 @@ pub(crate) fn assigned(text: &str, known: &Variables) -> Option<Variables> {
 
 /// Splits a text into words as a shell does, without expanding anything.
 pub(crate) fn words(text: &str) -> Option<Vec<String>> {
-    let mut variables = Variables::new();
-    let mut reader = Reader::new(text, &mut variables);
+    let mut variables = ShellVariables::new();
+    let mut reader = EnvScriptParser::new(text, &mut variables);
     let mut words = Vec::new();
     loop {
         while reader.left.next_if(|c| c.is_whitespace()).is_some() {}
@@ -60,19 +61,19 @@ pub(crate) fn is_name(name: &str) -> bool {
     begins && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
-struct Reader<'a> {
+struct EnvScriptParser<'a> {
     left: Peekable<Chars<'a>>,
-    variables: &'a mut Variables,
+    variables: &'a mut ShellVariables,
     /// Variables that are not exported.
-    local: Variables,
+    local: ShellVariables,
     /// The names of all variables that were assigned.
     names: Vec<String>,
 }
 
 /// All functions return `None` for unsupported syntax.
-impl<'a> Reader<'a> {
-    fn new(text: &'a str, variables: &'a mut Variables) -> Self {
-        Reader { left: text.chars().peekable(), variables, local: Variables::new(), names: Vec::new() }
+impl<'a> EnvScriptParser<'a> {
+    fn new(text: &'a str, variables: &'a mut ShellVariables) -> Self {
+        EnvScriptParser { left: text.chars().peekable(), variables, local: ShellVariables::new(), names: Vec::new() }
     }
 
     fn script(&mut self) -> Option<()> {
@@ -251,13 +252,13 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    fn start() -> Variables {
-        Variables::from([("PATH".into(), "/bin".into()), ("EMPTY".into(), String::new())])
+    fn start() -> ShellVariables {
+        ShellVariables::from([("PATH".into(), "/bin".into()), ("EMPTY".into(), String::new())])
     }
 
     /// Everything that is understood here must mean the same to a shell.
     #[test]
-    fn scripts_mean_the_same_as_to_a_shell() {
+    fn interpreted_scripts_match_real_shell() {
         let script = r#"#!/bin/sh
 # A comment with 'quotes
 export A="x y" B='it'\''s' C=plain\ word
@@ -269,23 +270,23 @@ lines"
 export M="${PATH}:${MISSING:-$PATH}"
 "#;
         let mut ours = start();
-        assert!(follow(script, &mut ours));
+        assert!(interpret(script, &mut ours));
         let output = std::process::Command::new("sh")
             .env_clear()
             .envs(start())
             .args(["-c", &format!("{script}\nexport A B C D E F G H I J K L M; export -p")])
             .output()
             .unwrap();
-        let mut theirs = Variables::new();
+        let mut theirs = ShellVariables::new();
         let text = String::from_utf8(output.stdout).unwrap();
-        assert!(follow(&text, &mut theirs), "{text}");
+        assert!(interpret(&text, &mut theirs), "{text}");
         theirs.retain(|name, _| ours.contains_key(name));
         assert_eq!(ours, theirs);
         assert_eq!(ours["B"], "it's");
     }
 
     #[test]
-    fn everything_else_is_left_to_the_shell() {
+    fn unsupported_syntax_falls_back_to_shell() {
         for script in [
             "export A=$(date)",
             "A=`date`",
@@ -298,15 +299,15 @@ export M="${PATH}:${MISSING:-$PATH}"
             "unset A",
             "export 'A",
         ] {
-            assert!(!follow(script, &mut start()), "{script}");
+            assert!(!interpret(script, &mut start()), "{script}");
         }
     }
 
     #[test]
-    fn what_bash_prints_is_read() {
-        let mut found = Variables::new();
-        assert!(follow("declare -x A=\"a\\\"b\\$c\"\ndeclare -x B=$'one\\ntwo\\033'\ndeclare -x C\n", &mut found));
-        assert_eq!(found, Variables::from([("A".into(), "a\"b$c".into()), ("B".into(), "one\ntwo\x1b".into())]));
+    fn bash_export_output_is_parsed() {
+        let mut found = ShellVariables::new();
+        assert!(interpret("declare -x A=\"a\\\"b\\$c\"\ndeclare -x B=$'one\\ntwo\\033'\ndeclare -x C\n", &mut found));
+        assert_eq!(found, ShellVariables::from([("A".into(), "a\"b$c".into()), ("B".into(), "one\ntwo\x1b".into())]));
         assert_eq!(words(r#" "/a b" 'c'"d"  $e "#).unwrap(), ["/a b", "cd", "$e"]);
         assert_eq!(words(&quoted("it's")).unwrap(), ["it's"]);
     }

@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 use crate::failure::Result;
 
 /// The code of signals that the kernel sends, such as those of the terminal.
-const FROM_KERNEL: i32 = 0x80;
+const SI_KERNEL: i32 = 0x80;
 
 /// Starts a program for [`supervise`]. If this process is killed, so is the program.
 ///
@@ -23,7 +23,7 @@ const FROM_KERNEL: i32 = 0x80;
 pub(crate) fn start(command: &mut Command) -> io::Result<Child> {
     let mask = SigSet::thread_get_mask()?;
     SigSet::all().thread_block()?;
-    bind_to_this(command, rustix::process::Signal::KILL);
+    set_parent_death_signal(command, rustix::process::Signal::KILL);
     // SAFETY: the closure only makes a system call.
     unsafe { command.pre_exec(move || Ok(mask.thread_set_mask()?)) };
     command.spawn().inspect_err(|_| {
@@ -32,7 +32,7 @@ pub(crate) fn start(command: &mut Command) -> io::Result<Child> {
 }
 
 /// Makes the kernel send a signal to the program of `command` when this thread ends, however it ends.
-pub(crate) fn bind_to_this(command: &mut Command, signal: rustix::process::Signal) {
+pub(crate) fn set_parent_death_signal(command: &mut Command, signal: rustix::process::Signal) {
     let parent = rustix::process::getpid();
     let bind = move || {
         rustix::process::set_parent_process_death_signal(Some(signal))?;
@@ -67,10 +67,10 @@ pub(crate) fn supervise_with(child: &Child, translate: impl Fn(Signal) -> Signal
         match signal {
             Ok(Signal::SIGCHLD) | Err(_) => {}
             // Ctrl-Z stops the whole job, to which this process belongs.
-            Ok(Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU) if received.ssi_code == FROM_KERNEL => {
+            Ok(Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU) if received.ssi_code == SI_KERNEL => {
                 kill(Pid::this(), Signal::SIGSTOP)?;
             }
-            _ if received.ssi_code == FROM_KERNEL => {}
+            _ if received.ssi_code == SI_KERNEL => {}
             // The child may have exited meanwhile.
             Ok(signal) => drop(kill(child, translate(signal))),
         }

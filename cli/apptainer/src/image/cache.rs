@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use fs_err as fs;
-use hoist_image::{Algorithm, Hasher};
+use hoist_image::{Algorithm, DigestHasher};
 use rustix::fs::{FlockOperation, flock};
 
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::say;
 use crate::settings::variable;
 
 /// The type numbers of file systems that are shared by several machines or slow with many small files.
-const SHARED: [(u64, &str); 16] = [
+const SHARED_FILESYSTEM_TYPES: [(u64, &str); 16] = [
     (0x6969, "NFS"),
     (0x0bd0_0bd0, "Lustre"),
     (0x4750_4653, "GPFS"),
@@ -38,7 +38,7 @@ const SHARED: [(u64, &str); 16] = [
 
 /// The kind of a cache entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ImageCacheEntryKind {
     /// An unpacked image.
     Image,
     /// A downloaded layer.
@@ -46,8 +46,8 @@ pub(crate) enum Kind {
 }
 
 #[derive(Debug)]
-pub(crate) struct Entry {
-    pub kind: Kind,
+pub(crate) struct ImageCacheEntry {
+    pub kind: ImageCacheEntryKind,
     pub path: PathBuf,
     pub size: u64,
     pub used: SystemTime,
@@ -55,7 +55,7 @@ pub(crate) struct Entry {
 
 /// The directory of the cache.
 #[derive(Debug, Clone)]
-pub(crate) struct Cache {
+pub(crate) struct ImageCache {
     tmpdir: Option<PathBuf>,
     root: PathBuf,
 }
@@ -64,17 +64,17 @@ pub(crate) struct Cache {
 fn shared_type(path: &Path) -> Option<&'static str> {
     let existing = path.ancestors().find(|path| path.exists())?;
     let number = rustix::fs::statfs(existing).ok()?.f_type as u64 & 0xffff_ffff;
-    SHARED.iter().find(|(known, _)| *known == number).map(|(_, name)| *name)
+    SHARED_FILESYSTEM_TYPES.iter().find(|(known, _)| *known == number).map(|(_, name)| *name)
 }
 
-impl Cache {
+impl ImageCache {
     /// Opens the cache in `APPTAINER_CACHEDIR` or in the home directory. If the home directory is not on a local disk,
     /// uses a directory in `/var/tmp` instead.
-    pub fn open() -> Result<Cache> {
+    pub fn open() -> Result<ImageCache> {
         if let Some(directory) = variable("CACHEDIR") {
             let root = std::path::absolute(directory)?.join("cache");
             fs::create_dir_all(&root).doing(|| "cannot create the cache (APPTAINER_CACHEDIR)".into())?;
-            return Ok(Cache { tmpdir: None, root });
+            return Ok(ImageCache { tmpdir: None, root });
         }
         let home = std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from);
         let usual = home.map(|home| home.join(".apptainer/cache"));
@@ -82,7 +82,7 @@ impl Cache {
             match shared_type(&root) {
                 Some(name) => say::verbose(format!("{} is on {name}: images are unpacked in /var/tmp", root.display())),
                 None => match fs::create_dir_all(&root) {
-                    Ok(()) => return Ok(Cache { tmpdir: None, root }),
+                    Ok(()) => return Ok(ImageCache { tmpdir: None, root }),
                     Err(error) => say::verbose(format!("{error}: images are unpacked in /var/tmp")),
                 },
             }
@@ -99,12 +99,12 @@ impl Cache {
         // Everyone can create files in /var/tmp, so this may belong to another user.
         let found = fs::symlink_metadata(&root)?;
         if !found.is_dir() || found.uid() != user || found.mode() & 0o022 != 0 {
-            return Err(Failure::new(format!(
+            return Err(ApptainerError::new(format!(
                 "{} does not belong to you, or others can write to it; set APPTAINER_CACHEDIR to another directory",
                 root.display()
             )));
         }
-        Ok(Cache { tmpdir: None, root })
+        Ok(ImageCache { tmpdir: None, root })
     }
 
     /// Returns the directory for downloaded layers.
@@ -128,12 +128,12 @@ impl Cache {
     }
 
     /// Sets the directory for temporary files, as `--tmpdir` does.
-    pub fn with_tmpdir(self, tmpdir: Option<&Path>) -> Result<Cache> {
-        Ok(Cache { tmpdir: tmpdir.map(std::path::absolute).transpose()?, ..self })
+    pub fn with_tmpdir(self, tmpdir: Option<&Path>) -> Result<ImageCache> {
+        Ok(ImageCache { tmpdir: tmpdir.map(std::path::absolute).transpose()?, ..self })
     }
 
     /// Creates a directory that is removed with the returned value, for files during a build.
-    pub fn temporary(&self) -> Result<Temporary> {
+    pub fn temporary(&self) -> Result<BuildTempDir> {
         let asked = self.tmpdir.clone().or_else(|| variable("TMPDIR").map(PathBuf::from));
         // A batch job's directory is removed with the job.
         let of_job = ["SLURM_JOB_ID", "PBS_JOBID", "LSB_JOBID"].iter().any(|name| std::env::var_os(name).is_some());
@@ -141,7 +141,7 @@ impl Cache {
         let directory = directory.unwrap_or_else(|| self.root.join("tmp"));
         fs::create_dir_all(&directory)?;
         remove_abandoned(&directory);
-        Temporary::new(&directory)
+        BuildTempDir::new(&directory)
     }
 
     /// Returns the directory of an unpacked image, and calls `fill` to create it if it does not exist. The image cannot
@@ -183,11 +183,11 @@ impl Cache {
         if let Ok(digest) = std::fs::read_to_string(directory.join(&name)) {
             return Ok(digest);
         }
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = DigestHasher::new(Algorithm::Sha256);
         hasher.update_reader(file)?;
         let digest = hasher.finish().hex().to_owned();
         fs::create_dir_all(&directory)?;
-        hoist_toolbox::Replace::PRIVATE.durable(false).write(&directory.join(name), digest.as_bytes())?;
+        hoist_toolbox::AtomicWrite::PRIVATE.durable(false).write(&directory.join(name), digest.as_bytes())?;
         Ok(digest)
     }
 
@@ -202,21 +202,22 @@ impl Cache {
     }
 
     /// Lists everything in the cache.
-    pub fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<ImageCacheEntry> {
         let mut found = Vec::new();
         let algorithms = ["sha256", "sha512"].map(|name| self.blobs().join(name));
-        for (kind, directory) in
-            [(Kind::Image, self.images())].into_iter().chain(algorithms.map(|path| (Kind::Blob, path)))
+        for (kind, directory) in [(ImageCacheEntryKind::Image, self.images())]
+            .into_iter()
+            .chain(algorithms.map(|path| (ImageCacheEntryKind::Blob, path)))
         {
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
                 let path = entry.path();
                 if path.extension().is_some() {
                     continue;
                 }
-                let stamp = if kind == Kind::Image { path.with_extension("lock") } else { path.clone() };
+                let stamp = if kind == ImageCacheEntryKind::Image { path.with_extension("lock") } else { path.clone() };
                 let used =
                     std::fs::metadata(stamp).and_then(|found| found.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
-                found.push(Entry { kind, size: size(&path), path, used });
+                found.push(ImageCacheEntry { kind, size: size(&path), path, used });
             }
         }
         found.sort_by(|one, other| one.path.cmp(&other.path));
@@ -240,8 +241,8 @@ impl Cache {
     }
 
     /// Removes an entry unless a container uses it. Returns whether it was removed.
-    pub fn remove(&self, entry: &Entry) -> Result<bool> {
-        if entry.kind == Kind::Blob {
+    pub fn remove(&self, entry: &ImageCacheEntry) -> Result<bool> {
+        if entry.kind == ImageCacheEntryKind::Blob {
             fs::remove_file(&entry.path)?;
             return Ok(true);
         }
@@ -280,18 +281,20 @@ fn lock(path: &Path, how: FlockOperation, doing: &str) -> Result<fs::File> {
 }
 
 /// The beginning of the names of temporary directories.
-const TEMPORARY: &str = ".apptainer-build-";
-/// A directory of this age is locked if a build uses it.
-const SETTLED: Duration = Duration::from_secs(60);
+const TEMP_DIR_PREFIX: &str = ".apptainer-build-";
+/// A directory of this age is already locked if a build is using it.
+const MIN_ABANDONED_AGE: Duration = Duration::from_secs(60);
 
 /// Removes the directories of builds that were killed, which can be large.
 fn remove_abandoned(parent: &Path) {
     for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
         let is_old = |found: &std::fs::Metadata| {
             let age = found.modified().ok().and_then(|time| time.elapsed().ok());
-            found.is_dir() && found.uid() == rustix::process::getuid().as_raw() && age.is_some_and(|age| age > SETTLED)
+            found.is_dir()
+                && found.uid() == rustix::process::getuid().as_raw()
+                && age.is_some_and(|age| age > MIN_ABANDONED_AGE)
         };
-        if entry.file_name().as_encoded_bytes().starts_with(TEMPORARY.as_bytes())
+        if entry.file_name().as_encoded_bytes().starts_with(TEMP_DIR_PREFIX.as_bytes())
             && entry.metadata().is_ok_and(|found| is_old(&found))
             && let Ok(directory) = fs::File::open(entry.path())
             && flock(&directory, FlockOperation::NonBlockingLockExclusive).is_ok()
@@ -306,22 +309,23 @@ fn remove_abandoned(parent: &Path) {
 
 /// A directory that is removed with this value.
 #[derive(Debug)]
-pub(crate) struct Temporary {
+pub(crate) struct BuildTempDir {
     path: PathBuf,
     /// Locked, so that other builds do not take the directory for an abandoned one.
     _lock: fs::File,
 }
 
-impl Temporary {
+impl BuildTempDir {
     /// Creates a directory that only the caller can enter.
-    pub fn new(parent: &Path) -> Result<Temporary> {
+    pub fn new(parent: &Path) -> Result<BuildTempDir> {
         let mut builder = tempfile::Builder::new();
-        let made = builder.prefix(TEMPORARY).permissions(std::fs::Permissions::from_mode(0o700)).tempdir_in(parent);
+        let made =
+            builder.prefix(TEMP_DIR_PREFIX).permissions(std::fs::Permissions::from_mode(0o700)).tempdir_in(parent);
         let made = made.doing(|| format!("cannot create a temporary directory in {}", parent.display()))?;
         let lock = fs::File::open(made.path())?;
         // Where directories cannot be locked, nobody removes one of another build either.
         let _ = flock(&lock, FlockOperation::NonBlockingLockExclusive);
-        Ok(Temporary { path: made.keep(), _lock: lock })
+        Ok(BuildTempDir { path: made.keep(), _lock: lock })
     }
 
     pub fn path(&self) -> &Path {
@@ -329,7 +333,7 @@ impl Temporary {
     }
 }
 
-impl Drop for Temporary {
+impl Drop for BuildTempDir {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.path) {
             say::warning(error.message);
@@ -392,6 +396,6 @@ fn size(path: &Path) -> u64 {
 }
 
 /// Returns whether an entry was not used for this many days.
-pub(crate) fn is_older(entry: &Entry, days: u64) -> bool {
+pub(crate) fn is_older(entry: &ImageCacheEntry, days: u64) -> bool {
     entry.used.elapsed().unwrap_or_default() >= Duration::from_secs(days * 24 * 3600)
 }

@@ -12,23 +12,23 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use hoist_image::decompress;
-use hoist_image::tarball::{Entry, EntryKind, TarReader, Time};
+use hoist_image::tarball::{TarEntry, TarEntryKind, TarReader, TarTimestamp};
 use hoist_image::unpack::{SafeRoot, remove_tree};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
 
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 
 /// Names with this prefix remove files of lower layers.
-const WHITEOUT: &[u8] = b".wh.";
-const OPAQUE: &[u8] = b".wh..wh..opq";
-const CHUNK: usize = 1 << 20;
+const WHITEOUT_PREFIX: &[u8] = b".wh.";
+const OPAQUE_WHITEOUT: &[u8] = b".wh..wh..opq";
+const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// Unpacks all layers into an empty directory, the oldest first.
 pub(crate) fn flatten(layers: &[PathBuf], to: &Path) -> Result<()> {
     let root = fs_err::File::open(to)?;
     let mut tree =
-        Tree { root: SafeRoot::new(root.file().as_fd()), fresh: HashSet::new(), directories: HashMap::new() };
+        FlattenedTree { root: SafeRoot::new(root.file().as_fd()), fresh: HashSet::new(), directories: HashMap::new() };
     for path in layers {
         let file = File::open(path).doing(|| format!("cannot open {}", path.display()))?;
         tree.layer(file).doing(|| format!("layer {}", path.file_name().unwrap_or_default().to_string_lossy()))?;
@@ -37,16 +37,16 @@ pub(crate) fn flatten(layers: &[PathBuf], to: &Path) -> Result<()> {
 }
 
 /// Decompressed data that another thread produces.
-struct Ahead {
+struct ReadAheadReader {
     parts: Receiver<std::io::Result<Vec<u8>>>,
     part: Vec<u8>,
     at: usize,
 }
 
-impl BufRead for Ahead {
+impl BufRead for ReadAheadReader {
     fn fill_buf(&mut self) -> std::io::Result<&[u8]> {
         if self.at == self.part.len() {
-            // A closed channel is the end.
+            // A closed channel means end of file.
             self.part = self.parts.recv().unwrap_or_else(|_| Ok(Vec::new()))?;
             self.at = 0;
         }
@@ -58,7 +58,7 @@ impl BufRead for Ahead {
     }
 }
 
-impl Read for Ahead {
+impl Read for ReadAheadReader {
     fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
         let count = self.fill_buf()?.read(out)?;
         self.consume(count);
@@ -66,12 +66,12 @@ impl Read for Ahead {
     }
 }
 
-struct Tree<'r> {
+struct FlattenedTree<'r> {
     root: SafeRoot<'r>,
     /// The paths that the current layer has written, with their parent directories.
     fresh: HashSet<Vec<u8>>,
     /// The modes and times that directories get at the end.
-    directories: HashMap<Vec<u8>, (u32, Time)>,
+    directories: HashMap<Vec<u8>, (u32, TarTimestamp)>,
 }
 
 /// Returns a path without empty parts, `.` and `..`; `None` if it leads out of the root.
@@ -98,31 +98,31 @@ fn join(directory: &[u8], name: &[u8]) -> Vec<u8> {
     if directory.is_empty() { name.to_vec() } else { [directory, b"/", name].concat() }
 }
 
-fn times(time: Time) -> Timestamps {
+fn times(time: TarTimestamp) -> Timestamps {
     let time = Timespec { tv_sec: time.secs, tv_nsec: i64::from(time.nanos) };
     Timestamps { last_access: time, last_modification: time }
 }
 
-impl Tree<'_> {
+impl FlattenedTree<'_> {
     fn layer(&mut self, file: File) -> Result<()> {
         self.fresh.clear();
         std::thread::scope(|scope| {
             let (full, parts) = sync_channel(8);
             let inflate = scope.spawn(move || {
-                let mut reader = match decompress(BufReader::with_capacity(CHUNK, file)) {
+                let mut reader = match decompress(BufReader::with_capacity(READ_CHUNK_BYTES, file)) {
                     Ok(reader) => reader,
                     Err(error) => return drop(full.send(Err(error))),
                 };
                 loop {
-                    let mut part = Vec::with_capacity(CHUNK);
-                    let result = reader.by_ref().take(CHUNK as u64).read_to_end(&mut part).map(|_| part);
+                    let mut part = Vec::with_capacity(READ_CHUNK_BYTES);
+                    let result = reader.by_ref().take(READ_CHUNK_BYTES as u64).read_to_end(&mut part).map(|_| part);
                     let is_end = result.as_ref().map_or(true, Vec::is_empty);
                     if full.send(result).is_err() || is_end {
                         return;
                     }
                 }
             });
-            let mut tar = TarReader::new(Ahead { parts, part: Vec::new(), at: 0 });
+            let mut tar = TarReader::new(ReadAheadReader { parts, part: Vec::new(), at: 0 });
             let result = self.entries(&mut tar);
             drop(tar);
             inflate.join().expect("decompressing does not panic");
@@ -130,29 +130,29 @@ impl Tree<'_> {
         })
     }
 
-    fn entries(&mut self, tar: &mut TarReader<Ahead>) -> Result<()> {
+    fn entries(&mut self, tar: &mut TarReader<ReadAheadReader>) -> Result<()> {
         while let Some(entry) = tar.next_entry()? {
             let shown = || String::from_utf8_lossy(&entry.path).into_owned();
-            let path =
-                clean(&entry.path).ok_or_else(|| Failure::new(format!("{:?} leads outside the image", shown())))?;
+            let path = clean(&entry.path)
+                .ok_or_else(|| ApptainerError::new(format!("{:?} leads outside the image", shown())))?;
             self.entry(&entry, &path, tar).doing(shown)?;
         }
         Ok(())
     }
 
-    fn entry(&mut self, entry: &Entry, path: &[u8], tar: &mut TarReader<Ahead>) -> Result<()> {
+    fn entry(&mut self, entry: &TarEntry, path: &[u8], tar: &mut TarReader<ReadAheadReader>) -> Result<()> {
         if path.is_empty() {
             return Ok(());
         }
         let (above, name) = split(path);
         let parent = self.root.ensure_dir(above, &mut |_| {})?;
         let parent = parent.as_fd();
-        if name == OPAQUE {
+        if name == OPAQUE_WHITEOUT {
             return self.clear(above);
         }
-        if let Some(hidden) = name.strip_prefix(WHITEOUT) {
+        if let Some(hidden) = name.strip_prefix(WHITEOUT_PREFIX) {
             let hidden_path = join(above, hidden);
-            if hidden.is_empty() || matches!(hidden, b"." | b"..") || hidden.starts_with(WHITEOUT) {
+            if hidden.is_empty() || matches!(hidden, b"." | b"..") || hidden.starts_with(WHITEOUT_PREFIX) {
                 return Ok(());
             }
             // Keep files that this layer itself has written.
@@ -160,7 +160,7 @@ impl Tree<'_> {
                 return self.clear(&hidden_path);
             }
             remove_tree(parent, hidden)?;
-            self.root.forget();
+            self.root.clear_dir_cache();
             return Ok(());
         }
         let mut way = path;
@@ -172,7 +172,7 @@ impl Tree<'_> {
             Err(Errno::NOENT) => None,
             Err(error) => return Err(error.into()),
         };
-        if entry.kind == EntryKind::Directory {
+        if entry.kind == TarEntryKind::Directory {
             if existing != Some(FileType::Directory) {
                 if existing.is_some() {
                     remove_tree(parent, name)?;
@@ -185,33 +185,33 @@ impl Tree<'_> {
         if existing.is_some() {
             remove_tree(parent, name)?;
             if existing == Some(FileType::Directory) {
-                self.root.forget();
+                self.root.clear_dir_cache();
             }
         }
         match entry.kind {
-            EntryKind::File => {
+            TarEntryKind::File => {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
                 let file = rustix::fs::openat(parent, name, flags, Mode::from_raw_mode(0o600))?;
                 write(&file, entry, tar)?;
                 rustix::fs::fchmod(&file, Mode::from_raw_mode(entry.mode & 0o7777 | 0o400))?;
                 rustix::fs::futimens(&file, &times(entry.mtime))?;
             }
-            EntryKind::HardLink => {
+            TarEntryKind::HardLink => {
                 let target =
-                    clean(&entry.link).ok_or_else(|| Failure::new("the link's target is outside the image"))?;
+                    clean(&entry.link).ok_or_else(|| ApptainerError::new("the link's target is outside the image"))?;
                 let (directory, target) = split(&target);
                 let directory = self.root.dir(directory)?;
                 rustix::fs::linkat(directory.as_fd(), target, parent, name, AtFlags::empty())?;
             }
-            EntryKind::Symlink => {
+            TarEntryKind::Symlink => {
                 rustix::fs::symlinkat(entry.link.as_slice(), parent, name)?;
                 // Not every file system supports times for links.
                 let _ = rustix::fs::utimensat(parent, name, &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW);
             }
-            EntryKind::Fifo => {
+            TarEntryKind::Fifo => {
                 rustix::fs::mknodat(parent, name, FileType::Fifo, Mode::from_raw_mode(entry.mode & 0o777), 0)?;
             }
-            EntryKind::CharDevice | EntryKind::BlockDevice | EntryKind::Directory => {}
+            TarEntryKind::CharDevice | TarEntryKind::BlockDevice | TarEntryKind::Directory => {}
         }
         Ok(())
     }
@@ -230,12 +230,12 @@ impl Tree<'_> {
                 }
             }
         }
-        self.root.forget();
+        self.root.clear_dir_cache();
         Ok(())
     }
 
     fn finish(mut self) -> Result<()> {
-        self.root.forget();
+        self.root.clear_dir_cache();
         let mut directories: Vec<_> = self.directories.into_iter().collect();
         // The deepest come first, because changes in a directory also change its time.
         directories.sort_by(|one, other| other.0.cmp(&one.0));
@@ -261,8 +261,8 @@ fn names(directory: BorrowedFd<'_>) -> Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
-/// Writes the stored parts of a file to their places.
-fn write(file: &OwnedFd, entry: &Entry, tar: &mut TarReader<Ahead>) -> Result<()> {
+/// Writes the stored extents of a file at their offsets.
+fn write(file: &OwnedFd, entry: &TarEntry, tar: &mut TarReader<ReadAheadReader>) -> Result<()> {
     let file = File::from(file.try_clone()?);
     let whole = [(0, entry.size)];
     for (mut at, mut left) in entry.sparse.as_deref().unwrap_or(&whole).iter().copied() {
@@ -270,7 +270,7 @@ fn write(file: &OwnedFd, entry: &Entry, tar: &mut TarReader<Ahead>) -> Result<()
             let part = tar.fill()?;
             let count = part.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             if count == 0 {
-                return Err(Failure::new("the archive ends too early"));
+                return Err(ApptainerError::new("the archive is truncated"));
             }
             file.write_all_at(&part[..count], at)?;
             tar.consume(count);
@@ -296,11 +296,14 @@ mod tests {
         let mut archive = hoist_image::tarball::TarWriter::new(File::create(&path).unwrap());
         for text in entries {
             let (entry, content) = if let Some((path, target)) = text.split_once("->") {
-                (Entry { link: target.into(), ..Entry::new(path, EntryKind::Symlink, 0o777) }, "")
+                (TarEntry { link: target.into(), ..TarEntry::new(path, TarEntryKind::Symlink, 0o777) }, "")
             } else if let Some((path, content)) = text.split_once('=') {
-                (Entry { size: content.len() as u64, uid: 33, ..Entry::new(path, EntryKind::File, 0o4750) }, content)
+                (
+                    TarEntry { size: content.len() as u64, uid: 33, ..TarEntry::new(path, TarEntryKind::File, 0o4750) },
+                    content,
+                )
             } else {
-                (Entry::new(*text, EntryKind::Directory, 0o555), "")
+                (TarEntry::new(*text, TarEntryKind::Directory, 0o555), "")
             };
             archive.append(&entry, &mut content.as_bytes()).unwrap();
         }
@@ -327,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn later_layers_replace_and_remove_what_is_below() {
+    fn upper_layers_replace_and_remove_lower_files() {
         let base: &[&str] = &["a/", "a/one=1", "a/two=2", "a/b/", "a/b/old=3", "c=4", "usr/lib/x=5", "lib->usr/lib"];
         for (upper, wanted) in [
             (&["c=new"][..], "a/b/old a/one a/two c usr/lib/x"),
@@ -343,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn no_name_leads_out_of_the_image() {
+    fn layer_paths_cannot_escape_the_image_root() {
         assert!(flattened(&[&["../x=1"]]).unwrap_err().message.contains("leads out"));
         // The link is followed inside of the image.
         assert_eq!(flattened(&[&["up->/../../tmp/", "tmp/", "up/x=1"]]).unwrap(), "tmp/x");

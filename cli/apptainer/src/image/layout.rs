@@ -6,13 +6,13 @@ use hoist_image::{AnyManifest, Descriptor, ImageConfig, Index, Platform, decompr
 use hoist_toolbox::json;
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::registry::Fetched;
+use super::registry::FetchedImage;
 use crate::container::points::find;
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DockerImage {
+struct DockerArchiveImage {
     config: String,
     #[serde(default)]
     repo_tags: Option<Vec<String>>,
@@ -34,37 +34,41 @@ pub(crate) fn unpack(archive: &Path, to: &Path) -> Result<()> {
 }
 
 /// Returns the path of a file in the layout. Names in archives are not trusted and must not lead outside.
-fn inside(root: &Path, name: &str) -> Result<PathBuf> {
+fn path_in_layout(root: &Path, name: &str) -> Result<PathBuf> {
     let found = find(root, Path::new(name))?;
     if found.missing.as_os_str().is_empty() && root.join(&found.existing).is_file() {
         return Ok(root.join(found.existing));
     }
-    Err(Failure::new(format!("{name} is missing in the image")))
+    Err(ApptainerError::new(format!("{name} is missing in the image")))
 }
 
 fn document<T: DeserializeOwned>(root: &Path, name: &str) -> Result<T> {
-    let text = fs_err::read(inside(root, name)?)?;
+    let text = fs_err::read(path_in_layout(root, name)?)?;
     json::from_slice(&text).doing(|| format!("{name} in the image is malformed"))
 }
 
 /// Reads an image from the files of `docker save`; `name` selects one of several.
-pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<Fetched> {
-    let images: Vec<DockerImage> = document(root, "manifest.json")?;
+pub(crate) fn docker(root: &Path, name: Option<&str>) -> Result<FetchedImage> {
+    let images: Vec<DockerArchiveImage> = document(root, "manifest.json")?;
     let names: Vec<String> = images.iter().flat_map(|image| image.repo_tags.iter().flatten().cloned()).collect();
-    let has_name = |image: &&DockerImage| match name {
+    let has_name = |image: &&DockerArchiveImage| match name {
         Some(name) => image.repo_tags.iter().flatten().any(|tag| tag == name || tag.ends_with(&format!("/{name}"))),
         None => true,
     };
     let mut chosen = images.iter().filter(has_name);
     let (Some(image), None) = (chosen.next(), chosen.next()) else {
-        return Err(Failure::new(format!("the archive has {} images; choose one: {}", images.len(), names.join(", "))));
+        return Err(ApptainerError::new(format!(
+            "the archive has {} images; choose one: {}",
+            images.len(),
+            names.join(", ")
+        )));
     };
-    let layers = image.layers.iter().map(|layer| inside(root, layer)).collect::<Result<_>>()?;
-    Ok(Fetched { layers, config: document(root, &image.config)? })
+    let layers = image.layers.iter().map(|layer| path_in_layout(root, layer)).collect::<Result<_>>()?;
+    Ok(FetchedImage { layers, config: document(root, &image.config)? })
 }
 
 /// Reads an image from an OCI layout; `tag` selects one of several.
-pub(crate) fn oci(root: &Path, tag: Option<&str>, platform: &Platform) -> Result<Fetched> {
+pub(crate) fn oci(root: &Path, tag: Option<&str>, platform: &Platform) -> Result<FetchedImage> {
     let blob = |entry: &Descriptor| format!("blobs/{}/{}", entry.digest.algorithm().name(), entry.digest.hex());
     let mut index: Index = document(root, "index.json")?;
     if let Some(tag) = tag {
@@ -72,23 +76,24 @@ pub(crate) fn oci(root: &Path, tag: Option<&str>, platform: &Platform) -> Result
             |entry: &Descriptor| entry.annotations.get("org.opencontainers.image.ref.name").is_some_and(|n| n == tag);
         index.manifests.retain(is_named);
         if index.manifests.is_empty() {
-            return Err(Failure::new(format!("the layout has no image with the tag {tag:?}")));
+            return Err(ApptainerError::new(format!("the layout has no image with the tag {tag:?}")));
         }
     }
     for _ in 0..4 {
         // A layout with a single image often does not specify a platform.
         let only = (index.manifests.len() == 1).then(|| &index.manifests[0]);
         let entry = only.or_else(|| index.choose(platform));
-        let entry = entry.ok_or_else(|| Failure::new(format!("the layout has no image for {platform}")))?;
-        let text = fs_err::read(inside(root, &blob(entry))?)?;
+        let entry = entry.ok_or_else(|| ApptainerError::new(format!("the layout has no image for {platform}")))?;
+        let text = fs_err::read(path_in_layout(root, &blob(entry))?)?;
         match AnyManifest::parse(&text, Some(&entry.media_type))? {
             AnyManifest::Index(inner) => index = inner,
             AnyManifest::Image(manifest) => {
-                let layers = manifest.layers.iter().map(|layer| inside(root, &blob(layer))).collect::<Result<_>>()?;
+                let layers =
+                    manifest.layers.iter().map(|layer| path_in_layout(root, &blob(layer))).collect::<Result<_>>()?;
                 let config: ImageConfig = document(root, &blob(&manifest.config))?;
-                return Ok(Fetched { layers, config });
+                return Ok(FetchedImage { layers, config });
             }
         }
     }
-    Err(Failure::new("the layout has too many nested indexes"))
+    Err(ApptainerError::new("the layout has too many nested indexes"))
 }

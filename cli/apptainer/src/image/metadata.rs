@@ -11,10 +11,10 @@ use hoist_toolbox::json;
 use crate::container::script::{is_name, quoted};
 use crate::failure::Result;
 
-pub(crate) const DIRECTORY: &str = ".singularity.d";
+pub(crate) const METADATA_DIR: &str = ".singularity.d";
 
 /// The mount points that most containers need.
-const DIRECTORIES: [(&str, u32); 12] = [
+const MOUNT_POINT_DIRS: [(&str, u32); 12] = [
     (".singularity.d/actions", 0o755),
     (".singularity.d/env", 0o755),
     (".singularity.d/libs", 0o755),
@@ -28,8 +28,8 @@ const DIRECTORIES: [(&str, u32); 12] = [
     ("var", 0o755),
     ("var/tmp", 0o1777),
 ];
-const FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
-const LINKS: [(&str, &str); 6] = [
+const MOUNT_POINT_FILES: [&str; 2] = ["etc/hosts", "etc/resolv.conf"];
+const BASE_SYMLINKS: [(&str, &str); 6] = [
     ("singularity", ".singularity.d/runscript"),
     ("environment", ".singularity.d/env/90-environment.sh"),
     (".exec", ".singularity.d/actions/exec"),
@@ -38,7 +38,7 @@ const LINKS: [(&str, &str); 6] = [
     (".test", ".singularity.d/actions/test"),
 ];
 /// The last line of each action's script, which other implementations run after setting the variables.
-const ACTIONS: [(&str, &str); 5] = [
+const ACTION_SCRIPTS: [(&str, &str); 5] = [
     ("exec", "exec \"$@\""),
     ("run", "exec /.singularity.d/runscript \"$@\""),
     ("shell", "exec /bin/sh \"$@\""),
@@ -46,12 +46,12 @@ const ACTIONS: [(&str, &str); 5] = [
     ("test", "[ ! -x /.singularity.d/test ] || exec /.singularity.d/test \"$@\""),
 ];
 /// Sets defaults. Other implementations apply the user's variables after this script.
-const BASE: &str = "#!/bin/sh\n\
+const BASE_ENV_SCRIPT: &str = "#!/bin/sh\n\
     LD_LIBRARY_PATH=\"${LD_LIBRARY_PATH:+$LD_LIBRARY_PATH:}/.singularity.d/libs\"\n\
     PS1=\"Apptainer> \"\nexport LD_LIBRARY_PATH PS1\n";
 
 /// Selects an app. Other implementations run this script before an action.
-pub(crate) const APPS: &str = "#!/bin/sh\n\
+pub(crate) const APPS_ENV_SCRIPT: &str = "#!/bin/sh\n\
     if [ -n \"${SINGULARITY_APPNAME:-}\" ]; then\n    \
     SCIF_APPS=/scif/apps\n    SCIF_APPROOT=\"$SCIF_APPS/$SINGULARITY_APPNAME\"\n    \
     PATH=\"$SCIF_APPROOT/bin:$SCIF_APPROOT:$PATH\"\n    \
@@ -61,12 +61,11 @@ pub(crate) const APPS: &str = "#!/bin/sh\n\
     [ ! -f \"$SCIF_APPROOT/scif/env/$script\" ] || . \"$SCIF_APPROOT/scif/env/$script\"\n    \
     done\nfi\n";
 
-/// The labels of an image.
 pub(crate) type Labels = BTreeMap<String, String>;
 
 /// Adds the files that every image needs, if they are missing.
 pub(crate) fn add_base(root: &Path) -> Result<()> {
-    for (name, mode) in DIRECTORIES {
+    for (name, mode) in MOUNT_POINT_DIRS {
         let path = root.join(name);
         // Keep links, even if their target only exists once something is mounted.
         if fs::symlink_metadata(&path).is_err() {
@@ -74,30 +73,30 @@ pub(crate) fn add_base(root: &Path) -> Result<()> {
             fs::set_permissions(&path, PermissionsExt::from_mode(mode))?;
         }
     }
-    for name in FILES {
+    for name in MOUNT_POINT_FILES {
         let path = root.join(name);
         if fs::symlink_metadata(&path).is_err() {
             fs::write(&path, "")?;
         }
     }
-    for (name, target) in LINKS {
+    for (name, target) in BASE_SYMLINKS {
         if fs::symlink_metadata(root.join(name)).is_err() {
             symlink(target, root.join(name))?;
         }
     }
-    for (name, last) in ACTIONS {
+    for (name, last) in ACTION_SCRIPTS {
         let text = format!("#!/bin/sh\nfor file in /.singularity.d/env/*.sh; do . \"$file\"; done\n{last}\n");
         write_script(root, &format!("actions/{name}"), &text)?;
     }
-    if !root.join(DIRECTORY).join("env/90-environment.sh").exists() {
+    if !root.join(METADATA_DIR).join("env/90-environment.sh").exists() {
         write_script(root, "env/90-environment.sh", "#!/bin/sh\n")?;
     }
-    write_script(root, "env/99-base.sh", BASE)
+    write_script(root, "env/99-base.sh", BASE_ENV_SCRIPT)
 }
 
 /// Writes an executable file below `/.singularity.d`.
 pub(crate) fn write_script(root: &Path, name: &str, text: &str) -> Result<()> {
-    let path = root.join(DIRECTORY).join(name);
+    let path = root.join(METADATA_DIR).join(name);
     fs::write(&path, text)?;
     Ok(fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?)
 }
@@ -135,7 +134,7 @@ fn runscript(entrypoint: &[String], command: &[String]) -> String {
 }
 
 /// Returns the entrypoint and the command in the runscript of an OCI image, for images without a shell.
-pub(crate) fn oci_words(runscript: &str) -> Option<(Vec<String>, Vec<String>)> {
+pub(crate) fn parse_oci_runscript(runscript: &str) -> Option<(Vec<String>, Vec<String>)> {
     use crate::container::script::words;
     let value = |name: &str| {
         let line = runscript.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?;
@@ -158,7 +157,7 @@ pub(crate) fn build_labels(header: &BTreeMap<String, String>, architecture: &str
         ("org.label-schema.schema-version".into(), "1.0".into()),
         ("org.label-schema.build-arch".into(), architecture.to_owned()),
         ("org.label-schema.build-date".into(), now.strftime("%A_%-d_%B_%Y_%-H:%-M:%-S_%Z").to_string()),
-        ("org.label-schema.usage.apptainer.version".into(), crate::VERSION.into()),
+        ("org.label-schema.usage.apptainer.version".into(), crate::APPTAINER_VERSION.into()),
     ]);
     labels.extend(
         header.iter().map(|(key, value)| (format!("org.label-schema.usage.singularity.deffile.{key}"), value.clone())),
@@ -168,29 +167,29 @@ pub(crate) fn build_labels(header: &BTreeMap<String, String>, architecture: &str
 
 /// Writes the labels of an image.
 pub(crate) fn write_labels(root: &Path, labels: &Labels) -> Result<()> {
-    Ok(fs::write(root.join(DIRECTORY).join("labels.json"), json::to_string_pretty(labels)?)?)
+    Ok(fs::write(root.join(METADATA_DIR).join("labels.json"), json::to_string_pretty(labels)?)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::script::{Variables, follow};
+    use crate::container::script::{ShellVariables, interpret};
 
     #[test]
-    fn variables_of_an_image_survive_the_script() {
+    fn image_variables_round_trip_through_env_script() {
         let env = ["PATH=/opt/bin:/bin", "A=x \"y\" `z` $HOME \\", "B=", "1=x"].map(str::to_owned);
-        let mut found = Variables::new();
-        assert!(follow(&variables(&env), &mut found));
+        let mut found = ShellVariables::new();
+        assert!(interpret(&variables(&env), &mut found));
         let wanted = [("A", "x \"y\" `z` $HOME \\"), ("B", ""), ("PATH", "/opt/bin:/bin")];
         assert_eq!(found, wanted.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
     }
 
     #[test]
-    fn a_runscript_starts_what_docker_would() {
+    fn runscript_runs_the_same_command_as_docker() {
         let run = |entrypoint: &[&str], command: &[&str], arguments: &[&str]| {
             let own = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
             let script = runscript(&own(entrypoint), &own(command));
-            assert_eq!(oci_words(&script), Some((own(entrypoint), own(command))));
+            assert_eq!(parse_oci_runscript(&script), Some((own(entrypoint), own(command))));
             let output = std::process::Command::new("sh").args(["-c", &script, "sh"]).args(arguments).output().unwrap();
             String::from_utf8(output.stdout).unwrap()
         };

@@ -11,67 +11,67 @@ use std::path::{Path, PathBuf};
 
 use hoist_image::{ContainerConfig, Platform};
 
-use crate::args::Registry;
-use crate::failure::{Doing, Failure, Result};
-use crate::sif::Image;
+use crate::args::RegistryFlags;
+use crate::failure::{ApptainerError, ErrorContext, Result};
+use crate::sif::SifImage;
 use crate::squashfs;
-use cache::Cache;
-use registry::Fetched;
-use source::Source;
+use cache::ImageCache;
+use registry::FetchedImage;
+use source::ImageSource;
 
 /// Returns the root directory of an image that a container is started from. It is unpacked first if necessary.
-pub(crate) fn root(source: &Source, registry: &Registry) -> Result<PathBuf> {
+pub(crate) fn root(source: &ImageSource, registry: &RegistryFlags) -> Result<PathBuf> {
     match source {
-        Source::Path(path) if path.is_dir() => Ok(fs_err::canonicalize(path)?),
-        Source::Path(path) if !path.exists() => {
+        ImageSource::Path(path) if path.is_dir() => Ok(fs_err::canonicalize(path)?),
+        ImageSource::Path(path) if !path.exists() => {
             let (name, file) = (path.display(), path.extension().is_some() || path.is_absolute());
             let hint = if file { String::new() } else { format!("; for an image in a registry, use docker://{name}") };
-            Err(Failure::new(format!("image {name} does not exist{hint}")))
+            Err(ApptainerError::new(format!("image {name} does not exist{hint}")))
         }
-        Source::Path(path) => of_file(path, &path.display().to_string()),
-        Source::Docker(name) => {
-            let cache = Cache::open()?;
+        ImageSource::Path(path) => of_file(path, &path.display().to_string()),
+        ImageSource::Docker(name) => {
+            let cache = ImageCache::open()?;
             let platform = Platform::host();
             let found = registry::wait(registry::find(name, &platform, registry))?;
             cache.image(&format!("oci-{}", found.digest), &name.familiar(), |to| {
                 let fetched = registry::wait(found.fetch(&cache))?;
                 write_oci(&fetched, to)?;
-                forget_blobs(&cache, registry, &fetched.layers)
+                remove_uncached_blobs(&cache, registry, &fetched.layers)
             })
         }
-        Source::Oras(name) => {
-            let cache = Cache::open()?;
+        ImageSource::Oras(name) => {
+            let cache = ImageCache::open()?;
             let file = registry::wait(async {
                 registry::find(name, &Platform::host(), registry).await?.fetch_sif(&cache).await
             })?;
             of_file(&file, &name.familiar())
         }
-        Source::DockerArchive(path, _) | Source::OciArchive(path, _) => {
-            let cache = Cache::open()?;
+        ImageSource::DockerArchive(path, _) | ImageSource::OciArchive(path, _) => {
+            let cache = ImageCache::open()?;
             let digest = cache.digest(&fs_err::File::open(path)?)?;
             cache.image(&format!("archive-{digest}"), &path.display().to_string(), |to| {
                 write_oci(&local(source, &cache, &Platform::host())?.fetched, to)
             })
         }
-        Source::Oci(..) => {
-            Err(Failure::new("an OCI layout must be built first: apptainer build image.sif oci:DIRECTORY"))
+        ImageSource::Oci(..) => {
+            Err(ApptainerError::new("an OCI layout must be built first: apptainer build image.sif oci:DIRECTORY"))
         }
-        Source::Instance(name) => Err(Failure::new(format!("instance://{name} is not an image"))),
+        ImageSource::Instance(name) => Err(ApptainerError::new(format!("instance://{name} is not an image"))),
     }
 }
 
 fn of_file(path: &Path, what: &str) -> Result<PathBuf> {
     // Open the file first, because most errors are wrong names.
     let file = fs_err::File::open(path)?;
-    let image = Image::open(path).doing(|| what.to_owned())?;
-    let cache = Cache::open()?;
+    let image = SifImage::open(path).doing(|| what.to_owned())?;
+    let cache = ImageCache::open()?;
     let reader = image.root().doing(|| what.to_owned())?;
     let digest = cache.digest(&file)?;
     cache.image(&digest, what, |to| Ok(squashfs::extract(&reader, to)?))
 }
 
 /// Removes downloaded layers if the cache must not keep them.
-pub(crate) fn forget_blobs(cache: &Cache, registry: &Registry, layers: &[PathBuf]) -> Result<()> {
+pub(crate) fn remove_uncached_blobs(cache: &ImageCache, registry: &RegistryFlags, layers: &[PathBuf]) -> Result<()> {
     if registry.disable_cache {
         for layer in layers.iter().filter(|layer| layer.starts_with(cache.blobs())) {
             // The same layer may occur twice.
@@ -82,36 +82,40 @@ pub(crate) fn forget_blobs(cache: &Cache, registry: &Registry, layers: &[PathBuf
 }
 
 /// An image on the disk, and the directory to which its archive was unpacked.
-pub(crate) struct Local {
-    pub fetched: Fetched,
-    _directory: Option<cache::Temporary>,
+pub(crate) struct LocalImage {
+    pub fetched: FetchedImage,
+    _directory: Option<cache::BuildTempDir>,
 }
 
 /// Reads an image from an archive or a layout.
-pub(crate) fn local(source: &Source, cache: &Cache, platform: &Platform) -> Result<Local> {
-    let unpacked = |archive: &Path| -> Result<cache::Temporary> {
+pub(crate) fn local(source: &ImageSource, cache: &ImageCache, platform: &Platform) -> Result<LocalImage> {
+    let unpacked = |archive: &Path| -> Result<cache::BuildTempDir> {
         let directory = cache.temporary()?;
         layout::unpack(archive, directory.path())?;
         Ok(directory)
     };
     Ok(match source {
-        Source::DockerArchive(path, name) => {
+        ImageSource::DockerArchive(path, name) => {
             let directory = unpacked(path)?;
-            Local { fetched: layout::docker(directory.path(), name.as_deref())?, _directory: Some(directory) }
+            LocalImage { fetched: layout::docker(directory.path(), name.as_deref())?, _directory: Some(directory) }
         }
-        Source::OciArchive(path, tag) => {
+        ImageSource::OciArchive(path, tag) => {
             let directory = unpacked(path)?;
-            Local { fetched: layout::oci(directory.path(), tag.as_deref(), platform)?, _directory: Some(directory) }
+            LocalImage {
+                fetched: layout::oci(directory.path(), tag.as_deref(), platform)?,
+                _directory: Some(directory),
+            }
         }
-        Source::Oci(path, tag) => {
-            Local { fetched: layout::oci(&fs_err::canonicalize(path)?, tag.as_deref(), platform)?, _directory: None }
-        }
-        _ => return Err(Failure::new("not an archive or a layout")),
+        ImageSource::Oci(path, tag) => LocalImage {
+            fetched: layout::oci(&fs_err::canonicalize(path)?, tag.as_deref(), platform)?,
+            _directory: None,
+        },
+        _ => return Err(ApptainerError::new("not an archive or a layout")),
     })
 }
 
 /// Writes an OCI image as a directory with Apptainer's files in it.
-pub(crate) fn write_oci(image: &Fetched, to: &Path) -> Result<()> {
+pub(crate) fn write_oci(image: &FetchedImage, to: &Path) -> Result<()> {
     flatten::flatten(&image.layers, to)?;
     let config: &ContainerConfig = &image.config.config;
     metadata::add_base(to)?;

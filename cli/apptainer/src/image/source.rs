@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use hoist_image::Reference;
 
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{ApptainerError, ErrorContext, Result};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ImageSource {
     /// `docker://NAME`: an image in a registry.
     Docker(Reference),
     /// `oras://NAME`: a .sif file in a registry.
@@ -27,7 +27,7 @@ pub(crate) enum Source {
 }
 
 /// Unsupported kinds of sources, each with an alternative.
-const OTHERS: [(&str, &str); 7] = [
+const UNSUPPORTED_SOURCES: [(&str, &str); 7] = [
     ("library", "pull the image with Apptainer, or use the one in a registry (docker://)"),
     ("shub", "Singularity Hub is closed; its images are at datasets.datalad.org/shub"),
     ("docker-daemon", "write the image to a file first: docker save -o image.tar NAME, then docker-archive:image.tar"),
@@ -40,9 +40,9 @@ const OTHERS: [(&str, &str); 7] = [
     ("ftp", "download the file first"),
 ];
 
-impl Source {
-    pub fn parse(text: &OsStr) -> Result<Source> {
-        let path = || Source::Path(text.into());
+impl ImageSource {
+    pub fn parse(text: &OsStr) -> Result<ImageSource> {
+        let path = || ImageSource::Path(text.into());
         let bytes = text.as_bytes();
         let Some(colon) = bytes.iter().position(|byte| *byte == b':') else { return Ok(path()) };
         let (Ok(kind), rest) = (std::str::from_utf8(&bytes[..colon]), OsStr::from_bytes(&bytes[colon + 1..])) else {
@@ -55,20 +55,20 @@ impl Source {
             Reference::parse(name).map(Reference::with_default_tag).doing(|| format!("invalid image {name:?}"))
         };
         Ok(match kind.as_str() {
-            "docker" => Source::Docker(reference(rest)?),
-            "oras" => Source::Oras(reference(rest)?),
+            "docker" => ImageSource::Docker(reference(rest)?),
+            "oras" => ImageSource::Oras(reference(rest)?),
             "docker-archive" | "oci-archive" | "oci" => {
                 let (path, tag) = tagged(rest);
                 match kind.as_str() {
-                    "oci" => Source::Oci(path, tag),
-                    "oci-archive" => Source::OciArchive(path, tag),
-                    _ => Source::DockerArchive(path, tag),
+                    "oci" => ImageSource::Oci(path, tag),
+                    "oci-archive" => ImageSource::OciArchive(path, tag),
+                    _ => ImageSource::DockerArchive(path, tag),
                 }
             }
-            "instance" => Source::Instance(rest.to_string_lossy().trim_start_matches("//").to_owned()),
-            _ => match OTHERS.iter().find(|(name, _)| *name == kind) {
+            "instance" => ImageSource::Instance(rest.to_string_lossy().trim_start_matches("//").to_owned()),
+            _ => match UNSUPPORTED_SOURCES.iter().find(|(name, _)| *name == kind) {
                 Some((name, hint)) => {
-                    return Err(Failure::new(format!("images from {name}: are not supported; {hint}")));
+                    return Err(ApptainerError::new(format!("images from {name}: are not supported; {hint}")));
                 }
                 None => path(),
             },
@@ -78,16 +78,16 @@ impl Source {
     /// Returns the default file name for a downloaded image, such as `python_3.13.sif`.
     pub fn file_name(&self) -> String {
         let name = match self {
-            Source::Docker(name) | Source::Oras(name) => {
+            ImageSource::Docker(name) | ImageSource::Oras(name) => {
                 let last = name.path().rsplit('/').next().unwrap_or_default();
                 let tag = name.digest().map_or_else(|| name.tag().unwrap_or("latest"), |digest| digest.short());
                 format!("{last}_{tag}")
             }
-            Source::DockerArchive(path, _)
-            | Source::OciArchive(path, _)
-            | Source::Oci(path, _)
-            | Source::Path(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
-            Source::Instance(name) => name.clone(),
+            ImageSource::DockerArchive(path, _)
+            | ImageSource::OciArchive(path, _)
+            | ImageSource::Oci(path, _)
+            | ImageSource::Path(path) => path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            ImageSource::Instance(name) => name.clone(),
         };
         format!("{name}.sif")
     }
@@ -111,15 +111,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_are_recognised() {
-        let parse = |text: &str| Source::parse(text.as_ref());
+    fn image_sources_are_parsed_by_prefix() {
+        let parse = |text: &str| ImageSource::parse(text.as_ref());
         let name = |text: &str| parse(text).unwrap().file_name();
         assert_eq!(name("docker://python"), "python_latest.sif");
         assert_eq!(name("docker://ghcr.io/org/tool:1.2"), "tool_1.2.sif");
-        assert_eq!(parse("./a:b.sif").unwrap(), Source::Path("./a:b.sif".into()));
-        assert_eq!(parse("oci:/a/b:latest").unwrap(), Source::Oci("/a/b".into(), Some("latest".into())));
-        assert_eq!(parse("docker-archive:/x.tar").unwrap(), Source::DockerArchive("/x.tar".into(), None));
-        assert_eq!(parse("instance://web").unwrap(), Source::Instance("web".into()));
+        assert_eq!(parse("./a:b.sif").unwrap(), ImageSource::Path("./a:b.sif".into()));
+        assert_eq!(parse("oci:/a/b:latest").unwrap(), ImageSource::Oci("/a/b".into(), Some("latest".into())));
+        assert_eq!(parse("docker-archive:/x.tar").unwrap(), ImageSource::DockerArchive("/x.tar".into(), None));
+        assert_eq!(parse("instance://web").unwrap(), ImageSource::Instance("web".into()));
         for (text, wanted) in [("library://alpine", "library:"), ("docker://A b", "invalid image")] {
             assert!(parse(text).unwrap_err().message.contains(wanted), "{text}");
         }

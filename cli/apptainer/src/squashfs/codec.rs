@@ -11,7 +11,7 @@ const XZ_MEMORY_KIB: u32 = 64 << 10;
 
 /// The compression of an image, which is the same for all its blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Codec {
+pub(super) enum SquashCodec {
     /// Zlib's format, despite the name.
     Gzip,
     Xz,
@@ -19,17 +19,17 @@ pub(super) enum Codec {
     Zstd,
 }
 
-impl Codec {
-    /// The number of [`Codec::Gzip`] in the superblock.
-    pub const GZIP: u16 = 1;
+impl SquashCodec {
+    /// The number of [`SquashCodec::Gzip`] in the superblock.
+    pub const GZIP_ID: u16 = 1;
 
     /// Returns the compression with this number.
-    pub fn of(id: u16) -> Result<Codec, SquashError> {
+    pub fn from_id(id: u16) -> Result<SquashCodec, SquashError> {
         Ok(match id {
-            Self::GZIP => Codec::Gzip,
-            4 => Codec::Xz,
-            5 => Codec::Lz4,
-            6 => Codec::Zstd,
+            Self::GZIP_ID => SquashCodec::Gzip,
+            4 => SquashCodec::Xz,
+            5 => SquashCodec::Lz4,
+            6 => SquashCodec::Zstd,
             2 => return Err(SquashError::Compression("lzma".into())),
             3 => return Err(SquashError::Compression("lzo".into())),
             other => return Err(SquashError::Compression(format!("number {other}"))),
@@ -41,23 +41,23 @@ impl Codec {
         let damaged = || SquashError::Damaged("a block cannot be decompressed");
         let mut output = Vec::new();
         match self {
-            Codec::Gzip => {
+            SquashCodec::Gzip => {
                 output.reserve_exact(limit);
                 let status = Decompress::new(true).decompress_vec(input, &mut output, FlushDecompress::Finish);
                 if !matches!(status, Ok(Status::StreamEnd)) {
                     return Err(damaged());
                 }
             }
-            Codec::Xz => {
+            SquashCodec::Xz => {
                 let reader = lzma_rust2::XzReader::new_mem_limit(input, false, XZ_MEMORY_KIB);
                 reader.take(limit as u64 + 1).read_to_end(&mut output).map_err(|_| damaged())?;
             }
-            Codec::Lz4 => {
+            SquashCodec::Lz4 => {
                 output.resize(limit, 0);
                 let length = lz4_flex::block::decompress_into(input, &mut output).map_err(|_| damaged())?;
                 output.truncate(length);
             }
-            Codec::Zstd => output = zstd::bulk::decompress(input, limit).map_err(|_| damaged())?,
+            SquashCodec::Zstd => output = zstd::bulk::decompress(input, limit).map_err(|_| damaged())?,
         }
         if output.len() > limit { Err(damaged()) } else { Ok(output) }
     }

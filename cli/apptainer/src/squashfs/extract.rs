@@ -1,8 +1,8 @@
-//! Unpacks a squashfs image to a directory, using all processors.
+//! Unpacks a squashfs image to a directory, using all CPUs.
 //!
-//! One thread walks through the tables and creates the directories. Then all threads write files: those whose ends are
-//! in the same fragment block together, so that each such block is decompressed once, and large files in parts. Links
-//! come last, so that no path can lead through one of them out of the directory.
+//! One thread walks the tables and creates the directories. Then all threads write files. Files whose tails share a
+//! fragment block are written together, so that each such block is decompressed once; large files are split into parts.
+//! Links are created last, so that no path can escape the directory through one of them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ffi::OsStr;
@@ -14,15 +14,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 
-use super::read::{Data, FileData, Inode, Kind};
-use super::{Reader, SquashError, workers};
+use super::read::{DataBlocks, FileData, Inode, InodeKind};
+use super::{SquashError, SquashReader, workers};
 
 /// Files with more blocks are written in parts of this many.
-const PART: usize = 64;
+const BLOCKS_PER_PART: usize = 64;
 /// The number of small files that a thread writes at a time.
-const BATCH: usize = 32;
+const FILES_PER_BATCH: usize = 32;
 
-struct NewFile {
+struct PendingFile {
     directory: usize,
     name: Vec<u8>,
     mode: u16,
@@ -32,8 +32,8 @@ struct NewFile {
     left: AtomicUsize,
 }
 
-/// The work of one thread at a time.
-enum Job {
+/// A unit of work for one thread.
+enum ExtractJob {
     /// Files that end in the same fragment block, or in none.
     Files(Option<u32>, Vec<usize>),
     /// Blocks of a large file, and where the first one is stored.
@@ -41,12 +41,12 @@ enum Job {
 }
 
 #[derive(Default)]
-struct Tree {
+struct ExtractTree {
     directories: Vec<(PathBuf, u16, u32)>,
-    files: Vec<NewFile>,
+    files: Vec<PendingFile>,
     symlinks: Vec<(usize, Vec<u8>, Vec<u8>, u32)>,
     fifos: Vec<(usize, Vec<u8>, u16)>,
-    /// Additional names of files.
+    /// Hard links to files.
     names: Vec<(usize, usize, Vec<u8>)>,
 }
 
@@ -55,7 +55,7 @@ struct Tree {
 ///
 /// # Errors
 /// Fails if the image is damaged or the disk is full. Some of the files may then already exist.
-pub fn extract(image: &Reader, target: &Path) -> Result<(), SquashError> {
+pub fn extract(image: &SquashReader, target: &Path) -> Result<(), SquashError> {
     let tree = walk(image, target)?;
     write_files(&image.data, &tree)?;
     for (directory, name, link, mtime) in &tree.symlinks {
@@ -85,51 +85,51 @@ pub fn extract(image: &Reader, target: &Path) -> Result<(), SquashError> {
     Ok(())
 }
 
-impl Tree {
+impl ExtractTree {
     fn path(&self, directory: usize, name: &[u8]) -> PathBuf {
         self.directories[directory].0.join(OsStr::from_bytes(name))
     }
 }
 
 /// Creates all directories, and collects everything else.
-fn walk(image: &Reader, target: &Path) -> Result<Tree, SquashError> {
+fn walk(image: &SquashReader, target: &Path) -> Result<ExtractTree, SquashError> {
     let root = image.root()?;
-    let mut tree = Tree::default();
+    let mut tree = ExtractTree::default();
     tree.directories.push((target.to_owned(), root.mode, root.mtime));
     let mut seen = HashSet::from([root.number]);
     let mut linked: HashMap<u32, usize> = HashMap::new();
     let mut open = vec![(0, root)];
     while let Some((directory, inode)) = open.pop() {
-        let Kind::Directory { block, offset, size } = inode.kind else {
+        let InodeKind::Directory { block, offset, size } = inode.kind else {
             return Err(SquashError::Damaged("the root is not a directory"));
         };
         for (name, reference) in image.list(block, offset, size)? {
             let inode = image.inode(reference)?;
             let Inode { mode, mtime, number, links, .. } = inode;
             match inode.kind {
-                Kind::Directory { .. } => {
+                InodeKind::Directory { .. } => {
                     // A directory that contains itself would cause an endless loop.
                     if !seen.insert(number) {
-                        return Err(SquashError::Damaged("a directory is in two places"));
+                        return Err(SquashError::Damaged("a directory is listed twice"));
                     }
                     let path = tree.path(directory, &name);
                     fs_err::create_dir(&path).map_err(SquashError::io("create", &path))?;
                     open.push((tree.directories.len(), inode));
                     tree.directories.push((path, mode, mtime));
                 }
-                Kind::File(_) if links > 1 && linked.contains_key(&number) => {
+                InodeKind::File(_) if links > 1 && linked.contains_key(&number) => {
                     tree.names.push((linked[&number], directory, name));
                 }
-                Kind::File(data) => {
+                InodeKind::File(data) => {
                     if links > 1 {
                         linked.insert(number, tree.files.len());
                     }
-                    let left = AtomicUsize::new(data.blocks.len().div_ceil(PART));
-                    tree.files.push(NewFile { directory, name, mode, mtime, data, left });
+                    let left = AtomicUsize::new(data.blocks.len().div_ceil(BLOCKS_PER_PART));
+                    tree.files.push(PendingFile { directory, name, mode, mtime, data, left });
                 }
-                Kind::Symlink(link) => tree.symlinks.push((directory, name, link, mtime)),
-                Kind::Fifo => tree.fifos.push((directory, name, mode)),
-                Kind::Other => {}
+                InodeKind::Symlink(link) => tree.symlinks.push((directory, name, link, mtime)),
+                InodeKind::Fifo => tree.fifos.push((directory, name, mode)),
+                InodeKind::Other => {}
             }
         }
     }
@@ -137,20 +137,20 @@ fn walk(image: &Reader, target: &Path) -> Result<Tree, SquashError> {
 }
 
 /// Divides the files into work, in the order in which their data is stored.
-fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
+fn plan(tree: &ExtractTree, data: &DataBlocks) -> Result<Vec<ExtractJob>, SquashError> {
     let mut shared: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     let (mut jobs, mut single) = (Vec::new(), Vec::new());
     for (index, file) in tree.files.iter().enumerate() {
         match file.data.fragment {
-            _ if file.data.blocks.len() > PART => {
+            _ if file.data.blocks.len() > BLOCKS_PER_PART => {
                 let path = tree.path(file.directory, &file.name);
                 let failed = SquashError::io("create", &path);
                 create(&path).and_then(|new| new.set_len(file.data.size)).map_err(failed)?;
                 let mut at = file.data.start;
-                for (part, blocks) in file.data.blocks.chunks(PART).enumerate() {
-                    jobs.push((at, Job::Part { file: index, first: part * PART, at }));
-                    let stored = blocks.iter().map(|size| u64::from(size & !super::STORED)).sum::<u64>();
-                    at = at.checked_add(stored).ok_or(SquashError::Damaged("a position beyond the end"))?;
+                for (part, blocks) in file.data.blocks.chunks(BLOCKS_PER_PART).enumerate() {
+                    jobs.push((at, ExtractJob::Part { file: index, first: part * BLOCKS_PER_PART, at }));
+                    let stored = blocks.iter().map(|size| u64::from(size & !super::UNCOMPRESSED_FLAG)).sum::<u64>();
+                    at = at.checked_add(stored).ok_or(SquashError::Damaged("an offset is out of range"))?;
                 }
             }
             Some((fragment, _)) => shared.entry(fragment).or_default().push(index),
@@ -159,17 +159,17 @@ fn plan(tree: &Tree, data: &Data) -> Result<Vec<Job>, SquashError> {
     }
     for (fragment, files) in shared {
         let at = data.fragments.get(fragment as usize).map_or(0, |found| found.0);
-        jobs.push((at, Job::Files(Some(fragment), files)));
+        jobs.push((at, ExtractJob::Files(Some(fragment), files)));
     }
     single.sort_by_key(|index| tree.files[*index].data.start);
-    for files in single.chunks(BATCH) {
-        jobs.push((tree.files[files[0]].data.start, Job::Files(None, files.to_vec())));
+    for files in single.chunks(FILES_PER_BATCH) {
+        jobs.push((tree.files[files[0]].data.start, ExtractJob::Files(None, files.to_vec())));
     }
     jobs.sort_by_key(|(at, _)| *at);
     Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
 
-fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
+fn write_files(data: &DataBlocks, tree: &ExtractTree) -> Result<(), SquashError> {
     let jobs = plan(tree, data)?;
     let (next, failed) = (AtomicUsize::new(0), AtomicBool::new(false));
     let work = || {
@@ -183,7 +183,7 @@ fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
     };
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..workers().min(jobs.len())).map(|_| scope.spawn(work)).collect();
-        // All of them must have ended before the process enters another user namespace.
+        // All threads must have exited before the process enters another user namespace.
         let results: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
         results.into_iter().try_for_each(|result| match result {
             Ok(result) => result,
@@ -192,9 +192,9 @@ fn write_files(data: &Data, tree: &Tree) -> Result<(), SquashError> {
     })
 }
 
-fn run(data: &Data, tree: &Tree, job: &Job) -> Result<(), SquashError> {
+fn run(data: &DataBlocks, tree: &ExtractTree, job: &ExtractJob) -> Result<(), SquashError> {
     match job {
-        Job::Files(fragment, files) => {
+        ExtractJob::Files(fragment, files) => {
             let fragment = fragment.map(|index| data.fragment(index)).transpose()?;
             for index in files {
                 let file = &tree.files[*index];
@@ -203,7 +203,7 @@ fn run(data: &Data, tree: &Tree, job: &Job) -> Result<(), SquashError> {
                 let mut at = file.data.start;
                 for index in 0..file.data.blocks.len() {
                     content.extend(data.block(&file.data, index, at)?);
-                    at = at.saturating_add(u64::from(file.data.blocks[index] & !super::STORED));
+                    at = at.saturating_add(u64::from(file.data.blocks[index] & !super::UNCOMPRESSED_FLAG));
                 }
                 if file.data.fragment.is_some() {
                     content.extend(data.tail(&file.data, fragment.as_deref())?);
@@ -213,13 +213,13 @@ fn run(data: &Data, tree: &Tree, job: &Job) -> Result<(), SquashError> {
                 finish(&new, file, &path)?;
             }
         }
-        Job::Part { file, first, at } => {
+        ExtractJob::Part { file, first, at } => {
             let file = &tree.files[*file];
             let path = tree.path(file.directory, &file.name);
             let new = File::options().write(true).open(&path).map_err(SquashError::io("open", &path))?;
-            let (mut at, end) = (*at, file.data.blocks.len().min(first + PART));
+            let (mut at, end) = (*at, file.data.blocks.len().min(first + BLOCKS_PER_PART));
             for index in *first..end {
-                let stored = file.data.blocks[index] & !super::STORED;
+                let stored = file.data.blocks[index] & !super::UNCOMPRESSED_FLAG;
                 // Keep holes.
                 if stored > 0 {
                     let content = data.block(&file.data, index, at)?;
@@ -245,7 +245,7 @@ fn create(path: &Path) -> std::io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-fn finish(new: &File, file: &NewFile, path: &Path) -> Result<(), SquashError> {
+fn finish(new: &File, file: &PendingFile, path: &Path) -> Result<(), SquashError> {
     let failed = |e: rustix::io::Errno| SquashError::io("set the mode of", path)(e.into());
     rustix::fs::fchmod(new, Mode::from_raw_mode(u32::from(file.mode) & 0o7777 | 0o400)).map_err(failed)?;
     rustix::fs::futimens(new, &times(file.mtime)).map_err(failed)

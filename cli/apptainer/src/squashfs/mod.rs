@@ -1,7 +1,7 @@
 //! Squashfs 4.0, the file system inside a `.sif` file.
 //!
-//! [`Reader`] finds files, [`extract`] unpacks a whole image, and `write` creates one. The last two use
-//! all processors. The kernel's squashfs is not needed.
+//! [`SquashReader`] finds files, [`extract`] unpacks a whole image, and `write` creates one. The last two use all CPUs.
+//! The kernel's squashfs is not needed.
 
 mod codec;
 mod extract;
@@ -11,20 +11,20 @@ mod write;
 use std::io;
 
 pub use extract::extract;
-pub use read::Reader;
+pub use read::SquashReader;
 pub(crate) use write::write;
 
 /// The first four bytes.
-pub(crate) const MAGIC: &[u8; 4] = b"hsqs";
+pub(crate) const SQUASHFS_MAGIC: &[u8; 4] = b"hsqs";
 /// The size of the superblock.
-const SUPERBLOCK: usize = 96;
+const SUPERBLOCK_BYTES: usize = 96;
 /// The largest size of a metadata block before compression.
-const METADATA: usize = 8192;
+const METADATA_BLOCK_BYTES: usize = 8192;
 /// The value for a missing entry in tables.
 const NONE_32: u32 = u32::MAX;
 const NONE_64: u64 = u64::MAX;
 /// The flag in a data block's size that marks it as uncompressed.
-const STORED: u32 = 1 << 24;
+const UNCOMPRESSED_FLAG: u32 = 1 << 24;
 
 /// Types of inodes. The extended type of each is higher by seven.
 mod kind {
@@ -32,7 +32,7 @@ mod kind {
     pub const FILE: u16 = 2;
     pub const SYMLINK: u16 = 3;
     pub const FIFO: u16 = 6;
-    pub const EXTENDED: u16 = 7;
+    pub const EXTENDED_TYPE_OFFSET: u16 = 7;
 }
 
 /// Errors in reading or writing a file system.
@@ -47,7 +47,7 @@ pub enum SquashError {
     /// The algorithm is not supported.
     #[error("compression {0} is not supported; expected gzip, xz, lz4 or zstd")]
     Compression(String),
-    /// The tables contradict themselves.
+    /// The tables are inconsistent.
     #[error("the squashfs file system is damaged: {0}")]
     Damaged(&'static str),
     /// A file in the image or in a directory cannot be read or written.

@@ -6,23 +6,23 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::rc::Rc;
 
-use super::codec::Codec;
-use super::{MAGIC, METADATA, NONE_32, STORED, SUPERBLOCK, SquashError, kind};
+use super::codec::SquashCodec;
+use super::{METADATA_BLOCK_BYTES, NONE_32, SQUASHFS_MAGIC, SUPERBLOCK_BYTES, SquashError, UNCOMPRESSED_FLAG, kind};
 
 /// The number of metadata blocks to cache, with 8 KiB each.
-const KEPT: usize = 8192;
+const MAX_CACHED_BLOCKS: usize = 8192;
 /// The largest file that is read into memory.
-const LARGEST: u64 = 64 << 20;
+const MAX_IN_MEMORY_FILE_BYTES: u64 = 64 << 20;
 /// The maximum number of links to follow in a path.
 const MAX_LINKS: usize = 40;
 
 /// The data blocks of an image, which several threads can read.
 #[derive(Debug)]
-pub(super) struct Data {
+pub(super) struct DataBlocks {
     pub file: File,
     /// Where the file system begins in the file.
     pub start: u64,
-    pub codec: Codec,
+    pub codec: SquashCodec,
     /// The size of a data block.
     pub block: usize,
     /// The position and size of each fragment block.
@@ -30,17 +30,17 @@ pub(super) struct Data {
 }
 
 /// An open squashfs image.
-pub struct Reader {
-    pub(super) data: Data,
+pub struct SquashReader {
+    pub(super) data: DataBlocks,
     inodes: u64,
     directories: u64,
     root: u64,
     /// Metadata blocks by position.
-    blocks: RefCell<HashMap<u64, Metadata>>,
+    blocks: RefCell<HashMap<u64, MetadataBlock>>,
 }
 
 /// A metadata block, and the position of the next one.
-type Metadata = (Rc<Vec<u8>>, u64);
+type MetadataBlock = (Rc<Vec<u8>>, u64);
 
 /// The contents of a regular file.
 #[derive(Debug, Clone)]
@@ -54,7 +54,7 @@ pub(super) struct FileData {
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Kind {
+pub(super) enum InodeKind {
     Directory {
         block: u32,
         offset: u16,
@@ -73,20 +73,20 @@ pub(super) struct Inode {
     pub mtime: u32,
     pub number: u32,
     pub links: u32,
-    pub kind: Kind,
+    pub kind: InodeKind,
 }
 
 /// Reads a table that extends over several metadata blocks.
-struct Cursor<'r> {
-    reader: &'r Reader,
+struct MetadataCursor<'r> {
+    reader: &'r SquashReader,
     block: Rc<Vec<u8>>,
     next: u64,
     at: usize,
 }
 
-impl Cursor<'_> {
+impl MetadataCursor<'_> {
     fn bytes(&mut self, count: usize) -> Result<Vec<u8>, SquashError> {
-        let mut found = Vec::with_capacity(count.min(METADATA));
+        let mut found = Vec::with_capacity(count.min(METADATA_BLOCK_BYTES));
         while found.len() < count {
             if self.at >= self.block.len() {
                 (self.block, self.next) = self.reader.metadata(self.next)?;
@@ -100,7 +100,7 @@ impl Cursor<'_> {
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], SquashError> {
-        Ok(self.bytes(N)?.try_into().expect("as many bytes were asked for"))
+        Ok(self.bytes(N)?.try_into().expect("the requested number of bytes was read"))
     }
 
     fn u16(&mut self) -> Result<u16, SquashError> {
@@ -116,10 +116,10 @@ impl Cursor<'_> {
     }
 }
 
-impl Reader {
+impl SquashReader {
     /// Opens the file system that begins at `start`.
-    pub fn open(file: File, start: u64) -> Result<Reader, SquashError> {
-        let mut head = [0; SUPERBLOCK];
+    pub fn open(file: File, start: u64) -> Result<SquashReader, SquashError> {
+        let mut head = [0; SUPERBLOCK_BYTES];
         file.read_exact_at(&mut head, start).map_err(|e| match e.kind() {
             std::io::ErrorKind::UnexpectedEof => SquashError::Magic,
             _ => SquashError::Image("read", e),
@@ -127,7 +127,7 @@ impl Reader {
         let u16_at = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         let u32_at = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
-        if !head.starts_with(MAGIC) {
+        if !head.starts_with(SQUASHFS_MAGIC) {
             return Err(SquashError::Magic);
         }
         if (u16_at(28), u16_at(30)) != (4, 0) {
@@ -137,18 +137,23 @@ impl Reader {
         if !block.is_power_of_two() || !(4096..=1 << 20).contains(&block) {
             return Err(SquashError::Damaged("invalid block size"));
         }
-        let data = Data { file, start, codec: Codec::of(u16_at(20))?, block, fragments: Vec::new() };
-        let mut reader =
-            Reader { data, inodes: u64_at(64), directories: u64_at(72), root: u64_at(32), blocks: RefCell::default() };
+        let data = DataBlocks { file, start, codec: SquashCodec::from_id(u16_at(20))?, block, fragments: Vec::new() };
+        let mut reader = SquashReader {
+            data,
+            inodes: u64_at(64),
+            directories: u64_at(72),
+            root: u64_at(32),
+            blocks: RefCell::default(),
+        };
         reader.data.fragments = reader.fragments(u32_at(16), u64_at(80))?;
         Ok(reader)
     }
 
     fn fragments(&self, count: u32, table: u64) -> Result<Vec<(u64, u32)>, SquashError> {
         let mut found = Vec::new();
-        for index in 0..u64::from(count).div_ceil((METADATA / 16) as u64) {
+        for index in 0..u64::from(count).div_ceil((METADATA_BLOCK_BYTES / 16) as u64) {
             let at = table.checked_add(index * 8).ok_or(SquashError::Damaged("invalid position of the fragments"))?;
-            let block = u64::from_le_bytes(self.data.read(at, 8)?.try_into().expect("eight bytes were asked for"));
+            let block = u64::from_le_bytes(self.data.read(at, 8)?.try_into().expect("eight bytes were read"));
             let (block, _) = self.metadata(block)?;
             found.extend(block.chunks_exact(16).map(|entry| {
                 let number =
@@ -163,24 +168,25 @@ impl Reader {
     }
 
     /// Returns the metadata block at a position, and the position of the next one.
-    fn metadata(&self, at: u64) -> Result<Metadata, SquashError> {
+    fn metadata(&self, at: u64) -> Result<MetadataBlock, SquashError> {
         if let Some((block, next)) = self.blocks.borrow().get(&at) {
             return Ok((Rc::clone(block), *next));
         }
         let head = self.data.read(at, 2)?;
         let head = u16::from_le_bytes([head[0], head[1]]);
         let size = usize::from(head & 0x7fff);
-        if size == 0 || size > METADATA {
+        if size == 0 || size > METADATA_BLOCK_BYTES {
             return Err(SquashError::Damaged("invalid size of a metadata block"));
         }
         let stored = self.data.read(at + 2, size)?;
-        let block = if head & 0x8000 == 0 { self.data.codec.decompress(&stored, METADATA)? } else { stored };
+        let block =
+            if head & 0x8000 == 0 { self.data.codec.decompress(&stored, METADATA_BLOCK_BYTES)? } else { stored };
         if block.is_empty() {
             return Err(SquashError::Damaged("an empty metadata block"));
         }
         let found = (Rc::new(block), at + 2 + size as u64);
         let mut kept = self.blocks.borrow_mut();
-        if kept.len() >= KEPT {
+        if kept.len() >= MAX_CACHED_BLOCKS {
             kept.clear();
         }
         kept.insert(at, found.clone());
@@ -188,10 +194,10 @@ impl Reader {
     }
 
     /// Starts to read at an offset in a metadata block of a table.
-    fn cursor(&self, table: u64, block: u64, offset: u16) -> Result<Cursor<'_>, SquashError> {
+    fn cursor(&self, table: u64, block: u64, offset: u16) -> Result<MetadataCursor<'_>, SquashError> {
         let at = table.checked_add(block).ok_or(SquashError::Damaged("invalid position of a metadata block"))?;
         let (block, next) = self.metadata(at)?;
-        Ok(Cursor { reader: self, block, next, at: usize::from(offset) })
+        Ok(MetadataCursor { reader: self, block, next, at: usize::from(offset) })
     }
 
     pub(super) fn root(&self) -> Result<Inode, SquashError> {
@@ -204,20 +210,20 @@ impl Reader {
         let (what, mode) = (from.u16()?, from.u16()?);
         let _owner = from.u32()?;
         let (mtime, number) = (from.u32()?, from.u32()?);
-        let extended = what > kind::EXTENDED;
+        let extended = what > kind::EXTENDED_TYPE_OFFSET;
         let mut links = 1;
-        let kind = match if extended { what - kind::EXTENDED } else { what } {
+        let kind = match if extended { what - kind::EXTENDED_TYPE_OFFSET } else { what } {
             kind::DIRECTORY if extended => {
                 links = from.u32()?;
                 let (size, block, _parent, _indexes, offset) =
                     (from.u32()?, from.u32()?, from.u32()?, from.u16()?, from.u16()?);
-                Kind::Directory { block, offset, size }
+                InodeKind::Directory { block, offset, size }
             }
             kind::DIRECTORY => {
                 let block = from.u32()?;
                 links = from.u32()?;
                 let (size, offset) = (from.u16()?, from.u16()?);
-                Kind::Directory { block, offset, size: size.into() }
+                InodeKind::Directory { block, offset, size: size.into() }
             }
             kind::FILE => {
                 let (start, size) = if extended {
@@ -237,7 +243,8 @@ impl Reader {
                 let block = self.data.block as u64;
                 let count = if fragment.is_some() { size / block } else { size.div_ceil(block) };
                 let mut blocks = Vec::new();
-                // The list is as long as the file is large, so read it in parts: a damaged image ends earlier.
+                // The block list grows with the file's claimed size, so read it in parts: a damaged image then fails
+                // before much memory is allocated.
                 let mut left = count;
                 while left > 0 {
                     let part = left.min(2048);
@@ -245,7 +252,7 @@ impl Reader {
                     blocks.extend(bytes.chunks_exact(4).map(|b| u32::from_le_bytes([b[0], b[1], b[2], b[3]])));
                     left -= part;
                 }
-                Kind::File(FileData { start, size, fragment, blocks })
+                InodeKind::File(FileData { start, size, fragment, blocks })
             }
             kind::SYMLINK => {
                 links = from.u32()?;
@@ -253,10 +260,10 @@ impl Reader {
                 if length > libc::PATH_MAX as usize {
                     return Err(SquashError::Damaged("the target of a link is too long"));
                 }
-                Kind::Symlink(from.bytes(length)?)
+                InodeKind::Symlink(from.bytes(length)?)
             }
-            kind::FIFO => Kind::Fifo,
-            4 | 5 | 7 => Kind::Other,
+            kind::FIFO => InodeKind::Fifo,
+            4 | 5 | 7 => InodeKind::Other,
             _ => return Err(SquashError::Damaged("an unknown type of file")),
         };
         Ok(Inode { mode, mtime, number, links, kind })
@@ -294,8 +301,8 @@ impl Reader {
     /// Reads a small file, following links inside the image. Returns `None` if it does not exist.
     pub fn file(&self, path: &str) -> Result<Option<Vec<u8>>, SquashError> {
         let Some(inode) = self.find(path)? else { return Ok(None) };
-        let Kind::File(data) = inode.kind else { return Ok(None) };
-        if data.size > LARGEST {
+        let InodeKind::File(data) = inode.kind else { return Ok(None) };
+        if data.size > MAX_IN_MEMORY_FILE_BYTES {
             return Err(SquashError::TooLarge(path.to_owned()));
         }
         let mut content = Vec::new();
@@ -311,7 +318,7 @@ impl Reader {
     /// Returns the names in a directory of the image, or an empty list if it does not exist.
     pub fn names(&self, path: &str) -> Result<Vec<String>, SquashError> {
         match self.find(path)?.map(|inode| inode.kind) {
-            Some(Kind::Directory { block, offset, size }) => {
+            Some(InodeKind::Directory { block, offset, size }) => {
                 let names = self.list(block, offset, size)?;
                 Ok(names.into_iter().map(|(name, _)| String::from_utf8_lossy(&name).into_owned()).collect())
             }
@@ -335,13 +342,13 @@ impl Reader {
                 }
                 _ => {}
             }
-            let Some(Inode { kind: Kind::Directory { block, offset, size }, .. }) = way.last() else {
+            let Some(Inode { kind: InodeKind::Directory { block, offset, size }, .. }) = way.last() else {
                 return Ok(None);
             };
             let names = self.list(*block, *offset, *size)?;
             let Some((_, reference)) = names.into_iter().find(|(name, _)| *name == part) else { return Ok(None) };
             let inode = self.inode(reference)?;
-            if let Kind::Symlink(target) = &inode.kind {
+            if let InodeKind::Symlink(target) = &inode.kind {
                 links += 1;
                 if links > MAX_LINKS {
                     return Ok(None);
@@ -361,17 +368,17 @@ impl Reader {
 impl FileData {
     /// Returns where a block is stored.
     pub fn position(&self, index: usize) -> u64 {
-        let before = self.blocks[..index].iter().map(|size| u64::from(size & !STORED)).sum::<u64>();
+        let before = self.blocks[..index].iter().map(|size| u64::from(size & !UNCOMPRESSED_FLAG)).sum::<u64>();
         self.start.saturating_add(before)
     }
 }
 
-impl Data {
+impl DataBlocks {
     fn read(&self, at: u64, length: usize) -> Result<Vec<u8>, SquashError> {
         let mut bytes = vec![0; length];
-        let at = self.start.checked_add(at).ok_or(SquashError::Damaged("a position beyond the end"))?;
+        let at = self.start.checked_add(at).ok_or(SquashError::Damaged("an offset is out of range"))?;
         self.file.read_exact_at(&mut bytes, at).map_err(|e| match e.kind() {
-            std::io::ErrorKind::UnexpectedEof => SquashError::Damaged("it ends too early"),
+            std::io::ErrorKind::UnexpectedEof => SquashError::Damaged("it is truncated"),
             _ => SquashError::Image("read", e),
         })?;
         Ok(bytes)
@@ -379,18 +386,18 @@ impl Data {
 
     /// Reads a block as it is stored at `at`, and decompresses it.
     pub fn stored(&self, at: u64, size: u32) -> Result<Vec<u8>, SquashError> {
-        let length = (size & !STORED) as usize;
+        let length = (size & !UNCOMPRESSED_FLAG) as usize;
         if length > self.block {
             return Err(SquashError::Damaged("a block is too large"));
         }
         let bytes = self.read(at, length)?;
-        if size & STORED == 0 { self.codec.decompress(&bytes, self.block) } else { Ok(bytes) }
+        if size & UNCOMPRESSED_FLAG == 0 { self.codec.decompress(&bytes, self.block) } else { Ok(bytes) }
     }
 
     /// Reads a block of a file that is stored at `at`; a hole is read as zeros.
     pub fn block(&self, file: &FileData, index: usize, at: u64) -> Result<Vec<u8>, SquashError> {
         let length = (file.size - index as u64 * self.block as u64).min(self.block as u64) as usize;
-        if file.blocks[index] & !STORED == 0 {
+        if file.blocks[index] & !UNCOMPRESSED_FLAG == 0 {
             return Ok(vec![0; length]);
         }
         let bytes = self.stored(at, file.blocks[index])?;
@@ -399,7 +406,7 @@ impl Data {
 
     /// Reads the end of a file from its fragment block, which the caller may already have read.
     pub fn tail(&self, file: &FileData, fragment: Option<&[u8]>) -> Result<Vec<u8>, SquashError> {
-        let (index, offset) = file.fragment.ok_or(SquashError::Damaged("a file has no end"))?;
+        let (index, offset) = file.fragment.ok_or(SquashError::Damaged("a file has no tail fragment"))?;
         let length = (file.size % self.block as u64) as usize;
         let read;
         let fragment = match fragment {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::*;
 
-/// A tree with everything that makes a difference: large directories, holes, links, times and modes.
+/// Creates a tree that covers the special cases: large directories, holes, links, times and modes.
 fn tree(root: &Path) {
     std::fs::create_dir_all(root.join("many")).unwrap();
     for number in 0..3000 {
@@ -46,7 +46,7 @@ fn same(one: &Path, other: &Path) {
 
 #[test]
 #[ignore = "needs squashfs-tools; tests/run runs it"]
-fn what_we_write_is_read_by_others_and_by_us() {
+fn written_image_is_readable_by_unsquashfs_and_our_reader() {
     let place = tempfile::tempdir().unwrap();
     let (from, image) = (place.path().join("from"), place.path().join("image"));
     tree(&from);
@@ -64,7 +64,7 @@ fn what_we_write_is_read_by_others_and_by_us() {
     assert!(unsquashfs.status.success(), "{}", String::from_utf8_lossy(&unsquashfs.stderr));
     same(&from, &theirs);
 
-    let reader = Reader::open(std::fs::File::open(&image).unwrap(), 4096).unwrap();
+    let reader = SquashReader::open(std::fs::File::open(&image).unwrap(), 4096).unwrap();
     assert_eq!(reader.file("link").unwrap().unwrap(), b"#!/bin/sh\n");
     assert_eq!(reader.file("usr/none").unwrap(), None);
     assert_eq!(reader.names("many").unwrap().len(), 3000);
@@ -76,7 +76,7 @@ fn what_we_write_is_read_by_others_and_by_us() {
 
 #[test]
 #[ignore = "needs squashfs-tools; tests/run runs it"]
-fn images_of_others_are_read_in_every_common_compression() {
+fn mksquashfs_images_are_read_in_every_common_compression() {
     let place = tempfile::tempdir().unwrap();
     let from = place.path().join("from");
     tree(&from);
@@ -89,7 +89,7 @@ fn images_of_others_are_read_in_every_common_compression() {
             .output()
             .expect("squashfs-tools are installed");
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-        let reader = Reader::open(std::fs::File::open(&image).unwrap(), 0);
+        let reader = SquashReader::open(std::fs::File::open(&image).unwrap(), 0);
         if compression == "lzo" {
             assert_eq!(reader.err().unwrap().to_string(), SquashError::Compression("lzo".into()).to_string());
             continue;
@@ -120,7 +120,7 @@ fn damaged_images_are_refused() {
         damaged[at] ^= 0x55;
         std::fs::write(&image, &damaged).unwrap();
         std::fs::create_dir(&to).unwrap();
-        if let Ok(reader) = Reader::open(std::fs::File::open(&image).unwrap(), 0) {
+        if let Ok(reader) = SquashReader::open(std::fs::File::open(&image).unwrap(), 0) {
             let _ = extract(&reader, &to);
         }
         std::fs::remove_dir_all(&to).unwrap();

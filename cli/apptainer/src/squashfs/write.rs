@@ -13,15 +13,18 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::codec::{Codec, deflate};
-use super::{MAGIC, METADATA, NONE_32, NONE_64, STORED, SUPERBLOCK, SquashError, kind, workers};
+use super::codec::{SquashCodec, deflate};
+use super::{
+    METADATA_BLOCK_BYTES, NONE_32, NONE_64, SQUASHFS_MAGIC, SUPERBLOCK_BYTES, SquashError, UNCOMPRESSED_FLAG, kind,
+    workers,
+};
 
 /// The size of a data block, the same as that of Apptainer's images.
-const BLOCK: usize = 128 << 10;
+const DATA_BLOCK_BYTES: usize = 128 << 10;
 /// The image is padded to a multiple of this, as loop devices need it.
-const PAGE: u64 = 4096;
+const IMAGE_ALIGNMENT: u64 = 4096;
 
-enum What {
+enum TreeNodeKind {
     Directory {
         /// The children, which follow each other.
         children: std::ops::Range<usize>,
@@ -36,34 +39,34 @@ enum What {
     },
     Symlink(Vec<u8>),
     Fifo,
-    /// Another name of a file.
+    /// A hard link to a file.
     Link(usize),
 }
 
-struct Node {
+struct TreeNode {
     parent: usize,
     name: Vec<u8>,
     mode: u16,
     mtime: u32,
-    what: What,
+    what: TreeNodeKind,
     /// The position in the inode table.
     reference: u64,
 }
 
 /// The owner of a compressed block.
-enum Owner {
+enum BlockOwner {
     File(usize),
     Fragment,
 }
 
-enum Block {
+enum EncodedBlock {
     /// This number of zeros.
     Hole(usize),
     Stored(Vec<u8>),
     Compressed(Vec<u8>),
 }
 
-type Work = (Vec<u8>, SyncSender<Block>);
+type CompressRequest = (Vec<u8>, SyncSender<EncodedBlock>);
 
 /// Writes everything below `source` to `out`, from the current position on. Devices and sockets are left out. Returns
 /// the size of the image.
@@ -75,7 +78,7 @@ pub(crate) fn write(source: &Path, out: &mut File) -> Result<u64, SquashError> {
     let base = out.stream_position().map_err(broken)?;
     let mut nodes = collect(source)?;
     let mut image = BufWriter::with_capacity(1 << 20, out);
-    image.write_all(&[0; SUPERBLOCK]).map_err(broken)?;
+    image.write_all(&[0; SUPERBLOCK_BYTES]).map_err(broken)?;
     let (mut at, fragments) = write_data(source, &mut nodes, &mut image)?;
 
     let (inodes, directories) = tables(&mut nodes);
@@ -89,7 +92,7 @@ pub(crate) fn write(source: &Path, out: &mut File) -> Result<u64, SquashError> {
     // Tables of fixed entries: their blocks, then the list of where each block is.
     let mut lookup = |entries: &[u8], at: &mut u64| {
         let mut places = Vec::new();
-        for part in entries.chunks(METADATA) {
+        for part in entries.chunks(METADATA_BLOCK_BYTES) {
             places.extend(put(&metadata_block(part), at)?.to_le_bytes());
         }
         put(&places, at)
@@ -101,19 +104,19 @@ pub(crate) fn write(source: &Path, out: &mut File) -> Result<u64, SquashError> {
     let fragment_table = if fragments.is_empty() { NONE_64 } else { lookup(&entries, &mut at)? };
     let id_table = lookup(&0u32.to_le_bytes(), &mut at)?;
 
-    let padded = at.next_multiple_of(PAGE);
+    let padded = at.next_multiple_of(IMAGE_ALIGNMENT);
     image.write_all(&vec![0; (padded - at) as usize]).map_err(broken)?;
-    let mut head = Vec::with_capacity(SUPERBLOCK);
-    head.extend(MAGIC);
-    // This is an upper limit: additional names of files have no inode.
+    let mut head = Vec::with_capacity(SUPERBLOCK_BYTES);
+    head.extend(SQUASHFS_MAGIC);
+    // This is an upper limit: hard links have no inode of their own.
     let inode_count = nodes.len();
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |age| age.as_secs());
-    for number in [inode_count as u32, now as u32, BLOCK as u32, fragments.len() as u32] {
+    for number in [inode_count as u32, now as u32, DATA_BLOCK_BYTES as u32, fragments.len() as u32] {
         head.extend(number.to_le_bytes());
     }
     /// The image has no extended attributes.
-    const NO_ATTRIBUTES: u16 = 0x200;
-    for number in [Codec::GZIP, BLOCK.ilog2() as u16, NO_ATTRIBUTES, 1, 4, 0] {
+    const NO_XATTRS_FLAG: u16 = 0x200;
+    for number in [SquashCodec::GZIP_ID, DATA_BLOCK_BYTES.ilog2() as u16, NO_XATTRS_FLAG, 1, 4, 0] {
         head.extend(number.to_le_bytes());
     }
     let root = nodes[0].reference;
@@ -127,10 +130,10 @@ pub(crate) fn write(source: &Path, out: &mut File) -> Result<u64, SquashError> {
 }
 
 /// Lists the tree, level by level, so that all children of a directory follow each other.
-fn collect(source: &Path) -> Result<Vec<Node>, SquashError> {
+fn collect(source: &Path) -> Result<Vec<TreeNode>, SquashError> {
     let root = fs_err::metadata(source).map_err(SquashError::io("access", source))?;
-    let directory = || What::Directory { children: 0..0 };
-    let node = |parent, name, from: &std::fs::Metadata, what| Node {
+    let directory = || TreeNodeKind::Directory { children: 0..0 };
+    let node = |parent, name, from: &std::fs::Metadata, what| TreeNode {
         parent,
         name,
         mode: (from.mode() & 0o7777) as u16,
@@ -156,27 +159,29 @@ fn collect(source: &Path) -> Result<Vec<Node>, SquashError> {
                 directory()
             } else if kind.is_symlink() {
                 let target = fs_err::read_link(&path).map_err(SquashError::io("read", &path))?;
-                What::Symlink(target.into_os_string().into_vec())
+                TreeNodeKind::Symlink(target.into_os_string().into_vec())
             } else if kind.is_file() {
                 let other = (found.nlink() > 1).then(|| known.entry((found.dev(), found.ino())).or_insert(nodes.len()));
                 match other {
-                    Some(first) if *first != nodes.len() => What::Link(*first),
-                    _ => What::File { start: 0, size: 0, holes: 0, fragment: None, blocks: Vec::new(), names: 1 },
+                    Some(first) if *first != nodes.len() => TreeNodeKind::Link(*first),
+                    _ => {
+                        TreeNodeKind::File { start: 0, size: 0, holes: 0, fragment: None, blocks: Vec::new(), names: 1 }
+                    }
                 }
             } else if std::os::unix::fs::FileTypeExt::is_fifo(&kind) {
-                What::Fifo
+                TreeNodeKind::Fifo
             } else {
                 continue;
             };
-            if let What::Link(to) = what
-                && let What::File { names, .. } = &mut nodes[to].what
+            if let TreeNodeKind::Link(to) = what
+                && let TreeNodeKind::File { names, .. } = &mut nodes[to].what
             {
                 *names += 1;
             }
             nodes.push(node(parent, name.into_vec(), &found, what));
         }
         let last = nodes.len();
-        nodes[parent].what = What::Directory { children: first..last };
+        nodes[parent].what = TreeNodeKind::Directory { children: first..last };
     }
     if u32::try_from(nodes.len()).is_err() {
         return Err(SquashError::TooLarge(source.display().to_string()));
@@ -187,11 +192,11 @@ fn collect(source: &Path) -> Result<Vec<Node>, SquashError> {
 /// Writes the contents of all files; returns the position after them, and the fragment blocks.
 fn write_data(
     source: &Path,
-    nodes: &mut [Node],
+    nodes: &mut [TreeNode],
     image: &mut BufWriter<&mut File>,
 ) -> Result<(u64, Vec<(u64, u32)>), SquashError> {
     let threads = workers();
-    let (work, queue) = sync_channel::<Work>(threads * 2);
+    let (work, queue) = sync_channel::<CompressRequest>(threads * 2);
     let queue = Arc::new(Mutex::new(queue));
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -199,9 +204,9 @@ fn write_data(
             scope.spawn(move || compress(&queue));
         }
         drop(queue);
-        let mut output = Output {
+        let mut output = BlockWriter {
             image,
-            at: SUPERBLOCK as u64,
+            at: SUPERBLOCK_BYTES as u64,
             waiting: VecDeque::new(),
             limit: threads * 4,
             work,
@@ -209,47 +214,47 @@ fn write_data(
         };
         let mut paths: HashMap<usize, PathBuf> = HashMap::from([(0, source.to_owned())]);
         // The contents of small files, several of which share a block.
-        let (mut shared, mut number) = (Vec::with_capacity(BLOCK), 0u32);
+        let (mut shared, mut number) = (Vec::with_capacity(DATA_BLOCK_BYTES), 0u32);
         for index in 0..nodes.len() {
             let path = || {
                 let node = &nodes[index];
                 if index == 0 { source.to_owned() } else { paths[&node.parent].join(OsStr::from_bytes(&node.name)) }
             };
             match nodes[index].what {
-                What::Directory { .. } => {
+                TreeNodeKind::Directory { .. } => {
                     let path = path();
                     paths.insert(index, path);
                 }
-                What::File { .. } => {
+                TreeNodeKind::File { .. } => {
                     let path = path();
                     let mut file = fs_err::File::open(&path).map_err(SquashError::io("open", &path))?;
                     let mut total = 0;
                     loop {
-                        let mut block = Vec::with_capacity(BLOCK);
+                        let mut block = Vec::with_capacity(DATA_BLOCK_BYTES);
                         (&mut file)
-                            .take(BLOCK as u64)
+                            .take(DATA_BLOCK_BYTES as u64)
                             .read_to_end(&mut block)
                             .map_err(SquashError::io("read", &path))?;
                         let length = block.len();
-                        if length > 0 && length < BLOCK && total == 0 {
-                            if shared.len() + length > BLOCK {
-                                let full = std::mem::replace(&mut shared, Vec::with_capacity(BLOCK));
-                                output.push(full, Owner::Fragment, nodes)?;
+                        if length > 0 && length < DATA_BLOCK_BYTES && total == 0 {
+                            if shared.len() + length > DATA_BLOCK_BYTES {
+                                let full = std::mem::replace(&mut shared, Vec::with_capacity(DATA_BLOCK_BYTES));
+                                output.push(full, BlockOwner::Fragment, nodes)?;
                                 number += 1;
                             }
-                            if let What::File { fragment, .. } = &mut nodes[index].what {
+                            if let TreeNodeKind::File { fragment, .. } = &mut nodes[index].what {
                                 *fragment = Some((number, shared.len() as u32));
                             }
                             shared.extend(block);
                         } else if length > 0 {
-                            output.push(block, Owner::File(index), nodes)?;
+                            output.push(block, BlockOwner::File(index), nodes)?;
                         }
                         total += length as u64;
-                        if length < BLOCK {
+                        if length < DATA_BLOCK_BYTES {
                             break;
                         }
                     }
-                    if let What::File { size, .. } = &mut nodes[index].what {
+                    if let TreeNodeKind::File { size, .. } = &mut nodes[index].what {
                         *size = total;
                     }
                 }
@@ -257,7 +262,7 @@ fn write_data(
             }
         }
         if !shared.is_empty() {
-            output.push(shared, Owner::Fragment, nodes)?;
+            output.push(shared, BlockOwner::Fragment, nodes)?;
         }
         while !output.waiting.is_empty() {
             output.take(nodes)?;
@@ -267,32 +272,32 @@ fn write_data(
 }
 
 /// Compresses blocks until there are no more.
-fn compress(queue: &Mutex<Receiver<Work>>) {
+fn compress(queue: &Mutex<Receiver<CompressRequest>>) {
     loop {
         let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
         let Ok((bytes, answer)) = next else { return };
         let block = if bytes.iter().all(|byte| *byte == 0) {
-            Block::Hole(bytes.len())
+            EncodedBlock::Hole(bytes.len())
         } else {
-            deflate(&bytes).map_or_else(|| Block::Stored(bytes), Block::Compressed)
+            deflate(&bytes).map_or_else(|| EncodedBlock::Stored(bytes), EncodedBlock::Compressed)
         };
         // This fails only after an error, when the result is no longer needed.
         let _ = answer.send(block);
     }
 }
 
-struct Output<'a, 'f> {
+struct BlockWriter<'a, 'f> {
     image: &'a mut BufWriter<&'f mut File>,
     at: u64,
     /// Blocks that are being compressed, in order.
-    waiting: VecDeque<(Owner, Receiver<Block>)>,
+    waiting: VecDeque<(BlockOwner, Receiver<EncodedBlock>)>,
     limit: usize,
-    work: SyncSender<Work>,
+    work: SyncSender<CompressRequest>,
     fragments: Vec<(u64, u32)>,
 }
 
-impl Output<'_, '_> {
-    fn push(&mut self, bytes: Vec<u8>, owner: Owner, nodes: &mut [Node]) -> Result<(), SquashError> {
+impl BlockWriter<'_, '_> {
+    fn push(&mut self, bytes: Vec<u8>, owner: BlockOwner, nodes: &mut [TreeNode]) -> Result<(), SquashError> {
         while self.waiting.len() >= self.limit {
             self.take(nodes)?;
         }
@@ -303,26 +308,28 @@ impl Output<'_, '_> {
     }
 
     /// Writes the next block once it is compressed.
-    fn take(&mut self, nodes: &mut [Node]) -> Result<(), SquashError> {
+    fn take(&mut self, nodes: &mut [TreeNode]) -> Result<(), SquashError> {
         let Some((owner, block)) = self.waiting.pop_front() else { return Ok(()) };
         let block = block.recv().expect("a thread answers for each block");
         let (bytes, size, hole) = match (&owner, block) {
-            (Owner::File(_), Block::Hole(length)) => (Vec::new(), 0, length),
+            (BlockOwner::File(_), EncodedBlock::Hole(length)) => (Vec::new(), 0, length),
             // Only files have holes.
-            (Owner::Fragment, Block::Hole(length)) => (vec![0; length], length as u32 | STORED, 0),
-            (_, Block::Stored(bytes)) => {
-                let size = bytes.len() as u32 | STORED;
+            (BlockOwner::Fragment, EncodedBlock::Hole(length)) => {
+                (vec![0; length], length as u32 | UNCOMPRESSED_FLAG, 0)
+            }
+            (_, EncodedBlock::Stored(bytes)) => {
+                let size = bytes.len() as u32 | UNCOMPRESSED_FLAG;
                 (bytes, size, 0)
             }
-            (_, Block::Compressed(bytes)) => {
+            (_, EncodedBlock::Compressed(bytes)) => {
                 let size = bytes.len() as u32;
                 (bytes, size, 0)
             }
         };
         match owner {
-            Owner::Fragment => self.fragments.push((self.at, size)),
-            Owner::File(index) => {
-                if let What::File { start, blocks, holes, .. } = &mut nodes[index].what {
+            BlockOwner::Fragment => self.fragments.push((self.at, size)),
+            BlockOwner::File(index) => {
+                if let TreeNodeKind::File { start, blocks, holes, .. } = &mut nodes[index].what {
                     if blocks.is_empty() {
                         *start = self.at;
                     }
@@ -339,12 +346,12 @@ impl Output<'_, '_> {
 
 /// A table that is stored in metadata blocks.
 #[derive(Default)]
-struct Table {
+struct MetadataTable {
     stored: Vec<u8>,
     open: Vec<u8>,
 }
 
-impl Table {
+impl MetadataTable {
     /// Returns where the next byte will be: the position of its block, and the offset in that.
     fn place(&self) -> (u64, u16) {
         (self.stored.len() as u64, self.open.len() as u16)
@@ -352,8 +359,8 @@ impl Table {
 
     fn put(&mut self, bytes: &[u8]) {
         self.open.extend(bytes);
-        while self.open.len() >= METADATA {
-            let rest = self.open.split_off(METADATA);
+        while self.open.len() >= METADATA_BLOCK_BYTES {
+            let rest = self.open.split_off(METADATA_BLOCK_BYTES);
             self.stored.extend(metadata_block(&self.open));
             self.open = rest;
         }
@@ -375,10 +382,10 @@ fn metadata_block(bytes: &[u8]) -> Vec<u8> {
 
 /// Writes the inode table and the directory table. A directory refers to the inodes of its children, so these come
 /// first: all files, as several directories can refer to one, and then the directories from the deepest up.
-fn tables(nodes: &mut [Node]) -> (Vec<u8>, Vec<u8>) {
-    let (mut inodes, mut directories) = (Table::default(), Table::default());
+fn tables(nodes: &mut [TreeNode]) -> (Vec<u8>, Vec<u8>) {
+    let (mut inodes, mut directories) = (MetadataTable::default(), MetadataTable::default());
     let above = nodes.len() as u32 + 1;
-    let is_directory = |index: &usize| matches!(nodes[*index].what, What::Directory { .. });
+    let is_directory = |index: &usize| matches!(nodes[*index].what, TreeNodeKind::Directory { .. });
     let (up, mut order): (Vec<usize>, Vec<usize>) = (0..nodes.len()).partition(is_directory);
     order.extend(up.into_iter().rev());
     for index in order {
@@ -395,14 +402,14 @@ fn tables(nodes: &mut [Node]) -> (Vec<u8>, Vec<u8>) {
             inode.extend(number.to_le_bytes());
         };
         match &node.what {
-            What::Directory { children } => {
+            TreeNodeKind::Directory { children } => {
                 let (block, offset) = directories.place();
                 let (size, indexes) = list(nodes, children.clone(), &mut directories);
                 let parent = if index == 0 { above } else { node.parent as u32 + 1 };
                 let inside =
-                    nodes[children.clone()].iter().filter(|child| matches!(child.what, What::Directory { .. }));
+                    nodes[children.clone()].iter().filter(|child| matches!(child.what, TreeNodeKind::Directory { .. }));
                 let links = 2 + inside.count() as u32;
-                head(kind::DIRECTORY + kind::EXTENDED);
+                head(kind::DIRECTORY + kind::EXTENDED_TYPE_OFFSET);
                 for number in [links, size + 3, block as u32, parent] {
                     inode.extend(number.to_le_bytes());
                 }
@@ -411,8 +418,8 @@ fn tables(nodes: &mut [Node]) -> (Vec<u8>, Vec<u8>) {
                 inode.extend(NONE_32.to_le_bytes());
                 inode.extend(indexes.concat());
             }
-            What::File { start, size, holes, fragment, blocks, names } => {
-                head(kind::FILE + kind::EXTENDED);
+            TreeNodeKind::File { start, size, holes, fragment, blocks, names } => {
+                head(kind::FILE + kind::EXTENDED_TYPE_OFFSET);
                 for number in [*start, *size, *holes] {
                     inode.extend(number.to_le_bytes());
                 }
@@ -421,18 +428,18 @@ fn tables(nodes: &mut [Node]) -> (Vec<u8>, Vec<u8>) {
                     inode.extend(number.to_le_bytes());
                 }
             }
-            What::Symlink(target) => {
+            TreeNodeKind::Symlink(target) => {
                 head(kind::SYMLINK);
                 inode.extend(1u32.to_le_bytes());
                 inode.extend((target.len() as u32).to_le_bytes());
                 inode.extend(target);
             }
-            What::Fifo => {
+            TreeNodeKind::Fifo => {
                 head(kind::FIFO);
                 inode.extend(1u32.to_le_bytes());
             }
             // It shares the inode of the file's first name.
-            What::Link(_) => continue,
+            TreeNodeKind::Link(_) => continue,
         }
         inodes.put(&inode);
         nodes[index].reference = reference;
@@ -442,9 +449,9 @@ fn tables(nodes: &mut [Node]) -> (Vec<u8>, Vec<u8>) {
 
 /// Writes the list of a directory; returns its size, and an index of the metadata blocks that it goes through, so that
 /// a name in a large directory is found quickly.
-fn list(nodes: &[Node], children: std::ops::Range<usize>, table: &mut Table) -> (u32, Vec<Vec<u8>>) {
+fn list(nodes: &[TreeNode], children: std::ops::Range<usize>, table: &mut MetadataTable) -> (u32, Vec<Vec<u8>>) {
     let inode_of = |index: usize| match nodes[index].what {
-        What::Link(to) => to,
+        TreeNodeKind::Link(to) => to,
         _ => index,
     };
     let (mut size, mut indexes) = (0u32, Vec::new());
@@ -469,10 +476,10 @@ fn list(nodes: &[Node], children: std::ops::Range<usize>, table: &mut Table) -> 
         for index in left.start..left.start + part {
             let (inode, name) = (inode_of(index), &nodes[index].name);
             let what = match nodes[inode].what {
-                What::Directory { .. } => kind::DIRECTORY,
-                What::Symlink(_) => kind::SYMLINK,
-                What::Fifo => kind::FIFO,
-                What::File { .. } | What::Link(_) => kind::FILE,
+                TreeNodeKind::Directory { .. } => kind::DIRECTORY,
+                TreeNodeKind::Symlink(_) => kind::SYMLINK,
+                TreeNodeKind::Fifo => kind::FIFO,
+                TreeNodeKind::File { .. } | TreeNodeKind::Link(_) => kind::FILE,
             };
             entries.extend(((nodes[inode].reference & 0xffff) as u16).to_le_bytes());
             entries.extend(((inode as i64 - first as i64) as i16).to_le_bytes());

@@ -50,7 +50,7 @@ pub struct ProjectArgs {
     pub all_resources: bool,
     /// When to use colours and other control characters.
     #[arg(long, value_enum, value_name = "WHEN", env = "COMPOSE_ANSI", hide_env = true, global = true)]
-    pub ansi: Option<Ansi>,
+    pub ansi: Option<AnsiMode>,
     /// Name containers and images with underscores (`app_web_1`), as Compose V1 did.
     #[arg(
         long,
@@ -70,7 +70,7 @@ pub struct ProjectArgs {
         value_parser = parse_parallel,
         global = true
     )]
-    pub parallel: Option<AtOnce>,
+    pub parallel: Option<ParallelLimit>,
     /// How to show progress.
     #[arg(long, value_enum, value_name = "TYPE", global = true)]
     pub progress: Option<ProgressMode>,
@@ -84,7 +84,7 @@ pub struct ProjectArgs {
 
 /// When to use colours.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Ansi {
+pub enum AnsiMode {
     /// Only on a terminal
     Auto,
     Always,
@@ -93,19 +93,19 @@ pub enum Ansi {
 
 /// A limit on simultaneous operations; `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AtOnce(Option<usize>);
+pub struct ParallelLimit(Option<usize>);
 
 impl ProjectArgs {
     /// Returns the maximum number of images to build, pull or push at the same time.
-    pub fn at_once(&self) -> usize {
+    pub fn max_parallel(&self) -> usize {
         self.parallel.and_then(|limit| limit.0).unwrap_or(usize::MAX)
     }
 }
 
 /// Parses a limit; a negative number means no limit.
-fn parse_parallel(text: &str) -> Result<AtOnce, String> {
+fn parse_parallel(text: &str) -> Result<ParallelLimit, String> {
     match text.parse::<i64>() {
         Ok(0) | Err(_) => Err("expected a number greater than 0, or -1 for no limit".to_owned()),
-        Ok(limit) => Ok(AtOnce(usize::try_from(limit).ok())),
+        Ok(limit) => Ok(ParallelLimit(usize::try_from(limit).ok())),
     }
 }

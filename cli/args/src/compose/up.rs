@@ -14,7 +14,7 @@ pub struct UpArgs {
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
     #[command(flatten)]
-    pub make: MakeArgs,
+    pub make: ContainerCreationArgs,
     /// Run in the background.
     #[arg(short, long, conflicts_with_all = ["abort_on_container_exit", "abort_on_container_failure", "attach", "attach_dependencies"])]
     pub detach: bool,
@@ -76,7 +76,7 @@ pub struct UpArgs {
 
 /// The flags that `up` and `create` share.
 #[derive(Debug, Clone, Default, Args)]
-pub struct MakeArgs {
+pub struct ContainerCreationArgs {
     /// Build images before starting containers.
     #[arg(long, conflicts_with = "no_build")]
     pub build: bool,
@@ -140,7 +140,7 @@ pub struct CreateArgs {
     #[arg(value_name = "SERVICE")]
     pub services: Vec<String>,
     #[command(flatten)]
-    pub make: MakeArgs,
+    pub make: ContainerCreationArgs,
 }
 
 #[derive(Debug, Args)]

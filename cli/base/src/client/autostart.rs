@@ -15,12 +15,12 @@ use std::{
 
 use fs_err::os::unix::fs::OpenOptionsExt;
 
-use hoist_toolbox::{instance::DATA_ROOT, user_roots};
+use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
 
-use super::{ClientError, connect::FOR_EVERYONE, job, unit};
+use super::{ClientError, connect::PUBLIC_SOCKET_NAME, job, unit};
 
 /// The run root of the daemon's unit.
-pub const RUN_ROOT: &str = "/run/hoist";
+pub const UNIT_RUN_ROOT: &str = "/run/hoist";
 
 /// The settings for starting a daemon that is not running.
 #[derive(Debug, Clone)]
@@ -37,30 +37,30 @@ impl Autostart {
     pub fn new(data_root: &Path, run_root: &Path, for_queue: bool) -> Self {
         let mut chosen = Self { data_root: data_root.to_owned(), run_root: run_root.to_owned(), config_file: None };
         let answers = |socket: &str| UnixStream::connect(run_root.join(socket)).is_ok();
-        let is_usable = || answers("hoist.sock") || for_queue && answers(FOR_EVERYONE);
-        if rustix::process::geteuid().is_root() || run_root == Path::new(RUN_ROOT) && is_usable() {
+        let is_usable = || answers("hoist.sock") || for_queue && answers(PUBLIC_SOCKET_NAME);
+        if rustix::process::geteuid().is_root() || run_root == Path::new(UNIT_RUN_ROOT) && is_usable() {
             return chosen;
         }
-        if run_root == Path::new(RUN_ROOT) {
+        if run_root == Path::new(UNIT_RUN_ROOT) {
             chosen.run_root = job::run_root();
         }
-        if data_root == Path::new(DATA_ROOT) {
+        if data_root == Path::new(DEFAULT_DATA_ROOT) {
             chosen.data_root = user_roots::data_root().path;
         }
         chosen
     }
 
     /// Returns whether this is an ordinary user's daemon for the batch job that the command runs in.
-    pub fn is_of_job(&self) -> bool {
-        !rustix::process::geteuid().is_root() && job::is_of_job(&self.run_root)
+    pub fn belongs_to_job(&self) -> bool {
+        !rustix::process::geteuid().is_root() && job::is_job_run_root(&self.run_root)
     }
 
-    /// Returns the settings of a daemon with the user's images, if this one is a job's that has begun without them: the
-    /// daemon that uses them now, or a new one for this job. The lock keeps the job's other tasks waiting.
-    pub fn with_usual_images(&self) -> Option<(Self, fs_err::File)> {
-        let is_temporary = self.is_of_job() && lock_holder(&self.data_root) != lock_holder(&self.run_root);
-        let turn = is_temporary.then(|| job::take_turn(&self.run_root, "images.lock").ok()).flatten()?;
-        let run_root = job::settled_user_of(&self.data_root).unwrap_or_else(|| self.run_root.join("images"));
+    /// If this is a job's daemon that started without the user's images, returns the settings of a daemon that has
+    /// them: the one that uses them now, or a new one for this job. The lock makes the job's other tasks wait.
+    pub fn with_user_images(&self) -> Option<(Self, fs_err::File)> {
+        let is_temporary = self.belongs_to_job() && lock_holder(&self.data_root) != lock_holder(&self.run_root);
+        let turn = is_temporary.then(|| job::lock_step(&self.run_root, "images.lock").ok()).flatten()?;
+        let run_root = job::wait_for_daemon_using(&self.data_root).unwrap_or_else(|| self.run_root.join("images"));
         Some((Self { run_root, ..self.clone() }, turn))
     }
 
@@ -68,9 +68,9 @@ impl Autostart {
     /// process. Blocks until the daemon answers.
     ///
     /// # Errors
-    /// [`ClientError::UnitStart`], or [`ClientError::Start`] with the daemon's message.
+    /// [`ClientError::UnitStart`], or [`ClientError::PlannedStart`] with the daemon's message.
     pub fn start(&self) -> Result<(), ClientError> {
-        let is_usual = self.data_root == Path::new(DATA_ROOT) && self.run_root == Path::new(RUN_ROOT);
+        let is_usual = self.data_root == Path::new(DEFAULT_DATA_ROOT) && self.run_root == Path::new(UNIT_RUN_ROOT);
         if is_usual && self.config_file.is_none() && unit::is_installed() {
             return unit::start();
         }
@@ -85,7 +85,7 @@ impl Autostart {
             Ok(answer)
         };
         let is_users = !rustix::process::geteuid().is_root();
-        let turn = is_users.then(|| job::take_turn(&self.run_root, "start.lock"));
+        let turn = is_users.then(|| job::lock_step(&self.run_root, "start.lock"));
         let _turn = turn.transpose().map_err(|err| fail(err.to_string()))?;
         if is_users && UnixStream::connect(self.run_root.join("hoist.sock")).is_ok() {
             return Ok(());
@@ -95,7 +95,7 @@ impl Autostart {
         let mut other = None;
         for _ in 0..3 {
             if is_users && answer.trim() == "already" && other.is_none() {
-                other = job::settled_user_of(&self.data_root);
+                other = job::wait_for_daemon_using(&self.data_root);
                 if other.is_none() {
                     answer = start(&self.data_root)?;
                 }
@@ -129,10 +129,11 @@ impl Autostart {
             user_roots::make_private(&self.run_root)?;
         }
         // One start at a time: only the daemon may inherit the pipe's writing end, and another start must not close it.
-        static STARTING: Mutex<()> = Mutex::new(());
-        let _starting = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
-        // A process that waits for the end of one of this command's pipes must not have to wait for the daemon's end.
-        hoist_runtime::inherit::pass_nothing_on()?;
+        static DAEMON_START_LOCK: Mutex<()> = Mutex::new(());
+        let _starting = DAEMON_START_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        // The daemon must not inherit this command's pipes: a process that waits for end of file on one would block
+        // until the daemon exits.
+        hoist_runtime::inherit::set_inherited_fds_cloexec()?;
         let log = fs_err::OpenOptions::new().create(true).append(true).mode(0o600).open(log_path)?.into_file();
         let (reader, writer): (OwnedFd, OwnedFd) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::empty())?;
         rustix::io::fcntl_setfd(&reader, rustix::io::FdFlags::CLOEXEC)?;
@@ -151,26 +152,26 @@ impl Autostart {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log);
-        let child = if self.is_of_job() {
+        let child = if self.belongs_to_job() {
             let data_root = job::data_root().filter(|temporary| temporary == data_root);
             let roots = std::env::join_paths(data_root.iter().chain([&self.run_root])).map_err(io::Error::other)?;
-            command.env(job::TEMPORARY_ROOTS, roots);
-            // In another thread, so that this one keeps its own processors.
+            command.env(job::TEMPORARY_ROOTS_ENV, roots);
+            // Spawn from another thread, so that this one keeps its CPU affinity.
             let spawn = || {
-                job::use_processors_of_step();
+                job::use_step_cpus();
                 command.spawn()
             };
             std::thread::scope(|scope| scope.spawn(spawn).join()).expect("starting a process does not panic")?
         } else {
             command.spawn()?
         };
-        // Now only the daemon has the writing end, so that the pipe ends with the daemon.
+        // Now only the daemon has the write end, so the pipe closes when the daemon exits.
         drop(writer);
         Ok((File::from(reader), child))
     }
 }
 
-/// Returns the process that a root's lock names.
+/// Returns the process recorded in a root directory's lock file.
 fn lock_holder(root: &Path) -> Option<String> {
     std::fs::read_to_string(root.join("daemon.lock")).ok()
 }

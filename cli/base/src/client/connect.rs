@@ -19,29 +19,29 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-use super::{Autostart, ClientError, Host, Request, TlsFiles, early::Early, unit};
+use super::{Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, early::EarlyResponseStream, unit};
 
 /// The body of a request: bytes, a file or standard input.
-pub type Body = BoxBody<Bytes, io::Error>;
+pub type RequestBody = BoxBody<Bytes, io::Error>;
 
 /// How long to wait until a daemon that is being started listens.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for any answer: a daemon that is starting may have thousands of containers to restore.
-const SILENCE: Duration = Duration::from_secs(60);
+const PING_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The additional socket of the daemon at which all users can use the job queue.
-pub(super) const FOR_EVERYONE: &str = "jobs.sock";
+pub(super) const PUBLIC_SOCKET_NAME: &str = "jobs.sock";
 
-pub trait Stream: AsyncRead + AsyncWrite + Send {}
-impl<T: AsyncRead + AsyncWrite + Send> Stream for T {}
+pub trait DaemonStream: AsyncRead + AsyncWrite + Send {}
+impl<T: AsyncRead + AsyncWrite + Send> DaemonStream for T {}
 
 /// A command's client of the daemon. Each request uses a new connection.
 #[derive(Debug, Clone)]
 pub struct Client {
-    host: Host,
+    host: DaemonHost,
     tls: Option<TlsFiles>,
     autostart: Option<Autostart>,
-    /// Whether the command is one that people without root can also use.
+    /// Whether users without root can also run the command.
     for_queue: bool,
     /// Additional headers for each request.
     pub(super) headers: Vec<(http::HeaderName, http::HeaderValue)>,
@@ -51,12 +51,12 @@ pub struct Client {
 
 impl Client {
     /// Creates a client. With `autostart`, it starts the daemon if none is running.
-    pub fn new(host: Host, autostart: Option<Autostart>) -> Self {
+    pub fn new(host: DaemonHost, autostart: Option<Autostart>) -> Self {
         Self { host, tls: None, autostart, for_queue: false, headers: Vec::new(), stale: Arc::default() }
     }
 
     /// Creates a client of a daemon on another machine, which is identified by its certificate.
-    pub fn over_tls(host: Host, files: TlsFiles) -> Self {
+    pub fn over_tls(host: DaemonHost, files: TlsFiles) -> Self {
         Self { tls: Some(files), ..Self::new(host, None) }
     }
 
@@ -65,7 +65,7 @@ impl Client {
         Self { headers, ..self }
     }
 
-    /// Lets the client use the socket for everyone if the daemon's main one is closed to this user.
+    /// Lets the client fall back to the public job socket if this user cannot access the daemon's main socket.
     pub fn for_queue(self) -> Self {
         Self { for_queue: true, ..self }
     }
@@ -77,7 +77,7 @@ impl Client {
     }
 
     /// Returns whether an answer may be outdated because its manager could not reach a leader.
-    pub fn heard_old_news(&self) -> bool {
+    pub fn saw_stale_response(&self) -> bool {
         self.stale.load(Ordering::Relaxed)
     }
 
@@ -86,42 +86,44 @@ impl Client {
         self.autostart.as_ref()
     }
 
-    pub fn host(&self) -> &Host {
+    pub fn host(&self) -> &DaemonHost {
         &self.host
     }
 
-    pub fn get(&self, path: impl Into<String>) -> Request<'_> {
-        Request::new(self, http::Method::GET, path.into())
+    pub fn get(&self, path: impl Into<String>) -> DaemonRequest<'_> {
+        DaemonRequest::new(self, http::Method::GET, path.into())
     }
 
-    pub fn head(&self, path: impl Into<String>) -> Request<'_> {
-        Request::new(self, http::Method::HEAD, path.into())
+    pub fn head(&self, path: impl Into<String>) -> DaemonRequest<'_> {
+        DaemonRequest::new(self, http::Method::HEAD, path.into())
     }
 
-    pub fn post(&self, path: impl Into<String>) -> Request<'_> {
-        Request::new(self, http::Method::POST, path.into())
+    pub fn post(&self, path: impl Into<String>) -> DaemonRequest<'_> {
+        DaemonRequest::new(self, http::Method::POST, path.into())
     }
 
-    pub fn put(&self, path: impl Into<String>) -> Request<'_> {
-        Request::new(self, http::Method::PUT, path.into())
+    pub fn put(&self, path: impl Into<String>) -> DaemonRequest<'_> {
+        DaemonRequest::new(self, http::Method::PUT, path.into())
     }
 
-    pub fn delete(&self, path: impl Into<String>) -> Request<'_> {
-        Request::new(self, http::Method::DELETE, path.into())
+    pub fn delete(&self, path: impl Into<String>) -> DaemonRequest<'_> {
+        DaemonRequest::new(self, http::Method::DELETE, path.into())
     }
 
     /// Opens a connection on which one request can be sent.
-    pub(super) async fn connect(&self) -> Result<SendRequest<Body>, ClientError> {
+    pub(super) async fn connect(&self) -> Result<SendRequest<RequestBody>, ClientError> {
         let stream = self.open().await?;
-        let (sender, connection) =
-            http1::Builder::new().handshake(TokioIo::new(Early::new(stream))).await.map_err(ClientError::Broken)?;
+        let (sender, connection) = http1::Builder::new()
+            .handshake(TokioIo::new(EarlyResponseStream::new(stream)))
+            .await
+            .map_err(ClientError::Broken)?;
         // Ends with the connection; an error is returned to the caller that waits for the response.
         tokio::spawn(connection.with_upgrades());
         Ok(sender)
     }
 
     /// Opens a connection; starts the daemon first if none is running and `autostart` allows it.
-    pub async fn open(&self) -> Result<Pin<Box<dyn Stream>>, ClientError> {
+    pub async fn open(&self) -> Result<Pin<Box<dyn DaemonStream>>, ClientError> {
         let stream = match self.dial().await {
             Err(err)
                 if matches!(err.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused)
@@ -142,7 +144,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Silent`] if its socket accepts connections, but nothing answers.
     pub(super) async fn check_alive(&self) -> Result<(), ClientError> {
-        let Host::Unix(path) = &self.host else { return Ok(()) };
+        let DaemonHost::Unix(path) = &self.host else { return Ok(()) };
         let silent = || ClientError::Silent { host: self.host.to_string() };
         let Ok(stream) = UnixStream::connect(path).await else { return Ok(()) };
         // If the first connection is to start the unit, the service manager listens.
@@ -154,28 +156,28 @@ impl Client {
             let (mut sender, connection) = http1::Builder::new().handshake(TokioIo::new(stream)).await?;
             tokio::spawn(connection);
             let request = http::Request::get("/_ping").header(http::header::HOST, "hoist");
-            let request = request.body(Empty::<Bytes>::new()).expect("a request without anything special");
+            let request = request.body(Empty::<Bytes>::new()).expect("the ping request is valid");
             sender.send_request(request).await
         };
         // Any answer will do: it shows that the daemon works.
-        tokio::time::timeout(SILENCE, ping).await.map(drop).map_err(|_| silent())
+        tokio::time::timeout(PING_TIMEOUT, ping).await.map(drop).map_err(|_| silent())
     }
 
     /// Returns the reason why a request got no answer.
-    pub(super) fn unanswered(&self, err: hyper::Error) -> ClientError {
-        let is_plain = matches!(self.host, Host::Tcp(_)) && self.tls.is_none();
+    pub(super) fn no_response_error(&self, err: hyper::Error) -> ClientError {
+        let is_plain = matches!(self.host, DaemonHost::Tcp(_)) && self.tls.is_none();
         if is_plain && (err.is_parse() || err.is_incomplete_message()) {
             return ClientError::SpeaksTls { host: self.host.to_string() };
         }
-        if matches!(self.host, Host::Ssh(_)) && (err.is_incomplete_message() || err.is_canceled()) {
+        if matches!(self.host, DaemonHost::Ssh(_)) && (err.is_incomplete_message() || err.is_canceled()) {
             return ClientError::NoAnswerOverSsh { host: self.host.to_string() };
         }
         ClientError::Broken(err)
     }
 
     /// Connects repeatedly, because a daemon that another command has just started may not listen yet.
-    async fn dial_patiently(&self) -> io::Result<Pin<Box<dyn Stream>>> {
-        let end = tokio::time::Instant::now() + PATIENCE;
+    async fn dial_patiently(&self) -> io::Result<Pin<Box<dyn DaemonStream>>> {
+        let end = tokio::time::Instant::now() + DAEMON_START_TIMEOUT;
         loop {
             match self.dial().await {
                 Err(err)
@@ -189,20 +191,20 @@ impl Client {
         }
     }
 
-    async fn dial(&self) -> io::Result<Pin<Box<dyn Stream>>> {
-        if let (Host::Tcp(address), Some(files)) = (&self.host, &self.tls) {
+    async fn dial(&self) -> io::Result<Pin<Box<dyn DaemonStream>>> {
+        if let (DaemonHost::Tcp(address), Some(files)) = (&self.host, &self.tls) {
             return Ok(Box::pin(files.connect(address).await?));
         }
         Ok(match &self.host {
-            Host::Unix(path) => match UnixStream::connect(path).await {
+            DaemonHost::Unix(path) => match UnixStream::connect(path).await {
                 Err(err) if err.kind() == io::ErrorKind::PermissionDenied && self.for_queue => {
-                    // Without this socket, the first refusal says more.
-                    Box::pin(UnixStream::connect(path.with_file_name(FOR_EVERYONE)).await.map_err(|_| err)?)
+                    // If the public socket is unavailable too, the first error is more useful.
+                    Box::pin(UnixStream::connect(path.with_file_name(PUBLIC_SOCKET_NAME)).await.map_err(|_| err)?)
                 }
                 other => Box::pin(other?),
             },
-            Host::Tcp(address) => Box::pin(TcpStream::connect(address).await?),
-            Host::Ssh(host) => Box::pin(host.connect()?),
+            DaemonHost::Tcp(address) => Box::pin(TcpStream::connect(address).await?),
+            DaemonHost::Ssh(host) => Box::pin(host.connect()?),
         })
     }
 }

@@ -12,13 +12,13 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A connection that can still be read after the other side has stopped reading.
-pub struct Early<S> {
+pub struct EarlyResponseStream<S> {
     stream: S,
     /// Whether the other side has stopped reading.
     closed: bool,
 }
 
-impl<S> Early<S> {
+impl<S> EarlyResponseStream<S> {
     pub fn new(stream: S) -> Self {
         Self { stream, closed: false }
     }
@@ -35,13 +35,13 @@ impl<S> Early<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Early<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for EarlyResponseStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Early<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for EarlyResponseStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if self.closed {
             return Poll::Ready(Ok(bytes.len()));
@@ -85,9 +85,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_said_is_read_though_nobody_listens() {
+    async fn response_is_read_after_peer_stops_reading() {
         let (ours, mut theirs) = tokio::net::UnixStream::pair().unwrap();
-        let mut ours = Early::new(ours);
+        let mut ours = EarlyResponseStream::new(ours);
         ours.write_all(b"some of it").await.unwrap();
         theirs.write_all(b"enough").await.unwrap();
         drop(theirs);

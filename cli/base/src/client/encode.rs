@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use hoist_toolbox::percent;
+use hoist_toolbox::percent_encode;
 
 use crate::failure::Failure;
 
 /// Encodes a name for use in a path. Slashes are kept because image names contain them.
 pub fn path_segment(text: &str) -> String {
-    percent(text, b"-._~/:@")
+    percent_encode(text, b"-._~/:@")
 }
 
 /// Encodes a value for use in a query.
 pub fn query_value(text: &str) -> String {
-    percent(text, b"-._~/:@,")
+    percent_encode(text, b"-._~/:@,")
 }
 
 /// Converts `--filter key=value` flags to the API's `filters` parameter. Returns `None` if there are none.
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_are_gathered_by_key() {
+    fn filters_are_grouped_by_key() {
         let flags = ["label=a=b".to_owned(), "status=running".to_owned(), "status=paused".to_owned()];
         assert_eq!(filters(&flags).unwrap().unwrap(), r#"{"label":["a=b"],"status":["running","paused"]}"#);
         assert_eq!(filters(&[]).unwrap(), None);
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_plain_is_percent_encoded() {
+    fn special_characters_are_percent_encoded() {
         assert_eq!(path_segment("localhost:5000/a b@sha256:00"), "localhost:5000/a%20b@sha256:00");
         assert_eq!(query_value("{\"a\":1}&"), "%7B%22a%22:1%7D%26");
     }

@@ -9,7 +9,7 @@ use super::{ClientError, ssh::SshHost};
 
 /// The address of a daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Host {
+pub enum DaemonHost {
     Unix(PathBuf),
     /// `host:port`
     Tcp(String),
@@ -17,9 +17,9 @@ pub enum Host {
     Ssh(SshHost),
 }
 
-impl Host {
+impl DaemonHost {
     /// Returns the socket of the daemon with this run root.
-    pub fn of_run_root(run_root: &Path) -> Self {
+    pub fn from_run_root(run_root: &Path) -> Self {
         Self::Unix(run_root.join("hoist.sock"))
     }
 
@@ -64,7 +64,7 @@ impl Host {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for DaemonHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unix(path) => write!(f, "unix://{}", path.display()),
@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts() {
-        assert_eq!(Host::parse("unix:///run/x.sock").unwrap(), Host::Unix("/run/x.sock".into()));
-        assert_eq!(Host::parse("/run/x.sock").unwrap(), Host::Unix("/run/x.sock".into()));
-        assert_eq!(Host::parse("tcp://10.0.0.1").unwrap(), Host::Tcp("10.0.0.1:2375".into()));
-        assert_eq!(Host::parse("tcp://[::1]:99").unwrap(), Host::Tcp("[::1]:99".into()));
-        assert!(matches!(Host::parse("ssh://me@there").unwrap(), Host::Ssh(_)));
+    fn host_addresses_are_parsed() {
+        assert_eq!(DaemonHost::parse("unix:///run/x.sock").unwrap(), DaemonHost::Unix("/run/x.sock".into()));
+        assert_eq!(DaemonHost::parse("/run/x.sock").unwrap(), DaemonHost::Unix("/run/x.sock".into()));
+        assert_eq!(DaemonHost::parse("tcp://10.0.0.1").unwrap(), DaemonHost::Tcp("10.0.0.1:2375".into()));
+        assert_eq!(DaemonHost::parse("tcp://[::1]:99").unwrap(), DaemonHost::Tcp("[::1]:99".into()));
+        assert!(matches!(DaemonHost::parse("ssh://me@there").unwrap(), DaemonHost::Ssh(_)));
         for bad in ["ssh://", "http+unix://x", "unix://", "run/x.sock", "", "tcp://"] {
-            assert!(Host::parse(bad).is_err(), "{bad}");
+            assert!(DaemonHost::parse(bad).is_err(), "{bad}");
         }
     }
 }

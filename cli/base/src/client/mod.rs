@@ -18,12 +18,12 @@ mod ssh;
 mod tls;
 mod unit;
 
-pub use autostart::{Autostart, RUN_ROOT};
+pub use autostart::{Autostart, UNIT_RUN_ROOT};
 pub use connect::Client;
 pub use encode::{filters, path_segment};
 pub use error::ClientError;
-pub use host::Host;
-pub use job::TEMPORARY_ROOTS;
+pub use host::DaemonHost;
+pub use job::TEMPORARY_ROOTS_ENV;
 pub use lines::JsonLines;
-pub use request::{Request, Upgraded, file_body, reader_body};
+pub use request::{DaemonRequest, UpgradedConnection, file_body, reader_body};
 pub use tls::TlsFiles;

@@ -4,7 +4,7 @@ use std::{io, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use hoist_docker::{Refusal, parse_response};
+use hoist_docker::{InvalidRequest, parse_response};
 use hoist_toolbox::json;
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -14,37 +14,37 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-use super::{Client, ClientError, JsonLines, connect::Body, encode::query_value};
+use super::{Client, ClientError, JsonLines, connect::RequestBody, encode::query_value};
 
 /// If a response takes longer, the client checks whether the daemon answers at all.
-const SUSPICIOUS: Duration = Duration::from_secs(3);
+const LIVENESS_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 /// A connection that was upgraded from HTTP.
-pub type Upgraded = TokioIo<hyper::upgrade::Upgraded>;
+pub type UpgradedConnection = TokioIo<hyper::upgrade::Upgraded>;
 
 /// A request under construction.
 #[must_use = "a request is sent by one of the methods that wait for the answer"]
-pub struct Request<'a> {
+pub struct DaemonRequest<'a> {
     client: &'a Client,
     method: Method,
     path: String,
     query: String,
     headers: Vec<(&'static str, String)>,
-    body: Option<Body>,
+    body: Option<RequestBody>,
 }
 
 /// Returns a body with the content of a file.
-pub fn file_body(file: fs_err::tokio::File) -> Body {
+pub fn file_body(file: fs_err::tokio::File) -> RequestBody {
     reader_body(file)
 }
 
 /// Returns a body with everything that a reader returns.
-pub fn reader_body(reader: impl AsyncRead + Send + Sync + 'static) -> Body {
+pub fn reader_body(reader: impl AsyncRead + Send + Sync + 'static) -> RequestBody {
     let frames = ReaderStream::with_capacity(reader, 128 << 10).map_ok(hyper::body::Frame::data);
     BodyExt::boxed(StreamBody::new(frames))
 }
 
-impl<'a> Request<'a> {
+impl<'a> DaemonRequest<'a> {
     pub(super) fn new(client: &'a Client, method: Method, path: String) -> Self {
         Self { client, method, path, query: String::new(), headers: Vec::new(), body: None }
     }
@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
     }
 
     /// Sets a tar archive or any other stream as the body.
-    pub fn stream(mut self, body: Body, content_type: &str) -> Self {
+    pub fn stream(mut self, body: RequestBody, content_type: &str) -> Self {
         self.body = Some(body);
         self.header("content-type", content_type)
     }
@@ -117,7 +117,7 @@ impl<'a> Request<'a> {
             .map_err(|err| ClientError::Refused { status: 400, message: format!("invalid request: {err}") })?;
         let answer = sender.send_request(request);
         tokio::pin!(answer);
-        let answer = match tokio::time::timeout(SUSPICIOUS, &mut answer).await {
+        let answer = match tokio::time::timeout(LIVENESS_CHECK_DELAY, &mut answer).await {
             Ok(answer) => answer,
             // Many requests take longer than that, but a working daemon answers others meanwhile.
             Err(_) => {
@@ -125,8 +125,8 @@ impl<'a> Request<'a> {
                 answer.await
             }
         };
-        let response = answer.map_err(|err| self.client.unanswered(err))?;
-        if response.headers().contains_key(hoist_docker::STALE) {
+        let response = answer.map_err(|err| self.client.no_response_error(err))?;
+        if response.headers().contains_key(hoist_docker::STALE_HEADER) {
             self.client.stale.store(true, Ordering::Relaxed);
         }
         let status = response.status();
@@ -137,20 +137,20 @@ impl<'a> Request<'a> {
         Err(ClientError::Refused { status: status.as_u16(), message: refusal(status, &body) })
     }
 
-    /// Sends it and drops the answer.
+    /// Sends the request and discards the response.
     #[hoist_toolbox::boxed]
     pub async fn done(self) -> Result<(), ClientError> {
         self.bytes().await.map(|_| ())
     }
 
-    /// Sends it and reads the whole answer.
+    /// Sends the request and reads the whole response.
     #[hoist_toolbox::boxed]
     pub async fn bytes(self) -> Result<Bytes, ClientError> {
         let response = self.send().await?;
         Ok(response.into_body().collect().await.map_err(ClientError::Broken)?.to_bytes())
     }
 
-    /// Sends it and reads the answer as one JSON value. For the API's types there is [`answer`](Self::answer).
+    /// Sends the request and parses the response as one JSON value. For the API's types, use [`answer`](Self::answer).
     pub async fn read<T: DeserializeOwned>(self) -> Result<T, ClientError> {
         let what = format!("{} {}", self.method, self.path);
         let bytes = self.bytes().await?;
@@ -158,14 +158,14 @@ impl<'a> Request<'a> {
         json::from_slice(bytes).map_err(|source| ClientError::Answer { what, source })
     }
 
-    /// Sends it and reads the answer as one of the API's types.
+    /// Sends the request and parses the response as one of the API's types.
     pub async fn answer<T: DeserializeOwned>(self) -> Result<T, ClientError> {
         let what = format!("{} {}", self.method, self.path);
-        let refused = |error: Refusal| ClientError::Answer { what, source: serde::de::Error::custom(error) };
+        let refused = |error: InvalidRequest| ClientError::Answer { what, source: serde::de::Error::custom(error) };
         parse_response(&self.bytes().await?).map_err(refused)
     }
 
-    /// Sends it and reads the answer as a stream of JSON values.
+    /// Sends the request and reads the response as a stream of JSON values.
     #[hoist_toolbox::boxed]
     pub async fn lines(self) -> Result<JsonLines, ClientError> {
         let what = format!("{} {}", self.method, self.path);
@@ -175,7 +175,7 @@ impl<'a> Request<'a> {
     /// Sends it and switches from HTTP to raw bytes in both directions. Also returns the content type, from
     /// which the caller learns their format.
     #[hoist_toolbox::boxed]
-    pub async fn upgrade(self, protocol: &str) -> Result<(Upgraded, Option<String>), ClientError> {
+    pub async fn upgrade(self, protocol: &str) -> Result<(UpgradedConnection, Option<String>), ClientError> {
         let response = self.header("connection", "Upgrade").header("upgrade", protocol).send().await?;
         let content_type =
             response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(str::to_owned);
@@ -184,7 +184,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn full(bytes: Bytes) -> Body {
+fn full(bytes: Bytes) -> RequestBody {
     BodyExt::boxed(Full::new(bytes).map_err(|never| -> io::Error { match never {} }))
 }
 

@@ -13,7 +13,7 @@ use tokio::{
 };
 
 /// The subcommand that connects its standard streams to the daemon's socket. Both `hoist` and `docker` have it.
-const JOIN: &str = "system dial-stdio";
+const DIAL_STDIO_COMMAND: &str = "system dial-stdio";
 
 /// The address of a daemon: `ssh://[USER@]HOST[:PORT][/SOCKET]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl SshHost {
             None => String::new(),
         };
         let join = format!(
-            "if command -v hoist >/dev/null 2>&1; then exec hoist {host}{JOIN}; else exec docker {host}{JOIN}; fi"
+            "if command -v hoist >/dev/null 2>&1; then exec hoist {host}{DIAL_STDIO_COMMAND}; else exec docker {host}{DIAL_STDIO_COMMAND}; fi"
         );
         // The user's login shell there is unknown; every shell understands this form.
         all.extend(["--".to_owned(), self.host.clone(), format!("sh -c {}", quoted(&join))]);
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_are_read_and_shown() {
+    fn ssh_hosts_are_parsed_and_displayed() {
         for text in ["ann@node1", "node1", "ann@node1:2222", "ann@[2001:db8::1]:22", "ann@node1/run/other.sock"] {
             assert_eq!(SshHost::parse(text).unwrap().to_string(), format!("ssh://{text}"));
         }

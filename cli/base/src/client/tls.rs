@@ -22,7 +22,7 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     /// Returns the paths of `ca.pem`, `cert.pem` and `key.pem` in a directory.
-    pub fn of(dir: &Path) -> Self {
+    pub fn in_dir(dir: &Path) -> Self {
         Self { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem") }
     }
 

@@ -7,9 +7,9 @@ use std::{
 
 use super::ClientError;
 
-pub const UNIT: &str = "hoist.service";
+pub const UNIT_NAME: &str = "hoist.service";
 /// The directories in which systemd looks for units.
-const DIRECTORIES: [&str; 5] = [
+const SYSTEMD_UNIT_DIRS: [&str; 5] = [
     "etc/systemd/system",
     "run/systemd/system",
     "usr/local/lib/systemd/system",
@@ -24,7 +24,8 @@ pub fn is_installed() -> bool {
 
 fn is_below(root: &Path) -> bool {
     // The same test as in sd_booted(3).
-    root.join("run/systemd/system").is_dir() && DIRECTORIES.iter().any(|dir| root.join(dir).join(UNIT).exists())
+    root.join("run/systemd/system").is_dir()
+        && SYSTEMD_UNIT_DIRS.iter().any(|dir| root.join(dir).join(UNIT_NAME).exists())
 }
 
 /// Starts the unit and returns once the daemon answers.
@@ -34,7 +35,7 @@ fn is_below(root: &Path) -> bool {
 pub fn start() -> Result<(), ClientError> {
     let fail = |reason: String| ClientError::UnitStart { reason };
     let output = Command::new("systemctl")
-        .args(["start", UNIT])
+        .args(["start", UNIT_NAME])
         .stdin(Stdio::null())
         .output()
         .map_err(|err| fail(format!("cannot run systemctl: {err}")))?;
@@ -47,7 +48,7 @@ pub fn start() -> Result<(), ClientError> {
 
 /// Returns whether the unit has ended, so that nothing will answer at the socket that systemd keeps open for it.
 pub async fn is_dead() -> bool {
-    let asked = tokio::process::Command::new("systemctl").args(["is-active", UNIT]).output().await;
+    let asked = tokio::process::Command::new("systemctl").args(["is-active", UNIT_NAME]).output().await;
     asked.is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"failed" | b"inactive"))
 }
 
@@ -56,15 +57,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_counts_where_systemd_runs() {
+    fn unit_is_detected_only_if_systemd_is_running() {
         let root = tempfile::tempdir().unwrap();
         let units = root.path().join("usr/lib/systemd/system");
         std::fs::create_dir_all(&units).unwrap();
-        std::fs::write(units.join(UNIT), "").unwrap();
+        std::fs::write(units.join(UNIT_NAME), "").unwrap();
         assert!(!is_below(root.path()));
         std::fs::create_dir_all(root.path().join("run/systemd/system")).unwrap();
         assert!(is_below(root.path()));
-        std::fs::remove_file(units.join(UNIT)).unwrap();
+        std::fs::remove_file(units.join(UNIT_NAME)).unwrap();
         assert!(!is_below(root.path()));
     }
 }

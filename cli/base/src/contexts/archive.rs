@@ -4,15 +4,15 @@ use std::io::{Cursor, Read};
 
 use hoist_toolbox::json;
 
-use super::{Meta, Store};
+use super::{ContextMeta, ContextStore};
 use crate::failure::Failure;
 
 /// The maximum size of a file in a context.
-const LIMIT: u64 = 1 << 20;
+const MAX_CONTEXT_FILE_BYTES: u64 = 1 << 20;
 /// The certificates and key that a context can have.
-const CERTIFICATES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
+const TLS_FILE_NAMES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
-impl Store {
+impl ContextStore {
     /// Returns a context as an archive.
     pub fn export(&self, name: &str) -> Result<Vec<u8>, Failure> {
         let meta = self.get(name)?;
@@ -25,7 +25,7 @@ impl Store {
         };
         add("meta.json", &serde_json::to_vec(&meta)?)?;
         let dir = self.tls_dir(name);
-        for file in CERTIFICATES.into_iter().filter(|file| dir.join(file).is_file()) {
+        for file in TLS_FILE_NAMES.into_iter().filter(|file| dir.join(file).is_file()) {
             add(&format!("tls/docker/{file}"), &fs_err::read(dir.join(file))?)?;
         }
         Ok(tar.into_inner()?)
@@ -33,20 +33,20 @@ impl Store {
 
     /// Imports a context from an archive under the given name.
     pub fn import(&self, name: &str, archive: &[u8]) -> Result<(), Failure> {
-        let mut meta: Option<Meta> = None;
+        let mut meta: Option<ContextMeta> = None;
         let mut files = Vec::new();
         let mut tar = tar::Archive::new(Cursor::new(archive));
         for entry in tar.entries()? {
             let mut entry = entry?;
             let path = entry.path()?.to_string_lossy().into_owned();
-            if entry.size() > LIMIT {
+            if entry.size() > MAX_CONTEXT_FILE_BYTES {
                 return Err(Failure::new(format!("{path} in the context archive is too large")));
             }
             let mut bytes = Vec::new();
             entry.read_to_end(&mut bytes)?;
             if path == "meta.json" {
                 meta = Some(json::from_slice(&bytes)?);
-            } else if let Some(file) = CERTIFICATES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
+            } else if let Some(file) = TLS_FILE_NAMES.into_iter().find(|file| path == format!("tls/docker/{file}")) {
                 files.push((file, bytes));
             } else if !path.ends_with('/') {
                 return Err(Failure::new(format!("unexpected file {path} in the context archive")));
@@ -61,14 +61,18 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contexts::Endpoint;
+    use crate::contexts::ContextEndpoint;
 
     #[test]
-    fn there_and_back() {
+    fn export_and_import_round_trip() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::of(dir.path());
-        let endpoint = Endpoint { host: "tcp://a:2376".into(), skip_tls_verify: false };
-        let meta = Meta { name: "far".into(), endpoints: [("docker".into(), endpoint)].into(), ..Meta::default() };
+        let store = ContextStore::in_config_dir(dir.path());
+        let endpoint = ContextEndpoint { host: "tcp://a:2376".into(), skip_tls_verify: false };
+        let meta = ContextMeta {
+            name: "far".into(),
+            endpoints: [("docker".into(), endpoint)].into(),
+            ..ContextMeta::default()
+        };
         store.put(&meta, Some(&[("ca.pem", b"authority".to_vec())])).unwrap();
         let archive = store.export("far").unwrap();
         store.import("near", &archive).unwrap();

@@ -8,16 +8,16 @@
 mod archive;
 mod store;
 
-pub use store::{DEFAULT, Endpoint, Meta, Store};
+pub use store::{ContextEndpoint, ContextMeta, ContextStore, DEFAULT_CONTEXT};
 
 use super::{
-    client::{Client, Host, TlsFiles},
+    client::{Client, DaemonHost, TlsFiles},
     failure::Failure,
 };
 
 /// The parts of the command line and the environment that select the daemon.
 #[derive(Debug, Clone, Default)]
-pub struct Choice {
+pub struct DaemonSelection {
     /// `-H`
     pub host: Option<String>,
     /// `--context`
@@ -30,13 +30,13 @@ pub struct Choice {
 ///
 /// # Errors
 /// Returns an error if both `-H` and `--context` are given, or if the stored name cannot be read.
-pub fn current(choice: &Choice, store: &Store) -> Result<String, Failure> {
+pub fn current(choice: &DaemonSelection, store: &ContextStore) -> Result<String, Failure> {
     match (&choice.context, &choice.host) {
         (Some(_), Some(_)) => Err(Failure::usage("--context and --host cannot be used together")),
         (Some(name), None) => Ok(name.clone()),
-        (None, Some(_)) => Ok(DEFAULT.to_owned()),
+        (None, Some(_)) => Ok(DEFAULT_CONTEXT.to_owned()),
         (None, None) => match env("HOIST_HOST").or_else(|| env("DOCKER_HOST")) {
-            Some(_) => Ok(DEFAULT.to_owned()),
+            Some(_) => Ok(DEFAULT_CONTEXT.to_owned()),
             None => match env("HOIST_CONTEXT").or_else(|| env("DOCKER_CONTEXT")) {
                 Some(name) => Ok(name),
                 None => store.current(),
@@ -49,11 +49,11 @@ pub fn current(choice: &Choice, store: &Store) -> Result<String, Failure> {
 ///
 /// # Errors
 /// Returns an error if the context does not exist or the host is invalid.
-pub fn client(choice: &Choice, store: &Store) -> Result<Option<Client>, Failure> {
+pub fn client(choice: &DaemonSelection, store: &ContextStore) -> Result<Option<Client>, Failure> {
     let name = current(choice, store)?;
-    if name != DEFAULT {
+    if name != DEFAULT_CONTEXT {
         let meta = store.get(&name)?;
-        let host = Host::parse(&meta.docker().host)?;
+        let host = DaemonHost::parse(&meta.docker().host)?;
         return Ok(Some(match store.tls(&name) {
             Some(files) => Client::over_tls(host, files),
             None => Client::new(host, None),
@@ -62,9 +62,9 @@ pub fn client(choice: &Choice, store: &Store) -> Result<Option<Client>, Failure>
     let Some(text) = choice.host.clone().or_else(|| env("HOIST_HOST")).or_else(|| env("DOCKER_HOST")) else {
         return Ok(None);
     };
-    let host = Host::parse_for(&text, choice.tls.is_some())?;
+    let host = DaemonHost::parse_for(&text, choice.tls.is_some())?;
     Ok(Some(match (&host, &choice.tls) {
-        (Host::Tcp(_), Some(files)) => Client::over_tls(host, files.clone()),
+        (DaemonHost::Tcp(_), Some(files)) => Client::over_tls(host, files.clone()),
         _ => Client::new(host, None),
     }))
 }

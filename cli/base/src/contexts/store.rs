@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -14,20 +14,20 @@ use sha2::{Digest, Sha256};
 use crate::{client::TlsFiles, failure::Failure};
 
 /// The context that always exists and has no files: the daemon from the environment, or this machine's.
-pub const DEFAULT: &str = "default";
+pub const DEFAULT_CONTEXT: &str = "default";
 
 /// The contents of `meta.json`. Unknown fields are preserved.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Meta {
+pub struct ContextMeta {
     pub name: String,
-    pub metadata: Notes,
-    pub endpoints: BTreeMap<String, Endpoint>,
+    pub metadata: ContextDescription,
+    pub endpoints: BTreeMap<String, ContextEndpoint>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Notes {
+pub struct ContextDescription {
     #[serde(rename = "Description", skip_serializing_if = "String::is_empty")]
     pub description: String,
     #[serde(flatten)]
@@ -37,28 +37,28 @@ pub struct Notes {
 /// The address of a context's daemon.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Endpoint {
+pub struct ContextEndpoint {
     #[serde(rename = "Host")]
     pub host: String,
     #[serde(rename = "SkipTLSVerify")]
     pub skip_tls_verify: bool,
 }
 
-impl Meta {
+impl ContextMeta {
     /// Returns the endpoint of the context's daemon.
-    pub fn docker(&self) -> Endpoint {
+    pub fn docker(&self) -> ContextEndpoint {
         self.endpoints.get("docker").cloned().unwrap_or_default()
     }
 }
 
 /// All contexts of a user.
 #[derive(Debug, Clone)]
-pub struct Store {
+pub struct ContextStore {
     root: PathBuf,
 }
 
-impl Store {
-    pub fn of(config_dir: &Path) -> Self {
+impl ContextStore {
+    pub fn in_config_dir(config_dir: &Path) -> Self {
         Self { root: config_dir.join("contexts") }
     }
 
@@ -74,11 +74,11 @@ impl Store {
     /// Returns the certificates of a context, if it has any.
     pub fn tls(&self, name: &str) -> Option<TlsFiles> {
         let dir = self.tls_dir(name);
-        dir.is_dir().then(|| TlsFiles::of(&dir))
+        dir.is_dir().then(|| TlsFiles::in_dir(&dir))
     }
 
     /// Returns a context by its name.
-    pub fn get(&self, name: &str) -> Result<Meta, Failure> {
+    pub fn get(&self, name: &str) -> Result<ContextMeta, Failure> {
         let path = self.meta_dir(name).join("meta.json");
         match fs_err::read_to_string(&path) {
             Ok(text) => json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display()))),
@@ -98,7 +98,7 @@ impl Store {
     }
 
     /// Returns the directories of a context for `inspect`.
-    pub fn places(&self, name: &str) -> serde_json::Value {
+    pub fn storage_paths(&self, name: &str) -> serde_json::Value {
         let tls = self.tls_dir(name);
         serde_json::json!({ "MetadataPath": self.meta_dir(name), "TLSPath": tls.parent() })
     }
@@ -108,7 +108,7 @@ impl Store {
     }
 
     /// Returns all contexts except the default one, sorted by name.
-    pub fn list(&self) -> Result<Vec<Meta>, Failure> {
+    pub fn list(&self) -> Result<Vec<ContextMeta>, Failure> {
         let entries = match fs_err::read_dir(self.root.join("meta")) {
             Ok(entries) => entries,
             Err(err) if err.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -119,7 +119,8 @@ impl Store {
             let path = entry?.path().join("meta.json");
             // Without this file, the directory is just being created or removed.
             let Ok(text) = fs_err::read_to_string(&path) else { continue };
-            let meta: Meta = json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
+            let meta: ContextMeta =
+                json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;
             found.push(meta);
         }
         found.sort_by(|a, b| a.name.cmp(&b.name));
@@ -127,7 +128,7 @@ impl Store {
     }
 
     /// Writes a context and its certificates, which are given by file name; `None` keeps the existing ones.
-    pub fn put(&self, meta: &Meta, tls: Option<&[(&str, Vec<u8>)]>) -> Result<(), Failure> {
+    pub fn put(&self, meta: &ContextMeta, tls: Option<&[(&str, Vec<u8>)]>) -> Result<(), Failure> {
         if let Some(files) = tls {
             let dir = self.tls_dir(&meta.name);
             remove(dir.parent().unwrap_or(&dir))?;
@@ -148,8 +149,10 @@ impl Store {
     pub fn current(&self) -> Result<String, Failure> {
         match fs_err::read_to_string(self.root.join("hoist-current")) {
             Ok(name) if !name.trim().is_empty() => Ok(name.trim().to_owned()),
-            Ok(_) => Ok(DEFAULT.to_owned()),
-            Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(DEFAULT.to_owned()),
+            Ok(_) => Ok(DEFAULT_CONTEXT.to_owned()),
+            Err(err) if matches!(err.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                Ok(DEFAULT_CONTEXT.to_owned())
+            }
             Err(err) => Err(err.into()),
         }
     }
@@ -175,7 +178,7 @@ fn remove(dir: &Path) -> Result<(), Failure> {
 /// Writes a file atomically, readable only by its owner, as some files are keys.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     fs_err::create_dir_all(path.parent().unwrap_or(path))?;
-    Ok(Replace::PRIVATE.write(path, bytes)?)
+    Ok(AtomicWrite::PRIVATE.write(path, bytes)?)
 }
 
 #[cfg(test)]
@@ -183,12 +186,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contexts_are_kept_as_docker_keeps_them() {
+    fn contexts_are_stored_in_docker_format() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::of(dir.path());
-        assert_eq!(store.current().unwrap(), DEFAULT);
-        let endpoint = Endpoint { host: "tcp://a:2376".into(), skip_tls_verify: false };
-        let meta = Meta { name: "far".into(), endpoints: [("docker".into(), endpoint)].into(), ..Meta::default() };
+        let store = ContextStore::in_config_dir(dir.path());
+        assert_eq!(store.current().unwrap(), DEFAULT_CONTEXT);
+        let endpoint = ContextEndpoint { host: "tcp://a:2376".into(), skip_tls_verify: false };
+        let meta = ContextMeta {
+            name: "far".into(),
+            endpoints: [("docker".into(), endpoint)].into(),
+            ..ContextMeta::default()
+        };
         store.put(&meta, Some(&[("ca.pem", b"x".to_vec())])).unwrap();
         // sha256 of "far"
         let name = key("far");

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use crate::failure::Failure;
 
 /// The maximum number of links to follow, as in the kernel.
-const LINKS: usize = 40;
+const MAX_SYMLINK_DEPTH: usize = 40;
 
 /// Reads some settings from `config.json`. A missing or empty file has no settings, and `null` counts as absent.
 pub fn read<T: Default + DeserializeOwned>(dir: &Path) -> Result<T, Failure> {
@@ -53,7 +53,7 @@ pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
 
 /// Returns the file to which a path leads. It may be missing.
 fn followed(mut path: PathBuf) -> io::Result<PathBuf> {
-    for _ in 0..LINKS {
+    for _ in 0..MAX_SYMLINK_DEPTH {
         match std::fs::read_link(&path) {
             // An absolute target replaces the directory.
             Ok(target) => path = path.parent().unwrap_or(Path::new("")).join(target),
@@ -72,7 +72,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let fresh = dir.join(format!(".config.json.{}", std::process::id()));
     let mut file = fs_err::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
     if let Some(before) = &before {
-        // Only root can change the owner. For others it is the same in any case.
+        // Only root can change the owner. For other users, the owner is already the same.
         let _ = fchown(file.file(), Some(before.uid()), Some(before.gid()));
     }
     let written = file
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_stays_a_link() {
+    fn writing_config_preserves_a_symlink() {
         let dir = tempfile::tempdir().unwrap();
         let (home, real) = (dir.path().join("home"), dir.path().join("real"));
         std::fs::create_dir_all(&home).unwrap();

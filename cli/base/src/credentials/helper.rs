@@ -14,25 +14,25 @@ use super::Credentials;
 use crate::failure::Failure;
 
 /// The timeout for a helper. It is long, as some ask the user first.
-const PATIENCE: Duration = Duration::from_secs(60);
+const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The message of a helper that has no credentials for a registry.
-const NOT_FOUND: &str = "credentials not found";
+const NOT_FOUND_MESSAGE: &str = "credentials not found";
 
 /// Returns the credentials that a helper has for a registry.
 pub fn get(helper: &str, registry: &str) -> Result<Option<Credentials>, Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
-    struct Found {
+    struct HelperResponse {
         username: String,
         secret: String,
     }
-    let answer = match run(&program(helper), "get", registry, PATIENCE) {
+    let answer = match run(&program(helper), "get", registry, HELPER_TIMEOUT) {
         Ok(answer) => answer,
-        Err(failure) if failure.message.contains(NOT_FOUND) => return Ok(None),
+        Err(failure) if failure.message.contains(NOT_FOUND_MESSAGE) => return Ok(None),
         Err(failure) => return Err(failure),
     };
-    let found: Found = json::from_str(&answer)
+    let found: HelperResponse = json::from_str(&answer)
         .map_err(|err| Failure::new(format!("{} gave an invalid answer: {err}", program(helper))))?;
     let mut credentials = Credentials { serveraddress: registry.to_owned(), ..Credentials::default() };
     if found.username == "<token>" {
@@ -51,14 +51,14 @@ pub fn store(helper: &str, registry: &str, credentials: &Credentials) -> Result<
         token => ("<token>", token),
     };
     let input = serde_json::json!({ "ServerURL": registry, "Username": name, "Secret": secret });
-    run(&program(helper), "store", &input.to_string(), PATIENCE).map(drop)
+    run(&program(helper), "store", &input.to_string(), HELPER_TIMEOUT).map(drop)
 }
 
 /// Removes a registry's credentials from a helper; returns whether there were any.
 pub fn erase(helper: &str, registry: &str) -> Result<bool, Failure> {
-    match run(&program(helper), "erase", registry, PATIENCE) {
+    match run(&program(helper), "erase", registry, HELPER_TIMEOUT) {
         Ok(_) => Ok(true),
-        Err(failure) if failure.message.contains(NOT_FOUND) => Ok(false),
+        Err(failure) if failure.message.contains(NOT_FOUND_MESSAGE) => Ok(false),
         Err(failure) => Err(failure),
     }
 }
@@ -121,10 +121,10 @@ mod tests {
     }
 
     #[test]
-    fn helpers_may_be_deaf_slow_or_fail() {
-        assert_eq!(ask("echo answer", PATIENCE), Ok("answer".to_owned()));
-        assert!(ask("echo no key; exit 1", PATIENCE).unwrap_err().ends_with("get failed: no key"));
-        assert!(ask("exit 3", PATIENCE).unwrap_err().contains("exit status: 3"));
+    fn helpers_that_ignore_input_time_out_or_fail_are_handled() {
+        assert_eq!(ask("echo answer", HELPER_TIMEOUT), Ok("answer".to_owned()));
+        assert!(ask("echo no key; exit 1", HELPER_TIMEOUT).unwrap_err().ends_with("get failed: no key"));
+        assert!(ask("exit 3", HELPER_TIMEOUT).unwrap_err().contains("exit status: 3"));
         let slow = ask("exec <&- sleep 60", Duration::from_millis(200)).unwrap_err();
         assert!(slow.ends_with("no answer within 0.2 s"), "{slow}");
         let missing = get("of-nobody", "r").unwrap_err();

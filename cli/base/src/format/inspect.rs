@@ -3,23 +3,24 @@
 use serde::Serialize;
 use serde_json::ser::{PrettyFormatter, Serializer};
 
-use super::{Kind, Template, list::unescape};
+use super::{ApiObjectKind, Template, list::unescape};
 use crate::failure::Failure;
 
 /// The exit code for an invalid template.
-const TEMPLATE: u8 = 64;
+const TEMPLATE_ERROR_EXIT_CODE: u8 = 64;
 
 /// An object of the API, and its kind.
-pub type Found = (Kind, serde_json::Value);
+pub type InspectedObject = (ApiObjectKind, serde_json::Value);
 
 /// Formats the objects found by `inspect` as a JSON array, or with one line for each object.
-pub fn render(format: Option<&str>, objects: Vec<Found>) -> Result<String, Failure> {
+pub fn render(format: Option<&str>, objects: Vec<InspectedObject>) -> Result<String, Failure> {
     let plain = || objects.iter().map(|(_, object)| object).collect::<Vec<_>>();
     match format.filter(|format| !format.is_empty()) {
         None => Ok(pretty(&plain()) + "\n"),
         Some("json") => Ok(serde_json::to_string(&plain())? + "\n"),
         Some(format) => {
-            let template = Template::parse(&unescape(format)).map_err(|error| Failure::from(error).code(TEMPLATE))?;
+            let template = Template::parse(&unescape(format))
+                .map_err(|error| Failure::from(error).code(TEMPLATE_ERROR_EXIT_CODE))?;
             let mut out = String::new();
             for (kind, object) in objects {
                 out.push_str(&template.render_object(kind, object)?);
@@ -31,7 +32,7 @@ pub fn render(format: Option<&str>, objects: Vec<Found>) -> Result<String, Failu
 }
 
 /// Formats a single object, for `info` and `version`.
-pub fn one(format: &str, (kind, object): Found) -> Result<String, Failure> {
+pub fn render_one(format: &str, (kind, object): InspectedObject) -> Result<String, Failure> {
     if format == "json" {
         return Ok(serde_json::to_string(&object)? + "\n");
     }
@@ -52,8 +53,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn objects() {
-        let objects = || vec![(Kind::Network, serde_json::json!({"Id": "1", "Labels": {}}))];
+    fn objects_render_as_json_or_through_a_template() {
+        let objects = || vec![(ApiObjectKind::Network, serde_json::json!({"Id": "1", "Labels": {}}))];
         assert_eq!(
             render(None, objects()).unwrap(),
             "[\n    {\n        \"Id\": \"1\",\n        \"Labels\": {}\n    }\n]\n"

@@ -9,9 +9,9 @@ use crate::{escape, failure::Failure, printer::Printer};
 
 /// A row, with its fields under the names that templates use.
 #[derive(Debug, Clone, Default)]
-pub struct Row(IndexMap<String, Value>);
+pub struct ListRow(IndexMap<String, Value>);
 
-impl Row {
+impl ListRow {
     pub fn new() -> Self {
         Self::default()
     }
@@ -46,7 +46,7 @@ impl Row {
 
 /// Defines how a kind of object is listed.
 #[derive(Debug, Clone, Copy)]
-pub struct List<'a> {
+pub struct ListLayout<'a> {
     /// The fields with the headings of their columns.
     pub headings: &'a [(&'a str, &'a str)],
     /// The default columns, such as `{{.ID}}\t{{.Name}}`.
@@ -57,7 +57,7 @@ pub struct List<'a> {
     pub may_cut: &'a [&'a str],
 }
 
-impl List<'_> {
+impl ListLayout<'_> {
     /// Prints the rows in the format selected with `--format` and `--quiet`.
     pub fn print(
         &self,
@@ -65,7 +65,7 @@ impl List<'_> {
         format: Option<&str>,
         quiet: bool,
         whole: bool,
-        rows: Vec<Row>,
+        rows: Vec<ListRow>,
     ) -> Result<(), Failure> {
         let width = if whole { None } else { printer.width() };
         let text = self.render(format, quiet, width, rows)?;
@@ -78,7 +78,7 @@ impl List<'_> {
         format: Option<&str>,
         quiet: bool,
         width: Option<usize>,
-        rows: Vec<Row>,
+        rows: Vec<ListRow>,
     ) -> Result<String, Failure> {
         let rows: Vec<Value> = rows.into_iter().map(|row| Value::row(row.0)).collect();
         let format = format.filter(|format| !format.is_empty());
@@ -159,24 +159,24 @@ pub fn unescape(format: &str) -> String {
 mod tests {
     use super::*;
 
-    const LIST: List<'_> = List {
+    const SAMPLE_LAYOUT: ListLayout<'_> = ListLayout {
         headings: &[("ID", "CONTAINER ID"), ("Name", "NAMES"), ("Labels", "LABELS")],
         columns: "{{.ID}}\t{{.Name}}",
         quiet: "{{.ID}}",
         may_cut: &[],
     };
 
-    fn rows() -> Vec<Row> {
+    fn rows() -> Vec<ListRow> {
         let labels = BTreeMap::from([("a.b-c".to_owned(), "d".to_owned())]);
         vec![
-            Row::new().set("ID", "1").set("Name", "web").labels(&labels),
-            Row::new().set("ID", "22").set("Name", "db").labels(&labels),
+            ListRow::new().set("ID", "1").set("Name", "web").labels(&labels),
+            ListRow::new().set("ID", "22").set("Name", "db").labels(&labels),
         ]
     }
 
     #[test]
-    fn formats() {
-        let render = |format, quiet| LIST.render(format, quiet, None, rows()).unwrap();
+    fn rows_render_in_each_output_format() {
+        let render = |format, quiet| SAMPLE_LAYOUT.render(format, quiet, None, rows()).unwrap();
         assert_eq!(render(None, false), "CONTAINER ID   NAMES\n1              web\n22             db\n");
         assert_eq!(render(None, true), "1\n22\n");
         assert_eq!(
@@ -188,6 +188,6 @@ mod tests {
             render(Some("table {{.Name}}\\t{{.Label \"a.b-c\"}}"), false),
             "NAMES     B C\nweb       d\ndb        d\n"
         );
-        assert!(LIST.render(Some("{{.Nam}}"), false, None, rows()).unwrap_err().hints[0].contains("Name"));
+        assert!(SAMPLE_LAYOUT.render(Some("{{.Nam}}"), false, None, rows()).unwrap_err().hints[0].contains("Name"));
     }
 }

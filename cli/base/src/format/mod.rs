@@ -9,8 +9,8 @@ pub mod list;
 pub mod table;
 pub mod time;
 
-pub use hoist_template::{Template, Value, api::Kind};
-pub use list::{List, Row};
+pub use hoist_template::{Template, Value, api::ApiObjectKind};
+pub use list::{ListLayout, ListRow};
 
 use hoist_toolbox::suggest;
 
@@ -30,7 +30,7 @@ impl From<hoist_template::TemplateError> for Failure {
 }
 
 /// Returns an ID, shortened to the usual twelve digits unless `whole` is set.
-pub fn short(id: &str, whole: bool) -> String {
+pub fn short_id(id: &str, whole: bool) -> String {
     let bare = id.strip_prefix("sha256:").unwrap_or(id);
     if whole { id.to_owned() } else { bare.chars().take(12).collect() }
 }

@@ -1,16 +1,16 @@
 //! Aligns columns like Docker, and truncates them to fit the terminal.
 
 /// Spaces between columns.
-const GAP: usize = 3;
+const COLUMN_GAP: usize = 3;
 /// The minimum width of a column, including the gap.
-const NARROWEST: usize = 10;
+const MIN_COLUMN_WIDTH: usize = 10;
 /// The minimum width to which a column is truncated.
-const SHORTEST: usize = 12;
+const MIN_TRUNCATED_WIDTH: usize = 12;
 
 /// Aligns lines whose cells are separated by tabs. With a width, truncates the columns in `may_cut`, the widest first,
 /// until the lines fit.
 pub fn align(lines: &[String], width: Option<usize>, may_cut: &[usize]) -> String {
-    align_at_least(NARROWEST, lines, width, may_cut)
+    align_at_least(MIN_COLUMN_WIDTH, lines, width, may_cut)
 }
 
 /// Like [`align`], with a minimum width for columns, including the gap.
@@ -26,13 +26,13 @@ pub fn align_at_least(narrowest: usize, lines: &[String], width: Option<usize>, 
             widths
                 .iter()
                 .enumerate()
-                .map(|(at, w)| if at == last { *w } else { (w + GAP).max(narrowest) })
+                .map(|(at, w)| if at == last { *w } else { (w + COLUMN_GAP).max(narrowest) })
                 .sum::<usize>()
         };
         while total(&widths) > width {
             let Some(&widest) = may_cut
                 .iter()
-                .filter(|at| widths.get(**at).is_some_and(|w| *w > SHORTEST))
+                .filter(|at| widths.get(**at).is_some_and(|w| *w > MIN_TRUNCATED_WIDTH))
                 .max_by_key(|at| widths[**at])
             else {
                 break;
@@ -54,7 +54,7 @@ pub fn align_at_least(narrowest: usize, lines: &[String], width: Option<usize>, 
             };
             line.push_str(&cell);
             if at + 1 < row.len() {
-                let column = (widths[at] + GAP).max(narrowest);
+                let column = (widths[at] + COLUMN_GAP).max(narrowest);
                 line.push_str(&" ".repeat(column - length.min(widths[at])));
             }
         }
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_cut_where_they_may_be() {
+    fn columns_are_aligned_and_truncated_only_where_allowed() {
         let lines = ["ID\tCOMMAND\tNAMES".to_owned(), "abc\t\"a very long command line\"\tweb".to_owned()];
         assert_eq!(
             align(&lines, None, &[]),

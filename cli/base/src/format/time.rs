@@ -55,7 +55,7 @@ fn age(seconds: i64) -> Duration {
 }
 
 /// Formats a time like Go: `2026-01-02 13:23:37 +0000 UTC`.
-pub fn stamp(seconds: i64) -> String {
+pub fn go_timestamp(seconds: i64) -> String {
     match Timestamp::from_second(seconds) {
         Ok(timestamp) => go(&timestamp.to_zoned(TimeZone::system())),
         Err(_) => String::new(),
@@ -63,7 +63,7 @@ pub fn stamp(seconds: i64) -> String {
 }
 
 /// Converts a time from the API's format to Go's, and keeps its fraction.
-pub fn stamp_of(text: &str) -> String {
+pub fn go_timestamp_from_api(text: &str) -> String {
     let Ok(timestamp) = text.parse::<Timestamp>() else { return text.to_owned() };
     let zoned = timestamp.to_zoned(TimeZone::UTC);
     let fraction = format!("{:09}", timestamp.subsec_nanosecond());
@@ -84,7 +84,7 @@ fn go(zoned: &Zoned) -> String {
 }
 
 /// Formats a time with nanoseconds, for `events`: `2026-01-02T13:23:37.123456789Z`.
-pub fn precise(nanos: i64) -> String {
+pub fn rfc3339_nanos(nanos: i64) -> String {
     match Timestamp::from_nanosecond(i128::from(nanos)) {
         Ok(timestamp) => {
             let text = timestamp.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S.%9f%:z").to_string();
@@ -99,14 +99,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_as_go_prints_them() {
-        assert_eq!(stamp_of("2026-01-02T13:23:37.120Z"), "2026-01-02 13:23:37.12 +0000 UTC");
-        assert_eq!(stamp_of("1970-01-01T00:00:00Z"), "1970-01-01 00:00:00 +0000 UTC");
-        assert_eq!(stamp_of("never"), "never");
+    fn timestamps_use_go_format() {
+        assert_eq!(go_timestamp_from_api("2026-01-02T13:23:37.120Z"), "2026-01-02 13:23:37.12 +0000 UTC");
+        assert_eq!(go_timestamp_from_api("1970-01-01T00:00:00Z"), "1970-01-01 00:00:00 +0000 UTC");
+        assert_eq!(go_timestamp_from_api("never"), "never");
     }
 
     #[test]
-    fn points_in_time() {
+    fn times_and_ages_parse_to_unix_timestamps() {
         let now = Timestamp::from_second(1_000_000).unwrap();
         let parse = |text| parse_at("since", text, now);
         assert_eq!(parse("10m").unwrap(), "999400.000000000");

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use hoist_proto::unit;
 use indexmap::IndexMap;
 
-use super::{Canvas, Mode};
+use super::{Mode, TerminalCanvas};
 use crate::{escape, printer::Printer};
 
 /// The state of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub enum ProgressStatus {
     /// In progress.
     Working,
     Done,
@@ -20,10 +20,10 @@ pub enum Step {
 }
 
 #[derive(Debug, Clone)]
-struct Row {
+struct ProgressRow {
     name: String,
     state: String,
-    step: Step,
+    step: ProgressStatus,
     bar: Option<(u64, u64)>,
     started: Instant,
     ended: Option<Instant>,
@@ -31,20 +31,20 @@ struct Row {
 
 /// The lines of an operation. They stay on the screen when this is dropped.
 #[derive(Debug)]
-pub struct Board {
+pub struct ProgressBoard {
     printer: Printer,
     mode: Mode,
     title: String,
-    rows: IndexMap<String, Row>,
-    canvas: Canvas,
+    rows: IndexMap<String, ProgressRow>,
+    canvas: TerminalCanvas,
     last: Option<Instant>,
     changed: bool,
 }
 
 /// The minimum time between two redraws.
-const PACE: Duration = Duration::from_millis(60);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(60);
 
-impl Board {
+impl ProgressBoard {
     /// Creates an empty board. The title is shown above the lines, as in `[+] Running 2/3`.
     pub fn new(printer: Printer, mode: Mode, title: &str) -> Self {
         let live = printer.live();
@@ -58,7 +58,7 @@ impl Board {
             mode,
             title: title.to_owned(),
             rows: IndexMap::new(),
-            canvas: Canvas::new(printer),
+            canvas: TerminalCanvas::new(printer),
             last: None,
             changed: false,
         }
@@ -69,17 +69,17 @@ impl Board {
     }
 
     /// Sets the state of an item, which is identified by `id` and shown as `name`.
-    pub fn set(&mut self, id: &str, name: &str, state: &str, step: Step, bar: Option<(u64, u64)>) {
+    pub fn set(&mut self, id: &str, name: &str, state: &str, step: ProgressStatus, bar: Option<(u64, u64)>) {
         let now = Instant::now();
         let (name, state) = match self.mode {
             Mode::Json => (name.to_owned(), state.to_owned()),
             _ => (escape::one_line(name), escape::one_line(state)),
         };
         let before = self.rows.get(id).map(|row| (row.state.clone(), row.step));
-        let row = self.rows.entry(id.to_owned()).or_insert_with(|| Row {
+        let row = self.rows.entry(id.to_owned()).or_insert_with(|| ProgressRow {
             name: name.clone(),
             state: String::new(),
-            step: Step::Working,
+            step: ProgressStatus::Working,
             bar: None,
             started: now,
             ended: None,
@@ -88,7 +88,7 @@ impl Board {
         row.state.clone_from(&state);
         row.step = step;
         row.bar = bar;
-        row.ended = if step == Step::Working { None } else { Some(row.ended.unwrap_or(now)) };
+        row.ended = if step == ProgressStatus::Working { None } else { Some(row.ended.unwrap_or(now)) };
         self.changed = true;
         let news = before.is_none_or(|(old, was)| old != state || was != step);
         match self.mode {
@@ -103,14 +103,14 @@ impl Board {
                 }
                 self.printer.say(value.to_string());
             }
-            Mode::Tty if self.last.is_none_or(|last| now - last >= PACE) => self.draw(),
+            Mode::Tty if self.last.is_none_or(|last| now - last >= REDRAW_INTERVAL) => self.draw(),
             _ => {}
         }
     }
 
     /// Updates the lines and running times. Must be called regularly.
     pub fn tick(&mut self) {
-        if self.mode == Mode::Tty && self.rows.values().any(|row| row.step == Step::Working) || self.changed {
+        if self.mode == Mode::Tty && self.rows.values().any(|row| row.step == ProgressStatus::Working) || self.changed {
             self.draw();
         }
     }
@@ -137,10 +137,10 @@ impl Board {
         if self.mode != Mode::Tty || self.rows.is_empty() {
             return;
         }
-        let (width, height) = Canvas::size();
+        let (width, height) = TerminalCanvas::size();
         let now = Instant::now();
         self.last = Some(now);
-        let done = self.rows.values().filter(|row| row.step != Step::Working).count();
+        let done = self.rows.values().filter(|row| row.step != ProgressStatus::Working).count();
         let title = format!("[+] {} {done}/{}", self.title, self.rows.len());
         let mut lines = vec![clip(&title, width)];
         // If not everything fits, leave out finished items first.
@@ -149,7 +149,7 @@ impl Board {
         let mut skip = excess;
         let name_width = self.rows.values().map(|row| row.name.chars().count()).max().unwrap_or(0).min(width / 2);
         for row in self.rows.values() {
-            if skip > 0 && row.step == Step::Done {
+            if skip > 0 && row.step == ProgressStatus::Done {
                 skip -= 1;
                 continue;
             }
@@ -161,18 +161,20 @@ impl Board {
         self.canvas.draw(&lines);
     }
 
-    fn row(&self, row: &Row, name_width: usize, width: usize, now: Instant) -> String {
-        const SPINNER: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '⠧', '⠇', '⠏'];
+    fn row(&self, row: &ProgressRow, name_width: usize, width: usize, now: Instant) -> String {
+        const SPINNER_FRAMES: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '⠧', '⠇', '⠏'];
         let elapsed = row.ended.unwrap_or(now) - row.started;
         let (mark, colour) = match row.step {
-            Step::Working => (SPINNER[(elapsed.as_millis() / 100) as usize % SPINNER.len()], "36"),
-            Step::Done => ('✔', "32"),
-            Step::Failed => ('✘', "31"),
-            Step::Warned => ('!', "33"),
+            ProgressStatus::Working => {
+                (SPINNER_FRAMES[(elapsed.as_millis() / 100) as usize % SPINNER_FRAMES.len()], "36")
+            }
+            ProgressStatus::Done => ('✔', "32"),
+            ProgressStatus::Failed => ('✘', "31"),
+            ProgressStatus::Warned => ('!', "33"),
         };
         let mut middle = row.state.clone();
         if let Some((current, total)) = row.bar
-            && row.step == Step::Working
+            && row.step == ProgressStatus::Working
         {
             middle.push_str(&bar(current, total));
         }
@@ -181,7 +183,7 @@ impl Board {
         let left = clip(&left, width - time.len() - 1);
         let padding = width - 1 - time.len() - left.chars().count();
         let mut painted = left.replacen(mark, &self.printer.paint(&mark.to_string(), colour), 1);
-        if !row.state.is_empty() && row.step != Step::Working {
+        if !row.state.is_empty() && row.step != ProgressStatus::Working {
             painted = painted.replacen(&row.state, &self.printer.paint(&row.state, colour), 1);
         }
         format!("{painted}{}{time}", " ".repeat(padding))
@@ -218,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars() {
+    fn progress_bar_shows_completed_fraction() {
         assert_eq!(bar(0, 0), "");
         assert_eq!(bar(1000, 0), " 1kB");
         assert_eq!(bar(500, 1000), " [============>            ] 500B/1kB");

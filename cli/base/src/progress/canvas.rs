@@ -4,12 +4,12 @@ use crate::{escape, printer::Printer};
 
 /// An area of the terminal whose lines are replaced with each update.
 #[derive(Debug)]
-pub struct Canvas {
+pub struct TerminalCanvas {
     printer: Printer,
     drawn: usize,
 }
 
-impl Canvas {
+impl TerminalCanvas {
     pub fn new(printer: Printer) -> Self {
         Self { printer, drawn: 0 }
     }

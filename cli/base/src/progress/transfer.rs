@@ -1,27 +1,27 @@
 //! Shows the messages of Docker's progress streams: pulls, pushes and loads.
 
-use hoist_docker::dto::image::Progress;
+use hoist_docker::dto::image::ProgressMessage;
 
-use super::{Board, Mode, Step};
+use super::{Mode, ProgressBoard, ProgressStatus};
 use crate::{client::JsonLines, failure::Failure, printer::Printer};
 
 /// The display of a transfer.
 #[derive(Debug)]
-pub struct Transfer {
-    board: Board,
+pub struct TransferProgress {
+    board: ProgressBoard,
     closing: Vec<String>,
 }
 
-impl Transfer {
+impl TransferProgress {
     pub fn new(printer: Printer, mode: Mode, title: &str) -> Self {
-        Self { board: Board::new(printer, mode, title), closing: Vec::new() }
+        Self { board: ProgressBoard::new(printer, mode, title), closing: Vec::new() }
     }
 
     /// Shows a message.
     ///
     /// # Errors
     /// When the message reports that the transfer has failed.
-    pub fn message(&mut self, message: Progress) -> Result<(), Failure> {
+    pub fn message(&mut self, message: ProgressMessage) -> Result<(), Failure> {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             self.board.finish();
             let mut failure = Failure::new(error);
@@ -63,7 +63,7 @@ impl Transfer {
         let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
         loop {
             tokio::select! {
-                message = lines.next::<Progress>() => match message? {
+                message = lines.next::<ProgressMessage>() => match message? {
                     Some(mut message) => {
                         if let Some(value) = message.aux.take() {
                             aux(value);
@@ -80,13 +80,13 @@ impl Transfer {
     }
 }
 
-fn step(status: &str) -> Step {
+fn step(status: &str) -> ProgressStatus {
     match status {
         "Pull complete" | "Already exists" | "Pushed" | "Layer already exists" | "Mounted from" | "Loaded" => {
-            Step::Done
+            ProgressStatus::Done
         }
-        status if status.starts_with("Mounted from") => Step::Done,
-        status if status.starts_with("Skipped") => Step::Warned,
-        _ => Step::Working,
+        status if status.starts_with("Mounted from") => ProgressStatus::Done,
+        status if status.starts_with("Skipped") => ProgressStatus::Warned,
+        _ => ProgressStatus::Working,
     }
 }

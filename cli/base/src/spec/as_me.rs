@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 
 use hoist_docker::dto::{config::Config, host_config::HostConfig};
 
-use super::{SpecError, Surroundings};
+use super::{CallerEnvironment, SpecError};
 
 /// The settings for running as the caller.
-pub struct Me {
+pub struct AsMeSettings {
     /// `UID:GID`
     pub user: String,
     pub groups: Vec<String>,
@@ -19,13 +19,13 @@ pub struct Me {
     pub env: Vec<(String, String)>,
 }
 
-impl Me {
+impl AsMeSettings {
     /// Returns the settings for the caller, with the working directory `here`.
     ///
     /// # Errors
     /// Returns an error if a directory's name cannot be used in a mount.
-    pub fn of(around: &Surroundings, here: &Path) -> Result<Self, SpecError> {
-        let person = around.person();
+    pub fn for_caller(around: &CallerEnvironment, here: &Path) -> Result<Self, SpecError> {
+        let person = around.caller();
         let home =
             around.var("HOME").filter(|home| home.starts_with('/')).map(|home| around.absolute(Path::new(&home)));
         let mut shown: Vec<PathBuf> = Vec::new();
@@ -62,8 +62,8 @@ impl Me {
 ///
 /// # Errors
 /// Returns an error if a directory's name cannot be used in a mount.
-pub fn apply(config: &mut Config, host: &mut HostConfig, around: &Surroundings) -> Result<(), SpecError> {
-    let me = Me::of(around, &around.absolute(Path::new(".")))?;
+pub fn apply(config: &mut Config, host: &mut HostConfig, around: &CallerEnvironment) -> Result<(), SpecError> {
+    let me = AsMeSettings::for_caller(around, &around.absolute(Path::new(".")))?;
     config.user = me.user;
     host.group_add.get_or_insert_default().extend(me.groups);
     for dir in &me.directories {

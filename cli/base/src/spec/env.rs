@@ -5,11 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{SpecError, Surroundings};
+use super::{CallerEnvironment, SpecError};
 
 /// Returns the variables of `-e` and `--env-file` as `NAME=VALUE`; the flags override the files. A name without a value
 /// gets this shell's value, and is left out if there is none.
-pub fn variables(flags: &[String], files: &[PathBuf], around: &Surroundings) -> Result<Vec<String>, SpecError> {
+pub fn variables(flags: &[String], files: &[PathBuf], around: &CallerEnvironment) -> Result<Vec<String>, SpecError> {
     let mut all: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| {
         match all.iter_mut().find(|(known, _)| known == name) {
@@ -53,7 +53,7 @@ pub fn variables(flags: &[String], files: &[PathBuf], around: &Surroundings) -> 
 pub fn labels(
     flags: &[String],
     files: &[PathBuf],
-    around: &Surroundings,
+    around: &CallerEnvironment,
 ) -> Result<BTreeMap<String, String>, SpecError> {
     let mut all = BTreeMap::new();
     for file in files {
@@ -91,7 +91,7 @@ pub fn key_values(
 }
 
 /// Returns the lines of a file with their numbers, without comments and empty lines.
-fn lines(flag: &'static str, file: &Path, around: &Surroundings) -> Result<Vec<(usize, String)>, SpecError> {
+fn lines(flag: &'static str, file: &Path, around: &CallerEnvironment) -> Result<Vec<(usize, String)>, SpecError> {
     let text = around.read(file).map_err(|err| SpecError::File { flag, reason: err.to_string() })?;
     Ok(text
         .lines()

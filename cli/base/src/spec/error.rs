@@ -29,7 +29,7 @@ impl SpecError {
     }
 
     /// Converts the error for commands in which Docker detects it late and exits with 1.
-    pub fn found_late(self) -> Failure {
+    pub fn into_late_failure(self) -> Failure {
         Failure::from(self).code(1)
     }
 }

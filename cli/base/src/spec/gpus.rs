@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms() {
+    fn gpus_flag_is_parsed_in_every_form() {
         let of = |text: &str| gpus(text).unwrap();
         assert_eq!(of("all").count, -1);
         assert_eq!(of("2").count, 2);

@@ -1,7 +1,7 @@
 //! Converts flags to the JSON bodies of the Docker Engine API.
 //!
 //! [`container`] returns the body of `POST /containers/create`; each of the other files handles a group of flags.
-//! Variables, files and the working directory are read through [`Surroundings`], so that tests can replace them.
+//! Variables, files and the working directory are read through [`CallerEnvironment`], so that tests can replace them.
 
 pub mod as_me;
 mod env;
@@ -25,16 +25,16 @@ pub use error::SpecError;
 pub use network::endpoint;
 pub use process::exec;
 pub use resources::{restart_policy, update};
-pub use surroundings::Surroundings;
+pub use surroundings::CallerEnvironment;
 
 use hoist_args::create::{CreateFlags, WindowsFlags};
-use hoist_docker::dto::{Empty, config::Config, endpoint::NetworkingConfig, host_config::HostConfig};
+use hoist_docker::dto::{EmptyObject, config::Config, endpoint::NetworkingConfig, host_config::HostConfig};
 
 /// Returns the body of `POST /containers/create`.
 ///
 /// # Errors
 /// [`SpecError`], naming the flag and its value.
-pub fn container(flags: &CreateFlags, around: &Surroundings) -> Result<Config, SpecError> {
+pub fn container(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Config, SpecError> {
     refuse_windows(&flags.windows)?;
     if flags.security.use_api_socket {
         return Err(SpecError::unsupported("use-api-socket", "mount the socket with --volume instead"));
@@ -45,7 +45,7 @@ pub fn container(flags: &CreateFlags, around: &Surroundings) -> Result<Config, S
     ports::apply(&flags.network, &mut config, &mut host)?;
     let volumes = volume::apply(&flags.storage, &mut host, around)?;
     if !volumes.is_empty() {
-        config.volumes = Some(volumes.into_iter().map(|path| (path, Empty {})).collect());
+        config.volumes = Some(volumes.into_iter().map(|path| (path, EmptyObject {})).collect());
     }
     resources::apply(&flags.resources, &mut host)?;
     security::apply(&flags.security, &mut host, around)?;

@@ -4,10 +4,10 @@ use std::path::Path;
 
 use hoist_docker::dto::mount::{BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions};
 
-use super::{SpecError, Surroundings};
+use super::{CallerEnvironment, SpecError};
 
 /// Parses `type=bind,src=/a,dst=/b,readonly`.
-pub fn parse(text: &str, around: &Surroundings) -> Result<Mount, SpecError> {
+pub fn parse(text: &str, around: &CallerEnvironment) -> Result<Mount, SpecError> {
     let fail = |reason: String| SpecError::value("mount", text, reason);
     let mut mount = Mount { kind: "volume".to_owned(), ..Mount::default() };
     let fields = fields(text);
@@ -111,7 +111,7 @@ fn tmpfs(mount: &mut Mount) -> &mut TmpfsOptions {
 fn switch(value: Option<&str>) -> Result<bool, String> {
     match value {
         None => Ok(true),
-        Some(value) => hoist_toolbox::truth(value).ok_or_else(|| format!("{value:?} is not true or false")),
+        Some(value) => hoist_toolbox::parse_bool(value).ok_or_else(|| format!("{value:?} is not true or false")),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, ops::RangeInclusive};
 
 use hoist_args::create::NetworkFlags;
-use hoist_docker::dto::{Empty, config::Config, endpoint::PortBinding, host_config::HostConfig};
+use hoist_docker::dto::{EmptyObject, config::Config, endpoint::PortBinding, host_config::HostConfig};
 
 use super::SpecError;
 
@@ -12,12 +12,12 @@ pub fn apply(flags: &NetworkFlags, config: &mut Config, host: &mut HostConfig) -
         let (ports, protocol) = port_and_protocol("expose", text, text)?;
         let ports = range(ports).map_err(|reason| SpecError::value("expose", text, reason))?;
         for port in ports {
-            config.exposed_ports.insert(format!("{port}/{protocol}"), Empty {});
+            config.exposed_ports.insert(format!("{port}/{protocol}"), EmptyObject {});
         }
     }
     for text in &flags.publish {
         for (port, binding) in publish(text)? {
-            config.exposed_ports.insert(port.clone(), Empty {});
+            config.exposed_ports.insert(port.clone(), EmptyObject {});
             host.port_bindings.entry(port).or_default().get_or_insert_default().push(binding);
         }
     }

@@ -3,9 +3,9 @@
 use hoist_args::{container::ExecArgs, create::CreateFlags};
 use hoist_docker::dto::{config::Config, exec::ExecBody};
 
-use super::{SpecError, Surroundings, env};
+use super::{CallerEnvironment, SpecError, env};
 
-pub fn config(flags: &CreateFlags, around: &Surroundings) -> Result<Config, SpecError> {
+pub fn config(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Config, SpecError> {
     let process = &flags.process;
     let (image, command) = flags
         .words
@@ -51,7 +51,7 @@ pub fn config(flags: &CreateFlags, around: &Surroundings) -> Result<Config, Spec
 ///
 /// # Errors
 /// [`SpecError`], naming the flag and its value.
-pub fn exec(args: &ExecArgs, around: &Surroundings) -> Result<ExecBody, SpecError> {
+pub fn exec(args: &ExecArgs, around: &CallerEnvironment) -> Result<ExecBody, SpecError> {
     Ok(ExecBody {
         attach_stdin: args.interactive && !args.detach,
         attach_stdout: !args.detach,

@@ -103,7 +103,7 @@ pub fn update(args: &UpdateArgs) -> Result<HostConfig, Failure> {
     let mut host = HostConfig::default();
     limits(&args.limits, &mut host)?;
     if let Some(policy) = &args.restart {
-        host.restart_policy = restart_policy(policy).map_err(SpecError::found_late)?;
+        host.restart_policy = restart_policy(policy).map_err(SpecError::into_late_failure)?;
     }
     if host == HostConfig::default() {
         return Err(Failure::new("nothing to change").hint("use a flag such as --memory 1g or --restart always"));

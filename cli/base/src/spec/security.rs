@@ -4,9 +4,9 @@ use hoist_args::create::SecurityFlags;
 use hoist_docker::dto::host_config::HostConfig;
 use hoist_toolbox::json;
 
-use super::{SpecError, Surroundings, env::key_values};
+use super::{CallerEnvironment, SpecError, env::key_values};
 
-pub fn apply(flags: &SecurityFlags, host: &mut HostConfig, around: &Surroundings) -> Result<(), SpecError> {
+pub fn apply(flags: &SecurityFlags, host: &mut HostConfig, around: &CallerEnvironment) -> Result<(), SpecError> {
     let list = |values: &[String]| (!values.is_empty()).then(|| values.to_vec());
     host.cap_add = list(&flags.cap_add);
     host.cap_drop = list(&flags.cap_drop);
@@ -16,9 +16,9 @@ pub fn apply(flags: &SecurityFlags, host: &mut HostConfig, around: &Surroundings
     host.pid_mode = one_of("pid", flags.pid.as_deref(), &["host"], true)?;
     host.uts_mode = one_of("uts", flags.uts.as_deref(), &["host", "private"], false)?;
     host.userns_mode = flags.userns.clone().unwrap_or_default();
-    // People who know Podman ask for this, so that files in their directories stay theirs.
+    // Podman users pass this so that they keep owning the files in their directories.
     if host.userns_mode.starts_with("keep-id") {
-        let why = "leave it out: without root, files that root in the container creates belong to you outside";
+        let why = "omit it: in rootless mode, files that root in the container creates belong to you on the host";
         return Err(SpecError::value("userns", &host.userns_mode, why));
     }
     host.sysctls = key_values("sysctl", &flags.sysctl, '=')?;
@@ -44,7 +44,7 @@ fn one_of(flag: &'static str, value: Option<&str>, modes: &[&str], container: bo
 }
 
 /// Parses a security option. The path of a seccomp profile is replaced by the file's contents.
-fn option(text: &str, around: &Surroundings) -> Result<String, SpecError> {
+fn option(text: &str, around: &CallerEnvironment) -> Result<String, SpecError> {
     let split = text.split_once('=').or_else(|| text.split_once(':'));
     let Some((key, value)) = split else {
         return if text == "no-new-privileges" {

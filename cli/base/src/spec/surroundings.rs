@@ -7,36 +7,36 @@ use std::{
 
 /// The environment of a command line. Tests can replace parts of it.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct CallerEnvironment {
     env: Option<BTreeMap<String, String>>,
     directory: Option<PathBuf>,
-    person: Option<Person>,
+    person: Option<CallerIdentity>,
 }
 
 /// The calling user.
 #[derive(Debug, Clone, Default)]
-pub struct Person {
+pub struct CallerIdentity {
     pub uid: u32,
     pub gid: u32,
     /// The supplementary groups.
     pub groups: Vec<u32>,
 }
 
-impl Surroundings {
+impl CallerEnvironment {
     /// Returns the environment of this process.
-    pub fn real() -> Self {
+    pub fn from_process() -> Self {
         Self::default()
     }
 
     /// Returns an environment for tests, with these variables and this directory.
-    pub fn of(env: &[(&str, &str)], directory: &str) -> Self {
+    pub fn for_test(env: &[(&str, &str)], directory: &str) -> Self {
         let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Self { env: Some(env), directory: Some(directory.into()), person: None }
     }
 
     /// Sets the user, for tests.
     #[cfg(test)]
-    pub fn by(self, person: Person) -> Self {
+    pub fn with_caller(self, person: CallerIdentity) -> Self {
         Self { person: Some(person), ..self }
     }
 
@@ -59,11 +59,11 @@ impl Surroundings {
     }
 
     /// Returns the calling user, as the daemon sees it on its socket.
-    pub fn person(&self) -> Person {
+    pub fn caller(&self) -> CallerIdentity {
         self.person.clone().unwrap_or_else(|| {
             let gid = rustix::process::getgid().as_raw();
             let groups = rustix::process::getgroups().unwrap_or_default();
-            Person {
+            CallerIdentity {
                 uid: rustix::process::getuid().as_raw(),
                 gid,
                 groups: groups.into_iter().map(rustix::process::Gid::as_raw).filter(|group| *group != gid).collect(),

@@ -5,7 +5,7 @@ use hoist_args::{Cli, Command, create::CreateFlags};
 use hoist_docker::dto::config::Config;
 use serde_json::{Value, json};
 
-use super::{Surroundings, container};
+use super::{CallerEnvironment, container};
 
 fn flags(line: &str) -> CreateFlags {
     match Cli::try_parse_from(line.split_whitespace()).unwrap().command {
@@ -17,7 +17,7 @@ fn flags(line: &str) -> CreateFlags {
 
 /// Returns the fields that a command line sets in an empty body.
 fn body(line: &str) -> Value {
-    let around = Surroundings::of(&[("HOME", "/root"), ("EMPTY", "")], "/work");
+    let around = CallerEnvironment::for_test(&[("HOME", "/root"), ("EMPTY", "")], "/work");
     let made = serde_json::to_value(container(&flags(line), &around).unwrap()).unwrap();
     let plain = Config { host_config: Some(Box::default()), ..Config::default() };
     difference(&serde_json::to_value(plain).unwrap(), &made)
@@ -35,11 +35,11 @@ fn difference(before: &Value, after: &Value) -> Value {
 }
 
 fn error(line: &str) -> String {
-    container(&flags(line), &Surroundings::of(&[], "/work")).unwrap_err().to_string()
+    container(&flags(line), &CallerEnvironment::for_test(&[], "/work")).unwrap_err().to_string()
 }
 
 #[test]
-fn a_plain_run() {
+fn flags_after_the_image_go_to_the_command() {
     assert_eq!(
         body("hoist run --rm busybox echo --rm -it"),
         json!({"AttachStdout": true, "AttachStderr": true, "Cmd": ["echo", "--rm", "-it"], "Image": "busybox",
@@ -48,7 +48,7 @@ fn a_plain_run() {
 }
 
 #[test]
-fn process() {
+fn process_flags_map_to_the_create_body() {
     assert_eq!(
         body(
             "hoist run -it -e A=1 -e HOME -e NOT_SET -e A=2 -u 1000:10 -w /srv --entrypoint /bin/sh --init -l a=b -l c x"
@@ -60,7 +60,7 @@ fn process() {
 }
 
 #[test]
-fn ports() {
+fn port_flags_map_to_the_create_body() {
     let made = body(
         "hoist run -p 80 -p 8080:80/udp -p 127.0.0.1::443 -p [::1]:9000-9001:90-91 -p 7000-7010:70 --expose 5-6 x",
     );
@@ -87,7 +87,7 @@ fn ports() {
 }
 
 #[test]
-fn networks() {
+fn network_flags_map_to_the_create_body() {
     assert_eq!(
         body("hoist run --network front --network name=back,alias=db,ip=10.0.0.9 --network-alias web --ip 10.1.0.2 x")
             ["NetworkingConfig"]["EndpointsConfig"]["back"]["IPAMConfig"],
@@ -105,7 +105,7 @@ fn networks() {
 }
 
 #[test]
-fn storage() {
+fn storage_flags_map_to_the_create_body() {
     let made = body("hoist run -v ./a:/a:ro -v data:/d -v /anon --tmpfs /t:size=1m --shm-size 1g x");
     assert_eq!(
         made["HostConfig"],
@@ -135,7 +135,7 @@ fn storage() {
 }
 
 #[test]
-fn resources() {
+fn resource_flags_map_to_the_create_body() {
     let made = body(
         "hoist run -m 64m --memory-swap -1 --cpus 1.5 --pids-limit 20 --ulimit nofile=10:20 --device /dev/null:/dev/x:r --gpus all --device-read-bps /dev/sda:1mb x",
     );
@@ -152,7 +152,7 @@ fn resources() {
 }
 
 #[test]
-fn lifecycle() {
+fn lifecycle_flags_map_to_the_create_body() {
     let made = body(
         "hoist run --restart on-failure:3 --health-cmd true --health-interval 1m30s --log-driver json-file --log-opt max-size=1m --stop-signal INT --stop-timeout 3 x",
     );
@@ -169,11 +169,12 @@ fn lifecycle() {
 }
 
 #[test]
-fn as_me() {
-    use super::surroundings::Person;
-    let person = Person { uid: 1001, gid: 100, groups: vec![27] };
+fn as_me_applies_the_callers_user_and_directories() {
+    use super::surroundings::CallerIdentity;
+    let person = CallerIdentity { uid: 1001, gid: 100, groups: vec![27] };
     let made = |line: &str, home: &str, directory: &str| {
-        let around = Surroundings::of(&[("HOME", home), ("USER", "ada")], directory).by(person.clone());
+        let around =
+            CallerEnvironment::for_test(&[("HOME", home), ("USER", "ada")], directory).with_caller(person.clone());
         container(&flags(line), &around).unwrap()
     };
     let config = made("hoist run --as-me --group-add 7 -v /data:/data x", "/home/ada", "/home/ada/work");
@@ -181,7 +182,7 @@ fn as_me() {
     assert_eq!(config.env, ["HOME=/home/ada", "USER=ada"]);
     let host = config.host_config.unwrap();
     assert_eq!(host.group_add.unwrap(), ["7", "27"]);
-    // The directory is in the home, which is there already.
+    // The working directory is inside the home directory, which is already mounted.
     assert_eq!(host.binds.unwrap(), ["/data:/data", "/home/ada:/home/ada"]);
 
     let config = made("hoist run --as-me -w /srv -e HOME=/tmp x", "/home/ada", "/scratch");
@@ -193,7 +194,7 @@ fn as_me() {
 
     let config = made("hoist run --as-me x", "/", "/");
     assert_eq!((config.host_config.unwrap().binds, config.working_dir.as_str()), (None, ""));
-    let around = Surroundings::of(&[("HOME", "/a:b")], "/").by(person.clone());
+    let around = CallerEnvironment::for_test(&[("HOME", "/a:b")], "/").with_caller(person.clone());
     assert!(container(&flags("hoist run --as-me x"), &around).is_err());
     assert!(Cli::try_parse_from(["hoist", "run", "--as-me", "-u", "1", "x"]).is_err());
 }

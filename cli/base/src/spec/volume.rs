@@ -5,15 +5,19 @@ use std::path::Path;
 use hoist_args::create::StorageFlags;
 use hoist_docker::dto::host_config::HostConfig;
 
-use super::{SpecError, Surroundings, env::key_values, mount};
+use super::{CallerEnvironment, SpecError, env::key_values, mount};
 
 /// Applies the flags to the host's settings, and returns the paths of anonymous volumes.
-pub fn apply(flags: &StorageFlags, host: &mut HostConfig, around: &Surroundings) -> Result<Vec<String>, SpecError> {
+pub fn apply(
+    flags: &StorageFlags,
+    host: &mut HostConfig,
+    around: &CallerEnvironment,
+) -> Result<Vec<String>, SpecError> {
     let (mut anonymous, mut binds) = (Vec::new(), Vec::new());
     for text in &flags.volume {
         match bind(text, around)? {
-            Bind::Anonymous(path) => anonymous.push(path),
-            Bind::Named(text) => binds.push(text),
+            VolumeFlagValue::Anonymous(path) => anonymous.push(path),
+            VolumeFlagValue::Named(text) => binds.push(text),
         }
     }
     host.binds = (!binds.is_empty()).then_some(binds);
@@ -39,18 +43,18 @@ pub fn apply(flags: &StorageFlags, host: &mut HostConfig, around: &Surroundings)
     Ok(anonymous)
 }
 
-enum Bind {
+enum VolumeFlagValue {
     Anonymous(String),
     Named(String),
 }
 
 /// Parses `PATH`, or `SOURCE:PATH[:OPTIONS]`, in which a relative source starts with a dot.
-fn bind(text: &str, around: &Surroundings) -> Result<Bind, SpecError> {
+fn bind(text: &str, around: &CallerEnvironment) -> Result<VolumeFlagValue, SpecError> {
     let fail = |reason: &str| SpecError::value("volume", text, reason);
     let parts: Vec<&str> = text.split(':').collect();
     let absolute = |path: &str| path.starts_with('/');
     match parts.as_slice() {
-        [path] if absolute(path) => Ok(Bind::Anonymous((*path).to_owned())),
+        [path] if absolute(path) => Ok(VolumeFlagValue::Anonymous((*path).to_owned())),
         [_] => Err(fail("expected SOURCE:PATH, or an absolute path for an anonymous volume")),
         [source, path, options @ ..] if options.len() <= 1 => {
             if source.is_empty() {
@@ -71,7 +75,7 @@ fn bind(text: &str, around: &Surroundings) -> Result<Bind, SpecError> {
                 whole.push(':');
                 whole.push_str(part);
             }
-            Ok(Bind::Named(whole))
+            Ok(VolumeFlagValue::Named(whole))
         }
         _ => Err(fail("too many colons")),
     }

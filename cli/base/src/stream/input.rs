@@ -9,7 +9,7 @@ use super::DetachKeys;
 
 /// Input that was read.
 #[derive(Debug)]
-pub enum Input {
+pub enum StdinEvent {
     Bytes(Bytes),
     /// The end of the input.
     End,
@@ -18,7 +18,7 @@ pub enum Input {
 }
 
 /// Starts to read standard input. The detach keys, if given, are recognised and not passed on.
-pub fn read(mut keys: Option<DetachKeys>) -> mpsc::Receiver<Input> {
+pub fn read(mut keys: Option<DetachKeys>) -> mpsc::Receiver<StdinEvent> {
     let (sender, receiver) = mpsc::channel(4);
     std::thread::spawn(move || {
         let mut stdin = std::io::stdin().lock();
@@ -34,15 +34,15 @@ pub fn read(mut keys: Option<DetachKeys>) -> mpsc::Receiver<Input> {
                 Some(keys) => keys.filter(&buffer[..read]),
                 None => (buffer[..read].to_vec(), false),
             };
-            if !bytes.is_empty() && sender.blocking_send(Input::Bytes(bytes.into())).is_err() {
+            if !bytes.is_empty() && sender.blocking_send(StdinEvent::Bytes(bytes.into())).is_err() {
                 return;
             }
             if detach {
-                let _ = sender.blocking_send(Input::Detach);
+                let _ = sender.blocking_send(StdinEvent::Detach);
                 return;
             }
         }
-        let _ = sender.blocking_send(Input::End);
+        let _ = sender.blocking_send(StdinEvent::End);
     });
     receiver
 }

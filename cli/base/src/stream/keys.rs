@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sequence_is_found_across_reads_and_kept_back_until_certain() {
+    fn detach_keys_match_across_reads_and_partial_matches_are_buffered() {
         let mut keys = DetachKeys::default();
         assert_eq!(keys.filter(b"ab\x10"), (b"ab".to_vec(), false));
         assert_eq!(keys.filter(b"x"), (b"\x10x".to_vec(), false));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences() {
+    fn detach_key_sequences_are_parsed_and_validated() {
         assert_eq!(DetachKeys::parse(Some("ctrl-a,d")).unwrap().keys, [1, b'd']);
         assert_eq!(DetachKeys::parse(Some("ctrl-\\")).unwrap().keys, [28]);
         assert_eq!(DetachKeys::parse(Some("")).unwrap().keys, [16, 17]);

@@ -12,5 +12,5 @@ pub mod terminal;
 mod wire;
 
 pub use keys::DetachKeys;
-pub use session::{End, Events, Session};
-pub use wire::{Arrival, Wire};
+pub use session::{SessionEnd, SessionEventHandler, TerminalSession};
+pub use wire::{IncomingMessage, SessionProtocol};

@@ -8,20 +8,20 @@ use tokio::{
 };
 
 use super::{
-    DetachKeys, Wire,
-    input::{self, Input},
+    DetachKeys, SessionProtocol,
+    input::{self, StdinEvent},
     signals, terminal,
-    wire::{Arrival, Control},
+    wire::{ControlMessage, IncomingMessage},
 };
 use crate::{
     Context,
-    client::{ClientError, Upgraded},
+    client::{ClientError, UpgradedConnection},
     failure::Failure,
 };
 
 /// How a session ended.
 #[derive(Debug)]
-pub enum End {
+pub enum SessionEnd {
     /// The stream has ended.
     Closed,
     /// The detach keys were typed.
@@ -31,13 +31,13 @@ pub enum End {
 }
 
 /// Handles the events in a stream.
-pub trait Events {
+pub trait SessionEventHandler {
     /// Handles an event, and returns it if it ends the session.
     fn event(&mut self, event: Value) -> Result<Option<Value>, Failure>;
 }
 
 /// For streams without events.
-impl Events for () {
+impl SessionEventHandler for () {
     fn event(&mut self, _: Value) -> Result<Option<Value>, Failure> {
         Ok(None)
     }
@@ -45,8 +45,8 @@ impl Events for () {
 
 /// The settings of a session.
 #[derive(Debug)]
-pub struct Session {
-    pub wire: Wire,
+pub struct TerminalSession {
+    pub wire: SessionProtocol,
     /// Whether the process has a terminal.
     pub tty: bool,
     /// Whether standard input is passed on.
@@ -56,21 +56,26 @@ pub struct Session {
     pub detach_keys: DetachKeys,
 }
 
-impl Session {
+impl TerminalSession {
     /// Runs until the stream ends, an event ends the session, or the user detaches. Restores the terminal at the end.
-    pub async fn run(self, cx: &Context, stream: Upgraded, events: &mut impl Events) -> Result<End, Failure> {
+    pub async fn run(
+        self,
+        cx: &Context,
+        stream: UpgradedConnection,
+        events: &mut impl SessionEventHandler,
+    ) -> Result<SessionEnd, Failure> {
         let is_terminal = self.tty && self.stdin && std::io::IsTerminal::is_terminal(&std::io::stdin());
         // Hoist's streams report when the process starts. Until then, the terminal stays in its normal mode.
-        let mut live = !matches!(self.wire, Wire::Frames);
+        let mut live = !matches!(self.wire, SessionProtocol::Frames);
         let mut raw = if is_terminal && live { Some(terminal::RawMode::enter()?) } else { None };
         let mut typed = self.stdin.then(|| input::read(self.tty.then(|| self.detach_keys.clone())));
         let proxied = self.signals && !self.tty;
         let mut caught = match (proxied, is_terminal) {
-            (true, _) => Some(signals::catch(&signals::PROXIED)?),
-            (false, true) => Some(signals::catch(&signals::ENDING)?),
+            (true, _) => Some(signals::catch(&signals::PROXIED_SIGNALS)?),
+            (false, true) => Some(signals::catch(&signals::TERMINATING_SIGNALS)?),
             (false, false) => None,
         };
-        let mut window = if self.tty { Some(signals::window()?) } else { None };
+        let mut window = if self.tty { Some(signals::window_changes()?) } else { None };
         let (mut reader, writer) = tokio::io::split(stream);
         let (send, receive) = mpsc::channel(2);
         let (urgent, controls) = mpsc::unbounded_channel();
@@ -92,9 +97,9 @@ impl Session {
                         self.wire.take(&mut buffer).map_err(|_| Failure::new("the daemon sent invalid data"))?
                     {
                         match arrival {
-                            Arrival::Stdout(bytes) => cx.printer.raw(&bytes)?,
-                            Arrival::Stderr(bytes) => cx.printer.raw_err(&bytes)?,
-                            Arrival::Event(event) => {
+                            IncomingMessage::Stdout(bytes) => cx.printer.raw(&bytes)?,
+                            IncomingMessage::Stderr(bytes) => cx.printer.raw_err(&bytes)?,
+                            IncomingMessage::Event(event) => {
                                 if event["event"] == "started" {
                                     live = true;
                                     if is_terminal && raw.is_none() {
@@ -102,16 +107,16 @@ impl Session {
                                     }
                                 }
                                 if let Some(last) = events.event(event)? {
-                                    return Ok(End::Event(last));
+                                    return Ok(SessionEnd::Event(last));
                                 }
                             }
                         }
                     }
                     if ended {
-                        if matches!(self.wire, Wire::Frames) || !buffer.is_empty() {
+                        if matches!(self.wire, SessionProtocol::Frames) || !buffer.is_empty() {
                             return Err(ClientError::Closed.into());
                         }
-                        return Ok(End::Closed);
+                        return Ok(SessionEnd::Closed);
                     }
                 }
                 signal = next(&mut caught) => {
@@ -120,25 +125,25 @@ impl Session {
                     if !proxied || !live {
                         return Err(Failure::quiet(128 + number as u8));
                     }
-                    if let Some(bytes) = self.wire.control(&cx.client, Control::Signal(name)) {
+                    if let Some(bytes) = self.wire.control(&cx.client, ControlMessage::Signal(name)) {
                         let _ = urgent.send(bytes);
                     }
                 }
                 _ = changed(&mut window) => {
                     if let Some((rows, columns)) = terminal::size()
-                        && let Some(bytes) = self.wire.control(&cx.client, Control::Resize(rows, columns))
+                        && let Some(bytes) = self.wire.control(&cx.client, ControlMessage::Resize(rows, columns))
                     {
                         let _ = urgent.send(bytes);
                     }
                 }
                 // Read standard input only as fast as the other side accepts it.
                 (input, permit) = typed_next(&mut typed, &send) => match input {
-                    Input::Bytes(bytes) => permit.send(Some(self.wire.input(bytes))),
-                    Input::End => {
+                    StdinEvent::Bytes(bytes) => permit.send(Some(self.wire.input(bytes))),
+                    StdinEvent::End => {
                         typed = None;
                         permit.send((!self.wire.ends_input_by_closing()).then(|| self.wire.input(Bytes::new())));
                     }
-                    Input::Detach => return Ok(End::Detached),
+                    StdinEvent::Detach => return Ok(SessionEnd::Detached),
                 },
                 // The other side no longer receives input, but its remaining output must still be read.
                 _ = written.recv(), if typed.is_some() => typed = None,
@@ -147,12 +152,12 @@ impl Session {
     }
 }
 
-type Outgoing = Option<Bytes>;
+type OutgoingChunk = Option<Bytes>;
 
 /// Writes data and control messages to the stream. `None` closes this side.
 async fn write(
-    mut writer: WriteHalf<Upgraded>,
-    mut receive: mpsc::Receiver<Outgoing>,
+    mut writer: WriteHalf<UpgradedConnection>,
+    mut receive: mpsc::Receiver<OutgoingChunk>,
     mut controls: mpsc::UnboundedReceiver<Bytes>,
     _done: mpsc::Sender<()>,
 ) {
@@ -181,7 +186,7 @@ async fn write(
     }
 }
 
-async fn next(caught: &mut Option<mpsc::UnboundedReceiver<signals::Signal>>) -> Option<signals::Signal> {
+async fn next(caught: &mut Option<mpsc::UnboundedReceiver<signals::NamedSignal>>) -> Option<signals::NamedSignal> {
     match caught {
         Some(caught) => caught.recv().await,
         None => std::future::pending().await,
@@ -199,9 +204,9 @@ async fn changed(window: &mut Option<tokio::signal::unix::Signal>) {
 
 /// Waits until there is room to send before taking input, so that none is lost.
 async fn typed_next<'a>(
-    typed: &mut Option<mpsc::Receiver<Input>>,
-    send: &'a mpsc::Sender<Outgoing>,
-) -> (Input, mpsc::Permit<'a, Outgoing>) {
+    typed: &mut Option<mpsc::Receiver<StdinEvent>>,
+    send: &'a mpsc::Sender<OutgoingChunk>,
+) -> (StdinEvent, mpsc::Permit<'a, OutgoingChunk>) {
     let Some(typed) = typed else { return std::future::pending().await };
     let Ok(permit) = send.reserve().await else { return std::future::pending().await };
     match typed.recv().await {

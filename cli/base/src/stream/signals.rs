@@ -6,17 +6,17 @@ use tokio::{
 };
 
 /// A signal's name in Docker's API, and its number.
-pub type Signal = (&'static str, i32);
+pub type NamedSignal = (&'static str, i32);
 
 /// The signals that are passed on to a container. Signals for the shell's job control are not.
-pub const PROXIED: [Signal; 8] =
+pub const PROXIED_SIGNALS: [NamedSignal; 8] =
     [("HUP", 1), ("INT", 2), ("QUIT", 3), ("USR1", 10), ("USR2", 12), ("ALRM", 14), ("TERM", 15), ("VTALRM", 26)];
 
 /// The signals that would end this program without restoring the terminal.
-pub const ENDING: [Signal; 4] = [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)];
+pub const TERMINATING_SIGNALS: [NamedSignal; 4] = [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)];
 
 /// Starts to catch signals.
-pub fn catch(signals: &'static [Signal]) -> std::io::Result<mpsc::UnboundedReceiver<Signal>> {
+pub fn catch(signals: &'static [NamedSignal]) -> std::io::Result<mpsc::UnboundedReceiver<NamedSignal>> {
     let (sender, receiver) = mpsc::unbounded_channel();
     for &(name, number) in signals {
         let mut stream = signal(SignalKind::from_raw(number))?;
@@ -27,6 +27,6 @@ pub fn catch(signals: &'static [Signal]) -> std::io::Result<mpsc::UnboundedRecei
 }
 
 /// Starts to catch changes of the window size.
-pub fn window() -> std::io::Result<tokio::signal::unix::Signal> {
+pub fn window_changes() -> std::io::Result<tokio::signal::unix::Signal> {
     signal(SignalKind::window_change())
 }

@@ -9,7 +9,7 @@ use crate::{client::Client, failure::Failure, printer::Printer};
 
 /// The protocol of a session.
 #[derive(Debug, Clone)]
-pub enum Wire {
+pub enum SessionProtocol {
     /// Hoist's protocol, with everything in frames on a single connection.
     Frames,
     /// Docker's protocol for attaching to a container. Output is in frames, or plain with a terminal; input is plain;
@@ -19,7 +19,7 @@ pub enum Wire {
 
 /// Received output or an event.
 #[derive(Debug)]
-pub enum Arrival {
+pub enum IncomingMessage {
     Stdout(Bytes),
     Stderr(Bytes),
     Event(Value),
@@ -27,30 +27,30 @@ pub enum Arrival {
 
 /// The error for invalid data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Garbled;
+pub struct InvalidFrame;
 
-impl Wire {
+impl SessionProtocol {
     /// Removes the next complete frame from the buffer and decodes it.
-    pub fn take(&self, buffer: &mut BytesMut) -> Result<Option<Arrival>, Garbled> {
+    pub fn take(&self, buffer: &mut BytesMut) -> Result<Option<IncomingMessage>, InvalidFrame> {
         if matches!(self, Self::Container { multiplexed: false, .. }) {
-            return Ok((!buffer.is_empty()).then(|| Arrival::Stdout(buffer.split().freeze())));
+            return Ok((!buffer.is_empty()).then(|| IncomingMessage::Stdout(buffer.split().freeze())));
         }
-        let Some((kind, payload)) = frames::take(buffer).map_err(|_| Garbled)? else { return Ok(None) };
+        let Some((kind, payload)) = frames::take(buffer).map_err(|_| InvalidFrame)? else { return Ok(None) };
         Ok(Some(match kind {
-            frames::STDOUT | frames::STDIN => Arrival::Stdout(payload),
-            frames::STDERR => Arrival::Stderr(payload),
-            frames::EVENT => Arrival::Event(json::from_slice(&payload).map_err(|_| Garbled)?),
-            _ => return Err(Garbled),
+            frames::STDOUT | frames::STDIN => IncomingMessage::Stdout(payload),
+            frames::STDERR => IncomingMessage::Stderr(payload),
+            frames::EVENT => IncomingMessage::Event(json::from_slice(&payload).map_err(|_| InvalidFrame)?),
+            _ => return Err(InvalidFrame),
         }))
     }
 
     /// Writes all complete output in the buffer to standard output and standard error.
-    pub fn pass_on(&self, buffer: &mut BytesMut, printer: Printer) -> Result<(), Failure> {
+    pub fn forward_output(&self, buffer: &mut BytesMut, printer: Printer) -> Result<(), Failure> {
         while let Some(arrival) = self.take(buffer).map_err(|_| Failure::new("the daemon sent invalid data"))? {
             match arrival {
-                Arrival::Stdout(bytes) => printer.raw(&bytes)?,
-                Arrival::Stderr(bytes) => printer.raw_err(&bytes)?,
-                Arrival::Event(_) => {}
+                IncomingMessage::Stdout(bytes) => printer.raw(&bytes)?,
+                IncomingMessage::Stderr(bytes) => printer.raw_err(&bytes)?,
+                IncomingMessage::Event(_) => {}
             }
         }
         Ok(())
@@ -74,12 +74,12 @@ impl Wire {
     }
 
     /// Encodes a signal or window size. Returns `None` if it was sent as a separate request.
-    pub fn control(&self, client: &Client, control: Control) -> Option<Bytes> {
+    pub fn control(&self, client: &Client, control: ControlMessage) -> Option<Bytes> {
         match self {
             Self::Frames => {
                 let json = match control {
-                    Control::Signal(name) => serde_json::json!({ "signal": name }),
-                    Control::Resize(rows, columns) => serde_json::json!({ "resize": [rows, columns] }),
+                    ControlMessage::Signal(name) => serde_json::json!({ "signal": name }),
+                    ControlMessage::Resize(rows, columns) => serde_json::json!({ "resize": [rows, columns] }),
                 };
                 let mut out = BytesMut::new();
                 frames::put(&mut out, frames::EVENT, json.to_string().as_bytes());
@@ -90,10 +90,10 @@ impl Wire {
                 tokio::spawn(async move {
                     // This fails if the container has exited meanwhile, which does not matter.
                     let _ = match control {
-                        Control::Signal(name) => {
+                        ControlMessage::Signal(name) => {
                             client.post(format!("/containers/{id}/kill")).query("signal", name).done().await
                         }
-                        Control::Resize(rows, columns) => {
+                        ControlMessage::Resize(rows, columns) => {
                             client
                                 .post(format!("/containers/{id}/resize"))
                                 .query("h", rows.to_string())
@@ -111,7 +111,7 @@ impl Wire {
 
 /// A control message to the process.
 #[derive(Debug, Clone, Copy)]
-pub enum Control {
+pub enum ControlMessage {
     Signal(&'static str),
     /// Rows and columns.
     Resize(u16, u16),

@@ -1,14 +1,14 @@
 //! `hoist device set-aside`, `hoist device return`
 
-use hoist_args::device::{ReturnArgs, SetAsideArgs};
-use hoist_cli_base::{Context, Outcome, each::each};
+use hoist_args::device::{DeviceReturnArgs, SetAsideArgs};
+use hoist_cli_base::{CommandResult, Context, each::each};
 use serde_json::json;
 
 use super::split;
 
 /// Takes devices out of service.
 #[hoist_toolbox::boxed(local)]
-pub async fn set_aside(cx: &Context, args: SetAsideArgs) -> Outcome {
+pub async fn set_aside(cx: &Context, args: SetAsideArgs) -> CommandResult {
     let reason = &args.reason;
     each(cx, &args.devices, |device| async move {
         let (kind, name) = split(device)?;
@@ -21,7 +21,7 @@ pub async fn set_aside(cx: &Context, args: SetAsideArgs) -> Outcome {
 
 /// Makes devices available again.
 #[hoist_toolbox::boxed(local)]
-pub async fn take_back(cx: &Context, args: ReturnArgs) -> Outcome {
+pub async fn return_to_service(cx: &Context, args: DeviceReturnArgs) -> CommandResult {
     each(cx, &args.devices, |device| async move {
         let (kind, name) = split(device)?;
         cx.client.post("/hoist/v1/devices/return").json(&json!({ "Kind": kind, "Name": name }))?.done().await?;

@@ -1,8 +1,8 @@
 //! `hoist device cdi …`
 
-use hoist_args::device::{CdiListArgs, Form, GenerateArgs};
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
-use hoist_toolbox::Replace;
+use hoist_args::device::{CdiGenerateArgs, CdiListArgs, CdiSpecFormat};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde_json::Value;
 
@@ -10,11 +10,11 @@ use super::{list, names, text};
 
 /// Generates a CDI specification for the machine's devices, for use with any engine.
 #[hoist_toolbox::boxed(local)]
-pub async fn generate(cx: &Context, args: GenerateArgs) -> Outcome {
+pub async fn generate(cx: &Context, args: CdiGenerateArgs) -> CommandResult {
     let spec: Value = cx.client.get("/hoist/v1/devices/specification").query("kind", &args.kind).read().await?;
     let by_ending = args.output.as_ref().and_then(|path| path.extension()).and_then(|ending| match ending.to_str() {
-        Some("json") => Some(Form::Json),
-        Some("yaml") => Some(Form::Yaml),
+        Some("json") => Some(CdiSpecFormat::Json),
+        Some("yaml") => Some(CdiSpecFormat::Yaml),
         _ => None,
     });
     if let (Some(path), None) = (&args.output, by_ending) {
@@ -23,23 +23,23 @@ pub async fn generate(cx: &Context, args: GenerateArgs) -> Outcome {
             path.display()
         )));
     }
-    let text = match args.format.or(by_ending).unwrap_or(Form::Yaml) {
-        Form::Json => json::to_string_pretty(&spec)? + "\n",
-        Form::Yaml => serde_yaml::to_string(&spec).map_err(|error| Failure::from_error(&error))?,
+    let text = match args.format.or(by_ending).unwrap_or(CdiSpecFormat::Yaml) {
+        CdiSpecFormat::Json => json::to_string_pretty(&spec)? + "\n",
+        CdiSpecFormat::Yaml => serde_yaml::to_string(&spec).map_err(|error| Failure::from_error(&error))?,
     };
     let Some(path) = args.output else {
         cx.printer.text(text)?;
         return Ok(Exit::OK);
     };
     // Replaced atomically, as an engine may read it at this moment.
-    Replace::PUBLIC.durable(false).write(&path, text.as_bytes())?;
+    AtomicWrite::PUBLIC.durable(false).write(&path, text.as_bytes())?;
     cx.printer.line(path.to_string_lossy())?;
     Ok(Exit::OK)
 }
 
 /// Lists fully qualified device names, then errors in the files.
 #[hoist_toolbox::boxed(local)]
-pub async fn ls(cx: &Context, _: CdiListArgs) -> Outcome {
+pub async fn ls(cx: &Context, _: CdiListArgs) -> CommandResult {
     let listed = list(cx).await?;
     for device in &listed.devices {
         let kind = text(device, "Kind");

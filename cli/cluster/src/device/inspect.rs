@@ -1,13 +1,13 @@
 //! `hoist device inspect`
 
-use hoist_args::device::InspectArgs;
-use hoist_cli_base::{Context, Outcome, each::inspected, failure::Failure, format::Kind};
+use hoist_args::device::DeviceInspectArgs;
+use hoist_cli_base::{CommandResult, Context, each::print_inspected, failure::Failure, format::ApiObjectKind};
 
 use super::{list, names, split, text};
 
 /// Shows details of devices.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: DeviceInspectArgs) -> CommandResult {
     let listed = list(cx).await?;
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for wanted in &args.devices {
@@ -19,5 +19,5 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
             }
         }
     }
-    inspected(cx, args.format.as_deref(), Kind::Other, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Other, found, &failures)
 }

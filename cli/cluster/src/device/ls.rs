@@ -1,16 +1,16 @@
 //! `hoist device ls`
 
-use hoist_args::device::LsArgs;
+use hoist_args::device::DeviceLsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    format::{List, Row},
+    CommandResult, Context, Exit,
+    format::{ListLayout, ListRow},
 };
 use hoist_proto::unit;
 use serde_json::Value;
 
 use super::{list, names, text};
 
-const LIST: List<'_> = List {
+const DEVICE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Device", "DEVICE"),
         ("Model", "MODEL"),
@@ -27,17 +27,17 @@ const LIST: List<'_> = List {
 
 /// Lists devices.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: DeviceLsArgs) -> CommandResult {
     let listed = list(cx).await?;
     for warning in &listed.warnings {
         cx.printer.warn(warning);
     }
     let rows = listed.devices.iter().map(row).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    DEVICE_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
-fn row(device: &Value) -> Row {
+fn row(device: &Value) -> ListRow {
     let holders: Vec<String> =
         device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect();
     let state = match device["SetAside"].as_str() {
@@ -46,7 +46,7 @@ fn row(device: &Value) -> Row {
         None if holders.is_empty() => "free".to_owned(),
         None => "held".to_owned(),
     };
-    Row::new()
+    ListRow::new()
         .set("Device", format!("{}={}", text(device, "Kind"), names(device).first().copied().unwrap_or_default()))
         .set("ID", text(device, "Name"))
         .set("Kind", text(device, "Kind"))

@@ -6,11 +6,11 @@ pub mod inspect;
 pub mod ls;
 
 use hoist_cli_base::{Context, failure::Failure};
-use hoist_docker::dto::device::Devices;
+use hoist_docker::dto::device::DeviceListResponse;
 use serde_json::Value;
 
 #[hoist_toolbox::boxed(local)]
-pub async fn list(cx: &Context) -> Result<Devices, Failure> {
+pub async fn list(cx: &Context) -> Result<DeviceListResponse, Failure> {
     Ok(cx.client.get("/hoist/v1/devices").answer().await?)
 }
 

@@ -3,18 +3,18 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_args::file::InspectArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    each::{gather, inspected},
+    CommandResult, Context, Exit,
+    each::{gather, print_inspected},
     failure::Failure,
 };
-use hoist_docker::dto::file::File;
+use hoist_docker::dto::file::SecretOrConfig;
 use hoist_toolbox::json;
 
-use super::{Kind, hint};
+use super::{ClusterFileKind, hint};
 
 /// Shows details of secrets or configs.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, kind: Kind, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, kind: ClusterFileKind, args: InspectArgs) -> CommandResult {
     if args.pretty && args.format.as_deref().is_some_and(|format| !format.is_empty()) {
         return Err(Failure::new("--format is incompatible with human friendly format"));
     }
@@ -26,7 +26,7 @@ pub async fn run(cx: &Context, kind: Kind, args: InspectArgs) -> Outcome {
     })
     .await;
     if !args.pretty {
-        return inspected(cx, args.format.as_deref(), kind.of_api(), found, &failures);
+        return print_inspected(cx, args.format.as_deref(), kind.template_kind(), found, &failures);
     }
     for value in found {
         cx.printer.text(pretty(&json::from_value(&value)?))?;
@@ -37,7 +37,7 @@ pub async fn run(cx: &Context, kind: Kind, args: InspectArgs) -> Outcome {
     Ok(if failures.is_empty() { Exit::OK } else { Exit::FAILED })
 }
 
-fn pretty(file: &File) -> String {
+fn pretty(file: &SecretOrConfig) -> String {
     let mut text = format!("ID:\t\t\t{}\nName:\t\t\t{}\n", file.id, file.spec.name);
     if !file.spec.labels.is_empty() {
         text.push_str("Labels:\n");

@@ -2,16 +2,16 @@
 
 use hoist_args::file::LsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
-    format::{List, Row, time},
+    format::{ListLayout, ListRow, time},
 };
-use hoist_docker::dto::file::File;
+use hoist_docker::dto::file::SecretOrConfig;
 use jiff::Timestamp;
 
-use super::Kind;
+use super::ClusterFileKind;
 
-const HEADINGS: &[(&str, &str)] = &[
+const COLUMN_HEADINGS: &[(&str, &str)] = &[
     ("ID", "ID"),
     ("Name", "NAME"),
     ("Driver", "DRIVER"),
@@ -22,26 +22,26 @@ const HEADINGS: &[(&str, &str)] = &[
 
 /// Lists secrets or configs.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, kind: Kind, args: LsArgs) -> Outcome {
-    let list = List {
-        headings: HEADINGS,
+pub async fn run(cx: &Context, kind: ClusterFileKind, args: LsArgs) -> CommandResult {
+    let list = ListLayout {
+        headings: COLUMN_HEADINGS,
         columns: match kind {
-            Kind::Secret => "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
-            Kind::Config => "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+            ClusterFileKind::Secret => "{{.ID}}\t{{.Name}}\t{{.Driver}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
+            ClusterFileKind::Config => "{{.ID}}\t{{.Name}}\t{{.CreatedAt}}\t{{.UpdatedAt}}",
         },
         quiet: "{{.ID}}",
         may_cut: &[],
     };
-    let files: Vec<File> =
+    let files: Vec<SecretOrConfig> =
         cx.client.get(kind.collection()).query_opt("filters", filters(&args.filters)?).answer().await?;
     let rows = files.iter().map(row).collect();
     list.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
-fn row(file: &File) -> Row {
+fn row(file: &SecretOrConfig) -> ListRow {
     let ago = |at: &str| at.parse::<Timestamp>().map_or_else(|_| String::new(), |at| time::ago(at.as_second()));
-    Row::new()
+    ListRow::new()
         .set("ID", file.id.clone())
         .set("Name", file.spec.name.clone())
         .set("Driver", file.spec.driver.as_ref().map(|driver| driver.name.clone()).unwrap_or_default())

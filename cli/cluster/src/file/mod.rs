@@ -7,17 +7,17 @@ pub mod rm;
 pub mod update;
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, format};
-use hoist_docker::dto::file::File;
+use hoist_docker::dto::file::SecretOrConfig;
 use hoist_toolbox::suggest;
 
-/// The two kinds of files.
+/// Whether a command applies to secrets or to configs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ClusterFileKind {
     Secret,
     Config,
 }
 
-impl Kind {
+impl ClusterFileKind {
     /// Returns the collection's path in the API.
     pub fn collection(self) -> &'static str {
         match self {
@@ -27,10 +27,10 @@ impl Kind {
     }
 
     /// Returns the kind that determines the fields in templates.
-    fn of_api(self) -> format::Kind {
+    fn template_kind(self) -> format::ApiObjectKind {
         match self {
-            Self::Secret => format::Kind::Secret,
-            Self::Config => format::Kind::Config,
+            Self::Secret => format::ApiObjectKind::Secret,
+            Self::Config => format::ApiObjectKind::Config,
         }
     }
 
@@ -40,11 +40,11 @@ impl Kind {
 }
 
 /// Adds similar names as a hint if a secret or config does not exist.
-async fn hint(cx: &Context, kind: Kind, failure: Failure, name: &str) -> Failure {
+async fn hint(cx: &Context, kind: ClusterFileKind, failure: Failure, name: &str) -> Failure {
     if !failure.is_not_found() {
         return failure;
     }
-    let Ok(files) = cx.client.get(kind.collection()).answer::<Vec<File>>().await else { return failure };
+    let Ok(files) = cx.client.get(kind.collection()).answer::<Vec<SecretOrConfig>>().await else { return failure };
     match suggest::did_you_mean(&suggest::nearest(name, files.iter().map(|file| file.spec.name.as_str()))) {
         Some(hint) => failure.hint(hint),
         None => failure,

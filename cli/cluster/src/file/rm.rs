@@ -1,13 +1,13 @@
 //! `hoist secret rm` and `hoist config rm`
 
 use hoist_args::file::RmArgs;
-use hoist_cli_base::{Context, Outcome, each::each};
+use hoist_cli_base::{CommandResult, Context, each::each};
 
-use super::{Kind, hint};
+use super::{ClusterFileKind, hint};
 
 /// Removes secrets or configs.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, kind: Kind, args: RmArgs) -> Outcome {
+pub async fn run(cx: &Context, kind: ClusterFileKind, args: RmArgs) -> CommandResult {
     each(cx, &args.names, |name| async move {
         match cx.client.delete(kind.path(name)).done().await {
             Ok(()) => Ok(name.to_owned()),

@@ -2,19 +2,19 @@
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_args::file::UpdateArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
-use hoist_docker::dto::file::Rotated;
+use hoist_cli_base::{CommandResult, Context, Exit};
+use hoist_docker::dto::file::RotateResponseBody;
 use serde_json::json;
 
-use super::{Kind, content, hint};
+use super::{ClusterFileKind, content, hint};
 use crate::service::converge;
 
 /// Replaces the contents. Services that use them are updated according to their update settings.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, kind: Kind, args: UpdateArgs) -> Outcome {
+pub async fn run(cx: &Context, kind: ClusterFileKind, args: UpdateArgs) -> CommandResult {
     let body = json!({ "Data": STANDARD.encode(content(&args.file)?) });
     let request = cx.client.post(format!("/hoist/v1{}/rotate", kind.path(&args.name))).json(&body)?;
-    let rotated: Rotated = match request.answer().await {
+    let rotated: RotateResponseBody = match request.answer().await {
         Ok(rotated) => rotated,
         Err(err) => return Err(hint(cx, kind, err.into(), &args.name).await),
     };

@@ -1,9 +1,9 @@
 //! `hoist gpu ls`
 
-use hoist_args::gpu::LsArgs;
+use hoist_args::gpu::GpuLsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    format::{List, Row},
+    CommandResult, Context, Exit,
+    format::{ListLayout, ListRow},
 };
 use hoist_proto::unit;
 use serde_json::Value;
@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{list, name, text};
 
 /// A device's fields in templates, with the headings of their columns.
-pub(super) const HEADINGS: &[(&str, &str)] = &[
+pub(super) const GPU_HEADINGS: &[(&str, &str)] = &[
     ("Node", "NODE"),
     ("Device", "DEVICE"),
     ("ID", "ID"),
@@ -27,8 +27,8 @@ pub(super) const HEADINGS: &[(&str, &str)] = &[
     ("Processes", "PROCESSES"),
 ];
 
-const LIST: List<'_> = List {
-    headings: HEADINGS,
+const GPU_LIST: ListLayout<'_> = ListLayout {
+    headings: GPU_HEADINGS,
     columns: "{{.Node}}\t{{.Device}}\t{{.Model}}\t{{.Utilisation}}\t{{.Memory}}\t{{.State}}\t{{.Holders}}",
     quiet: "{{.Device}}",
     may_cut: &["Model", "Holders", "State"],
@@ -36,14 +36,14 @@ const LIST: List<'_> = List {
 
 /// Lists GPUs.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: GpuLsArgs) -> CommandResult {
     let rows = list(cx, &args.which).await?.iter().map(row).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    GPU_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
 /// Returns a device's fields for templates.
-pub(super) fn row(device: &Value) -> Row {
+pub(super) fn row(device: &Value) -> ListRow {
     let holders: Vec<String> =
         device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect();
     let state = match device["SetAside"].as_str() {
@@ -65,7 +65,7 @@ pub(super) fn row(device: &Value) -> Row {
     };
     let shown = |field: &str, of: &dyn Fn(f64) -> String| number(field).map(of).unwrap_or_default();
     let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect::<Vec<_>>();
-    Row::new()
+    ListRow::new()
         .set("Node", text(device, "Node"))
         .set("Device", name(device))
         .set("ID", text(device, "Name"))

@@ -3,16 +3,16 @@
 mod ls;
 mod top;
 
-use hoist_args::gpu::{GpuCommand, Which};
-use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
-use hoist_docker::dto::device::Devices;
+use hoist_args::gpu::{GpuCommand, GpuFilterArgs};
+use hoist_cli_base::{CommandResult, Context, each::each, failure::Failure};
+use hoist_docker::dto::device::DeviceListResponse;
 use serde_json::{Value, json};
 
 use super::device::{names, split, text};
 use crate::node;
 
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, command: GpuCommand) -> Outcome {
+pub async fn run(cx: &Context, command: GpuCommand) -> CommandResult {
     match command {
         GpuCommand::Ls(args) => ls::run(cx, args).await,
         GpuCommand::Top(args) => top::run(cx, args).await,
@@ -24,7 +24,7 @@ pub async fn run(cx: &Context, command: GpuCommand) -> Outcome {
     }
 }
 
-async fn change(cx: &Context, verb: &str, node: Option<&str>, devices: &[String], body: &Value) -> Outcome {
+async fn change(cx: &Context, verb: &str, node: Option<&str>, devices: &[String], body: &Value) -> CommandResult {
     each(cx, devices, |device| async move {
         let (kind, name) = split(device)?;
         let mut body = body.clone();
@@ -37,17 +37,17 @@ async fn change(cx: &Context, verb: &str, node: Option<&str>, devices: &[String]
 }
 
 /// Returns the devices of all nodes, or only those of this node if it is not a manager.
-async fn list(cx: &Context, which: &Which) -> Result<Vec<Value>, Failure> {
+async fn list(cx: &Context, which: &GpuFilterArgs) -> Result<Vec<Value>, Failure> {
     // An unknown node is an error, not a node without GPUs.
     let node = match &which.node {
         Some(name) => Some(cx.client.get(node::path(name)).read::<Value>().await?["ID"].clone()),
         None => None,
     };
-    let asked = cx.client.get("/hoist/v1/devices").query("nodes", "all").answer::<Devices>().await;
+    let asked = cx.client.get("/hoist/v1/devices").query("nodes", "all").answer::<DeviceListResponse>().await;
     let listed = match asked {
         Ok(listed) => listed,
         Err(error) => {
-            let listed: Devices = cx.client.get("/hoist/v1/devices").answer().await?;
+            let listed: DeviceListResponse = cx.client.get("/hoist/v1/devices").answer().await?;
             cx.printer.warn(format!("showing only this node: {error}"));
             listed
         }

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use hoist_args::gpu::TopArgs;
+use hoist_args::gpu::GpuTopArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    format::{List, Row},
+    CommandResult, Context, Exit,
+    format::{ListLayout, ListRow},
 };
 use hoist_proto::unit;
 use serde_json::Value;
 
 use super::{list, ls, name, text};
 
-const LIST: List<'_> = List {
-    headings: ls::HEADINGS,
+const GPU_LOAD_LIST: ListLayout<'_> = ListLayout {
+    headings: ls::GPU_HEADINGS,
     columns: "{{.Node}}\t{{.Device}}\t{{.Utilisation}}\t{{.Memory}}\t{{.Power}}\t{{.Temperature}}\t{{.Clock}}\t{{.State}}\t{{.Holders}}",
     quiet: "{{.Device}}",
     may_cut: &["Holders", "State"],
 };
 
-const PROCESSES: List<'_> = List {
+const GPU_PROCESS_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Node", "NODE"),
         ("Device", "DEVICE"),
@@ -35,22 +35,22 @@ const PROCESSES: List<'_> = List {
 };
 
 /// The time between two updates of the table.
-const PACE: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Shows the load of devices and the processes that use them, once or continuously.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
+pub async fn run(cx: &Context, args: GpuTopArgs) -> CommandResult {
     let format = args.format.format.as_deref();
     let live =
         !args.no_stream && cx.printer.out_is_terminal() && format.is_none_or(|format| format.starts_with("table"));
     loop {
         let devices = list(cx, &args.which).await?;
         let width = cx.printer.width();
-        let mut page = LIST.render(format, false, width, devices.iter().map(ls::row).collect())?;
-        let processes: Vec<Row> = devices.iter().flat_map(processes).collect();
+        let mut page = GPU_LOAD_LIST.render(format, false, width, devices.iter().map(ls::row).collect())?;
+        let processes: Vec<ListRow> = devices.iter().flat_map(processes).collect();
         if format.is_none() && !processes.is_empty() {
             page.push('\n');
-            page.push_str(&PROCESSES.render(None, false, width, processes)?);
+            page.push_str(&GPU_PROCESS_LIST.render(None, false, width, processes)?);
         }
         if live {
             cx.printer.page(&page)?
@@ -60,13 +60,13 @@ pub async fn run(cx: &Context, args: TopArgs) -> Outcome {
         if args.no_stream {
             return Ok(Exit::OK);
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }
 
-fn processes(device: &Value) -> impl Iterator<Item = Row> {
+fn processes(device: &Value) -> impl Iterator<Item = ListRow> {
     device["Processes"].as_array().into_iter().flatten().map(|one| {
-        Row::new()
+        ListRow::new()
             .set("Node", text(device, "Node"))
             .set("Device", name(device))
             .set("PID", one["PID"].to_string())

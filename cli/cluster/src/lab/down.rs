@@ -5,16 +5,16 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_cli_base::{contexts::Store as Contexts, failure::Failure, printer::Printer};
+use hoist_cli_base::{contexts::ContextStore as Contexts, failure::Failure, printer::Printer};
 
 use super::{
     failed, machine,
-    state::{Place, State},
+    state::{LabPaths, LabState},
 };
 
 /// Removes a lab. Continues after failures, and returns the first one.
-pub fn run(place: &Place, contexts: &Contexts, printer: Printer) -> Result<(), Failure> {
-    let state = State::load(place.clone())?;
+pub fn run(place: &LabPaths, contexts: &Contexts, printer: Printer) -> Result<(), Failure> {
+    let state = LabState::load(place.clone())?;
     let mut first: Option<Failure> = None;
     let mut note = |outcome: Result<(), Failure>| {
         if let Err(failure) = outcome {

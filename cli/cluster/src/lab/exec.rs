@@ -2,21 +2,21 @@
 
 use std::process::Command;
 
-use hoist_args::lab::ExecArgs;
-use hoist_cli_base::{Exit, Outcome, failure::Failure};
+use hoist_args::lab::LabExecArgs;
+use hoist_cli_base::{CommandResult, Exit, failure::Failure};
 
-use super::state::State;
+use super::state::LabState;
 
 /// Runs a command in a machine's network and returns its exit code.
-pub fn run(args: &ExecArgs, state: &State) -> Outcome {
-    let nodes = state.named(std::slice::from_ref(&args.node))?;
+pub fn run(args: &LabExecArgs, state: &LabState) -> CommandResult {
+    let nodes = state.machines_by_name(std::slice::from_ref(&args.node))?;
     let Some((program, rest)) = args.command.split_first() else {
         return Err(Failure::usage("the command is missing"));
     };
     let mut outcome = Ok(None);
     for node in nodes {
         let host = format!("unix://{}", state.place.run_root(&node.name).join("hoist.sock").display());
-        outcome = state.place.lab().within(&node.name, || {
+        outcome = state.place.lab().run_in_machine(&node.name, || {
             let status = Command::new(program).args(rest).env("HOIST_HOST", &host).env("DOCKER_HOST", &host).status();
             Ok(Some(status))
         });

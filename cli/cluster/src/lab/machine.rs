@@ -7,36 +7,36 @@ use std::{
 };
 
 use hoist_cli_base::{
-    client::{Autostart, Client, Host},
+    client::{Autostart, Client, DaemonHost},
     failure::Failure,
 };
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::down::unmount_under;
-use super::state::{Node, Place};
+use super::state::{LabMachine, LabPaths};
 
 /// How long a daemon may take to shut down.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a machine's daemon, unless it is running, and returns once it answers.
-pub fn start(place: &Place, node: &str) -> Result<(), Failure> {
+pub fn start(place: &LabPaths, node: &str) -> Result<(), Failure> {
     let start = Autostart {
         data_root: place.data_root(node),
         run_root: place.run_root(node),
         config_file: Some(place.config(node)),
     };
-    let outcome = place.lab().within(node, || Ok(start.start()))?;
+    let outcome = place.lab().run_in_machine(node, || Ok(start.start()))?;
     outcome.map_err(|error| Failure::new(format!("cannot start machine {node}: {error}")))
 }
 
 /// Returns a client for a machine's daemon that does not start it.
-pub fn client(place: &Place, node: &str) -> Client {
-    Client::new(Host::of_run_root(&place.run_root(node)), None)
+pub fn client(place: &LabPaths, node: &str) -> Client {
+    Client::new(DaemonHost::from_run_root(&place.run_root(node)), None)
 }
 
 /// Returns the daemon's process if it is running.
-pub fn daemon(place: &Place, node: &str) -> io::Result<Option<i32>> {
+pub fn daemon(place: &LabPaths, node: &str) -> io::Result<Option<i32>> {
     let root = place.run_root(node);
     let processes = place.lab().processes(node)?;
     Ok(processes.into_iter().find(|pid| {
@@ -46,7 +46,7 @@ pub fn daemon(place: &Place, node: &str) -> io::Result<Option<i32>> {
 }
 
 /// Kills all processes of a machine, as in a power failure.
-pub fn cut_power(place: &Place, node: &str) -> Result<(), Failure> {
+pub fn cut_power(place: &LabPaths, node: &str) -> Result<(), Failure> {
     let mut pids = processes(place, node)?;
     signal(&pids, Signal::KILL)?;
     // A container's process without a supervisor can only be found through its cgroup, and paused processes must be
@@ -59,11 +59,11 @@ pub fn cut_power(place: &Place, node: &str) -> Result<(), Failure> {
         Err(error) if !error.is_not_found() => return Err(Failure::from_error(&error)),
         _ => {}
     }
-    gone(&pids, PATIENCE)
+    gone(&pids, SHUTDOWN_TIMEOUT)
 }
 
 /// Empties a machine's run root, which a real machine keeps in memory. The daemon's log stays.
-pub fn erase_memory(place: &Place, node: &str) -> io::Result<()> {
+pub fn clear_run_root(place: &LabPaths, node: &str) -> io::Result<()> {
     let root = place.run_root(node);
     unmount_under(&[&root])?;
     for entry in fs_err::read_dir(&root)? {
@@ -78,7 +78,7 @@ pub fn erase_memory(place: &Place, node: &str) -> io::Result<()> {
 }
 
 /// Returns all processes of a machine: those in its network, and their children.
-fn processes(place: &Place, node: &str) -> io::Result<Vec<i32>> {
+fn processes(place: &LabPaths, node: &str) -> io::Result<Vec<i32>> {
     let mut all = place.lab().processes(node)?;
     let roots = [place.data_root(node), place.run_root(node)].map(|root| root.to_string_lossy().into_owned());
     let mut others = Vec::new();
@@ -121,17 +121,17 @@ fn parent(pid: i32) -> Option<i32> {
 }
 
 /// Kills a daemon. Its containers keep running.
-pub fn kill_daemon(place: &Place, node: &str) -> Result<(), Failure> {
+pub fn kill_daemon(place: &LabPaths, node: &str) -> Result<(), Failure> {
     let Some(pid) = daemon(place, node)? else { return Ok(()) };
     signal(&[pid], Signal::KILL)?;
-    gone(&[pid], PATIENCE)
+    gone(&[pid], SHUTDOWN_TIMEOUT)
 }
 
 /// Shuts a daemon down cleanly.
-pub fn stop(place: &Place, node: &Node) -> Result<(), Failure> {
+pub fn stop(place: &LabPaths, node: &LabMachine) -> Result<(), Failure> {
     let Some(pid) = daemon(place, &node.name)? else { return Ok(()) };
     signal(&[pid], Signal::TERM)?;
-    gone(&[pid], PATIENCE)
+    gone(&[pid], SHUTDOWN_TIMEOUT)
 }
 
 fn signal(pids: &[i32], signal: Signal) -> Result<(), Failure> {
@@ -157,7 +157,7 @@ fn gone(pids: &[i32], patience: Duration) -> Result<(), Failure> {
     };
     while let Some(pid) = pids.iter().find(|pid| lives(pid)) {
         if Instant::now() > until {
-            return Err(Failure::new(format!("process {pid} does not exit")));
+            return Err(Failure::new(format!("process {pid} did not exit in time")));
         }
         std::thread::sleep(Duration::from_millis(10));
     }

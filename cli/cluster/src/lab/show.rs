@@ -1,15 +1,15 @@
 //! `hoist lab ls`
 
-use hoist_args::lab::LsArgs;
+use hoist_args::lab::LabLsArgs;
 use hoist_cli_base::{
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
     printer::Printer,
 };
 
-use super::{machine, state::State};
+use super::{machine, state::LabState};
 
-const LIST: List<'_> = List {
+const MACHINE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Lab", "LAB"),
         ("Name", "NAME"),
@@ -25,10 +25,12 @@ const LIST: List<'_> = List {
 };
 
 /// The columns if there are several labs.
-const SEVERAL: List<'_> =
-    List { columns: "{{.Lab}}\t{{.Name}}\t{{.Role}}\t{{.Address}}\t{{.State}}\t{{.Context}}\t{{.Faults}}", ..LIST };
+const MULTI_LAB_LIST: ListLayout<'_> = ListLayout {
+    columns: "{{.Lab}}\t{{.Name}}\t{{.Role}}\t{{.Address}}\t{{.State}}\t{{.Context}}\t{{.Faults}}",
+    ..MACHINE_LIST
+};
 
-pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failure> {
+pub fn list(args: &LabLsArgs, labs: &[LabState], printer: Printer) -> Result<(), Failure> {
     let mut rows = Vec::new();
     for (state, node) in labs.iter().flat_map(|state| state.record.nodes.iter().map(move |node| (state, node))) {
         let runs = machine::daemon(&state.place, &node.name)?.is_some();
@@ -48,7 +50,7 @@ pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failu
             faults.push(format!("slow ({})", node.slow));
         }
         rows.push(
-            Row::new()
+            ListRow::new()
                 .set("Address", node.address.to_string())
                 .set("Context", state.place.context(&node.name))
                 .set("Faults", faults.join(", "))
@@ -58,6 +60,6 @@ pub fn list(args: &LsArgs, labs: &[State], printer: Printer) -> Result<(), Failu
                 .set("State", if runs { "running" } else { "down" }),
         );
     }
-    let list = if labs.len() > 1 { SEVERAL } else { LIST };
+    let list = if labs.len() > 1 { MULTI_LAB_LIST } else { MACHINE_LIST };
     list.print(printer, args.format.format.as_deref(), args.quiet, false, rows)
 }

@@ -9,19 +9,19 @@ use std::{
 use hoist_cli_base::failure::Failure;
 use hoist_network::lab::Lab;
 use hoist_toolbox::json;
-use hoist_toolbox::{Replace, instance::instance};
+use hoist_toolbox::{AtomicWrite, instance::instance};
 use serde::{Deserialize, Serialize};
 
-const VERSION: u32 = 1;
-const FILE: &str = "lab.json";
+const LAB_FILE_VERSION: u32 = 1;
+const LAB_STATE_FILE: &str = "lab.json";
 /// The name of a lab if none is given.
-const USUAL: &str = "lab";
-/// The maximum length of a socket's directory: that of its whole path, less the name of the socket itself.
-const SOCKET_DIR: usize = 90;
+const DEFAULT_LAB_NAME: &str = "lab";
+/// The maximum length of a socket's directory: the limit for a socket path, minus the socket's file name.
+const MAX_SOCKET_DIR_LEN: usize = 90;
 
 /// The location of a lab.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct LabPaths {
     pub name: String,
     /// The images, containers and cluster state of all machines.
     pub data: PathBuf,
@@ -29,17 +29,17 @@ pub struct Place {
     pub run: PathBuf,
 }
 
-impl Place {
+impl LabPaths {
     /// # Errors
     /// For a name that cannot be part of a link's name, a path and a context's name.
-    pub fn of(data_root: &Path, run_root: &Path, name: &str) -> Result<Self, Failure> {
+    pub fn for_lab(data_root: &Path, run_root: &Path, name: &str) -> Result<Self, Failure> {
         let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if name.is_empty() || name.len() > 12 || name.starts_with('-') || !name.chars().all(good) {
             let rule = "expected 1 to 12 lower-case letters, digits and '-', not beginning with '-'";
             return Err(Failure::usage(format!("invalid lab name {name:?}: {rule}")));
         }
         let run = run_root.join("lab").join(name);
-        if run.as_os_str().len() > SOCKET_DIR {
+        if run.as_os_str().len() > MAX_SOCKET_DIR_LEN {
             let words = format!("the path {} is too long for the machines' sockets", run.display());
             return Err(Failure::new(words).hint("use a shorter --run-root"));
         }
@@ -49,14 +49,14 @@ impl Place {
     /// Returns the names of all labs, or the default name if there are none.
     pub fn names(data_root: &Path) -> Vec<String> {
         let entries = fs_err::read_dir(data_root.join("lab")).into_iter().flatten().flatten();
-        let labs = entries.filter(|entry| entry.path().join(FILE).exists());
+        let labs = entries.filter(|entry| entry.path().join(LAB_STATE_FILE).exists());
         let mut names: Vec<String> = labs.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
         names.sort();
-        if names.is_empty() { vec![USUAL.to_owned()] } else { names }
+        if names.is_empty() { vec![DEFAULT_LAB_NAME.to_owned()] } else { names }
     }
 
     fn file(&self) -> PathBuf {
-        self.data.join(FILE)
+        self.data.join(LAB_STATE_FILE)
     }
 
     pub fn exists(&self) -> bool {
@@ -98,57 +98,56 @@ impl Place {
     }
 }
 
-/// A lab.
 #[derive(Debug, Clone)]
-pub struct State {
-    pub place: Place,
-    pub record: Record,
+pub struct LabState {
+    pub place: LabPaths,
+    pub record: LabRecord,
 }
 
-/// The contents of the file.
+/// The contents of a lab's state file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Record {
+pub struct LabRecord {
     version: u32,
     pub subnet: String,
     /// This machine's own address in the lab.
     pub gateway: IpAddr,
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<LabMachine>,
     /// The interrupted directions: the sender, and the machine that does not receive its packets.
     pub cuts: BTreeSet<(String, String)>,
 }
 
-impl Record {
-    pub fn new(subnet: &str, gateway: IpAddr, nodes: Vec<Node>) -> Self {
-        Self { version: VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: BTreeSet::new() }
+impl LabRecord {
+    pub fn new(subnet: &str, gateway: IpAddr, nodes: Vec<LabMachine>) -> Self {
+        Self { version: LAB_FILE_VERSION, subnet: subnet.to_owned(), gateway, nodes, cuts: BTreeSet::new() }
     }
 }
 
 /// A machine of a lab.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Node {
+pub struct LabMachine {
     pub name: String,
     pub address: IpAddr,
     pub manager: bool,
     /// A description of the impairments of its link; empty if there are none.
     #[serde(default)]
     pub slow: String,
-    /// Whether its power is cut: then not even its kernel answers.
+    /// Whether the machine is powered off, so that not even its kernel responds.
     #[serde(default)]
     pub off: bool,
 }
 
-impl State {
-    pub fn load(place: Place) -> Result<Self, Failure> {
+impl LabState {
+    pub fn load(place: LabPaths) -> Result<Self, Failure> {
         if !place.exists() {
             let words = format!("lab {:?} does not exist", place.name);
             return Err(Failure::new(words).hint("create it with: hoist lab up --managers 3 --workers 4"));
         }
         let file = place.file();
-        let record: Record = json::from_slice(&fs_err::read(&file)?)
+        let record: LabRecord = json::from_slice(&fs_err::read(&file)?)
             .map_err(|err| Failure::new(format!("{} is malformed: {err}", file.display())))?;
-        if record.version != VERSION {
+        if record.version != LAB_FILE_VERSION {
             let words = format!(
-                "{} has version {}, but this release supports only version {VERSION}",
+                "{} has version {}, but this release supports only version {LAB_FILE_VERSION}",
                 file.display(),
                 record.version
             );
@@ -160,11 +159,11 @@ impl State {
     /// Writes the file atomically.
     pub fn save(&self) -> Result<(), Failure> {
         let file = self.place.file();
-        Ok(Replace::PUBLIC.durable(false).write(&file, json::to_string_pretty(&self.record)?.as_bytes())?)
+        Ok(AtomicWrite::PUBLIC.durable(false).write(&file, json::to_string_pretty(&self.record)?.as_bytes())?)
     }
 
     /// Returns the machines with these names, in the given order.
-    pub fn named(&self, names: &[String]) -> Result<Vec<&Node>, Failure> {
+    pub fn machines_by_name(&self, names: &[String]) -> Result<Vec<&LabMachine>, Failure> {
         names
             .iter()
             .map(|name| {

@@ -5,42 +5,44 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_args::lab::UpArgs;
+use hoist_args::lab::LabUpArgs;
 use hoist_cli_base::{
     client::Client,
-    contexts::{Endpoint, Meta, Store as Contexts},
+    contexts::{ContextEndpoint, ContextMeta, ContextStore as Contexts},
     failure::Failure,
     printer::Printer,
 };
-use hoist_network::{Subnet, lab::Place as Wire};
+use hoist_network::{Subnet, lab::SwitchAttachment as Wire};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use super::{
     down, failed, machine,
-    state::{Node, Place, Record, State},
+    state::{LabMachine, LabPaths, LabRecord, LabState},
 };
 
 /// The cluster's port.
-const PORT: u16 = 2377;
+const CLUSTER_PORT: u16 = 2377;
 /// The maximum number of machines in a lab.
-const MOST: u16 = 200;
-/// How long to wait until all managers have a vote.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MAX_LAB_MACHINES: u16 = 200;
+/// How long to wait until all managers are Raft voters.
+const VOTERS_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub fn run(args: &UpArgs, place: Place, contexts: &Contexts, printer: Printer) -> Result<(), Failure> {
+pub fn run(args: &LabUpArgs, place: LabPaths, contexts: &Contexts, printer: Printer) -> Result<(), Failure> {
     if place.exists() {
         return Err(Failure::new(format!("lab {:?} already exists", place.name))
             .hint("see \"hoist lab ls\", or remove it with \"hoist lab down\""));
     }
-    if args.managers == 0 || args.managers + args.workers > MOST {
-        return Err(Failure::usage(format!("a lab needs at least one manager, and can have at most {MOST} machines")));
+    if args.managers == 0 || args.managers + args.workers > MAX_LAB_MACHINES {
+        return Err(Failure::usage(format!(
+            "a lab needs at least one manager, and can have at most {MAX_LAB_MACHINES} machines"
+        )));
     }
     let subnet: Subnet =
         args.subnet.parse().map_err(|err| Failure::usage(format!("invalid subnet {:?}: {err}", args.subnet)))?;
     let settings = settings(args)?;
     let (nodes, gateway) = plan(args, subnet)?;
-    let state = State { place, record: Record::new(&args.subnet, gateway, nodes) };
+    let state = LabState { place, record: LabRecord::new(&args.subnet, gateway, nodes) };
     fs_err::create_dir_all(&state.place.data)?;
     // From now on, `down` can find and remove everything.
     state.save()?;
@@ -54,7 +56,7 @@ pub fn run(args: &UpArgs, place: Place, contexts: &Contexts, printer: Printer) -
 }
 
 /// Returns the machines with their names and addresses, and the gateway.
-fn plan(args: &UpArgs, subnet: Subnet) -> Result<(Vec<Node>, IpAddr), Failure> {
+fn plan(args: &LabUpArgs, subnet: Subnet) -> Result<(Vec<LabMachine>, IpAddr), Failure> {
     let small = || Failure::usage(format!("{subnet} is too small for {} machines", args.managers + args.workers));
     let bits = if subnet.is_ipv6() { 128 } else { 32 };
     let size = 1_u128.checked_shl(bits - u32::from(subnet.prefix())).unwrap_or(u128::MAX);
@@ -63,22 +65,22 @@ fn plan(args: &UpArgs, subnet: Subnet) -> Result<(Vec<Node>, IpAddr), Failure> {
     let mut nodes = Vec::new();
     for ((name, manager), number) in names.zip(1_u128..) {
         let address = subnet.nth(number).filter(|_| number + 2 < size).ok_or_else(small)?;
-        nodes.push(Node { name, address, manager, slow: String::new(), off: false });
+        nodes.push(LabMachine { name, address, manager, slow: String::new(), off: false });
     }
     let gateway = subnet.nth(size.saturating_sub(2)).ok_or_else(small)?;
     Ok((nodes, gateway))
 }
 
 /// Returns the daemons' settings from the user's file.
-fn settings(args: &UpArgs) -> Result<Map<String, Value>, Failure> {
+fn settings(args: &LabUpArgs) -> Result<Map<String, Value>, Failure> {
     let Some(path) = &args.daemon_config else { return Ok(Map::new()) };
     json::from_slice(&fs_err::read(path)?)
         .map_err(|err| Failure::new(format!("{} is not a valid configuration file: {err}", path.display())))
 }
 
 fn make(
-    args: &UpArgs,
-    state: &State,
+    args: &LabUpArgs,
+    state: &LabState,
     subnet: Subnet,
     settings: &Map<String, Value>,
     contexts: &Contexts,
@@ -86,7 +88,7 @@ fn make(
 ) -> Result<(), Failure> {
     let (place, record) = (&state.place, &state.record);
     let lab = place.lab();
-    lab.make_switch(&place.link(), record.gateway, subnet).map_err(|err| failed(&err))?;
+    lab.create_switch(&place.link(), record.gateway, subnet).map_err(|err| failed(&err))?;
     for (node, number) in record.nodes.iter().zip(1..) {
         let wire = Wire { address: node.address, subnet, gateway: record.gateway };
         lab.add(&node.name, number, wire).map_err(|err| failed(&err))?;
@@ -99,9 +101,9 @@ fn make(
                 .hint(format!("remove it with \"hoist context rm {name}\", or use another name with --lab")));
         }
         let host = format!("unix://{}", place.run_root(&node.name).join("hoist.sock").display());
-        let mut meta = Meta { name, ..Meta::default() };
+        let mut meta = ContextMeta { name, ..ContextMeta::default() };
         meta.metadata.description = format!("{} in lab {}", node.name, place.name);
-        meta.endpoints.insert("docker".to_owned(), Endpoint { host, skip_tls_verify: false });
+        meta.endpoints.insert("docker".to_owned(), ContextEndpoint { host, skip_tls_verify: false });
         contexts.put(&meta, None)?;
     }
     std::thread::scope(|scope| {
@@ -124,9 +126,9 @@ fn make(
 }
 
 /// Creates a cluster on the first machine, and lets the others join it.
-async fn cluster(state: &State) -> Result<(), Failure> {
+async fn cluster(state: &LabState) -> Result<(), Failure> {
     let (first, others) = state.record.nodes.split_first().ok_or_else(|| Failure::new("the lab has no machines"))?;
-    let at = |address: IpAddr| std::net::SocketAddr::new(address, PORT).to_string();
+    let at = |address: IpAddr| std::net::SocketAddr::new(address, CLUSTER_PORT).to_string();
     let leader = machine::client(&state.place, &first.name);
     let _: Value = leader
         .post("/swarm/init")
@@ -149,9 +151,9 @@ async fn cluster(state: &State) -> Result<(), Failure> {
     votes(&leader, state.record.nodes.iter().filter(|node| node.manager).count()).await
 }
 
-/// Waits until all managers have a vote. Before that, the cluster would stop working without the first one.
+/// Waits until all managers are Raft voters. Until then, the cluster would not survive the loss of the first one.
 async fn votes(leader: &Client, managers: usize) -> Result<(), Failure> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + VOTERS_TIMEOUT;
     loop {
         let nodes: Vec<Value> = leader.get("/nodes").read().await?;
         let able = nodes.iter().filter(|node| node["ManagerStatus"]["Reachability"] == "reachable").count();
@@ -159,7 +161,8 @@ async fn votes(leader: &Client, managers: usize) -> Result<(), Failure> {
             return Ok(());
         }
         if Instant::now() > until {
-            let words = format!("only {able} of {managers} managers have a vote after {} s", PATIENCE.as_secs());
+            let words =
+                format!("only {able} of {managers} managers are voting members after {} s", VOTERS_TIMEOUT.as_secs());
             return Err(Failure::new(words).hint("see daemon.log of the machines for the reason"));
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

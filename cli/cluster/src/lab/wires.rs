@@ -2,22 +2,22 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use hoist_args::lab::{CutArgs, HealArgs, SlowArgs};
+use hoist_args::lab::{LabCutArgs, LabHealArgs, LabSlowArgs};
 use hoist_cli_base::failure::Failure;
-use hoist_network::lab::Shape;
+use hoist_network::lab::TrafficShape;
 use hoist_proto::unit;
 
 use super::{
     failed,
-    state::{Node, State},
+    state::{LabMachine, LabState},
 };
 
-pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
-    let inside: BTreeSet<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+pub fn cut(args: &LabCutArgs, mut state: LabState) -> Result<(), Failure> {
+    let inside: BTreeSet<String> = state.machines_by_name(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
     let outside: BTreeSet<String> = if args.from.is_empty() {
         state.record.nodes.iter().map(|node| node.name.clone()).filter(|name| !inside.contains(name)).collect()
     } else {
-        state.named(&args.from)?.iter().map(|node| node.name.clone()).collect()
+        state.machines_by_name(&args.from)?.iter().map(|node| node.name.clone()).collect()
     };
     if let Some(both) = inside.intersection(&outside).next() {
         return Err(Failure::usage(format!("{both} cannot be cut off from itself")));
@@ -35,21 +35,21 @@ pub fn cut(args: &CutArgs, mut state: State) -> Result<(), Failure> {
     apply(&state)
 }
 
-pub fn heal(args: &HealArgs, mut state: State) -> Result<(), Failure> {
+pub fn heal(args: &LabHealArgs, mut state: LabState) -> Result<(), Failure> {
     let nodes: BTreeSet<String> = if args.nodes.is_empty() {
         state.record.nodes.iter().map(|node| node.name.clone()).collect()
     } else {
-        state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
+        state.machines_by_name(&args.nodes)?.iter().map(|node| node.name.clone()).collect()
     };
     state.record.cuts.retain(|(from, to)| !nodes.contains(from) && !nodes.contains(to));
     for node in state.record.nodes.iter_mut().filter(|node| nodes.contains(&node.name) && !node.slow.is_empty()) {
-        state.place.lab().shape(&node.name, Shape::default()).map_err(|err| failed(&err))?;
+        state.place.lab().shape(&node.name, TrafficShape::default()).map_err(|err| failed(&err))?;
         node.slow.clear();
     }
     apply(&state)
 }
 
-pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
+pub fn slow(args: &LabSlowArgs, mut state: LabState) -> Result<(), Failure> {
     let usage = |flag: &str, err: &dyn std::fmt::Display| Failure::usage(format!("invalid value for --{flag}: {err}"));
     let duration = |flag: &str, text: &Option<String>| {
         text.as_deref()
@@ -61,13 +61,13 @@ pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
     if !(0.0..=100.0).contains(&loss) {
         return Err(usage("loss", &"expected a number from 0 to 100"));
     }
-    let shape = Shape {
+    let shape = TrafficShape {
         rate: rate.filter(|rate| *rate > 0),
         delay: duration("delay", &args.delay)?,
         jitter: duration("jitter", &args.jitter)?,
         loss: loss / 100.0,
     };
-    if shape == Shape::default() {
+    if shape == TrafficShape::default() {
         return Err(
             Failure::usage("--rate, --delay or --loss is missing").hint("to remove all limits, use hoist lab heal")
         );
@@ -76,7 +76,7 @@ pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
     let mut words: Vec<String> =
         words.iter().filter_map(|(word, value)| Some(format!("{word} {}", value.as_deref()?))).collect();
     words.extend(args.loss.map(|loss| format!("loss {loss}%")));
-    let names: Vec<String> = state.named(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
+    let names: Vec<String> = state.machines_by_name(&args.nodes)?.iter().map(|node| node.name.clone()).collect();
     for name in names {
         let outcome = state.place.lab().shape(&name, shape);
         if let Some(node) = state.record.nodes.iter_mut().find(|node| node.name == name) {
@@ -90,14 +90,14 @@ pub fn slow(args: &SlowArgs, mut state: State) -> Result<(), Failure> {
 }
 
 /// Makes each machine drop the packets of those from which it is disconnected.
-pub(super) fn apply(state: &State) -> Result<(), Failure> {
+pub(super) fn apply(state: &LabState) -> Result<(), Failure> {
     for node in &state.record.nodes {
-        let mute = |other: &&Node| {
+        let mute = |other: &&LabMachine| {
             node.off || other.off || state.record.cuts.contains(&(other.name.clone(), node.name.clone()))
         };
         let mut sources: Vec<IpAddr> = state.record.nodes.iter().filter(mute).map(|other| other.address).collect();
         sources.extend(node.off.then_some(state.record.gateway));
-        state.place.lab().deafen(&node.name, &sources).map_err(|err| failed(&err))?;
+        state.place.lab().block_incoming(&node.name, &sources).map_err(|err| failed(&err))?;
     }
     state.save()
 }

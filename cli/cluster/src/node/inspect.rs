@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use hoist_args::node::InspectArgs;
 use hoist_cli_base::{
-    Context, Outcome,
-    each::{gather, inspected},
+    CommandResult, Context,
+    each::{gather, print_inspected},
     failure::Failure,
-    format::Kind,
+    format::ApiObjectKind,
 };
 use hoist_proto::unit;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use super::path;
 
 /// Shows details of nodes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     if args.pretty && args.format.is_some() {
         return Err(Failure::new("--format is incompatible with human friendly format"));
     }
@@ -24,9 +24,9 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         gather(cx, &args.nodes, |name| async move { Ok(cx.client.get(path(name)).read().await?) }).await;
     if args.pretty {
         cx.printer.text(found.iter().map(pretty).collect::<Vec<_>>().join("\n"))?;
-        return inspected(cx, Some(""), Kind::Node, Vec::new(), &failures);
+        return print_inspected(cx, Some(""), ApiObjectKind::Node, Vec::new(), &failures);
     }
-    inspected(cx, args.format.as_deref(), Kind::Node, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Node, found, &failures)
 }
 
 fn pretty(node: &Value) -> String {

@@ -2,13 +2,13 @@
 
 use hoist_args::node::LsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 use serde_json::Value;
 
-const LIST: List<'_> = List {
+const NODE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Self", ""),
         ("ID", "ID"),
@@ -26,13 +26,13 @@ const LIST: List<'_> = List {
 
 /// Lists nodes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
     let mut nodes: Vec<Value> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).read().await?;
     let info: Value = cx.client.get("/info").read().await?;
     let swarm = &info["Swarm"];
     nodes.sort_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
     let rows = nodes.iter().map(|node| row(node, swarm)).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    NODE_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
@@ -47,7 +47,7 @@ fn capital(value: &Value) -> String {
     letters.next().map(|first| first.to_ascii_uppercase().to_string() + letters.as_str()).unwrap_or_default()
 }
 
-fn row(node: &Value, swarm: &Value) -> Row {
+fn row(node: &Value, swarm: &Value) -> ListRow {
     let status = &node["ManagerStatus"];
     let manager = match status {
         Value::Null => String::new(),
@@ -60,7 +60,7 @@ fn row(node: &Value, swarm: &Value) -> Row {
         (own, root) if own == root => "Ready",
         _ => "Needs Rotation",
     };
-    Row::new()
+    ListRow::new()
         .set("Availability", capital(&node["Spec"]["Availability"]))
         .set("EngineVersion", text(&node["Description"]["Engine"]["EngineVersion"]))
         .set("Hostname", text(&node["Description"]["Hostname"]))

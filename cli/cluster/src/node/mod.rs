@@ -12,29 +12,29 @@ use std::time::Duration;
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use serde_json::Value;
 
-const ATTEMPTS: usize = 20;
-const PAUSE: Duration = Duration::from_millis(50);
+const MAX_UPDATE_ATTEMPTS: usize = 20;
+const UPDATE_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns a node's path in the API.
 pub fn path(name: &str) -> String {
     format!("/nodes/{}", path_segment(name))
 }
 
-/// Reads a node, changes its spec, and writes it back, unless the node has changed meanwhile. Then tries again.
+/// Reads a node, changes its spec and writes it back. Retries if the node was modified concurrently.
 pub async fn change(
     cx: &Context,
     name: &str,
     change: impl Fn(&mut Value) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     // Nodes report their status continually, and each report creates a new version.
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_UPDATE_ATTEMPTS {
         let mut node: Value = cx.client.get(path(name)).read().await?;
         change(&mut node["Spec"])?;
         let version = node["Version"]["Index"].as_u64().unwrap_or_default();
         let id = node["ID"].as_str().unwrap_or_default();
         let request = cx.client.post(format!("{}/update", path(id))).query("version", version.to_string());
         match request.json(&node["Spec"])?.done().await {
-            Err(err) if err.status() == Some(409) => tokio::time::sleep(PAUSE).await,
+            Err(err) if err.status() == Some(409) => tokio::time::sleep(UPDATE_RETRY_DELAY).await,
             other => return Ok(other?),
         }
     }

@@ -1,19 +1,19 @@
 //! `hoist node ps`
 
 use hoist_args::node::PsArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use serde_json::Value;
 
 use crate::service::ps;
 
 /// Lists the tasks of nodes, or of this node if none is given.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
     let mut names = args.nodes.clone();
     if names.is_empty() {
         names.push("self".to_owned());
     }
-    let mut filter = ps::own_filters(&args.list)?;
+    let mut filter = ps::user_filters(&args.list)?;
     let mut failures: Vec<Failure> = Vec::new();
     for name in &names {
         match cx.client.get(super::path(name)).read::<Value>().await {

@@ -1,14 +1,14 @@
 //! `hoist node promote` and `hoist node demote`
 
-use hoist_args::node::NamesArgs;
-use hoist_cli_base::{Context, Outcome, each::each};
+use hoist_args::node::NodeNamesArgs;
+use hoist_cli_base::{CommandResult, Context, each::each};
 use serde_json::Value;
 
 use super::{change, path};
 
 /// Changes the role of nodes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: NamesArgs, role: &'static str) -> Outcome {
+pub async fn run(cx: &Context, args: NodeNamesArgs, role: &'static str) -> CommandResult {
     each(cx, &args.nodes, |name| async move {
         let node: Value = cx.client.get(path(name)).read().await?;
         if node["Spec"]["Role"] == role {

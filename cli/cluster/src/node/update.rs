@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use hoist_args::node::UpdateArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     failure::Failure,
-    progress::{Board, Mode, Step},
+    progress::{Mode, ProgressBoard, ProgressStatus},
 };
 use hoist_proto::spec::ActiveTask;
 use serde_json::{Value, json};
 
 use super::{change, path};
 
-const POLL: Duration = Duration::from_millis(200);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Changes a node.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: UpdateArgs) -> CommandResult {
     let drains = args.availability.as_deref().is_some_and(|word| word.eq_ignore_ascii_case("drain"));
     if args.wait && !drains {
         return Err(Failure::usage("--wait needs --availability drain"));
     }
-    // Asked before the drain stops them. Older daemons do not have this route.
+    // List the tasks before the drain stops them. Older daemons do not have this route.
     let tasks = if drains { active_tasks(cx, &args.node).await.unwrap_or_default() } else { Vec::new() };
     change(cx, &args.node, |spec| {
         if let Some(word) = &args.availability {
@@ -64,7 +64,7 @@ async fn active_tasks(cx: &Context, node: &str) -> Result<Vec<ActiveTask>, Failu
 }
 
 async fn wait_until_empty(cx: &Context, node: &str) -> Result<(), Failure> {
-    let mut board = Board::new(cx.printer, Mode::Auto, "Draining");
+    let mut board = ProgressBoard::new(cx.printer, Mode::Auto, "Draining");
     let result = async {
         loop {
             let left = active_tasks(cx, node).await?.len();
@@ -72,7 +72,7 @@ async fn wait_until_empty(cx: &Context, node: &str) -> Result<(), Failure> {
                 node,
                 node,
                 &format!("tasks left: {left}"),
-                if left == 0 { Step::Done } else { Step::Working },
+                if left == 0 { ProgressStatus::Done } else { ProgressStatus::Working },
                 None,
             );
             if left == 0 {
@@ -82,7 +82,7 @@ async fn wait_until_empty(cx: &Context, node: &str) -> Result<(), Failure> {
                 return Err(Failure::new(format!("node {node} is down, so its tasks may still be running")));
             }
             board.tick();
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     }
     .await;

@@ -6,49 +6,49 @@ use std::{
 };
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
-    progress::{Board, Mode, Step},
+    progress::{Mode, ProgressBoard, ProgressStatus},
 };
 use hoist_docker::dto::{service as dto, task::Task};
 use serde_json::json;
 
-use super::{ls, only};
+use super::{ls, single_filter};
 
 /// The time between two checks.
-const PAUSE: Duration = Duration::from_millis(200);
-/// How long a task that has ended may have no successor before this is considered final.
-const GRACE: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long to wait for an exited task to be replaced before treating the exit as final.
+const REPLACEMENT_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// How long tasks are monitored if the service does not set a time.
-const MONITOR: Duration = Duration::from_secs(5);
+const DEFAULT_MONITOR_PERIOD: Duration = Duration::from_secs(5);
 
 /// The result of one check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Look {
+struct ConvergenceStatus {
     /// The newest task of each slot by name: its state, and whether it has reached the wanted one.
     places: BTreeMap<String, (String, bool)>,
     wanted: usize,
     there: usize,
     /// The number of running tasks with an older definition.
     old: usize,
-    /// Why a task has ended for good.
+    /// Why a task has exited and will not be replaced.
     dead: Option<String>,
 }
 
 /// Waits until all tasks have been running for the service's monitoring time, or have completed.
 ///
 /// # Errors
-/// When the update was paused or rolled back, or a task ended for good.
+/// When the update was paused or rolled back, or a task exited and is not replaced.
 #[hoist_toolbox::boxed(local)]
-pub async fn wait(cx: &Context, id: &str, quiet: bool) -> Outcome {
-    let mut board = Board::new(cx.printer, if quiet { Mode::Quiet } else { Mode::Auto }, "Converging");
+pub async fn wait(cx: &Context, id: &str, quiet: bool) -> CommandResult {
+    let mut board = ProgressBoard::new(cx.printer, if quiet { Mode::Quiet } else { Mode::Auto }, "Converging");
     let rolling_back = |service: &dto::Service| state(service).starts_with("rollback");
     let mut asked_back = None;
     let (mut steady_since, mut dead_since) = (None::<Instant>, None::<Instant>);
     loop {
-        let Some(service) = ls::list(cx, Some(only("id", id))).await?.into_iter().next() else {
+        let Some(service) = ls::list(cx, Some(single_filter("id", id))).await?.into_iter().next() else {
             board.finish();
-            return Err(Failure::new("the service was removed meanwhile"));
+            return Err(Failure::new("the service was removed while waiting for it"));
         };
         let asked_back = *asked_back.get_or_insert_with(|| rolling_back(&service));
         let job = service.spec.mode.replicated_job.is_some() || service.spec.mode.global_job.is_some();
@@ -72,7 +72,7 @@ pub async fn wait(cx: &Context, id: &str, quiet: bool) -> Outcome {
         let updating = matches!(state(&service), "updating" | "rollback_started");
         let steady = look.there >= look.wanted && look.old == 0 && !updating;
         let monitor = service.spec.update_config.as_ref().map(|config| config.monitor).filter(|monitor| *monitor > 0);
-        let monitor = monitor.map_or(MONITOR, |nanos| Duration::from_nanos(nanos.unsigned_abs()));
+        let monitor = monitor.map_or(DEFAULT_MONITOR_PERIOD, |nanos| Duration::from_nanos(nanos.unsigned_abs()));
         if !steady {
             steady_since = None;
         } else if job || steady_since.get_or_insert_with(Instant::now).elapsed() >= monitor {
@@ -86,7 +86,9 @@ pub async fn wait(cx: &Context, id: &str, quiet: bool) -> Outcome {
             return Ok(Exit::OK);
         }
         match &look.dead {
-            Some(why) if !updating && dead_since.get_or_insert_with(Instant::now).elapsed() >= GRACE => {
+            Some(why)
+                if !updating && dead_since.get_or_insert_with(Instant::now).elapsed() >= REPLACEMENT_GRACE_PERIOD =>
+            {
                 board.finish();
                 return Err(Failure::new(why.clone()).hint(format!("see hoist service ps --no-trunc {name}")));
             }
@@ -94,7 +96,7 @@ pub async fn wait(cx: &Context, id: &str, quiet: bool) -> Outcome {
             None => dead_since = None,
         }
         board.tick();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -102,7 +104,7 @@ fn state(service: &dto::Service) -> &str {
     service.update_status.as_ref().map_or("", |update| &update.state)
 }
 
-async fn look(cx: &Context, service: &dto::Service, job: bool) -> Result<Look, Failure> {
+async fn look(cx: &Context, service: &dto::Service, job: bool) -> Result<ConvergenceStatus, Failure> {
     let tasks = |filter: serde_json::Value| cx.client.get("/tasks").query("filters", filter.to_string());
     let all: Vec<Task> = tasks(json!({ "service": [service.id] })).answer().await?;
     let current: Vec<Task> = tasks(json!({ "service": [service.id], "_up-to-date": ["true"] })).answer().await?;
@@ -110,13 +112,13 @@ async fn look(cx: &Context, service: &dto::Service, job: bool) -> Result<Look, F
     Ok(judge(service, &all, &current, job))
 }
 
-fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: bool) -> Look {
+fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: bool) -> ConvergenceStatus {
     let wanted_now =
         |task: &&Task| matches!(task.desired_state.as_str(), "ready" | "accepted" | "running" | "complete");
     let status = service.service_status.clone().unwrap_or_default();
-    let mut look = Look::default();
+    let mut look = ConvergenceStatus::default();
     let mut newest: BTreeMap<(u32, &str), &Task> = BTreeMap::new();
-    // A task on a node that is down has a successor, or does not count.
+    // A task on a node that is down has been replaced, or does not count.
     for task in
         all.iter().filter(|task| current.contains(&task.id) && task.status.state != "orphaned").filter(wanted_now)
     {
@@ -126,9 +128,9 @@ fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: 
         }
     }
     look.wanted = match &service.spec.mode {
-        dto::Mode { replicated: Some(replicated), .. } => replicated.replicas.unwrap_or(1) as usize,
-        dto::Mode { replicated_job: Some(job), .. } => job.total_completions.unwrap_or(1) as usize,
-        dto::Mode { global: Some(_), .. } => (status.desired_tasks as usize).max(1),
+        dto::ServiceModeConfig { replicated: Some(replicated), .. } => replicated.replicas.unwrap_or(1) as usize,
+        dto::ServiceModeConfig { replicated_job: Some(job), .. } => job.total_completions.unwrap_or(1) as usize,
+        dto::ServiceModeConfig { global: Some(_), .. } => (status.desired_tasks as usize).max(1),
         _ => (status.desired_tasks + status.completed_tasks).max(1) as usize,
     };
     look.old = all
@@ -154,14 +156,14 @@ fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: 
     look
 }
 
-fn show(board: &mut Board, look: &Look) {
+fn show(board: &mut ProgressBoard, look: &ConvergenceStatus) {
     let done = look.there.min(look.wanted);
-    let step = if done == look.wanted { Step::Done } else { Step::Working };
+    let step = if done == look.wanted { ProgressStatus::Done } else { ProgressStatus::Working };
     board.set("", "overall progress", &format!("{done} out of {} tasks", look.wanted), step, None);
     // With many tasks, the overall progress is enough.
     if look.places.len() <= 20 {
         for (name, (said, there)) in &look.places {
-            board.set(name, name, said, if *there { Step::Done } else { Step::Working }, None);
+            board.set(name, name, said, if *there { ProgressStatus::Done } else { ProgressStatus::Working }, None);
         }
     }
 }
@@ -177,10 +179,10 @@ mod tests {
     }
 
     #[test]
-    fn old_tasks_and_dead_ones_are_seen() {
+    fn convergence_check_detects_outdated_and_failed_tasks() {
         let mut service = dto::Service::default();
         service.spec.name = "web".into();
-        service.spec.mode.replicated = Some(dto::Replicated { replicas: Some(2) });
+        service.spec.mode.replicated = Some(dto::ReplicatedMode { replicas: Some(2) });
         let all = [
             task("a", 1, "running", "running"),
             task("b", 2, "running", "running"),

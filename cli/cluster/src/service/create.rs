@@ -2,8 +2,8 @@
 
 use hoist_args::service::CreateArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome, credentials,
-    spec::{self, Surroundings},
+    CommandResult, Context, Exit, credentials,
+    spec::{self, CallerEnvironment},
 };
 use hoist_docker::dto::service as dto;
 
@@ -11,9 +11,9 @@ use super::{converge, files, image};
 
 /// Creates a service, prints its ID, and waits until it has converged.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     let files = files(cx, !args.secret.is_empty(), !args.config.is_empty()).await?;
-    let mut spec = spec::service::create(&args, &files, &Surroundings::real())?;
+    let mut spec = spec::service::create(&args, &files, &CallerEnvironment::from_process())?;
     let auth = match args.shared.with_registry_auth {
         true => credentials::header_for(cx, &args.image)?,
         false => None,
@@ -21,7 +21,7 @@ pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
     if !args.shared.no_resolve_image {
         image::resolve(cx, &mut spec).await;
     }
-    let created: dto::Created =
+    let created: dto::ServiceCreateResponse =
         cx.client.post("/services/create").header_opt("x-registry-auth", auth).json(&spec)?.answer().await?;
     for warning in created.warnings.iter().flatten() {
         cx.printer.warn(warning);

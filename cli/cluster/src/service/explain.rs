@@ -2,20 +2,20 @@
 
 use hoist_args::service::ExplainArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     failure::Failure,
-    format::{Kind, inspect},
+    format::{ApiObjectKind, inspect},
 };
 use hoist_docker::dto::task::Task;
 use hoist_proto::unit;
 use serde_json::Value;
 
-use super::{get, only};
+use super::{get, single_filter};
 
 /// Explains why a task runs where it does, or why it waits.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ExplainArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ExplainArgs) -> CommandResult {
     let id = find(cx, &args.task).await?;
     let asked = cx.client.get(format!("/hoist/v1/tasks/{}/explain", path_segment(&id))).read::<Value>().await;
     let found = match asked.map_err(Failure::from) {
@@ -23,7 +23,7 @@ pub async fn run(cx: &Context, args: ExplainArgs) -> Outcome {
         other => other?,
     };
     if args.json {
-        cx.printer.text(inspect::render(None, vec![(Kind::Other, found)])?)?;
+        cx.printer.text(inspect::render(None, vec![(ApiObjectKind::Other, found)])?)?;
         return Ok(Exit::OK);
     }
     cx.printer.text(text(&found))?;
@@ -43,7 +43,8 @@ async fn find(cx: &Context, name: &str) -> Result<String, Failure> {
     let Some((service, slot)) = name.rsplit_once('.') else { return Ok(name.to_owned()) };
     let Ok(slot) = slot.parse::<u32>() else { return Ok(name.to_owned()) };
     let service = get(cx, service).await?;
-    let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", only("service", &service.id)).answer().await?;
+    let mut tasks: Vec<Task> =
+        cx.client.get("/tasks").query("filters", single_filter("service", &service.id)).answer().await?;
     tasks.retain(|task| task.slot == slot);
     tasks.sort_by(|a, b| a.created_at.cmp(&b.created_at));
     let newest = tasks.pop().ok_or_else(|| Failure::new(format!("task {name} does not exist")))?;

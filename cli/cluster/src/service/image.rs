@@ -6,7 +6,7 @@ use hoist_cli_base::{Context, client::path_segment, credentials};
 use hoist_docker::dto::service as dto;
 
 /// How long to wait for a registry. Nodes can also find the image by its name alone.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Pins the image to the digest that its name currently has at the registry. If that is unknown, prints a message and
 /// keeps the name.
@@ -19,7 +19,7 @@ pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
     let auth = credentials::header_for(cx, &container.image).ok().flatten();
     let path = format!("/distribution/{}/json", path_segment(&container.image));
     let found = cx.client.get(path).header_opt("x-registry-auth", auth).read::<serde_json::Value>();
-    let Ok(Ok(found)) = tokio::time::timeout(PATIENCE, found).await else {
+    let Ok(Ok(found)) = tokio::time::timeout(REGISTRY_TIMEOUT, found).await else {
         cx.printer.say(format!(
             "cannot get the digest of image {} from a registry; each node will use the image that it has or finds \
             under this name, which may differ",

@@ -2,11 +2,11 @@
 
 use hoist_args::service::InspectArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
-    each::{gather, inspected},
+    each::{gather, print_inspected},
     failure::Failure,
-    format::Kind,
+    format::ApiObjectKind,
 };
 use hoist_docker::dto::{network::Network, service as dto};
 use hoist_toolbox::json;
@@ -15,7 +15,7 @@ use super::{hint, path, pretty};
 
 /// Shows the details of services.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     if args.pretty && args.format.as_deref().is_some_and(|format| !format.is_empty()) {
         return Err(Failure::new("--format is incompatible with human friendly format"));
     }
@@ -27,7 +27,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
     })
     .await;
     if !args.pretty {
-        return inspected(cx, args.format.as_deref(), Kind::Service, found, &failures);
+        return print_inspected(cx, args.format.as_deref(), ApiObjectKind::Service, found, &failures);
     }
     for value in found {
         let mut service: dto::Service = json::from_value(&value)?;

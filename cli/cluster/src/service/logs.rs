@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use hoist_args::service::LogsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::{ClientError, path_segment},
     failure::Failure,
     format::time,
-    stream::{Arrival, Wire},
+    stream::{IncomingMessage, SessionProtocol},
 };
 use hoist_docker::dto::{service as dto, task::Task};
 use http_body_util::BodyExt;
@@ -18,13 +18,13 @@ use super::{hint, node_names, path};
 
 /// Shows the output of a service's tasks, or of a single task.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LogsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
     if args.tail != "all" && args.tail.parse::<i64>().is_err() {
         return Err(Failure::new(format!("invalid value {:?} for --tail: expected a number or all", args.tail)));
     }
     let since = args.since.as_deref().map(|text| time::parse("since", text)).transpose()?;
     let (base, tty, service) = target(cx, &args.name).await?;
-    let names = Names::load(cx, &service, &args).await;
+    let names = LogPrefixNames::load(cx, &service, &args).await;
     let response = cx
         .client
         .get(format!("{base}/logs"))
@@ -38,7 +38,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Outcome {
         .query_opt("since", since)
         .send()
         .await?;
-    let wire = Wire::Container { id: String::new(), multiplexed: !tty };
+    let wire = SessionProtocol::Container { id: String::new(), multiplexed: !tty };
     let mut body = response.into_body();
     let mut buffer = BytesMut::new();
     let mut width = 0;
@@ -46,14 +46,14 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Outcome {
         let data: Bytes = frame.map_err(ClientError::Broken)?.into_data().unwrap_or_default();
         buffer.extend_from_slice(&data);
         if args.raw || tty {
-            wire.pass_on(&mut buffer, cx.printer)?;
+            wire.forward_output(&mut buffer, cx.printer)?;
             continue;
         }
         while let Some(arrival) = wire.take(&mut buffer).map_err(|_| Failure::new("the daemon sent invalid data"))? {
             let (line, err) = match &arrival {
-                Arrival::Stdout(line) => (line, false),
-                Arrival::Stderr(line) => (line, true),
-                Arrival::Event(_) => continue,
+                IncomingMessage::Stdout(line) => (line, false),
+                IncomingMessage::Stderr(line) => (line, true),
+                IncomingMessage::Event(_) => continue,
             };
             let shown = names.show(line, &args, &mut width);
             if err { cx.printer.raw_err(&shown)? } else { cx.printer.raw(&shown)? }
@@ -80,16 +80,16 @@ async fn target(cx: &Context, name: &str) -> Result<(String, bool, dto::Service)
 }
 
 /// The names of the service and the nodes, and the slots of its tasks.
-struct Names {
+struct LogPrefixNames {
     service: String,
     slots: BTreeMap<String, u32>,
     nodes: BTreeMap<String, String>,
 }
 
-impl Names {
+impl LogPrefixNames {
     async fn load(cx: &Context, service: &dto::Service, args: &LogsArgs) -> Self {
         let nodes = if args.no_resolve { BTreeMap::new() } else { node_names(cx).await };
-        let filter = super::only("service", &service.id);
+        let filter = super::single_filter("service", &service.id);
         let tasks: Vec<Task> = cx.client.get("/tasks").query("filters", filter).answer().await.unwrap_or_default();
         let slots = tasks.into_iter().map(|task| (task.id, task.slot)).collect::<BTreeMap<_, _>>();
         let service = if args.no_resolve { service.id.clone() } else { service.spec.name.clone() };

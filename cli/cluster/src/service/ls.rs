@@ -2,14 +2,14 @@
 
 use hoist_args::service::LsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
     failure::Failure,
-    format::{List, Row, short},
+    format::{ListLayout, ListRow, short_id},
 };
 use hoist_docker::dto::service as dto;
 
-const LIST: List<'_> = List {
+const SERVICE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -26,16 +26,16 @@ const LIST: List<'_> = List {
 
 /// Lists services.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
     show(cx, filters(&args.filters)?, args.format.format.as_deref(), args.quiet).await
 }
 
 /// Lists the services that match the filters.
 #[hoist_toolbox::boxed(local)]
-pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, quiet: bool) -> Outcome {
+pub async fn show(cx: &Context, filters: Option<String>, format: Option<&str>, quiet: bool) -> CommandResult {
     let services = list(cx, filters).await?;
     let rows = services.iter().map(row).collect();
-    LIST.print(cx.printer, format, quiet, false, rows)?;
+    SERVICE_LIST.print(cx.printer, format, quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
@@ -48,12 +48,12 @@ pub async fn list(cx: &Context, filters: Option<String>) -> Result<Vec<dto::Serv
     Ok(services)
 }
 
-fn row(service: &dto::Service) -> Row {
+fn row(service: &dto::Service) -> ListRow {
     let spec = &service.spec;
     let mode = mode(&spec.mode);
     let image = spec.task_template.container_spec.as_ref().map(|container| container.image.as_str());
-    Row::new()
-        .set("ID", short(&service.id, false))
+    ListRow::new()
+        .set("ID", short_id(&service.id, false))
         .set("Name", spec.name.clone())
         .set("Mode", mode)
         .set("Replicas", replicas(service))
@@ -63,11 +63,11 @@ fn row(service: &dto::Service) -> Row {
 }
 
 /// Returns a service's mode in Docker's terms.
-pub fn mode(mode: &dto::Mode) -> &'static str {
+pub fn mode(mode: &dto::ServiceModeConfig) -> &'static str {
     match mode {
-        dto::Mode { global: Some(_), .. } => "global",
-        dto::Mode { replicated_job: Some(_), .. } => "replicated job",
-        dto::Mode { global_job: Some(_), .. } => "global job",
+        dto::ServiceModeConfig { global: Some(_), .. } => "global",
+        dto::ServiceModeConfig { replicated_job: Some(_), .. } => "replicated job",
+        dto::ServiceModeConfig { global_job: Some(_), .. } => "global job",
         _ => "replicated",
     }
 }
@@ -77,11 +77,11 @@ fn replicas(service: &dto::Service) -> String {
     let (running, desired, completed) = (status.running_tasks, status.desired_tasks, status.completed_tasks);
     let most = service.spec.task_template.placement.as_ref().map_or(0, |placement| placement.max_replicas);
     match &service.spec.mode {
-        dto::Mode { replicated_job: Some(job), .. } => {
+        dto::ServiceModeConfig { replicated_job: Some(job), .. } => {
             let total = job.total_completions.unwrap_or(1);
             format!("{running}/{desired} ({completed}/{total} completed)")
         }
-        dto::Mode { global_job: Some(_), .. } => {
+        dto::ServiceModeConfig { global_job: Some(_), .. } => {
             format!("{running}/{desired} ({completed}/{} completed)", desired + completed)
         }
         _ if most > 0 => format!("{running}/{desired} (max {most} per node)"),
@@ -89,7 +89,7 @@ fn replicas(service: &dto::Service) -> String {
     }
 }
 
-/// Returns an image's name without its digest, which means little to people. The digest remains if there is no tag.
+/// Returns an image's name without its digest, which means little to users. The digest remains if there is no tag.
 pub fn plain_image(image: &str) -> &str {
     match image.split_once('@') {
         Some((name, _)) if name.rsplit('/').next().is_some_and(|last| last.contains(':')) => name,

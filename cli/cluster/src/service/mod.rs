@@ -18,7 +18,7 @@ pub mod update;
 use std::collections::BTreeMap;
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec};
-use hoist_docker::dto::{file::File, service as dto};
+use hoist_docker::dto::{file::SecretOrConfig, service as dto};
 use hoist_toolbox::suggest;
 use serde_json::json;
 
@@ -50,11 +50,11 @@ pub async fn hint(cx: &Context, failure: Failure, name: &str) -> Failure {
 }
 
 /// Returns the IDs of all secrets and configs by name, each only if the flags use any.
-async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::service::Files, Failure> {
-    let mut files = spec::service::Files::default();
+async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::service::SecretAndConfigIds, Failure> {
+    let mut files = spec::service::SecretAndConfigIds::default();
     for (wanted, path, ids) in [(secrets, "/secrets", &mut files.secrets), (configs, "/configs", &mut files.configs)] {
         if wanted {
-            let all: Vec<File> = cx.client.get(path).answer().await?;
+            let all: Vec<SecretOrConfig> = cx.client.get(path).answer().await?;
             ids.extend(all.into_iter().map(|file| (file.spec.name, file.id)));
         }
     }
@@ -77,7 +77,7 @@ async fn post(
     rollback: bool,
     auth: Option<String>,
 ) -> Result<(), Failure> {
-    let updated: dto::Updated = cx
+    let updated: dto::ServiceUpdateResponse = cx
         .client
         .post(format!("/services/{}/update", service.id))
         .query("version", service.version.index.to_string())
@@ -93,6 +93,6 @@ async fn post(
 }
 
 /// Returns a filter with a single value.
-fn only(key: &str, value: &str) -> String {
+fn single_filter(key: &str, value: &str) -> String {
     json!({ key: [value] }).to_string()
 }

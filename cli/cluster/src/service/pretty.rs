@@ -14,7 +14,7 @@ use super::ls;
 
 /// Formats a service's main settings, one per line.
 pub fn pretty(service: &dto::Service) -> String {
-    let mut out = Text::default();
+    let mut out = PrettyOutput::default();
     let spec = &service.spec;
     out.line(format!("ID:\t\t{}", service.id));
     out.line(format!("Name:\t\t{}", spec.name));
@@ -70,9 +70,9 @@ pub fn pretty(service: &dto::Service) -> String {
 }
 
 #[derive(Default)]
-struct Text(String);
+struct PrettyOutput(String);
 
-impl Text {
+impl PrettyOutput {
     fn line(&mut self, line: impl AsRef<str>) {
         self.0.push_str(line.as_ref());
         self.0.push('\n');
@@ -98,7 +98,7 @@ impl Text {
     }
 }
 
-fn placement(out: &mut Text, task: &dto::TaskSpec) {
+fn placement(out: &mut PrettyOutput, task: &dto::TaskSpec) {
     let placement = task.placement.clone().unwrap_or_default();
     out.line("Placement:");
     if !placement.constraints.is_empty() {
@@ -122,7 +122,7 @@ fn span(nanos: i64) -> String {
     unit::format_duration(Duration::from_nanos(nanos.unsigned_abs()))
 }
 
-fn rolling(out: &mut Text, title: &str, order: &str, config: Option<&dto::UpdateConfig>) {
+fn rolling(out: &mut PrettyOutput, title: &str, order: &str, config: Option<&dto::UpdateConfig>) {
     let Some(config) = config else { return };
     out.line(format!("{title}:"));
     out.line(format!(" Parallelism:\t{}", config.parallelism));
@@ -137,7 +137,7 @@ fn rolling(out: &mut Text, title: &str, order: &str, config: Option<&dto::Update
     out.line(format!(" {order} {}", config.order));
 }
 
-fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
+fn container_spec(out: &mut PrettyOutput, spec: &dto::ContainerSpec) {
     out.line("ContainerSpec:");
     out.line(format!(" Image:\t\t{}", spec.image));
     out.words("Command", &spec.command);
@@ -194,7 +194,7 @@ fn container_spec(out: &mut Text, spec: &dto::ContainerSpec) {
     files("Secrets", spec.secrets.iter().map(|secret| (&secret.file, &secret.secret_name)).collect());
 }
 
-fn resources(out: &mut Text, resources: Option<&dto::Resources>) {
+fn resources(out: &mut PrettyOutput, resources: Option<&dto::Resources>) {
     out.line("Resources:");
     let resources = resources.cloned().unwrap_or_default();
     let cpus = |nanos: i64| nanos as f64 / 1e9;

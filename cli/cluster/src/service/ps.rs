@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use hoist_args::service::{PsArgs, TaskList};
+use hoist_args::service::{PsArgs, TaskListFlags};
 use hoist_cli_base::{
-    Context, Exit, Outcome, client,
+    CommandResult, Context, Exit, client,
     failure::Failure,
-    format::{List, Row, time},
+    format::{ListLayout, ListRow, time},
 };
 use hoist_docker::dto::{service as dto, task::Task};
 use hoist_toolbox::json;
@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::{get, ls, node_names};
 
-const LIST: List<'_> = List {
+const TASK_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "ID"),
         ("Name", "NAME"),
@@ -33,8 +33,8 @@ const LIST: List<'_> = List {
 
 /// Lists the tasks of services.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
-    let mut filter = own_filters(&args.list)?;
+pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
+    let mut filter = user_filters(&args.list)?;
     let mut failures = Vec::new();
     for name in &args.services {
         match get(cx, name).await {
@@ -52,14 +52,18 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
 }
 
 /// Returns the filters of `--filter`.
-pub fn own_filters(list: &TaskList) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+pub fn user_filters(list: &TaskListFlags) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let filter = client::filters(&list.filters)?.unwrap_or_else(|| "{}".to_owned());
     Ok(json::from_str(&filter)?)
 }
 
 /// Shows the tasks that match the filters; returns their number.
 #[hoist_toolbox::boxed(local)]
-pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &TaskList) -> Result<usize, Failure> {
+pub async fn show(
+    cx: &Context,
+    filter: &BTreeMap<String, Vec<String>>,
+    list: &TaskListFlags,
+) -> Result<usize, Failure> {
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?;
     let services: Vec<dto::Service> = cx.client.get("/services").answer().await?;
     let nodes = if list.no_resolve { BTreeMap::new() } else { node_names(cx).await };
@@ -85,15 +89,15 @@ pub async fn show(cx: &Context, filter: &BTreeMap<String, Vec<String>>, list: &T
         let node = nodes.get(&task.node_id).unwrap_or(&task.node_id).clone();
         rows.push(row(task, shown, node, list.no_trunc));
     }
-    LIST.print(cx.printer, list.format.format.as_deref(), list.quiet, list.no_trunc, rows)?;
+    TASK_LIST.print(cx.printer, list.format.format.as_deref(), list.quiet, list.no_trunc, rows)?;
     Ok(tasks.len())
 }
 
-fn row(task: &Task, name: String, node: String, whole: bool) -> Row {
+fn row(task: &Task, name: String, node: String, whole: bool) -> ListRow {
     let image = task.spec.container_spec.as_ref().map(|container| container.image.clone()).unwrap_or_default();
     let id = if whole { task.id.clone() } else { task.id.chars().take(12).collect() };
     let since = task.status.timestamp.parse::<Timestamp>().map_or(0, Timestamp::as_second);
-    Row::new()
+    ListRow::new()
         .set("ID", id)
         .set("Name", name)
         .set("Image", if whole { image.clone() } else { ls::plain_image(&image).to_owned() })

@@ -1,13 +1,13 @@
 //! `hoist service rebalance`
 
 use hoist_args::service::RebalanceArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
+use hoist_cli_base::{CommandResult, Context, Exit};
 
 use super::{converge, get, hint};
 
 /// Moves a service's tasks from nodes with many of them to nodes with fewer.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: RebalanceArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RebalanceArgs) -> CommandResult {
     let mut exit = Exit::OK;
     for name in &args.services {
         let service = get(cx, name).await?;

@@ -1,13 +1,13 @@
 //! `hoist service rm`
 
-use hoist_args::service::NamesArgs;
-use hoist_cli_base::{Context, Outcome, each::each};
+use hoist_args::service::ServiceNamesArgs;
+use hoist_cli_base::{CommandResult, Context, each::each};
 
 use super::{hint, path};
 
 /// Removes services.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: NamesArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ServiceNamesArgs) -> CommandResult {
     each(cx, &args.services, |name| async move {
         match cx.client.delete(path(name)).done().await {
             Ok(()) => Ok(name.to_owned()),

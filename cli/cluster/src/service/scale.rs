@@ -1,13 +1,13 @@
 //! `hoist service scale`
 
 use hoist_args::service::ScaleArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 
 use super::{converge, get, post};
 
 /// Sets the number of tasks of services.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ScaleArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ScaleArgs) -> CommandResult {
     let mut wanted = Vec::new();
     for text in &args.services {
         let pair = text.split_once('=').and_then(|(name, count)| Some((name, count.parse::<u64>().ok()?)));

@@ -2,17 +2,17 @@
 
 use hoist_args::service::UpdateArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     credentials,
-    spec::{self, Surroundings},
+    spec::{self, CallerEnvironment},
 };
 
 use super::{converge, files, get, image, post};
 
 /// Updates a service, and waits until it has converged.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, mut args: UpdateArgs) -> Outcome {
+pub async fn run(cx: &Context, mut args: UpdateArgs) -> CommandResult {
     let service = get(cx, &args.service).await?;
     let mut changed = service.spec.clone();
     if args.rollback {
@@ -26,7 +26,7 @@ pub async fn run(cx: &Context, mut args: UpdateArgs) -> Outcome {
             }
         }
         let files = files(cx, !args.secret_add.is_empty(), !args.config_add.is_empty()).await?;
-        spec::service::update(&mut changed, &args, &files, &Surroundings::real())?;
+        spec::service::update(&mut changed, &args, &files, &CallerEnvironment::from_process())?;
         let image = changed.task_template.container_spec.as_ref().map(|spec| spec.image.clone()).unwrap_or_default();
         let auth = match args.shared.with_registry_auth {
             true => credentials::header_for(cx, &image)?,

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use hoist_args::swarm::CaArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 
 use super::{inspect, nanoseconds, put};
 
-const PAUSE: Duration = Duration::from_millis(300);
+const ROTATION_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Shows the root certificate, or replaces it and waits until all nodes have new certificates.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CaArgs) -> Outcome {
+pub async fn run(cx: &Context, args: CaArgs) -> CommandResult {
     if !args.external_ca.is_empty() {
         return Err(Failure::new("--external-ca is not supported: the cluster issues its own certificates"));
     }
@@ -54,7 +54,7 @@ pub async fn run(cx: &Context, args: CaArgs) -> Outcome {
             if swarm["RootRotationInProgress"] != true {
                 break;
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
         }
     }
     cx.printer.text(swarm["TLSInfo"]["TrustRoot"].as_str().unwrap_or_default())?;

@@ -1,12 +1,12 @@
 //! `hoist swarm join`
 
 use hoist_args::swarm::JoinArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
+use hoist_cli_base::{CommandResult, Context, Exit};
 use serde_json::json;
 
 /// Joins a cluster.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: JoinArgs) -> Outcome {
+pub async fn run(cx: &Context, args: JoinArgs) -> CommandResult {
     let body = json!({
         "ListenAddr": args.listen_addr,
         "AdvertiseAddr": args.advertise_addr.unwrap_or_default(),

@@ -9,7 +9,7 @@ pub mod token;
 pub mod unlock;
 pub mod update;
 
-use hoist_args::swarm::Settings;
+use hoist_args::swarm::SwarmSettingsFlags;
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_proto::unit;
 use serde_json::{Value, json};
@@ -32,7 +32,7 @@ pub async fn put(cx: &Context, swarm: &Value, flags: &[&str]) -> Result<(), Fail
 }
 
 /// Applies the flags to a spec. Returns whether there were any.
-pub fn set(spec: &mut Value, settings: &Settings) -> Result<bool, Failure> {
+pub fn set(spec: &mut Value, settings: &SwarmSettingsFlags) -> Result<bool, Failure> {
     let mut changed = false;
     let mut put = |path: [&str; 2], value: Value| {
         spec[path[0]][path[1]] = value;
@@ -71,6 +71,6 @@ pub fn nanoseconds(flag: &str, text: &str) -> Result<i64, Failure> {
 }
 
 /// Returns an empty spec.
-pub fn blank() -> Value {
+pub fn empty_spec() -> Value {
     json!({})
 }

@@ -6,25 +6,25 @@ use std::{
     path::Path,
 };
 
-use hoist_args::swarm::{RestoreArgs, SaveArgs};
+use hoist_args::swarm::{SnapshotRestoreArgs, SnapshotSaveArgs};
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::{file_body, path_segment},
     failure::Failure,
 };
-use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY as KEY};
+use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY_HEADER as KEY};
 use hoist_link::UnlockKey;
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use serde_json::Value;
 
 /// Writes the cluster's whole state to an encrypted file.
 #[hoist_toolbox::boxed(local)]
-pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
+pub async fn save(cx: &Context, args: SnapshotSaveArgs) -> CommandResult {
     let given = args.key_file.as_deref().map(read_key).transpose()?;
     let key = given.clone().unwrap_or_else(UnlockKey::random);
     let request = cx.client.post("/hoist/v1/swarm/snapshot").header(KEY, key.to_string());
     let sealed = request.bytes().await?;
-    Replace::PRIVATE.write(&args.file, &sealed)?;
+    AtomicWrite::PRIVATE.write(&args.file, &sealed)?;
     if args.quiet {
         if given.is_none() {
             cx.printer.line(key.to_string())?;
@@ -41,7 +41,7 @@ pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
     }
     let images = images(cx).await?;
     let local: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Built).map(|(name, _)| &**name).collect();
+        images.iter().filter(|(_, found)| **found == ImageOrigin::Built).map(|(name, _)| &**name).collect();
     if !local.is_empty() {
         cx.printer.warn(format!(
             "the file does not contain images, and these images of services are not in a registry: {0}. Save them too: \
@@ -54,7 +54,7 @@ pub async fn save(cx: &Context, args: SaveArgs) -> Outcome {
 
 /// The origin of a service's image on this machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum ImageOrigin {
     Missing,
     Pulled,
     /// Built or loaded here. If it is lost, it cannot be pulled again.
@@ -62,7 +62,7 @@ enum Found {
 }
 
 /// Returns the origin of each service's image.
-async fn images(cx: &Context) -> Result<BTreeMap<String, Found>, Failure> {
+async fn images(cx: &Context) -> Result<BTreeMap<String, ImageOrigin>, Failure> {
     let services: Vec<Service> = cx.client.get("/services").answer().await?;
     let mut images = BTreeMap::new();
     for service in services {
@@ -72,9 +72,11 @@ async fn images(cx: &Context) -> Result<BTreeMap<String, Found>, Failure> {
         }
         let image = cx.client.get(format!("/images/{}/json", path_segment(&name))).read::<Value>().await;
         let found = match image.map_err(Failure::from) {
-            Ok(image) if image["RepoDigests"].as_array().is_some_and(|digests| !digests.is_empty()) => Found::Pulled,
-            Ok(_) => Found::Built,
-            Err(failure) if failure.is_not_found() => Found::Missing,
+            Ok(image) if image["RepoDigests"].as_array().is_some_and(|digests| !digests.is_empty()) => {
+                ImageOrigin::Pulled
+            }
+            Ok(_) => ImageOrigin::Built,
+            Err(failure) if failure.is_not_found() => ImageOrigin::Missing,
             Err(failure) => return Err(failure),
         };
         images.insert(name, found);
@@ -84,7 +86,7 @@ async fn images(cx: &Context) -> Result<BTreeMap<String, Found>, Failure> {
 
 /// Restores the cluster from a file, with this machine as its only manager.
 #[hoist_toolbox::boxed(local)]
-pub async fn restore(cx: &Context, args: RestoreArgs) -> Outcome {
+pub async fn restore(cx: &Context, args: SnapshotRestoreArgs) -> CommandResult {
     let file = fs_err::tokio::File::open(&args.file).await?;
     let key = match args.key_file.as_deref() {
         Some(file) => read_key(file)?,
@@ -114,7 +116,7 @@ pub async fn restore(cx: &Context, args: RestoreArgs) -> Outcome {
     ))?;
     let images = images(cx).await?;
     let missing: Vec<&str> =
-        images.iter().filter(|(_, found)| **found == Found::Missing).map(|(name, _)| &**name).collect();
+        images.iter().filter(|(_, found)| **found == ImageOrigin::Missing).map(|(name, _)| &**name).collect();
     if !missing.is_empty() {
         cx.printer.warn(format!(
             "this machine does not have these images of services: {}. Load those that are not in a registry or on a \

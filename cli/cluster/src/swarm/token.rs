@@ -1,14 +1,14 @@
 //! `hoist swarm join-token`
 
 use hoist_args::swarm::JoinTokenArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use serde_json::Value;
 
 use super::{inspect, put};
 
 /// Shows how other machines can join, or rotates the token.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: JoinTokenArgs) -> Outcome {
+pub async fn run(cx: &Context, args: JoinTokenArgs) -> CommandResult {
     let flag = match args.role.as_str() {
         "worker" => "rotateWorkerToken",
         "manager" => "rotateManagerToken",
@@ -25,7 +25,7 @@ pub async fn run(cx: &Context, args: JoinTokenArgs) -> Outcome {
     if args.quiet {
         cx.printer.line(word(&swarm, &args.role))?;
     } else {
-        tell(cx, &swarm, &args.role).await?;
+        print_join_command(cx, &swarm, &args.role).await?;
     }
     Ok(Exit::OK)
 }
@@ -37,7 +37,7 @@ fn word<'a>(swarm: &'a Value, role: &str) -> &'a str {
 
 /// Prints the command with which another machine can join.
 #[hoist_toolbox::boxed(local)]
-pub async fn tell(cx: &Context, swarm: &Value, role: &str) -> Result<(), Failure> {
+pub async fn print_join_command(cx: &Context, swarm: &Value, role: &str) -> Result<(), Failure> {
     let info: Value = cx.client.get("/info").read().await?;
     let own = info["Swarm"]["NodeID"].as_str().unwrap_or_default();
     let managers = info["Swarm"]["RemoteManagers"].as_array().cloned().unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IsTerminal};
 
 use hoist_args::swarm::UnlockKeyArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use serde_json::{Value, json};
 
 use super::{inspect, put};
@@ -19,7 +19,7 @@ async fn key(cx: &Context) -> Result<String, Failure> {
 
 /// Prints the unlock key, with a reminder to store it.
 #[hoist_toolbox::boxed(local)]
-pub async fn tell(cx: &Context) -> Result<(), Failure> {
+pub async fn print_unlock_key(cx: &Context) -> Result<(), Failure> {
     let key = key(cx).await?;
     cx.printer.line(format!(
         "To unlock a swarm manager after it restarts, run the `hoist swarm unlock`\ncommand and provide the following key:\n\n    {key}\n\nPlease remember to store this key in a password manager, since without it you\nwill not be able to restart the manager."
@@ -28,7 +28,7 @@ pub async fn tell(cx: &Context) -> Result<(), Failure> {
 
 /// Shows or rotates the unlock key.
 #[hoist_toolbox::boxed(local)]
-pub async fn show(cx: &Context, args: UnlockKeyArgs) -> Outcome {
+pub async fn show(cx: &Context, args: UnlockKeyArgs) -> CommandResult {
     if args.rotate {
         let swarm = inspect(cx).await?;
         if swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] != true {
@@ -42,14 +42,14 @@ pub async fn show(cx: &Context, args: UnlockKeyArgs) -> Outcome {
     if args.quiet {
         cx.printer.line(key(cx).await?)?;
     } else {
-        tell(cx).await?;
+        print_unlock_key(cx).await?;
     }
     Ok(Exit::OK)
 }
 
 /// Unlocks a manager after a restart.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context) -> Outcome {
+pub async fn run(cx: &Context) -> CommandResult {
     if io::stdin().is_terminal() {
         cx.printer.raw_err(b"Enter unlock key: ")?;
     }

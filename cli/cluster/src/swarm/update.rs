@@ -1,13 +1,13 @@
 //! `hoist swarm update`
 
 use hoist_args::swarm::UpdateArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 
 use super::{inspect, put, set};
 
 /// Changes the cluster's settings.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: UpdateArgs) -> CommandResult {
     let mut swarm = inspect(cx).await?;
     let locked = swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true;
     if !set(&mut swarm["Spec"], &args.settings)? {
@@ -16,7 +16,7 @@ pub async fn run(cx: &Context, args: UpdateArgs) -> Outcome {
     put(cx, &swarm, &[]).await?;
     cx.printer.line("Swarm updated.")?;
     if args.settings.autolock == Some(true) && !locked {
-        super::unlock::tell(cx).await?;
+        super::unlock::print_unlock_key(cx).await?;
     }
     Ok(Exit::OK)
 }

@@ -3,23 +3,23 @@
 use std::path::{Path, PathBuf};
 
 use hoist_build::{
-    context::{Manifest, walk, write_files},
+    context::{ContextManifest, walk, write_files},
     dockerfile::{IgnoreFile, ignore_file_names},
 };
 use hoist_cli_base::{Context, client::reader_body, failure::Failure};
-use hoist_docker::dto::build::{BuildOrder, ContextAnswer, ContextRef};
+use hoist_docker::dto::build::{BuildRequestBody, ContextRef, ContextUploadResponse};
 use hoist_proto::unit;
 use hoist_toolbox::text_file;
 use tokio_util::io::SyncIoBridge;
 
-use super::View;
+use super::BuildView;
 
 /// A larger context is probably a mistake, so the user is told which files are large.
-const HUGE: u64 = 200 << 20;
+const LARGE_CONTEXT_BYTES: u64 = 200 << 20;
 
 /// The location of the main context.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
+pub enum ContextLocation {
     Directory(PathBuf),
     /// An archive or a Dockerfile on standard input.
     Stdin,
@@ -27,7 +27,7 @@ pub enum Source {
     Remote(String),
 }
 
-impl Source {
+impl ContextLocation {
     pub fn parse(text: &str) -> Self {
         let schemes = ["http://", "https://", "git://", "ssh://", "git@", "github.com/"];
         match text {
@@ -42,20 +42,20 @@ impl Source {
 #[allow(clippy::too_many_arguments)]
 pub async fn send_all(
     cx: &Context,
-    source: Source,
+    source: ContextLocation,
     file: Option<String>,
     inline: Option<String>,
     contexts: Vec<(String, String)>,
-    order: &mut BuildOrder,
+    order: &mut BuildRequestBody,
     sent: &mut Vec<String>,
-    view: &mut View,
+    view: &mut BuildView,
 ) -> Result<(), Failure> {
     order.dockerfile_name = "Dockerfile".to_owned();
     if let Some(text) = &inline {
         order.dockerfile.clone_from(text);
     }
     match source {
-        Source::Directory(dir) => {
+        ContextLocation::Directory(dir) => {
             let meta = fs_err::metadata(&dir).map_err(|error| {
                 Failure::from(error).hint("the last argument is the directory to build from: hoist build .")
             })?;
@@ -70,8 +70,8 @@ pub async fn send_all(
             order.context = Some(id);
             order.ignore = ignore_text;
         }
-        Source::Stdin => stdin(cx, file.as_deref(), order, sent).await?,
-        Source::Remote(url) => {
+        ContextLocation::Stdin => stdin(cx, file.as_deref(), order, sent).await?,
+        ContextLocation::Remote(url) => {
             let keep = order.args.get("BUILDKIT_CONTEXT_KEEP_GIT_DIR").is_some_and(|value| value == "1");
             let answer = remote(cx, &url, keep).await?;
             remote_file(cx, &answer.id, file.as_deref(), order).await?;
@@ -82,7 +82,7 @@ pub async fn send_all(
     for (name, place) in contexts {
         let context = if let Some(image) = place.strip_prefix("docker-image://") {
             ContextRef::Image(image.to_owned())
-        } else if let Source::Remote(url) = Source::parse(&place) {
+        } else if let ContextLocation::Remote(url) = ContextLocation::parse(&place) {
             let answer = remote(cx, &url, false).await?;
             sent.push(answer.id.clone());
             ContextRef::Sent(answer.id)
@@ -104,7 +104,7 @@ pub async fn send_all(
 }
 
 /// Lets the daemon fetch a context.
-async fn remote(cx: &Context, url: &str, keep_git_dir: bool) -> Result<ContextAnswer, Failure> {
+async fn remote(cx: &Context, url: &str, keep_git_dir: bool) -> Result<ContextUploadResponse, Failure> {
     let keep = if keep_git_dir { "1" } else { "0" };
     let request = cx.client.post("/hoist/v1/build/contexts/remote").query("url", url).query("keep-git-dir", keep);
     Ok(request.read().await?)
@@ -113,9 +113,9 @@ async fn remote(cx: &Context, url: &str, keep_git_dir: bool) -> Result<ContextAn
 /// Sends the directories of local caches like contexts. Those that do not exist yet are skipped.
 pub async fn send_caches(
     cx: &Context,
-    order: &mut BuildOrder,
+    order: &mut BuildRequestBody,
     sent: &mut Vec<String>,
-    view: &mut View,
+    view: &mut BuildView,
 ) -> Result<(), Failure> {
     let mut kept = Vec::new();
     for mut location in std::mem::take(&mut order.cache_from) {
@@ -137,7 +137,7 @@ pub async fn send_caches(
 }
 
 /// Reads the Dockerfile. Returns its path unless it came from standard input.
-fn dockerfile(dir: &Path, file: Option<&str>, order: &mut BuildOrder) -> Result<Option<PathBuf>, Failure> {
+fn dockerfile(dir: &Path, file: Option<&str>, order: &mut BuildRequestBody) -> Result<Option<PathBuf>, Failure> {
     if file == Some("-") {
         order.dockerfile = text_file::read_stdin()?;
         return Ok(None);
@@ -186,11 +186,11 @@ pub fn ignore_text(dir: &Path, dockerfile: Option<&Path>) -> Result<String, Fail
 }
 
 /// Sends the files of a directory that the daemon does not have yet.
-async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> Result<String, Failure> {
+async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut BuildView) -> Result<String, Failure> {
     let whole = fs_err::canonicalize(dir)?;
     let rules = IgnoreFile::parse(".dockerignore", ignore).map_err(|error| Failure::new(error.to_string()))?;
     let root = whole.clone();
-    let manifest: Manifest = tokio::task::spawn_blocking(move || walk(&root, &rules))
+    let manifest: ContextManifest = tokio::task::spawn_blocking(move || walk(&root, &rules))
         .await
         .map_err(|error| Failure::new(format!("cannot read the context: {error}")))?
         .map_err(|error| Failure::from_error(&error))?;
@@ -199,7 +199,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
     let body = serde_json::to_vec(&manifest)?;
     let request = cx.client.post("/hoist/v1/build/contexts").query("key", &key);
     let body = reader_body(std::io::Cursor::new(body));
-    let answer: ContextAnswer = request.stream(body, "application/json").read().await?;
+    let answer: ContextUploadResponse = request.stream(body, "application/json").read().await?;
     if answer.missing.is_empty() {
         return Ok(answer.id);
     }
@@ -212,7 +212,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
             _ => 0,
         })
         .sum();
-    if size > HUGE {
+    if size > LARGE_CONTEXT_BYTES {
         let largest: Vec<String> = manifest
             .largest(3)
             .into_iter()
@@ -241,14 +241,14 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut View) -> R
         }
         _ => done?,
     }
-    view.sent(size);
+    view.report_sent(size);
     Ok(answer.id)
 }
 
 async fn stdin(
     cx: &Context,
     file: Option<&str>,
-    order: &mut BuildOrder,
+    order: &mut BuildRequestBody,
     sent: &mut Vec<String>,
 ) -> Result<(), Failure> {
     use tokio::io::AsyncReadExt;
@@ -278,7 +278,7 @@ async fn stdin(
     }
     let body = reader_body(AsyncReadExt::chain(std::io::Cursor::new(start), input));
     let request = cx.client.post("/hoist/v1/build/contexts/tar").stream(body, "application/x-tar");
-    let answer: ContextAnswer = request.read().await?;
+    let answer: ContextUploadResponse = request.read().await?;
     sent.push(answer.id.clone());
     remote_file(cx, &answer.id, file, order).await?;
     order.context = Some(answer.id);
@@ -286,7 +286,7 @@ async fn stdin(
 }
 
 /// Fetches the Dockerfile of a context that only the daemon has.
-async fn remote_file(cx: &Context, id: &str, file: Option<&str>, order: &mut BuildOrder) -> Result<(), Failure> {
+async fn remote_file(cx: &Context, id: &str, file: Option<&str>, order: &mut BuildRequestBody) -> Result<(), Failure> {
     if !order.dockerfile.is_empty() {
         return Ok(());
     }

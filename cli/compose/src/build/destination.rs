@@ -2,34 +2,34 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_build::Push;
+use hoist_build::PushMode;
 use hoist_cli_base::failure::Failure;
 use hoist_docker::dto::{
-    build::OutputOrder,
-    build_output::{ImageAttributes, truth},
+    build::RequestedOutput,
+    build_output::{ImageAttributes, parse_bool_attribute},
 };
 use hoist_toolbox::suggest::{did_you_mean, nearest};
 
 /// An output: the request to the daemon, and the local path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Destination {
-    pub order: OutputOrder,
+pub struct OutputDestination {
+    pub order: RequestedOutput,
     /// `-` is standard output.
     pub path: Option<PathBuf>,
     /// Whether to unpack the archive to a directory.
     pub unpacked: bool,
 }
 
-impl Destination {
-    /// Creates an output that stays with the daemon.
-    pub fn there(order: OutputOrder) -> Self {
+impl OutputDestination {
+    /// Creates an output that is handled by the daemon and has no local path.
+    pub fn on_daemon(order: RequestedOutput) -> Self {
         Self { order, path: None, unpacked: false }
     }
 }
 
 /// Other flags that affect the outputs.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Wanted {
+pub struct OutputFlags {
     /// `--load`.
     pub load: bool,
     /// `--push`.
@@ -44,20 +44,20 @@ pub struct Wanted {
 ///
 /// # Errors
 /// Returns an error if a value is malformed or not supported.
-pub fn destinations(entries: &[String], wanted: Wanted) -> Result<Vec<Destination>, Failure> {
+pub fn destinations(entries: &[String], wanted: OutputFlags) -> Result<Vec<OutputDestination>, Failure> {
     let mut found = Vec::new();
     for entry in entries {
         let wrong = |what: String| Failure::usage(format!("invalid value '{entry}' for '--output': {what}"));
         found.push(destination(entry, wanted.epoch).map_err(wrong)?);
     }
-    let images = || found.iter().any(|destination| matches!(destination.order, OutputOrder::Image(_)));
+    let images = || found.iter().any(|destination| matches!(destination.order, RequestedOutput::Image(_)));
     if found.is_empty() || ((wanted.load || wanted.push) && !images()) {
-        found.push(Destination::there(OutputOrder::an_image(false)));
+        found.push(OutputDestination::on_daemon(RequestedOutput::stored_image(false)));
     }
     if wanted.push {
         for destination in &mut found {
-            if let OutputOrder::Image(how) = &mut destination.order {
-                how.push.get_or_insert(Push::Tag);
+            if let RequestedOutput::Image(how) = &mut destination.order {
+                how.push.get_or_insert(PushMode::Tag);
             }
         }
     }
@@ -66,7 +66,7 @@ pub fn destinations(entries: &[String], wanted: Wanted) -> Result<Vec<Destinatio
         if how.names.is_empty() && !wanted.named {
             return Err(Failure::usage("cannot push an image without a name").hint("name it with -t"));
         }
-        if how.push == Some(Push::Digest) && wanted.named {
+        if how.push == Some(PushMode::Digest) && wanted.named {
             return Err(Failure::usage("push-by-digest=true cannot be used with -t")
                 .hint("remove -t, and set name=… without a tag"));
         }
@@ -96,12 +96,12 @@ fn fields(line: &str) -> Vec<String> {
     fields
 }
 
-fn destination(entry: &str, epoch: bool) -> Result<Destination, String> {
+fn destination(entry: &str, epoch: bool) -> Result<OutputDestination, String> {
     if entry == "-" {
-        return Ok(Destination { order: OutputOrder::Tar, path: Some("-".into()), unpacked: false });
+        return Ok(OutputDestination { order: RequestedOutput::Tar, path: Some("-".into()), unpacked: false });
     }
     if !entry.contains('=') {
-        return Ok(Destination { order: OutputOrder::Local, path: Some(entry.into()), unpacked: false });
+        return Ok(OutputDestination { order: RequestedOutput::Local, path: Some(entry.into()), unpacked: false });
     }
     let (mut kind, mut path, mut tar) = (String::new(), None, true);
     let mut others = Vec::new();
@@ -110,7 +110,7 @@ fn destination(entry: &str, epoch: bool) -> Result<Destination, String> {
         match key.trim() {
             "type" => kind = value.to_owned(),
             "dest" => path = Some(PathBuf::from(value)),
-            "tar" => tar = truth(key, value)?,
+            "tar" => tar = parse_bool_attribute(key, value)?,
             key => others.push((key.to_owned(), value.to_owned())),
         }
     }
@@ -128,7 +128,7 @@ fn destination(entry: &str, epoch: bool) -> Result<Destination, String> {
                     "attestation-prefix is not supported: attestations are only attached to images".into()
                 }
                 _ => {
-                    let near = if files { Vec::new() } else { nearest(key, ImageAttributes::KEYS) };
+                    let near = if files { Vec::new() } else { nearest(key, ImageAttributes::SUPPORTED_KEYS) };
                     let hint = did_you_mean(&near).map(|hint| format!("; {hint}")).unwrap_or_default();
                     format!("the key {key} is not supported for type={kind}{hint}")
                 }
@@ -143,46 +143,46 @@ fn destination(entry: &str, epoch: bool) -> Result<Destination, String> {
     }
     let stdout = || Some(PathBuf::from("-"));
     let (order, path) = match kind.as_str() {
-        "local" => (OutputOrder::Local, Some(path.ok_or("type=local requires dest=…")?)),
-        "tar" => (OutputOrder::Tar, path.or_else(stdout)),
-        "oci" => (OutputOrder::Oci(image), path.or_else(stdout)),
-        "docker" if kept => (OutputOrder::Image(image), None),
-        "docker" => (OutputOrder::Docker(image), path),
-        "image" | "registry" => (OutputOrder::Image(image), None),
-        "cacheonly" => (OutputOrder::Cacheonly, None),
+        "local" => (RequestedOutput::Local, Some(path.ok_or("type=local requires dest=…")?)),
+        "tar" => (RequestedOutput::Tar, path.or_else(stdout)),
+        "oci" => (RequestedOutput::Oci(image), path.or_else(stdout)),
+        "docker" if kept => (RequestedOutput::Image(image), None),
+        "docker" => (RequestedOutput::Docker(image), path),
+        "image" | "registry" => (RequestedOutput::Image(image), None),
+        "cacheonly" => (RequestedOutput::Cacheonly, None),
         other => {
             let known = "local, tar, oci, docker, image, registry or cacheonly";
             return Err(format!("unknown type '{other}': expected {known}"));
         }
     };
-    Ok(Destination { order, path, unpacked: !tar })
+    Ok(OutputDestination { order, path, unpacked: !tar })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(entries: &[&str], wanted: Wanted) -> Result<Vec<Destination>, String> {
+    fn read(entries: &[&str], wanted: OutputFlags) -> Result<Vec<OutputDestination>, String> {
         let entries: Vec<String> = entries.iter().map(|entry| (*entry).to_owned()).collect();
         destinations(&entries, wanted).map_err(|failure| failure.message)
     }
 
-    fn plain(entries: &[&str]) -> Result<Vec<Destination>, String> {
-        read(entries, Wanted::default())
+    fn plain(entries: &[&str]) -> Result<Vec<OutputDestination>, String> {
+        read(entries, OutputFlags::default())
     }
 
     #[test]
-    fn every_kind() {
-        let local = Destination { order: OutputOrder::Local, path: Some("out".into()), unpacked: false };
+    fn every_output_type_is_parsed() {
+        let local = OutputDestination { order: RequestedOutput::Local, path: Some("out".into()), unpacked: false };
         assert_eq!(plain(&["out"]).unwrap(), [local]);
-        assert_eq!(plain(&["-"]).unwrap()[0].order, OutputOrder::Tar);
-        assert!(matches!(plain(&["type=oci,dest=a.tar"]).unwrap()[0].order, OutputOrder::Oci(_)));
+        assert_eq!(plain(&["-"]).unwrap()[0].order, RequestedOutput::Tar);
+        assert!(matches!(plain(&["type=oci,dest=a.tar"]).unwrap()[0].order, RequestedOutput::Oci(_)));
         assert!(plain(&["type=oci,dest=a,tar=false"]).unwrap()[0].unpacked);
-        assert_eq!(plain(&[]).unwrap(), [Destination::there(OutputOrder::an_image(false))]);
+        assert_eq!(plain(&[]).unwrap(), [OutputDestination::on_daemon(RequestedOutput::stored_image(false))]);
         assert_eq!(plain(&["type=docker"]).unwrap(), plain(&[]).unwrap());
         let found = plain(&["type=image,\"name=x/y,z\",push=true,oci-mediatypes=true"]).unwrap();
         let how = found[0].order.image().unwrap();
-        assert_eq!((how.oci, how.push, how.names.len()), (true, Some(Push::Tag), 2));
+        assert_eq!((how.oci, how.push, how.names.len()), (true, Some(PushMode::Tag), 2));
         for (entry, message) in [
             ("type=local", "type=local requires dest="),
             ("type=locl,dest=x", "unknown type 'locl'"),
@@ -191,7 +191,7 @@ mod tests {
             ("type=local,dest=x,platform-split=false", "platform-split is not supported"),
             ("type=image,compresion=zstd", "type=image; did you mean compression?"),
             ("type=image,tar=false", "tar=false requires"),
-            ("type=image,compression=zstd", "kept here is not compressed"),
+            ("type=image,compression=zstd", "stored images are not compressed"),
         ] {
             assert!(plain(&[entry]).unwrap_err().contains(message), "{entry}");
         }
@@ -200,14 +200,14 @@ mod tests {
 
     /// Only the outputs that ask for it are pushed, under their own names.
     #[test]
-    fn a_push_is_of_its_own_output() {
+    fn push_applies_only_to_its_own_output() {
         let found = plain(&["type=image,name=a", "type=registry,name=b", "type=oci,dest=x"]).unwrap();
-        let pushes = |found: &[Destination]| found.iter().map(|one| one.order.pushes()).collect::<Vec<_>>();
+        let pushes = |found: &[OutputDestination]| found.iter().map(|one| one.order.pushes()).collect::<Vec<_>>();
         assert_eq!(pushes(&found), [false, true, false]);
-        let pushed = Wanted { push: true, named: true, ..Wanted::default() };
+        let pushed = OutputFlags { push: true, named: true, ..OutputFlags::default() };
         assert_eq!(pushes(&read(&["type=oci,dest=x"], pushed).unwrap()), [false, true]);
         assert_eq!(pushes(&read(&["type=image,name=a"], pushed).unwrap()), [true]);
-        let load = Wanted { load: true, ..Wanted::default() };
+        let load = OutputFlags { load: true, ..OutputFlags::default() };
         assert_eq!(read(&["type=local,dest=x"], load).unwrap().len(), 2);
         let digest = ["type=image,name=a,push=true,push-by-digest=true"];
         assert!(plain(&digest).is_ok() && read(&digest, pushed).unwrap_err().contains("cannot be used with -t"));

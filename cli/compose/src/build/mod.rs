@@ -16,59 +16,60 @@ mod view;
 use std::path::PathBuf;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use hoist_args::build::{BuildArgs, Progress};
+use hoist_args::build::{BuildArgs, BuildProgressMode};
 use hoist_build::BuildResult;
-use hoist_cli_base::{Context, Exit, Outcome, client::Host, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, client::DaemonHost, failure::Failure};
 use hoist_toolbox::json;
 
-use options::Call;
+use options::CallMethod;
 
-pub use bake::{file_of as bake_file_of, run as bake};
-pub use builders::{choose, inspect, ls, refused, version};
-pub use context::{Source, ignore_text};
-pub use destination::Destination;
+pub use bake::{bake_file_for as bake_file_of, run as bake};
+pub use builders::{inspect, ls, reject_unsupported, use_builder, version};
+pub use context::{ContextLocation, ignore_text};
+pub use destination::OutputDestination;
 pub use imagetools::run as imagetools;
 pub use options::{agent, attestations, cache};
-pub use several::{How, Part, several};
+pub use several::{MultiBuildOptions, ScheduledBuild, build_all};
 pub use storage::{du, prune};
-pub use view::View;
+pub use view::BuildView;
 
-use hoist_docker::dto::build::{BuildLine, BuildOrder};
+use hoist_docker::dto::build::{BuildLine, BuildRequestBody};
 
 /// A build as requested on the command line or by Compose.
-pub struct Job {
-    pub source: Source,
+pub struct BuildJob {
+    pub source: ContextLocation,
     /// The Dockerfile: a path, `-`, or the context's own if `None`.
     pub file: Option<String>,
     /// The Dockerfile's text, instead of a file.
     pub inline: Option<String>,
     /// Names and locations of additional contexts.
     pub contexts: Vec<(String, String)>,
-    pub destinations: Vec<Destination>,
+    pub destinations: Vec<OutputDestination>,
     /// The request to the daemon; contexts, Dockerfile, outputs and credentials are filled in later.
-    pub order: BuildOrder,
+    pub order: BuildRequestBody,
 }
 
 /// `hoist build`
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: BuildArgs) -> Outcome {
-    let progress = if args.quiet { Progress::Quiet } else { args.progress };
+pub async fn run(cx: &Context, args: BuildArgs) -> CommandResult {
+    let progress = if args.quiet { BuildProgressMode::Quiet } else { args.progress };
     let (call, json) = options::call(&args)?;
-    let (quiet, check) = (args.quiet, call == Call::Check);
+    let (quiet, check) = (args.quiet, call == CallMethod::Check);
     let (iidfile, metadata_file): (Option<PathBuf>, Option<PathBuf>) =
         (args.iidfile.clone(), args.metadata_file.clone());
     let mut job = options::job(args)?;
-    (job.order.check, job.order.call) = (check, if let Call::Ask(question) = call { Some(question) } else { None });
-    let mut view = View::new(cx.printer, progress);
-    let Some(result) = carry_out(cx, job, &mut view).await? else {
-        if let Some(description) = view.called() {
+    (job.order.check, job.order.call) =
+        (check, if let CallMethod::Ask(question) = call { Some(question) } else { None });
+    let mut view = BuildView::new(cx.printer, progress);
+    let Some(result) = run_build(cx, job, &mut view).await? else {
+        if let Some(description) = view.call_result() {
             match json {
                 true => cx.printer.line(&description.json)?,
                 false => cx.printer.text(&description.text)?,
             }
             return Ok(if description.found { Exit::FAILED } else { Exit::OK });
         }
-        return Ok(if check && view.found_something() { Exit::FAILED } else { Exit::OK });
+        return Ok(if check && view.has_warnings() { Exit::FAILED } else { Exit::OK });
     };
     if let Some(path) = iidfile {
         fs_err::write(path, result.image.as_deref().unwrap_or_default())?;
@@ -83,24 +84,24 @@ pub async fn run(cx: &Context, args: BuildArgs) -> Outcome {
 }
 
 /// Sends the contexts, runs the build and fetches the results. Returns `None` when only checks were requested.
-pub async fn carry_out(cx: &Context, job: Job, view: &mut View) -> Result<Option<BuildResult>, Failure> {
+pub async fn run_build(cx: &Context, job: BuildJob, view: &mut BuildView) -> Result<Option<BuildResult>, Failure> {
     let ready = prepare(cx, job, view).await?;
     perform(cx, ready, view).await
 }
 
 /// A build whose contexts have been sent to the daemon.
-struct Ready {
-    order: BuildOrder,
-    destinations: Vec<Destination>,
+struct PreparedBuild {
+    order: BuildRequestBody,
+    destinations: Vec<OutputDestination>,
     /// The directories to which local caches are written.
     caches: Vec<PathBuf>,
     sent: Vec<String>,
 }
 
 /// Sends the contexts and completes the request.
-async fn prepare(cx: &Context, job: Job, view: &mut View) -> Result<Ready, Failure> {
-    let Job { source, file, inline, contexts, destinations, mut order } = job;
-    if !order.ssh.is_empty() && !matches!(cx.client.host(), Host::Unix(_)) {
+async fn prepare(cx: &Context, job: BuildJob, view: &mut BuildView) -> Result<PreparedBuild, Failure> {
+    let BuildJob { source, file, inline, contexts, destinations, mut order } = job;
+    if !order.ssh.is_empty() && !matches!(cx.client.host(), DaemonHost::Unix(_)) {
         return Err(Failure::usage(
             "--ssh requires the daemon on this machine: the agent's socket cannot be forwarded over the network",
         ));
@@ -115,7 +116,7 @@ async fn prepare(cx: &Context, job: Job, view: &mut View) -> Result<Ready, Failu
         Ok(caches)
     };
     match sending.await {
-        Ok(caches) => Ok(Ready { order, destinations, caches, sent }),
+        Ok(caches) => Ok(PreparedBuild { order, destinations, caches, sent }),
         Err(failure) => {
             forget(cx, sent).await;
             Err(failure)
@@ -131,8 +132,8 @@ async fn forget(cx: &Context, sent: Vec<String>) {
 }
 
 /// Runs the build and fetches the results.
-async fn perform(cx: &Context, ready: Ready, view: &mut View) -> Result<Option<BuildResult>, Failure> {
-    let Ready { order, destinations, caches, sent } = ready;
+async fn perform(cx: &Context, ready: PreparedBuild, view: &mut BuildView) -> Result<Option<BuildResult>, Failure> {
+    let PreparedBuild { order, destinations, caches, sent } = ready;
     let outcome = async {
         view.dockerfile(&order.dockerfile_name, &order.dockerfile);
         let (check, asked) = (order.check, order.call.is_some());
@@ -160,10 +161,10 @@ async fn perform(cx: &Context, ready: Ready, view: &mut View) -> Result<Option<B
             match line {
                 None => break,
                 Some(BuildLine::Id(id)) => results = Some(id),
-                Some(BuildLine::Login { id, registry }) => logins.push(login::answer(cx, id, registry)),
+                Some(BuildLine::Login { id, registry }) => logins.push(login::send_credentials(cx, id, registry)),
                 Some(BuildLine::Event(event)) => view.event(event),
                 Some(BuildLine::Checks { warnings, .. }) => view.checks(warnings),
-                Some(BuildLine::Called(description)) => view.answered(description),
+                Some(BuildLine::Called(description)) => view.set_call_result(description),
                 Some(BuildLine::Error(failure)) => return Err(view.failed(failure)),
                 Some(BuildLine::Result(result)) => built = Some(*result),
             }

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, env::VarError};
 
 use base64::Engine as _;
 use hoist_args::build::BuildArgs;
-use hoist_build::{Attestations, CacheLocation, Provenance, dockerfile::describe::Question};
+use hoist_build::{Attestations, CacheLocation, ProvenanceOptions, dockerfile::describe::DescribeRequest};
 use hoist_cli_base::failure::Failure;
-use hoist_docker::dto::build::BuildOrder;
+use hoist_docker::dto::build::BuildRequestBody;
 use hoist_proto::{
     spec::{Resources, Ulimit},
     unit,
@@ -14,15 +14,15 @@ use hoist_proto::{
 
 use super::builders;
 use super::{
-    Job, Source,
-    destination::{Wanted, destinations},
+    BuildJob, ContextLocation,
+    destination::{OutputFlags, destinations},
 };
 
 /// Converts the flags of `hoist build` to a build.
 ///
 /// # Errors
 /// Returns an error for the first flag that is invalid or not supported.
-pub fn job(args: BuildArgs) -> Result<Job, Failure> {
+pub fn job(args: BuildArgs) -> Result<BuildJob, Failure> {
     if !args.rm {
         return Err(Failure::usage("--rm=false is not supported: intermediate containers are never kept"));
     }
@@ -56,7 +56,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         .map(|text| text.parse().map_err(|_| Failure::usage(format!("SOURCE_DATE_EPOCH={text}: expected seconds"))))
         .transpose()?;
     let wanted =
-        Wanted { load: args.load, push: args.push, named: !tags.is_empty(), epoch: source_date_epoch.is_some() };
+        OutputFlags { load: args.load, push: args.push, named: !tags.is_empty(), epoch: source_date_epoch.is_some() };
     let destinations = destinations(&args.outputs, wanted)?;
     let (annotations, index_annotations) = annotations(&args.annotations)?;
     let mut secrets = BTreeMap::new();
@@ -65,7 +65,7 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         secrets.insert(id, base64::prelude::BASE64_STANDARD.encode(bytes));
     }
     let shm_size = args.shm_size.as_deref().map(unit::parse_bytes).transpose()?;
-    let order = BuildOrder {
+    let order = BuildRequestBody {
         target: args.target,
         args: build_args,
         labels: pairs("label", &args.labels)?,
@@ -90,10 +90,10 @@ pub fn job(args: BuildArgs) -> Result<Job, Failure> {
         attestations,
         resources,
         check: args.check,
-        ..BuildOrder::default()
+        ..BuildRequestBody::default()
     };
-    let source = Source::parse(&args.context);
-    Ok(Job { source, file: args.file, inline: None, contexts, destinations, order })
+    let source = ContextLocation::parse(&args.context);
+    Ok(BuildJob { source, file: args.file, inline: None, contexts, destinations, order })
 }
 
 /// Converts the resource limits for `RUN` steps.
@@ -119,18 +119,18 @@ fn resources(args: &BuildArgs) -> Result<Resources, Failure> {
 
 /// What to do with the Dockerfile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Call {
+pub enum CallMethod {
     Build,
     /// Run the checks, and show them as a build does.
     Check,
-    Ask(Question),
+    Ask(DescribeRequest),
 }
 
 /// Parses `--call` and `--check`. The second value is whether to print JSON.
 ///
 /// # Errors
 /// Returns an error if the method or format is not supported.
-pub fn call(args: &BuildArgs) -> Result<(Call, bool), Failure> {
+pub fn call(args: &BuildArgs) -> Result<(CallMethod, bool), Failure> {
     let wrong = |why: String| Failure::usage(format!("invalid value '{}' for '--call': {why}", args.call));
     let (method, rest) = args.call.split_once(',').unwrap_or((&args.call, ""));
     let method = method.strip_prefix("method=").unwrap_or(method);
@@ -143,10 +143,10 @@ pub fn call(args: &BuildArgs) -> Result<(Call, bool), Failure> {
         "build" | "" if json => {
             return Err(wrong("for JSON from a build, use --progress=rawjson or --metadata-file".into()));
         }
-        "build" | "" if args.check => Call::Check,
-        "build" | "" => Call::Build,
-        "check" | "lint" if !json => Call::Check,
-        other => Call::Ask(other.parse().map_err(wrong)?),
+        "build" | "" if args.check => CallMethod::Check,
+        "build" | "" => CallMethod::Build,
+        "check" | "lint" if !json => CallMethod::Check,
+        other => CallMethod::Ask(other.parse().map_err(wrong)?),
     };
     Ok((call, json))
 }
@@ -178,7 +178,7 @@ pub fn attestations(provenance: Option<&str>, sbom: Option<&str>, attests: &[Str
     for (kind, text) in entries {
         let wrong = |what: String| Failure::usage(format!("invalid value '{text}' for '--{kind}': {what}"));
         let mut on = true;
-        let mut how = Provenance::default();
+        let mut how = ProvenanceOptions::default();
         for part in text.split(',').filter(|part| !part.is_empty()) {
             match (kind.as_str(), part.split_once('=').unwrap_or((part, ""))) {
                 (_, ("true" | "1", "")) => {}
@@ -235,13 +235,13 @@ type Annotations = BTreeMap<String, String>;
 /// Parses `NAME=VALUE`, optionally with the prefix `manifest:`, `index:` or both. Returns the annotations for the
 /// manifests and those for the index.
 fn annotations(entries: &[String]) -> Result<(Annotations, Annotations), Failure> {
-    const KINDS: [&str; 4] = ["manifest", "index", "manifest-descriptor", "index-descriptor"];
+    const ANNOTATION_LEVELS: [&str; 4] = ["manifest", "index", "manifest-descriptor", "index-descriptor"];
     let (mut manifests, mut index) = (Annotations::new(), Annotations::new());
     for entry in entries {
         let (name, value) = pair("annotation", entry)?;
         // Names can contain colons too.
         let levels = name.split_once(':').filter(|(what, _)| {
-            what.split(',').all(|kind| KINDS.contains(&kind.split('[').next().unwrap_or_default()))
+            what.split(',').all(|kind| ANNOTATION_LEVELS.contains(&kind.split('[').next().unwrap_or_default()))
         });
         let Some((levels, rest)) = levels else {
             manifests.insert(name, value);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn attestations_are_asked_for_in_several_ways() {
+    fn attestations_are_parsed_from_provenance_sbom_and_attest() {
         let read = |provenance, sbom, attests: &[&str]| {
             let attests: Vec<String> = attests.iter().map(|entry| (*entry).to_owned()).collect();
             attestations(provenance, sbom, &attests).map_err(|failure| failure.message)
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn manifests_are_annotated_and_the_index() {
+    fn annotations_apply_to_manifests_or_the_index() {
         let read = |entry: &str| annotations(&[entry.to_owned()]).map_err(|failure| failure.message);
         let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
         for entry in ["a.b=c", "manifest:a.b=c"] {
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn small_values() {
+    fn host_ulimit_and_cache_values_are_parsed() {
         assert_eq!(host("a:::1").unwrap(), ("a".into(), "::1".into()));
         assert_eq!(host("a=[::1]").unwrap(), ("a".into(), "::1".into()));
         assert!(host("a").is_err());

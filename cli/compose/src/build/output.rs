@@ -6,21 +6,21 @@ use futures_util::TryStreamExt;
 use hoist_build::CacheLocation;
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::container::archive;
-use hoist_docker::dto::build::OutputOrder;
+use hoist_docker::dto::build::RequestedOutput;
 use http_body_util::BodyExt;
 use tokio::io::AsyncWriteExt;
 use tokio_util::io::SyncIoBridge;
 
-use super::destination::Destination;
+use super::destination::OutputDestination;
 
 /// Downloads all outputs to their destinations.
-pub async fn fetch_all(cx: &Context, id: &str, destinations: &[Destination]) -> Result<(), Failure> {
+pub async fn fetch_all(cx: &Context, id: &str, destinations: &[OutputDestination]) -> Result<(), Failure> {
     for (index, destination) in destinations.iter().enumerate() {
         let Some(path) = &destination.path else { continue };
         let response = cx.client.get(format!("/hoist/v1/build/{id}/outputs/{index}")).send().await?;
         let stream = response.into_body().into_data_stream().map_err(std::io::Error::other);
         let mut reader = tokio_util::io::StreamReader::new(stream);
-        if destination.order == OutputOrder::Local || destination.unpacked {
+        if destination.order == RequestedOutput::Local || destination.unpacked {
             fs_err::create_dir_all(path)?;
             let (to, bridge) = (path.clone(), SyncIoBridge::new(reader));
             // Only root can set the files' owners; for other users, the files become their own.

@@ -5,24 +5,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use hoist_args::build::Progress;
+use hoist_args::build::BuildProgressMode;
 use hoist_build::{BuildEvent, StepId};
-use hoist_cli_base::{escape, printer::Printer, progress::Canvas};
+use hoist_cli_base::{escape, printer::Printer, progress::TerminalCanvas};
 use hoist_proto::unit;
 use indexmap::IndexMap;
 use serde::Serialize;
 
 /// Number of output lines shown for a running step.
-const TAIL: usize = 5;
+const RUNNING_STEP_TAIL_LINES: usize = 5;
 
 /// Number of output lines shown for a failed step.
-const FAILED_TAIL: usize = 20;
+const FAILED_STEP_TAIL_LINES: usize = 20;
 
 /// Minimum time between two redraws.
-const PACE: Duration = Duration::from_millis(60);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(60);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum DisplayedStepState {
     Planned,
     Running,
     Cached,
@@ -32,11 +32,11 @@ pub(super) enum State {
 }
 
 #[derive(Debug)]
-pub(super) struct Step {
+pub(super) struct DisplayedStep {
     /// The number in plain output. With a single build, it is the step's own.
     number: StepId,
     pub name: String,
-    pub state: State,
+    pub state: DisplayedStepState,
     started: Option<Instant>,
     ended: Option<Instant>,
     pub lines: VecDeque<String>,
@@ -45,29 +45,29 @@ pub(super) struct Step {
 
 /// A build's number on the screen, and the label for its steps if there are several builds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Lane {
+pub(super) struct BuildLane {
     pub number: usize,
     pub label: Option<String>,
 }
 
 /// The progress display on standard error.
 #[derive(Debug)]
-pub(super) struct Screen {
+pub(super) struct BuildScreen {
     pub printer: Printer,
-    pub mode: Progress,
+    pub mode: BuildProgressMode,
     begun: Instant,
-    steps: IndexMap<(usize, StepId), Step>,
-    canvas: Canvas,
+    steps: IndexMap<(usize, StepId), DisplayedStep>,
+    canvas: TerminalCanvas,
     last: Option<Instant>,
     lanes: usize,
 }
 
-impl Screen {
-    pub fn new(printer: Printer, mode: Progress) -> Self {
+impl BuildScreen {
+    pub fn new(printer: Printer, mode: BuildProgressMode) -> Self {
         let live = printer.live();
         let mode = match mode {
-            Progress::Auto if live => Progress::Tty,
-            Progress::Auto => Progress::Plain,
+            BuildProgressMode::Auto if live => BuildProgressMode::Tty,
+            BuildProgressMode::Auto => BuildProgressMode::Plain,
             mode => mode,
         };
         Self {
@@ -75,21 +75,21 @@ impl Screen {
             mode,
             begun: Instant::now(),
             steps: IndexMap::new(),
-            canvas: Canvas::new(printer),
+            canvas: TerminalCanvas::new(printer),
             last: None,
             lanes: 0,
         }
     }
 
     /// Adds a build.
-    pub fn lane(&mut self, label: Option<String>) -> Lane {
+    pub fn add_lane(&mut self, label: Option<String>) -> BuildLane {
         self.lanes += 1;
-        Lane { number: self.lanes, label }
+        BuildLane { number: self.lanes, label }
     }
 
     /// Prints text above the steps.
     pub fn say(&mut self, text: &str) {
-        if self.mode == Progress::Quiet {
+        if self.mode == BuildProgressMode::Quiet {
             return;
         }
         self.canvas.erase();
@@ -104,14 +104,14 @@ impl Screen {
     }
 
     /// Returns a build's first failed step.
-    pub fn failed(&self, lane: &Lane) -> Option<&Step> {
+    pub fn failed(&self, lane: &BuildLane) -> Option<&DisplayedStep> {
         let own = self.steps.iter().filter(|((number, _), _)| *number == lane.number);
-        own.map(|(_, step)| step).find(|step| step.state == State::Failed)
+        own.map(|(_, step)| step).find(|step| step.state == DisplayedStepState::Failed)
     }
 
     /// Updates the steps. Warnings are handled by the build's view.
-    pub fn event(&mut self, lane: &Lane, event: BuildEvent) {
-        if self.mode == Progress::Rawjson {
+    pub fn event(&mut self, lane: &BuildLane, event: BuildEvent) {
+        if self.mode == BuildProgressMode::Rawjson {
             self.raw(lane, &event);
         }
         let now = Instant::now();
@@ -122,10 +122,10 @@ impl Screen {
                     Some(_) => StepId(u32::try_from(self.steps.len() + 1).unwrap_or(u32::MAX)),
                     None => info.id,
                 };
-                let step = Step {
+                let step = DisplayedStep {
                     number,
                     name: labelled(lane, info.name),
-                    state: State::Planned,
+                    state: DisplayedStepState::Planned,
                     started: None,
                     ended: None,
                     lines: VecDeque::new(),
@@ -133,17 +133,21 @@ impl Screen {
                 };
                 self.steps.insert(of(info.id), step);
             }
-            BuildEvent::Started { step } => self.change(of(step), State::Running, now, String::new),
-            BuildEvent::Cached { step } => self.change(of(step), State::Cached, now, || "CACHED".to_owned()),
+            BuildEvent::Started { step } => self.change(of(step), DisplayedStepState::Running, now, String::new),
+            BuildEvent::Cached { step } => {
+                self.change(of(step), DisplayedStepState::Cached, now, || "CACHED".to_owned())
+            }
             BuildEvent::Done { step } => {
                 let time = self.steps.get(&of(step)).and_then(|step| step.started).map(|started| now - started);
                 let time = time.unwrap_or_default().as_secs_f64();
-                self.change(of(step), State::Done, now, || format!("DONE {time:.1}s"));
+                self.change(of(step), DisplayedStepState::Done, now, || format!("DONE {time:.1}s"));
             }
             BuildEvent::Failed { step, message } => {
-                self.change(of(step), State::Failed, now, || format!("ERROR: {}", first_line(&message)));
+                self.change(of(step), DisplayedStepState::Failed, now, || format!("ERROR: {}", first_line(&message)));
             }
-            BuildEvent::Canceled { step } => self.change(of(step), State::Canceled, now, || "CANCELED".to_owned()),
+            BuildEvent::Canceled { step } => {
+                self.change(of(step), DisplayedStepState::Canceled, now, || "CANCELED".to_owned())
+            }
             BuildEvent::Output { step, line, .. } => self.output(of(step), line, now),
             BuildEvent::Progress { step, part, current, total } => {
                 if let Some(step) = self.steps.get_mut(&of(step)) {
@@ -152,38 +156,38 @@ impl Screen {
             }
             BuildEvent::Warning { .. } => {}
         }
-        if self.mode == Progress::Tty && self.last.is_none_or(|last| now - last >= PACE) {
+        if self.mode == BuildProgressMode::Tty && self.last.is_none_or(|last| now - last >= REDRAW_INTERVAL) {
             self.draw();
         }
     }
 
-    fn raw(&self, lane: &Lane, event: &BuildEvent) {
+    fn raw(&self, lane: &BuildLane, event: &BuildEvent) {
         #[derive(Serialize)]
-        struct Line<'a> {
+        struct RawJsonLine<'a> {
             #[serde(skip_serializing_if = "Option::is_none")]
             build: &'a Option<String>,
             #[serde(flatten)]
             event: &'a BuildEvent,
         }
-        if let Ok(line) = serde_json::to_string(&Line { build: &lane.label, event }) {
+        if let Ok(line) = serde_json::to_string(&RawJsonLine { build: &lane.label, event }) {
             self.printer.say(line);
         }
     }
 
-    fn change(&mut self, id: (usize, StepId), state: State, now: Instant, word: impl FnOnce() -> String) {
+    fn change(&mut self, id: (usize, StepId), state: DisplayedStepState, now: Instant, word: impl FnOnce() -> String) {
         let Some(step) = self.steps.get_mut(&id) else { return };
         step.state = state;
         match state {
-            State::Running => step.started = Some(now),
+            DisplayedStepState::Running => step.started = Some(now),
             _ => step.ended = Some(now),
         }
-        if self.mode != Progress::Plain {
+        if self.mode != BuildProgressMode::Plain {
             return;
         }
         let (number, name) = (step.number, step.name.clone());
         match state {
-            State::Running => self.printer.say(format!("{number} {name}")),
-            State::Cached if step.started.is_none() => {
+            DisplayedStepState::Running => self.printer.say(format!("{number} {name}")),
+            DisplayedStepState::Cached if step.started.is_none() => {
                 self.printer.say(format!("{number} {name}\n{number} {}", word()));
             }
             _ => self.printer.say(format!("{number} {}", word())),
@@ -191,13 +195,13 @@ impl Screen {
     }
 
     fn output(&mut self, id: (usize, StepId), line: String, now: Instant) {
-        let line = if self.printer.err_is_terminal() { escape::words_of(&line) } else { line };
+        let line = if self.printer.err_is_terminal() { escape::strip_ansi(&line) } else { line };
         let Some(step) = self.steps.get_mut(&id) else { return };
         let since = step.started.map(|started| now - started).unwrap_or_default().as_secs_f64();
-        if self.mode == Progress::Plain {
+        if self.mode == BuildProgressMode::Plain {
             self.printer.say(format!("{} {since:.3} {line}", step.number));
         }
-        if step.lines.len() == FAILED_TAIL {
+        if step.lines.len() == FAILED_STEP_TAIL_LINES {
             step.lines.pop_front();
         }
         step.lines.push_back(format!("{since:.3} {line}"));
@@ -205,17 +209,20 @@ impl Screen {
 
     /// Updates the running times. Must be called regularly.
     pub fn tick(&mut self) {
-        let due = self.last.is_none_or(|last| last.elapsed() >= PACE);
-        if self.mode == Progress::Tty && due && self.steps.values().any(|step| step.state == State::Running) {
+        let due = self.last.is_none_or(|last| last.elapsed() >= REDRAW_INTERVAL);
+        if self.mode == BuildProgressMode::Tty
+            && due
+            && self.steps.values().any(|step| step.state == DisplayedStepState::Running)
+        {
             self.draw();
         }
     }
 
     fn draw(&mut self) {
-        if self.mode != Progress::Tty || self.steps.is_empty() {
+        if self.mode != BuildProgressMode::Tty || self.steps.is_empty() {
             return;
         }
-        let (width, height) = Canvas::size();
+        let (width, height) = TerminalCanvas::size();
         let now = Instant::now();
         self.last = Some(now);
         let lines = self.lines(width, height, now);
@@ -223,14 +230,16 @@ impl Screen {
     }
 
     fn lines(&self, width: usize, height: usize, now: Instant) -> Vec<String> {
-        let over = |step: &&Step| !matches!(step.state, State::Planned | State::Running);
-        let shown: Vec<&Step> = self.steps.values().filter(|step| step.state != State::Planned).collect();
+        let over =
+            |step: &&DisplayedStep| !matches!(step.state, DisplayedStepState::Planned | DisplayedStepState::Running);
+        let shown: Vec<&DisplayedStep> =
+            self.steps.values().filter(|step| step.state != DisplayedStepState::Planned).collect();
         let done = shown.iter().filter(|step| over(step)).count();
         let elapsed = (now - self.begun).as_secs_f64();
         let mut lines = vec![format!("[+] Building {elapsed:.1}s ({done}/{})", self.steps.len())];
         // If not everything fits, leave out finished steps first.
-        let running = shown.iter().filter(|step| step.state == State::Running).count();
-        let tail = (height.saturating_sub(2 + running) / running.max(1)).min(TAIL);
+        let running = shown.iter().filter(|step| step.state == DisplayedStepState::Running).count();
+        let tail = (height.saturating_sub(2 + running) / running.max(1)).min(RUNNING_STEP_TAIL_LINES);
         let needed: usize = shown.iter().map(|step| 1 + self.tail(step, tail).len()).sum();
         let mut skip = needed.saturating_sub(height - 2);
         for step in shown {
@@ -248,27 +257,29 @@ impl Screen {
         lines
     }
 
-    fn tail<'s>(&self, step: &'s Step, count: usize) -> Vec<&'s str> {
-        if step.state != State::Running {
+    fn tail<'s>(&self, step: &'s DisplayedStep, count: usize) -> Vec<&'s str> {
+        if step.state != DisplayedStepState::Running {
             return Vec::new();
         }
         let skip = step.lines.len().saturating_sub(count);
         step.lines.iter().skip(skip).map(String::as_str).collect()
     }
 
-    fn line(&self, step: &Step, width: usize, now: Instant) -> String {
-        const SPINNER: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '⠧', '⠇', '⠏'];
+    fn line(&self, step: &DisplayedStep, width: usize, now: Instant) -> String {
+        const SPINNER_FRAMES: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '⠧', '⠇', '⠏'];
         let elapsed = step.started.map_or(Duration::ZERO, |started| step.ended.unwrap_or(now) - started);
         let (mark, colour, word) = match step.state {
-            State::Planned => (' ', "0", ""),
-            State::Running => (SPINNER[(elapsed.as_millis() / 100) as usize % SPINNER.len()], "36", ""),
-            State::Cached => ('✔', "32", "CACHED "),
-            State::Done => ('✔', "32", ""),
-            State::Failed => ('✘', "31", "ERROR "),
-            State::Canceled => ('!', "33", "CANCELED "),
+            DisplayedStepState::Planned => (' ', "0", ""),
+            DisplayedStepState::Running => {
+                (SPINNER_FRAMES[(elapsed.as_millis() / 100) as usize % SPINNER_FRAMES.len()], "36", "")
+            }
+            DisplayedStepState::Cached => ('✔', "32", "CACHED "),
+            DisplayedStepState::Done => ('✔', "32", ""),
+            DisplayedStepState::Failed => ('✘', "31", "ERROR "),
+            DisplayedStepState::Canceled => ('!', "33", "CANCELED "),
         };
         let progress = match (&step.progress, step.state) {
-            (Some((part, current, total)), State::Running) => {
+            (Some((part, current, total)), DisplayedStepState::Running) => {
                 let total = total.map(|total| format!("/{}", unit::format_bytes(total))).unwrap_or_default();
                 format!("  {part} {}{total}", unit::format_bytes(*current))
             }
@@ -284,7 +295,7 @@ impl Screen {
 }
 
 /// `[stage 1/2] RUN …` of a labelled build is `[label stage 1/2] RUN …`.
-fn labelled(lane: &Lane, name: String) -> String {
+fn labelled(lane: &BuildLane, name: String) -> String {
     match (&lane.label, name.strip_prefix('[')) {
         (Some(label), Some(rest)) => format!("[{label} {rest}"),
         (Some(label), None) => format!("[{label}] {name}"),
@@ -309,19 +320,19 @@ fn clip(text: &str, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use hoist_build::{StepInfo, Stream};
+    use hoist_build::{StepInfo, StepOutputStream};
 
     use super::*;
 
-    fn planned(screen: &mut Screen, lane: &Lane, id: u32, name: &str) {
+    fn planned(screen: &mut BuildScreen, lane: &BuildLane, id: u32, name: &str) {
         let info = StepInfo { id: StepId(id), name: name.into(), stage: None, span: None, inputs: Vec::new() };
         screen.event(lane, BuildEvent::Planned(info));
     }
 
     #[test]
-    fn a_small_terminal_shows_what_runs() {
-        let mut screen = Screen::new(Printer::new(), Progress::Quiet);
-        let lane = screen.lane(None);
+    fn small_terminal_still_shows_running_steps() {
+        let mut screen = BuildScreen::new(Printer::new(), BuildProgressMode::Quiet);
+        let lane = screen.add_lane(None);
         for id in 1..=9 {
             planned(&mut screen, &lane, id, &format!("[{id}/9] RUN step {id}"));
         }
@@ -331,7 +342,7 @@ mod tests {
         screen.event(&lane, BuildEvent::Started { step: StepId(8) });
         for line in 0..30 {
             let line = format!("line {line}\x1b[2J");
-            screen.event(&lane, BuildEvent::Output { step: StepId(8), stream: Stream::Stdout, line });
+            screen.event(&lane, BuildEvent::Output { step: StepId(8), stream: StepOutputStream::Stdout, line });
         }
         let lines = screen.lines(40, 8, Instant::now());
         assert!(lines.len() < 8, "{lines:?}");
@@ -341,9 +352,9 @@ mod tests {
     }
 
     #[test]
-    fn steps_of_several_builds_are_told_apart() {
-        let mut screen = Screen::new(Printer::new(), Progress::Quiet);
-        let lanes = ["app", "docs"].map(|label| screen.lane(Some(label.to_owned())));
+    fn steps_of_parallel_builds_are_labelled() {
+        let mut screen = BuildScreen::new(Printer::new(), BuildProgressMode::Quiet);
+        let lanes = ["app", "docs"].map(|label| screen.add_lane(Some(label.to_owned())));
         for lane in &lanes {
             planned(&mut screen, lane, 1, "load image busybox");
             planned(&mut screen, lane, 2, "[base 1/2] RUN x");

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use hoist_args::build::Progress;
+use hoist_args::build::BuildProgressMode;
 use hoist_build::BuildResult;
 use hoist_cli_base::{Context, failure::Failure};
 
-use super::{Job, perform, prepare, view::Views};
+use super::{BuildJob, perform, prepare, view::MultiBuildView};
 
 /// One of several builds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct ScheduledBuild {
     pub name: String,
     /// The builds that must be done first. They come earlier in the list.
     pub needs: Vec<String>,
@@ -20,17 +20,17 @@ pub struct Part {
 
 /// The results of several builds.
 #[derive(Debug, Default)]
-pub struct Several {
+pub struct MultiBuildResults {
     /// The results by name; builds that were only checked have none.
     pub results: BTreeMap<String, BuildResult>,
-    /// Whether any build's checks found something.
+    /// Whether the checks of any build reported warnings.
     pub found: bool,
 }
 
 /// Options for running several builds.
 #[derive(Debug, Clone, Copy)]
-pub struct How {
-    pub progress: Progress,
+pub struct MultiBuildOptions {
+    pub progress: BuildProgressMode,
     /// Only check the Dockerfiles.
     pub check: bool,
     /// Maximum number of builds at the same time.
@@ -42,28 +42,28 @@ pub struct How {
 ///
 /// # Errors
 /// Returns the first failure, with the name of the build. The other builds are cancelled.
-pub async fn several(
+pub async fn build_all(
     cx: &Context,
-    (kind, parts): (&str, &[Part]),
-    How { progress, check, at_once }: How,
-    mut job: impl FnMut(&str, &BTreeMap<String, BuildResult>) -> Result<Job, Failure>,
-) -> Result<Several, Failure> {
-    let views = Views::new(cx.printer, progress);
+    (kind, parts): (&str, &[ScheduledBuild]),
+    MultiBuildOptions { progress, check, at_once }: MultiBuildOptions,
+    mut job: impl FnMut(&str, &BTreeMap<String, BuildResult>) -> Result<BuildJob, Failure>,
+) -> Result<MultiBuildResults, Failure> {
+    let views = MultiBuildView::new(cx.printer, progress);
     let alone = parts.len() == 1;
     // Send one context at a time: most builds share a directory, which is then sent only once.
     let sending = tokio::sync::Mutex::new(());
-    let mut waiting: Vec<&Part> = parts.iter().collect();
+    let mut waiting: Vec<&ScheduledBuild> = parts.iter().collect();
     let mut running = FuturesUnordered::new();
     let mut done: Vec<String> = Vec::new();
-    let mut several = Several::default();
+    let mut several = MultiBuildResults::default();
     loop {
         let mut room = at_once.saturating_sub(running.len());
-        let free = |part: &&Part| {
+        let free = |part: &&ScheduledBuild| {
             let begins = room > 0 && part.needs.iter().all(|need| done.contains(need));
             room -= usize::from(begins);
             begins
         };
-        let (ready, rest): (Vec<&Part>, Vec<&Part>) = waiting.into_iter().partition(free);
+        let (ready, rest): (Vec<&ScheduledBuild>, Vec<&ScheduledBuild>) = waiting.into_iter().partition(free);
         waiting = rest;
         for part in ready {
             let name = part.name.clone();
@@ -82,7 +82,7 @@ pub async fn several(
                 match built.await {
                     Ok(result) => {
                         view.say(&format!(" {kind} {name}  {}", if check { "Checked" } else { "Built" }));
-                        Ok((name, result, view.found_something()))
+                        Ok((name, result, view.has_warnings()))
                     }
                     Err(failure) => {
                         let message = format!("{} {name}: {}", kind.to_lowercase(), failure.message);

@@ -1,11 +1,11 @@
 //! The build cache: `hoist builder prune`, `hoist buildx du|prune`.
 
-use hoist_args::build::{DuArgs, PruneArgs};
+use hoist_args::build::{BuilderPruneArgs, BuildxDuArgs};
 use hoist_build::CacheEntry;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 use hoist_cli_engine::prompt::confirm;
 use hoist_proto::unit;
@@ -13,15 +13,15 @@ use serde::Deserialize;
 
 use super::builders;
 
-/// Removes build cache as the order says; returns the text about it and the space that is free now.
+/// Removes the build cache that the request selects; returns the report text and the reclaimed space.
 #[hoist_toolbox::boxed(local)]
 pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, u64), Failure> {
     #[derive(Deserialize)]
-    struct Answer {
+    struct CachePruneResponse {
         removed: Vec<String>,
         reclaimed: u64,
     }
-    let answer: Answer = cx.client.post("/hoist/v1/build/prune").json(order)?.read().await?;
+    let answer: CachePruneResponse = cx.client.post("/hoist/v1/build/prune").json(order)?.read().await?;
     let text = match answer.removed.as_slice() {
         [] => String::new(),
         removed => format!("Deleted build cache objects:\n{}\n\n", removed.join("\n")),
@@ -31,7 +31,7 @@ pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, 
 
 /// Removes build cache.
 #[hoist_toolbox::boxed(local)]
-pub async fn prune(cx: &Context, args: PruneArgs) -> Outcome {
+pub async fn prune(cx: &Context, args: BuilderPruneArgs) -> CommandResult {
     builders::check(&args.builder)?;
     let mut order = serde_json::json!({ "all": args.all });
     for filter in &args.filters {
@@ -66,7 +66,7 @@ pub async fn prune(cx: &Context, args: PruneArgs) -> Outcome {
     Ok(Exit::OK)
 }
 
-const LIST: List<'_> = List {
+const CACHE_USAGE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "ID"),
         ("Reclaimable", "RECLAIMABLE"),
@@ -84,7 +84,7 @@ const LIST: List<'_> = List {
 
 /// Shows the disk usage of the build cache.
 #[hoist_toolbox::boxed(local)]
-pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
+pub async fn du(cx: &Context, args: BuildxDuArgs) -> CommandResult {
     builders::check(&args.builder)?;
     let mut entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     for filter in &args.filters {
@@ -96,7 +96,7 @@ pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
     }
     if args.format.format.is_some() {
         let row = |entry: &CacheEntry| {
-            Row::new()
+            ListRow::new()
                 .set("ID", entry.id.as_str())
                 .set("Reclaimable", !entry.in_use)
                 .set("Size", unit::format_bytes(entry.size))
@@ -106,7 +106,13 @@ pub async fn du(cx: &Context, args: DuArgs) -> Outcome {
                 .set("UsageCount", i64::try_from(entry.usage_count).unwrap_or(i64::MAX))
                 .set("Parents", entry.parents.join(","))
         };
-        LIST.print(cx.printer, args.format.format.as_deref(), false, true, entries.iter().map(row).collect())?;
+        CACHE_USAGE_LIST.print(
+            cx.printer,
+            args.format.format.as_deref(),
+            false,
+            true,
+            entries.iter().map(row).collect(),
+        )?;
         return Ok(Exit::OK);
     }
     let mut text = String::new();

@@ -2,45 +2,45 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use hoist_args::build::Progress;
+use hoist_args::build::BuildProgressMode;
 use hoist_build::{
     BuildEvent,
-    dockerfile::{Span, check::Warning, describe::Description},
+    dockerfile::{Span, check::CheckWarning, describe::DockerfileDescription},
 };
 use hoist_cli_base::{failure::Failure, printer::Printer};
 use hoist_docker::dto::build::BuildFailure;
 use hoist_proto::unit;
 
-use super::screen::{Lane, Screen, first_line};
+use super::screen::{BuildLane, BuildScreen, first_line};
 
 /// The view of one build on standard error.
 #[derive(Debug)]
-pub struct View {
-    screen: Arc<Mutex<Screen>>,
-    lane: Lane,
+pub struct BuildView {
+    screen: Arc<Mutex<BuildScreen>>,
+    lane: BuildLane,
     printer: Printer,
     name: String,
     text: String,
-    warnings: Vec<Warning>,
-    called: Option<Description>,
+    warnings: Vec<CheckWarning>,
+    called: Option<DockerfileDescription>,
 }
 
 /// The view of several builds at once, with each step marked with its build's name.
 #[derive(Debug, Clone)]
-pub struct Views {
-    screen: Arc<Mutex<Screen>>,
+pub struct MultiBuildView {
+    screen: Arc<Mutex<BuildScreen>>,
 }
 
-impl Views {
-    pub fn new(printer: Printer, mode: Progress) -> Self {
-        Self { screen: Arc::new(Mutex::new(Screen::new(printer, mode))) }
+impl MultiBuildView {
+    pub fn new(printer: Printer, mode: BuildProgressMode) -> Self {
+        Self { screen: Arc::new(Mutex::new(BuildScreen::new(printer, mode))) }
     }
 
     /// Adds a build. Without a label it is the only one.
-    pub fn view(&self, label: Option<&str>) -> View {
+    pub fn view(&self, label: Option<&str>) -> BuildView {
         let mut screen = self.screen();
-        View {
-            lane: screen.lane(label.map(str::to_owned)),
+        BuildView {
+            lane: screen.add_lane(label.map(str::to_owned)),
             printer: screen.printer,
             screen: Arc::clone(&self.screen),
             name: "Dockerfile".to_owned(),
@@ -55,18 +55,18 @@ impl Views {
         self.screen().keep();
     }
 
-    fn screen(&self) -> MutexGuard<'_, Screen> {
+    fn screen(&self) -> MutexGuard<'_, BuildScreen> {
         self.screen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl View {
+impl BuildView {
     /// Creates the view of a single build.
-    pub fn new(printer: Printer, mode: Progress) -> Self {
-        Views::new(printer, mode).view(None)
+    pub fn new(printer: Printer, mode: BuildProgressMode) -> Self {
+        MultiBuildView::new(printer, mode).view(None)
     }
 
-    fn screen(&self) -> MutexGuard<'_, Screen> {
+    fn screen(&self) -> MutexGuard<'_, BuildScreen> {
         self.screen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -76,8 +76,8 @@ impl View {
         text.clone_into(&mut self.text);
     }
 
-    /// Returns whether the checks found anything.
-    pub fn found_something(&self) -> bool {
+    /// Returns whether the checks reported any warnings.
+    pub fn has_warnings(&self) -> bool {
         !self.warnings.is_empty()
     }
 
@@ -93,23 +93,23 @@ impl View {
     }
 
     /// Reports how much of a context was sent.
-    pub fn sent(&mut self, bytes: u64) {
+    pub fn report_sent(&mut self, bytes: u64) {
         let label = self.lane.label.as_ref().map(|label| format!("[{label}] ")).unwrap_or_default();
-        if self.screen().mode == Progress::Plain {
+        if self.screen().mode == BuildProgressMode::Plain {
             self.printer.say(format!("#0 {label}transferred context: {}", unit::format_bytes(bytes)));
         }
     }
 
     /// Stores the description of the Dockerfile that was requested with `--call`.
-    pub fn answered(&mut self, description: Description) {
+    pub fn set_call_result(&mut self, description: DockerfileDescription) {
         self.called = Some(description);
     }
 
-    pub fn called(&self) -> Option<&Description> {
+    pub fn call_result(&self) -> Option<&DockerfileDescription> {
         self.called.as_ref()
     }
 
-    pub fn checks(&mut self, warnings: Vec<Warning>) {
+    pub fn checks(&mut self, warnings: Vec<CheckWarning>) {
         self.warnings = warnings;
     }
 
@@ -134,7 +134,7 @@ impl View {
             if alone {
                 screen.keep();
             }
-            screen.mode == Progress::Quiet
+            screen.mode == BuildProgressMode::Quiet
         };
         if quiet && !check {
             return;
@@ -209,7 +209,7 @@ impl View {
     fn tell(&self, text: &str) {
         let mut screen = self.screen();
         match screen.mode {
-            Progress::Quiet => self.printer.say(text),
+            BuildProgressMode::Quiet => self.printer.say(text),
             _ => screen.say(text),
         }
     }
@@ -234,15 +234,15 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use hoist_build::dockerfile::Pos;
+    use hoist_build::dockerfile::SourcePos;
 
     use super::*;
 
     #[test]
-    fn places_are_shown_with_the_lines_around() {
-        let mut view = View::new(Printer::new(), Progress::Quiet);
+    fn excerpt_shows_the_surrounding_lines() {
+        let mut view = BuildView::new(Printer::new(), BuildProgressMode::Quiet);
         view.dockerfile("Dockerfile", "FROM a\n\nRUN x \\\n  y\nCMD z\n\n\nEND");
-        let span = Span { start: Pos { line: 3, column: 1 }, end: Pos { line: 4, column: 4 } };
+        let span = Span { start: SourcePos { line: 3, column: 1 }, end: SourcePos { line: 4, column: 4 } };
         let rule = "--------------------";
         assert_eq!(
             view.excerpt(span),

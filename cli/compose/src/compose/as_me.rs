@@ -2,30 +2,30 @@
 
 use hoist_cli_base::{
     Context,
-    client::Host,
+    client::DaemonHost,
     failure::Failure,
-    spec::{Surroundings, as_me::Me},
+    spec::{CallerEnvironment, as_me::AsMeSettings},
 };
 use hoist_compose::model::{Mount, MountKind, Project, Service};
 use serde_json::Value;
 
-const KEY: &str = "x-hoist-as-me";
+const AS_ME_KEY: &str = "x-hoist-as-me";
 
 /// Applies the key to the services. A service's own key overrides the project's, and its other settings are kept.
 ///
 /// # Errors
 /// Returns an error if a value is not a boolean, or if the daemon may be on another machine.
-pub fn apply(cx: &Context, project: &mut Project, around: &Surroundings) -> Result<(), Failure> {
-    let all = wish(project.extensions.get(KEY), "the project")?;
+pub fn apply(cx: &Context, project: &mut Project, around: &CallerEnvironment) -> Result<(), Failure> {
+    let all = wish(project.extensions.get(AS_ME_KEY), "the project")?;
     let mut me = None;
     for (name, service) in &mut project.services {
-        let own = wish(service.extensions.get(KEY), &format!("service {name}"))?;
+        let own = wish(service.extensions.get(AS_ME_KEY), &format!("service {name}"))?;
         if !own.or(all).unwrap_or(false) {
             continue;
         }
-        if !matches!(cx.client.host(), Host::Unix(_)) {
+        if !matches!(cx.client.host(), DaemonHost::Unix(_)) {
             return Err(Failure::usage(format!(
-                "{KEY} requires a daemon on this machine, but {} may be on another one",
+                "{AS_ME_KEY} requires a daemon on this machine, but {} may be on another one",
                 cx.client.host()
             )));
         }
@@ -33,7 +33,7 @@ pub fn apply(cx: &Context, project: &mut Project, around: &Surroundings) -> Resu
             Some(me) => me,
             None => {
                 let here = std::path::absolute(&project.working_dir)?;
-                me.insert(Me::of(around, &here).map_err(|error| Failure::usage(error.to_string()))?)
+                me.insert(AsMeSettings::for_caller(around, &here).map_err(|error| Failure::usage(error.to_string()))?)
             }
         };
         fill(service, me);
@@ -45,11 +45,11 @@ fn wish(value: Option<&Value>, whose: &str) -> Result<Option<bool>, Failure> {
     match value {
         None => Ok(None),
         Some(Value::Bool(wish)) => Ok(Some(*wish)),
-        Some(other) => Err(Failure::usage(format!("{KEY} of {whose} must be true or false, not {other}"))),
+        Some(other) => Err(Failure::usage(format!("{AS_ME_KEY} of {whose} must be true or false, not {other}"))),
     }
 }
 
-fn fill(service: &mut Service, me: &Me) {
+fn fill(service: &mut Service, me: &AsMeSettings) {
     service.user.get_or_insert_with(|| me.user.clone());
     for group in &me.groups {
         if !service.group_add.contains(group) {

@@ -3,30 +3,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    client::{Request, path_segment},
+    CommandResult, Context, Exit,
+    client::{DaemonRequest, path_segment},
     failure::Failure,
 };
-use hoist_cli_engine::unresponsive::Stop;
+use hoist_cli_engine::unresponsive::StopTimer;
 use hoist_compose::model::{DependencyCondition, Project};
 use hoist_proto::spec::StopOptions;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::{
     args::ProjectArgs,
-    containers::{self, Container, Which},
+    containers::{self, Container, ContainerSelection},
     follow, lifecycle,
-    live::{Choice, End, Live},
-    log_view::{LogView, Style},
-    output::Span,
+    live::{ContainerExit, FollowSelection, ProjectFollower},
+    log_view::{LogStyle, LogView},
+    output::LogRange,
 };
 
 /// The exit code of an interrupted command, as in a shell.
-pub const INTERRUPTED: i64 = 130;
+pub const INTERRUPTED_EXIT_CODE: i64 = 130;
 
 /// Options for running a project in the foreground.
 #[derive(Debug)]
-pub struct Attached {
+pub struct ForegroundOptions {
     /// The services whose output is shown.
     pub services: Vec<String>,
     /// When `up` began, by the daemon's clock. Output from before is not shown.
@@ -42,9 +42,9 @@ pub struct Attached {
     pub colour: bool,
 }
 
-impl Attached {
+impl ForegroundOptions {
     /// Returns whether the whole project stops because this container has stopped.
-    fn is_stopped_by(&self, project: &Project, end: &End) -> bool {
+    fn is_stopped_by(&self, project: &Project, end: &ContainerExit) -> bool {
         if self.exit_code_from.as_ref() == Some(&end.service) {
             return true;
         }
@@ -66,12 +66,12 @@ impl Attached {
 }
 
 /// Signals that end a command.
-pub struct Signals {
+pub struct ShutdownSignals {
     interrupts: Signal,
     terminations: Signal,
 }
 
-impl Signals {
+impl ShutdownSignals {
     /// Starts catching the signals, which then no longer end the program.
     pub fn catch() -> std::io::Result<Self> {
         Ok(Self { interrupts: signal(SignalKind::interrupt())?, terminations: signal(SignalKind::terminate())? })
@@ -92,17 +92,19 @@ pub async fn run(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    how: Attached,
-    mut signals: Signals,
-) -> Outcome {
-    let view = LogView::new(context.printer, Style { prefix: how.prefix, colour: how.colour });
-    let span = Span { follow: true, timestamps: how.timestamps, since: Some(how.began.clone()), ..Span::default() };
-    let choice = Choice {
+    how: ForegroundOptions,
+    mut signals: ShutdownSignals,
+) -> CommandResult {
+    let view = LogView::new(context.printer, LogStyle { prefix: how.prefix, colour: how.colour });
+    let span =
+        LogRange { follow: true, timestamps: how.timestamps, since: Some(how.began.clone()), ..LogRange::default() };
+    let choice = FollowSelection {
         followed: Box::new(|container: &Container| project.services.contains_key(container.service())),
         shown: Box::new(|container: &Container| how.services.iter().any(|service| service == container.service())),
         strict: false,
     };
-    let (mut live, present) = Live::open(context, &project.name, (view, span), choice, how.began.clone()).await?;
+    let (mut live, present) =
+        ProjectFollower::open(context, &project.name, (view, span), choice, how.began.clone()).await?;
     for container in present {
         let is_old = !container.is_running() && !how.started.contains(&container.id);
         live.add(container, is_old);
@@ -116,7 +118,7 @@ pub async fn run(
                 let stops = how.is_stopped_by(project, &end);
                 codes.insert(end.service, end.code);
                 if stops {
-                    context.printer.say("Aborting, as a container has stopped");
+                    context.printer.say("Aborting because a container has stopped");
                     break Some(end.code);
                 }
             }
@@ -134,15 +136,20 @@ pub async fn run(
     }
 }
 
-fn report(context: &Context, end: &End) {
+fn report(context: &Context, end: &ContainerExit) {
     context.printer.say(format!("{} exited with code {}", end.name, end.code));
 }
 
 /// Stops a project that was interrupted while it started.
 #[hoist_toolbox::boxed(local)]
-pub async fn stop_again(context: &Context, args: &ProjectArgs, project: &Project, timeout: Option<u64>) -> Outcome {
+pub async fn stop_interrupted(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    timeout: Option<u64>,
+) -> CommandResult {
     follow::follow(context, args, "stop", stop_request(context, project, timeout)?).await?;
-    Ok(Exit::container(INTERRUPTED))
+    Ok(Exit::container(INTERRUPTED_EXIT_CODE))
 }
 
 /// Stops the project while showing its remaining output. A second signal kills the containers.
@@ -151,10 +158,10 @@ async fn stop(
     args: &ProjectArgs,
     project: &Project,
     timeout: Option<u64>,
-    live: &mut Live<'_>,
-    signals: &mut Signals,
+    live: &mut ProjectFollower<'_>,
+    signals: &mut ShutdownSignals,
 ) -> Result<(), Failure> {
-    let begun = Stop::begin();
+    let begun = StopTimer::begin();
     let stopping = follow::follow(context, args, "stop", stop_request(context, project, timeout)?);
     tokio::pin!(stopping);
     let mut runs = true;
@@ -180,7 +187,11 @@ async fn stop(
     Ok(())
 }
 
-fn stop_request<'a>(context: &'a Context, project: &Project, timeout: Option<u64>) -> Result<Request<'a>, Failure> {
+fn stop_request<'a>(
+    context: &'a Context,
+    project: &Project,
+    timeout: Option<u64>,
+) -> Result<DaemonRequest<'a>, Failure> {
     let options = StopOptions {
         services: project.services.keys().cloned().collect(),
         timeout: timeout.map(std::time::Duration::from_secs),
@@ -201,7 +212,7 @@ async fn exit_code(
         return Ok(*code);
     }
     let services = [service.to_owned()];
-    let found = containers::list(context, &project.name, &services, Which::All).await?;
+    let found = containers::list(context, &project.name, &services, ContainerSelection::All).await?;
     found
         .first()
         .and_then(|container| container.exit_code)

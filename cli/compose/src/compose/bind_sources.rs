@@ -11,10 +11,10 @@ use hoist_convert::own_paths;
 use hoist_proto::spec::PathState;
 
 /// The sources that did not exist before the containers were created.
-pub struct Missing(Vec<PathBuf>);
+pub struct MissingBindSources(Vec<PathBuf>);
 
-impl Missing {
-    pub fn of(project: &Project) -> Self {
+impl MissingBindSources {
+    pub fn for_project(project: &Project) -> Self {
         let mounts = project.services.values().flat_map(|service| &service.volumes);
         let binds = mounts.filter(|mount| mount.kind == MountKind::Bind && mount.create_host_path());
         let mut paths: Vec<PathBuf> = binds.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect();

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
-use hoist_args::build::Progress;
-use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure, progress::Mode};
-use hoist_compose::model::{Build, Dependents, Project, Service};
-use hoist_docker::dto::build::{BuildOrder, OutputOrder};
+use hoist_args::build::BuildProgressMode;
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::Mode};
+use hoist_compose::model::{Build, DependencySelection, Project, Service};
+use hoist_docker::dto::build::{BuildRequestBody, RequestedOutput};
 use hoist_proto::{
     label,
     spec::{Resources, Ulimit},
@@ -15,15 +15,18 @@ use hoist_proto::{
 use indexmap::IndexSet;
 
 use super::{
-    args::{BuildArgs, MakeArgs, ProjectArgs, PullChoice},
+    args::{BuildArgs, ContainerCreationArgs, ProjectArgs, PullChoice},
     project,
 };
 use crate::build::builders;
-use crate::build::{Destination, How, Job, Part, Source, agent, attestations, bake_file_of, cache, several};
+use crate::build::{
+    BuildJob, ContextLocation, MultiBuildOptions, OutputDestination, ScheduledBuild, agent, attestations, bake_file_of,
+    build_all, cache,
+};
 
 /// The command line's additions to the settings in the file.
 #[derive(Debug, Clone, Default)]
-pub struct Choice {
+pub struct BuildOverrides {
     pub args: Vec<String>,
     pub no_cache: bool,
     pub pull: bool,
@@ -38,10 +41,11 @@ pub struct Choice {
 
 /// `hoist compose build`.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> CommandResult {
     builders::check(&flags.builder)?;
     let project = project::load_for(context, args, &flags.services)?;
-    let dependents = if flags.with_dependencies { Dependents::WithDependencies } else { Dependents::Alone };
+    let dependents =
+        if flags.with_dependencies { DependencySelection::WithDependencies } else { DependencySelection::Alone };
     let chosen =
         project.clone().with_services(&flags.services, dependents).map_err(|error| Failure::from_error(&error))?;
     let wanted: Vec<String> = chosen
@@ -58,7 +62,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Ou
         context.printer.line(bake_file_of(&project, &wanted)?)?;
         return Ok(Exit::OK);
     }
-    let choice = Choice {
+    let choice = BuildOverrides {
         args: flags.build_args.clone(),
         no_cache: flags.no_cache,
         pull: flags.pull,
@@ -75,18 +79,18 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &BuildArgs) -> Ou
 
 /// Builds the images that `up`, `create` and `run` need: the requested ones, and those that are missing. Returns the
 /// images that a dry run would build.
-pub async fn before(
+pub async fn build_required_images(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
     services: &[String],
     no_deps: bool,
-    make: &MakeArgs,
+    make: &ContainerCreationArgs,
 ) -> Result<Vec<String>, Failure> {
     if make.no_build {
         return Ok(Vec::new());
     }
-    let dependents = if no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let dependents = if no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let chosen = project.clone().with_services(services, dependents).map_err(|error| Failure::from_error(&error))?;
     let mut wanted = Vec::new();
     for service in chosen.services.values().filter(|service| service.build.is_some()) {
@@ -99,7 +103,7 @@ pub async fn before(
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    build(context, args, project, &wanted, &Choice::default(), make.quiet_build).await?;
+    build(context, args, project, &wanted, &BuildOverrides::default(), make.quiet_build).await?;
     let images = wanted.iter().filter_map(|name| project.services.get(name)).map(|service| project.image_of(service));
     Ok(if args.dry_run { images.collect() } else { Vec::new() })
 }
@@ -118,7 +122,7 @@ async fn build(
     args: &ProjectArgs,
     project: &Project,
     wanted: &[String],
-    choice: &Choice,
+    choice: &BuildOverrides,
     quiet: bool,
 ) -> Result<bool, Failure> {
     let mut parts = Vec::new();
@@ -131,7 +135,7 @@ async fn build(
         // Report invalid settings of any service before the first build starts.
         jobs.insert(name.clone(), job(project, service, build, choice)?);
         let needs = build.additional_contexts.values().filter_map(|place| place.strip_prefix("service:"));
-        parts.push(Part { needs: needs.map(str::to_owned).collect(), name });
+        parts.push(ScheduledBuild { needs: needs.map(str::to_owned).collect(), name });
     }
     if args.dry_run {
         for service in parts.iter().filter_map(|part| project.services.get(&part.name)) {
@@ -140,14 +144,14 @@ async fn build(
         return Ok(false);
     }
     let progress = match (quiet, args.progress.unwrap_or_default()) {
-        (true, _) | (_, Mode::Quiet) => Progress::Quiet,
-        (_, Mode::Auto) => Progress::Auto,
-        (_, Mode::Tty) => Progress::Tty,
-        (_, Mode::Plain) => Progress::Plain,
-        (_, Mode::Json) => Progress::Rawjson,
+        (true, _) | (_, Mode::Quiet) => BuildProgressMode::Quiet,
+        (_, Mode::Auto) => BuildProgressMode::Auto,
+        (_, Mode::Tty) => BuildProgressMode::Tty,
+        (_, Mode::Plain) => BuildProgressMode::Plain,
+        (_, Mode::Json) => BuildProgressMode::Rawjson,
     };
-    let how = How { progress, check: choice.check, at_once: args.at_once() };
-    let done = several(context, ("Service", &parts), how, |name, _| {
+    let how = MultiBuildOptions { progress, check: choice.check, at_once: args.max_parallel() };
+    let done = build_all(context, ("Service", &parts), how, |name, _| {
         jobs.remove(name).ok_or_else(|| Failure::new(format!("service {name} is listed twice in the build")))
     });
     Ok(done.await?.found)
@@ -188,7 +192,7 @@ fn order(project: &Project, wanted: &[String]) -> Result<Vec<String>, Failure> {
 }
 
 /// Returns the build that a service's `build` section describes.
-fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> Result<Job, Failure> {
+fn job(project: &Project, service: &Service, build: &Build, choice: &BuildOverrides) -> Result<BuildJob, Failure> {
     let wrong = |what: String| Failure::new(format!("service {}: build.{what}", service.name));
     if build.privileged {
         return Err(wrong("privileged is not supported; use RUN --security=insecure and entitlements".to_owned()));
@@ -197,9 +201,9 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         return Err(wrong("isolation is not supported on Linux".to_owned()));
     }
     let context = build.context.clone().unwrap_or_else(|| project.working_dir.to_string_lossy().into_owned());
-    let source = Source::parse(&context);
+    let source = ContextLocation::parse(&context);
     let file = build.dockerfile.as_ref().map(|file| match &source {
-        Source::Directory(dir) => dir.join(file).to_string_lossy().into_owned(),
+        ContextLocation::Directory(dir) => dir.join(file).to_string_lossy().into_owned(),
         _ => file.clone(),
     });
     let lookup = |name: &str| project.environment.get(name).cloned();
@@ -241,7 +245,7 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         (true, Some(platform)) => vec![platform.clone()],
         _ => build.platforms.clone(),
     };
-    let order = BuildOrder {
+    let order = BuildRequestBody {
         target: build.target.clone(),
         args,
         labels,
@@ -269,10 +273,17 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &Choice) -> 
         cache_from: build.cache_from.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
         cache_to: build.cache_to.iter().map(|entry| cache(entry)).collect::<Result<_, _>>()?,
         check: choice.check,
-        ..BuildOrder::default()
+        ..BuildRequestBody::default()
     };
-    let destination = Destination::there(OutputOrder::an_image(choice.push));
-    Ok(Job { source, file, inline: build.dockerfile_inline.clone(), contexts, destinations: vec![destination], order })
+    let destination = OutputDestination::on_daemon(RequestedOutput::stored_image(choice.push));
+    Ok(BuildJob {
+        source,
+        file,
+        inline: build.dockerfile_inline.clone(),
+        contexts,
+        destinations: vec![destination],
+        order,
+    })
 }
 
 fn secrets(project: &Project, service: &Service, build: &Build) -> Result<BTreeMap<String, String>, Failure> {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_compose::{
-    Faults, LoadOptions, load_model,
-    model::{Dependents, Project},
+    LoadOptions, ServiceErrorPolicy, load_model,
+    model::{DependencySelection, Project},
 };
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 };
 
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> CommandResult {
     let options = LoadOptions {
         interpolate: !config.no_interpolate,
         normalize: !config.no_normalize,
@@ -22,7 +22,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> 
         check_consistency: !config.no_consistency,
         resolve_environment: !config.no_env_resolution,
         services: config.only.clone(),
-        faults: Faults::Check,
+        faults: ServiceErrorPolicy::Check,
         ..project::options(context, args)?
     };
     let text = if config.variables {
@@ -32,7 +32,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> 
     } else {
         let project = project::load_with(context, &options)?;
         let project = project
-            .with_services(&config.only, Dependents::WithDependencies)
+            .with_services(&config.only, DependencySelection::WithDependencies)
             .map_err(|error| Failure::from_error(&error))?;
         let project = if args.all_resources { project } else { project.without_unused_resources() };
         match part(context, config, &project).await? {
@@ -52,7 +52,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, config: &ConfigArgs) -> 
 
 /// Returns the resolved configuration, with or without interpolated variables.
 pub fn text(context: &Context, args: &ProjectArgs, interpolate: bool) -> Result<String, Failure> {
-    let options = LoadOptions { interpolate, faults: Faults::Check, ..project::options(context, args)? };
+    let options = LoadOptions { interpolate, faults: ServiceErrorPolicy::Check, ..project::options(context, args)? };
     if !interpolate {
         return unfinished(context, &options, &ConfigArgs::default());
     }

@@ -1,14 +1,14 @@
 //! Finds the containers of a project by Compose's labels.
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure};
-use hoist_docker::dto::container::OfProject;
+use hoist_docker::dto::container::ProjectContainerList;
 
 /// An entry in the daemon's list of a project's containers.
-pub use hoist_docker::dto::container::Summary as Container;
+pub use hoist_docker::dto::container::ContainerListEntry as Container;
 
 /// Selects some of a project's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum ContainerSelection {
     /// Running containers, except one-off ones.
     Running,
     /// All containers, except one-off ones.
@@ -22,17 +22,18 @@ pub async fn list(
     context: &Context,
     project: &str,
     services: &[String],
-    which: Which,
+    which: ContainerSelection,
 ) -> Result<Vec<Container>, Failure> {
     let path = format!("/hoist/v1/projects/{}/containers", path_segment(project));
-    let listed: OfProject = context.client.get(path).flag("all", which != Which::Running).answer().await?;
+    let listed: ProjectContainerList =
+        context.client.get(path).flag("all", which != ContainerSelection::Running).answer().await?;
     for warning in listed.warnings {
         context.printer.warn(warning);
     }
     let mut found = listed.containers;
     found.retain(|container| {
         (services.is_empty() || services.iter().any(|service| service == container.service()))
-            && (which == Which::WithOneOff || !container.is_one_off())
+            && (which == ContainerSelection::WithOneOff || !container.is_one_off())
     });
     found.sort_by(|a, b| (a.service(), a.number(), a.name()).cmp(&(b.service(), b.number(), b.name())));
     Ok(found)
@@ -42,12 +43,12 @@ pub async fn list(
 ///
 /// # Errors
 /// When the service has no such container.
-pub async fn one(
+pub async fn find_one(
     context: &Context,
     project: &str,
     service: &str,
     index: Option<u32>,
-    which: Which,
+    which: ContainerSelection,
 ) -> Result<Container, Failure> {
     let services = [service.to_owned()];
     let found = list(context, project, &services, which).await?;
@@ -55,7 +56,7 @@ pub async fn one(
     if let Some(container) = found.iter().find(wanted) {
         return Ok(container.clone());
     }
-    let state = if which == Which::Running { "is not running" } else { "has no container" };
+    let state = if which == ContainerSelection::Running { "is not running" } else { "has no container" };
     Err(match index.filter(|_| !found.is_empty()) {
         Some(index) => {
             let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect();

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hoist_cli_base::{Context, Exit, Outcome, format::time};
+use hoist_cli_base::{CommandResult, Context, Exit, format::time};
 use hoist_cli_engine::project_events::subscribe;
-use hoist_docker::dto::system::Event;
+use hoist_docker::dto::system::EventMessage;
 use serde::Serialize;
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
 };
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct JsonEventLine<'a> {
     time: String,
     #[serde(rename = "type")]
     kind: &'a str,
@@ -24,13 +24,13 @@ struct Line<'a> {
 }
 
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
     let bound = |flag, text: &Option<String>| text.as_deref().map(|text| time::parse(flag, text)).transpose();
     let mut lines =
         subscribe(context, &known.name, bound("since", &flags.since)?, bound("until", &flags.until)?).await?;
-    while let Some(event) = lines.next::<Event>().await? {
+    while let Some(event) = lines.next::<EventMessage>().await? {
         if !flags.services.is_empty() && !flags.services.iter().any(|service| service == event.service()) {
             continue;
         }
@@ -41,8 +41,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
             .filter(|(key, _)| !key.starts_with("com.docker.compose."))
             .map(|(key, value)| (key.as_str(), value.as_str()));
         if flags.json {
-            let line = Line {
-                time: event.moment().to_string(),
+            let line = JsonEventLine {
+                time: event.timestamp().to_string(),
                 kind: &event.kind,
                 action: &event.action,
                 id: &event.actor.id,
@@ -54,7 +54,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &EventsArgs) -> O
             let attributes: Vec<String> = attributes.map(|(key, value)| format!("{key}={value}")).collect();
             context.printer.line(format!(
                 "{} {} {} {} ({})",
-                event.moment().strftime("%Y-%m-%d %H:%M:%S%.6f"),
+                event.timestamp().strftime("%Y-%m-%d %H:%M:%S%.6f"),
                 event.kind,
                 event.action,
                 event.actor.id,

@@ -4,9 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use hoist_cli_base::{
     Context,
-    client::{JsonLines, Request},
+    client::{DaemonRequest, JsonLines},
     failure::Failure,
-    progress::{Board, Step},
+    progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_proto::spec::{PlanAction, PlanStep, ProjectEvent, ResourceKind, ServiceReady, TaskState};
 use tokio::time::{MissedTickBehavior, interval};
@@ -14,14 +14,14 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{args::ProjectArgs, output};
 
 /// The interval for updating times and spinners.
-pub const TICK: Duration = Duration::from_millis(100);
+pub const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of output lines shown for a failed container.
-const LAST_WORDS: usize = 5;
+const FAILURE_TAIL_LINES: usize = 5;
 
 /// The result of a successful change to a project.
 #[derive(Debug, Default)]
-pub struct Ended {
+pub struct ProjectChangeResult {
     pub ready: Vec<ServiceReady>,
     /// Containers that were started, including those that have exited since.
     pub started: BTreeSet<String>,
@@ -35,17 +35,17 @@ pub async fn follow(
     context: &Context,
     args: &ProjectArgs,
     title: &'static str,
-    request: Request<'_>,
-) -> Result<Ended, Failure> {
+    request: DaemonRequest<'_>,
+) -> Result<ProjectChangeResult, Failure> {
     let mut lines = request.lines().await?;
-    let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
-    let mut pulls = Pulls::default();
+    let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), title);
+    let mut pulls = ImagePullProgress::default();
     let mut suspect = None;
-    let mut kept = Kept { all: title == "start", names: BTreeSet::new() };
+    let mut kept = ExistingContainers { all: title == "start", names: BTreeSet::new() };
     let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args.verbose).await;
     board.finish();
     if let (Err(_), Some(suspect)) = (&ended, suspect) {
-        for line in output::last_words(&context.client, &suspect.container_id, LAST_WORDS).await {
+        for line in output::last_log_lines(&context.client, &suspect.container_id, FAILURE_TAIL_LINES).await {
             context.printer.say(format!("{} | {line}", suspect.name));
         }
     }
@@ -54,19 +54,19 @@ pub async fn follow(
 
 /// A failed container, whose last output may contain the reason.
 #[derive(Debug)]
-struct Suspect {
+struct FailedContainer {
     name: String,
     container_id: String,
 }
 
 /// Existing containers, which are started but not created.
 #[derive(Debug)]
-struct Kept {
+struct ExistingContainers {
     all: bool,
     names: BTreeSet<String>,
 }
 
-impl Kept {
+impl ExistingContainers {
     fn note(&mut self, steps: &[PlanStep]) {
         let kept = steps.iter().filter(|step| {
             step.resource == ResourceKind::Container
@@ -78,13 +78,13 @@ impl Kept {
 
 async fn watch(
     lines: &mut JsonLines,
-    board: &mut Board,
-    (pulls, kept): (&mut Pulls, &mut Kept),
-    suspect: &mut Option<Suspect>,
+    board: &mut ProgressBoard,
+    (pulls, kept): (&mut ImagePullProgress, &mut ExistingContainers),
+    suspect: &mut Option<FailedContainer>,
     verbose: bool,
-) -> Result<Ended, Failure> {
-    let mut ended = Ended::default();
-    let mut ticks = interval(TICK);
+) -> Result<ProjectChangeResult, Failure> {
+    let mut ended = ProjectChangeResult::default();
+    let mut ticks = interval(REDRAW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         let event = tokio::select! {
@@ -114,7 +114,7 @@ async fn watch(
                     }
                     if let Some(id) = container_id {
                         if label == "Error" || exit_code.is_some_and(|code| code != 0) {
-                            *suspect = Some(Suspect { name: name.clone(), container_id: id.clone() });
+                            *suspect = Some(FailedContainer { name: name.clone(), container_id: id.clone() });
                         }
                         if *state >= TaskState::Running {
                             ended.started.insert(id.clone());
@@ -130,11 +130,11 @@ async fn watch(
 
 /// The download progress of each image, summed over its layers.
 #[derive(Debug, Default)]
-struct Pulls {
+struct ImagePullProgress {
     layers: indexmap::IndexMap<(String, String), (u64, u64)>,
 }
 
-impl Pulls {
+impl ImagePullProgress {
     fn note(&mut self, image: &str, layer: &str, current: u64, total: Option<u64>) -> (u64, u64) {
         let slot = self.layers.entry((image.to_owned(), layer.to_owned())).or_default();
         if let Some(total) = total {
@@ -145,7 +145,7 @@ impl Pulls {
     }
 }
 
-fn show(board: &mut Board, pulls: &mut Pulls, event: ProjectEvent) {
+fn show(board: &mut ProgressBoard, pulls: &mut ImagePullProgress, event: ProjectEvent) {
     match event {
         ProjectEvent::Pull { image, layer, phase, current, total } => {
             let thing = format!("Image {image}");
@@ -153,30 +153,30 @@ fn show(board: &mut Board, pulls: &mut Pulls, event: ProjectEvent) {
                 Some(layer) => {
                     let downloading = phase.starts_with("Download");
                     let bar = pulls.note(&image, &layer, current, total.filter(|_| downloading));
-                    board.set(&thing, &thing, "Pulling", Step::Working, Some(bar));
+                    board.set(&thing, &thing, "Pulling", ProgressStatus::Working, Some(bar));
                 }
                 None if phase.starts_with("Pull complete") || phase.starts_with("Pulled") => {
-                    board.set(&thing, &thing, "Pulled", Step::Done, None);
+                    board.set(&thing, &thing, "Pulled", ProgressStatus::Done, None);
                 }
-                None if phase.starts_with("Error") => board.set(&thing, &thing, &phase, Step::Failed, None),
-                None => board.set(&thing, &thing, "Pulling", Step::Working, None),
+                None if phase.starts_with("Error") => board.set(&thing, &thing, &phase, ProgressStatus::Failed, None),
+                None => board.set(&thing, &thing, "Pulling", ProgressStatus::Working, None),
             }
         }
         ProjectEvent::Resource { resource, state, error } => {
             let step = match (&error, state.as_str()) {
-                (Some(_), _) | (None, "Error") => Step::Failed,
-                (None, state) if state.ends_with("ing") => Step::Working,
-                (None, _) => Step::Done,
+                (Some(_), _) | (None, "Error") => ProgressStatus::Failed,
+                (None, state) if state.ends_with("ing") => ProgressStatus::Working,
+                (None, _) => ProgressStatus::Done,
             };
             board.set(&resource, &resource, &with_reason(&state, error.as_deref()), step, None);
         }
         ProjectEvent::Task { name, label, error, .. } => {
             let step = match label.as_str() {
-                "Error" => Step::Failed,
-                "Running" => Step::Done,
-                "Recreate" => Step::Working,
-                label if label.ends_with("ing") => Step::Working,
-                _ => Step::Done,
+                "Error" => ProgressStatus::Failed,
+                "Running" => ProgressStatus::Done,
+                "Recreate" => ProgressStatus::Working,
+                label if label.ends_with("ing") => ProgressStatus::Working,
+                _ => ProgressStatus::Done,
             };
             let thing = format!("Container {name}");
             board.set(&thing, &thing, &with_reason(&label, error.as_deref()), step, None);

@@ -6,12 +6,12 @@ use std::{
 };
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     failure::Failure,
-    progress::{Board, Step},
+    progress::{ProgressBoard, ProgressStatus},
 };
-use hoist_cli_engine::unresponsive::Stop;
+use hoist_cli_engine::unresponsive::StopTimer;
 use hoist_compose::model::Project;
 use hoist_proto::label::PRE_START_OF;
 use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
@@ -19,22 +19,22 @@ use serde::Serialize;
 
 use super::{
     args::{DownArgs, KillArgs, ProjectArgs, RestartArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
-    containers::{self, Container, Which},
+    containers::{self, Container, ContainerSelection},
     follow,
-    project::{self, Known, Orphans},
-    providers::{self, Verb},
+    project::{self, OrphanPolicy, ResolvedProject},
+    providers::{self, ProviderCommand},
 };
 
 /// `hoist down`.
 #[hoist_toolbox::boxed(local)]
-pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &down.services).await?;
-    let orphans = known.project.as_ref().map(|project| Orphans::of(down.remove_orphans, project)).transpose()?;
+    let orphans = known.project.as_ref().map(|project| OrphanPolicy::of(down.remove_orphans, project)).transpose()?;
     let options = DownOptions {
         services: down.services.clone(),
         volumes: down.volumes,
-        remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == Orphans::Remove),
+        remove_orphans: orphans.map_or(down.remove_orphans, |orphans| orphans == OrphanPolicy::Remove),
         known: known.project.as_ref().map(all_services),
         inactive: known.inactive(),
         volumes_in_use: known.project.as_ref().map(|project| project.volumes.keys().cloned().collect()),
@@ -45,30 +45,30 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Out
         timeout: down.timeout.map(Duration::from_secs),
     };
     if args.dry_run {
-        return say_dry(context, &known, &down.services, "stop and remove").await;
+        return print_dry_run(context, &known, &down.services, "stop and remove").await;
     }
     if !only_providers(&known, &down.services) {
         change(context, args, &known.name, "down", &options).await?;
     }
-    end_providers(context, args, &known, &down.services, Verb::Down).await
+    end_providers(context, args, &known, &down.services, ProviderCommand::Down).await
 }
 
-/// Returns whether other programs manage all the services that were named.
-fn only_providers(known: &Known, services: &[String]) -> bool {
+/// Returns whether all the named services are managed by providers.
+fn only_providers(known: &ResolvedProject, services: &[String]) -> bool {
     let has_provider = |name: &String| {
         known.project.as_ref().is_some_and(|project| providers::any(project, std::slice::from_ref(name)))
     };
     !services.is_empty() && services.iter().all(has_provider)
 }
 
-/// Ends the services that other programs manage, once no container needs them.
+/// Stops or removes the provider-managed services, once no container needs them.
 async fn end_providers(
     context: &Context,
     args: &ProjectArgs,
-    known: &Known,
+    known: &ResolvedProject,
     services: &[String],
-    verb: Verb,
-) -> Outcome {
+    verb: ProviderCommand,
+) -> CommandResult {
     if let Some(project) = known.project.as_ref().filter(|project| providers::any(project, services)) {
         providers::end(context, args, project, services, verb).await?;
     }
@@ -77,11 +77,11 @@ async fn end_providers(
 
 /// `hoist compose stop`.
 #[hoist_toolbox::boxed(local)]
-pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &stop.services).await?;
     if args.dry_run {
-        return say_dry(context, &known, &stop.services, "stop").await;
+        return print_dry_run(context, &known, &stop.services, "stop").await;
     }
     let options = StopOptions {
         services: stop.services.clone(),
@@ -91,16 +91,16 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Out
     if !only_providers(&known, &stop.services) {
         change(context, args, &known.name, "stop", &options).await?;
     }
-    end_providers(context, args, &known, &stop.services, Verb::Stop).await
+    end_providers(context, args, &known, &stop.services, ProviderCommand::Stop).await
 }
 
 /// `hoist compose start`.
 #[hoist_toolbox::boxed(local)]
-pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &start.services).await?;
     if args.dry_run {
-        return say_dry(context, &known, &start.services, "start").await;
+        return print_dry_run(context, &known, &start.services, "start").await;
     }
     let options = StartOptions {
         services: start.services.clone(),
@@ -113,10 +113,10 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
 
 /// `hoist compose rm`.
 #[hoist_toolbox::boxed(local)]
-pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &rm.services).await?;
-    let which = if rm.services.is_empty() { Which::WithOneOff } else { Which::All };
+    let which = if rm.services.is_empty() { ContainerSelection::WithOneOff } else { ContainerSelection::All };
     let mut found = known.containers(context, &rm.services, which).await?;
     found.retain(|container| rm.stop || !container.is_running());
     if found.is_empty() {
@@ -125,7 +125,7 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
     }
     let names: Vec<&str> = found.iter().map(Container::name).collect();
     if args.dry_run {
-        return say_dry(context, &known, &rm.services, "remove").await;
+        return print_dry_run(context, &known, &rm.services, "remove").await;
     }
     if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
         return Ok(Exit::FAILED);
@@ -142,19 +142,19 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> Outcome {
 
 /// `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
 #[hoist_toolbox::boxed(local)]
-pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &restart.services).await?;
     let mut services = restart.services.clone();
     if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
         add_dependents(project, &mut services);
     }
-    let found = known.containers(context, &services, Which::All).await?;
+    let found = known.containers(context, &services, ContainerSelection::All).await?;
     if args.dry_run {
-        return say_dry(context, &known, &services, "restart").await;
+        return print_dry_run(context, &known, &services, "restart").await;
     }
     let timeout = restart.timeout.map(|seconds| seconds.to_string());
-    each(context, args, "restart", &found, ("Restarting", "Started"), |container| {
+    for_each_container(context, args, "restart", &found, ("Restarting", "Started"), |container| {
         context
             .client
             .post(format!("/containers/{}/restart", path_segment(&container.id)))
@@ -179,14 +179,14 @@ fn add_dependents(project: &Project, services: &mut Vec<String>) {
 
 /// `hoist compose kill`.
 #[hoist_toolbox::boxed(local)]
-pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn kill(context: &Context, args: &ProjectArgs, kill: &KillArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &kill.services).await?;
     if args.dry_run {
-        return say_dry(context, &known, &kill.services, "kill").await;
+        return print_dry_run(context, &known, &kill.services, "kill").await;
     }
-    let found = known.containers(context, &kill.services, Which::Running).await?;
-    each(context, args, "kill", &found, ("Killing", "Killed"), |container| {
+    let found = known.containers(context, &kill.services, ContainerSelection::Running).await?;
+    for_each_container(context, args, "kill", &found, ("Killing", "Killed"), |container| {
         context.client.post(format!("/containers/{}/kill", path_segment(&container.id))).query("signal", &kill.signal)
     })
     .await?;
@@ -204,7 +204,7 @@ pub async fn clear_orphans(
     remove: bool,
 ) -> Result<(), Failure> {
     let known = all_services(project);
-    let mut found = containers::list(context, &project.name, &[], Which::All).await?;
+    let mut found = containers::list(context, &project.name, &[], ContainerSelection::All).await?;
     // A container of a `pre_start` step belongs to the service that it prepares.
     let owner = |container: &Container| container.labels.get(PRE_START_OF).cloned();
     found.retain(|container| {
@@ -214,11 +214,11 @@ pub async fn clear_orphans(
     if found.is_empty() {
         return Ok(());
     }
-    let orphans = Orphans::of(remove, project)?;
-    if orphans == Orphans::Ignore {
+    let orphans = OrphanPolicy::of(remove, project)?;
+    if orphans == OrphanPolicy::Ignore {
         return Ok(());
     }
-    if orphans == Orphans::Keep {
+    if orphans == OrphanPolicy::Keep {
         let names: Vec<&str> = found.iter().map(Container::name).collect();
         context.printer.warn(format!(
             "found orphan containers ({}) for this project: if you removed or renamed a service in the compose file, \
@@ -235,7 +235,7 @@ pub async fn clear_orphans(
 
 /// Sends a signal to every running container, and ignores those that have ended meanwhile.
 pub async fn signal_all(context: &Context, project: &str, services: &[String], signal: &str) -> Result<(), Failure> {
-    for container in containers::list(context, project, services, Which::Running).await? {
+    for container in containers::list(context, project, services, ContainerSelection::Running).await? {
         let path = format!("/containers/{}/kill", path_segment(&container.id));
         match context.client.post(path).query("signal", signal).done().await {
             Err(error) if matches!(error.status(), Some(404 | 409)) => {}
@@ -247,13 +247,13 @@ pub async fn signal_all(context: &Context, project: &str, services: &[String], s
 
 /// `hoist compose pause`.
 #[hoist_toolbox::boxed(local)]
-pub async fn pause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
+pub async fn pause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> CommandResult {
     engine_verb(context, args, flags, "pause", ("Pausing", "Paused"), "running").await
 }
 
 /// `hoist compose unpause`.
 #[hoist_toolbox::boxed(local)]
-pub async fn unpause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
+pub async fn unpause(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> CommandResult {
     engine_verb(context, args, flags, "unpause", ("Resuming", "Running"), "paused").await
 }
 
@@ -264,45 +264,45 @@ async fn engine_verb(
     verb: &'static str,
     words: (&str, &str),
     state: &str,
-) -> Outcome {
-    let known = project::known(context, args)?;
+) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
     if args.dry_run {
-        return say_dry(context, &known, &flags.services, verb).await;
+        return print_dry_run(context, &known, &flags.services, verb).await;
     }
-    let mut found = known.containers(context, &flags.services, Which::Running).await?;
+    let mut found = known.containers(context, &flags.services, ContainerSelection::Running).await?;
     found.retain(|container| container.state == state);
-    each(context, args, verb, &found, words, |container| {
+    for_each_container(context, args, verb, &found, words, |container| {
         context.client.post(format!("/containers/{}/{verb}", path_segment(&container.id)))
     })
     .await
 }
 
 /// Sends a request for each container and shows its progress. All are tried before the first failure is returned.
-async fn each<'a>(
+async fn for_each_container<'a>(
     context: &Context,
     args: &ProjectArgs,
     title: &'static str,
     found: &[Container],
     (working, done): (&str, &str),
-    request: impl Fn(&Container) -> hoist_cli_base::client::Request<'a>,
-) -> Outcome {
-    let mut board = Board::new(context.printer, args.progress.unwrap_or_default(), title);
+    request: impl Fn(&Container) -> hoist_cli_base::client::DaemonRequest<'a>,
+) -> CommandResult {
+    let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), title);
     let mut pending = futures_util::stream::FuturesUnordered::new();
     for container in found {
         let thing = format!("Container {}", container.name());
-        board.set(&thing, &thing, working, Step::Working, None);
+        board.set(&thing, &thing, working, ProgressStatus::Working, None);
         let request = request(container);
         pending.push(async move { (thing, request.done().await) });
     }
     let mut failure = None;
-    let mut ticks = tokio::time::interval(follow::TICK);
+    let mut ticks = tokio::time::interval(follow::REDRAW_INTERVAL);
     loop {
         tokio::select! {
             next = futures_util::StreamExt::next(&mut pending) => match next {
-                Some((thing, Ok(()))) => board.set(&thing, &thing, done, Step::Done, None),
+                Some((thing, Ok(()))) => board.set(&thing, &thing, done, ProgressStatus::Done, None),
                 Some((thing, Err(error))) => {
-                    board.set(&thing, &thing, &format!("Error  {error}"), Step::Failed, None);
+                    board.set(&thing, &thing, &format!("Error  {error}"), ProgressStatus::Failed, None);
                     failure.get_or_insert(Failure::from(error));
                 }
                 None => break,
@@ -320,9 +320,9 @@ pub async fn change(
     project: &str,
     verb: &'static str,
     options: &impl Serialize,
-) -> Outcome {
+) -> CommandResult {
     let path = format!("/hoist/v1/projects/{}/{verb}", path_segment(project));
-    let stop = Stop::begin();
+    let stop = StopTimer::begin();
     follow::follow(context, args, verb, context.client.post(path).json(options)?).await?;
     if verb != "start" {
         stop.explain_project(context, project).await;
@@ -335,8 +335,8 @@ fn all_services(project: &Project) -> Vec<String> {
 }
 
 /// Prints what a command would do to each container.
-async fn say_dry(context: &Context, known: &Known, services: &[String], verb: &str) -> Outcome {
-    for container in known.containers(context, services, Which::All).await? {
+async fn print_dry_run(context: &Context, known: &ResolvedProject, services: &[String], verb: &str) -> CommandResult {
+    for container in known.containers(context, services, ContainerSelection::All).await? {
         context.printer.line(format!("{verb} container {} ({})", container.name(), container.state))?;
     }
     Ok(Exit::OK)

@@ -8,22 +8,22 @@ use std::{
 
 use hoist_cli_base::{Context, client::JsonLines, failure::Failure};
 use hoist_cli_engine::project_events;
-use hoist_docker::dto::system::Event;
+use hoist_docker::dto::system::EventMessage;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 
 use super::{
-    containers::{self, Container, Which},
+    containers::{self, Container, ContainerSelection},
     log_view::LogView,
-    output::{self, Said, Span},
+    output::{self, LogRange, OutputEvent},
 };
 
-/// How long a manually stopped container may take to start again before it counts as ended.
-const RESTART: Duration = Duration::from_secs(2);
+/// How long a manually stopped container may take to start again before it counts as exited.
+const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// The exit of a container, reported after all of its output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct End {
+pub struct ContainerExit {
     pub service: String,
     /// The container's name as shown in logs.
     pub name: String,
@@ -31,7 +31,7 @@ pub struct End {
 }
 
 /// Selects the containers to follow, and those whose output is shown.
-pub struct Choice<'a> {
+pub struct FollowSelection<'a> {
     pub followed: Box<dyn Fn(&Container) -> bool + 'a>,
     pub shown: Box<dyn Fn(&Container) -> bool + 'a>,
     /// Whether unreadable output is an error instead of a warning.
@@ -39,7 +39,7 @@ pub struct Choice<'a> {
 }
 
 /// A container that is followed.
-struct Source {
+struct FollowedContainer {
     container: Container,
     runs: bool,
     /// Whether its output is being read.
@@ -53,40 +53,40 @@ struct Source {
     /// Whether a signal was sent to it.
     signalled: bool,
     /// Exits that are reported once all output before them has been shown.
-    ends: Vec<End>,
+    ends: Vec<ContainerExit>,
 }
 
 /// The containers of a project that are followed.
-pub struct Live<'a> {
+pub struct ProjectFollower<'a> {
     context: &'a Context,
     project: &'a str,
-    choice: Choice<'a>,
+    choice: FollowSelection<'a>,
     view: LogView,
     /// How much earlier output of existing containers is shown.
-    span: Span,
+    span: LogRange,
     /// The time at which following began, by the daemon's clock.
     began: String,
     events: JsonLines,
-    to: mpsc::Sender<Said>,
-    from: mpsc::Receiver<Said>,
-    sources: BTreeMap<String, Source>,
-    ends: VecDeque<End>,
+    to: mpsc::Sender<OutputEvent>,
+    from: mpsc::Receiver<OutputEvent>,
+    sources: BTreeMap<String, FollowedContainer>,
+    ends: VecDeque<ContainerExit>,
     /// Whether the last container that ended was stopped manually, and may be started again.
     may_return: bool,
 }
 
-impl<'a> Live<'a> {
+impl<'a> ProjectFollower<'a> {
     /// Starts to listen for events, and returns the existing containers, which the caller must add. `began` is a time
     /// by the daemon's clock; only output since then counts as new.
     pub async fn open(
         context: &'a Context,
         project: &'a str,
-        (view, span): (LogView, Span),
-        choice: Choice<'a>,
+        (view, span): (LogView, LogRange),
+        choice: FollowSelection<'a>,
         began: String,
     ) -> Result<(Self, Vec<Container>), Failure> {
         let events = project_events::subscribe(context, project, None, None).await?;
-        let mut present = containers::list(context, project, &[], Which::All).await?;
+        let mut present = containers::list(context, project, &[], ContainerSelection::All).await?;
         present.retain(|container| (choice.followed)(container));
         let (to, from) = mpsc::channel(256);
         let (sources, ends) = (BTreeMap::new(), VecDeque::new());
@@ -97,7 +97,7 @@ impl<'a> Live<'a> {
 
     /// Follows a container. With `from_now`, its earlier output and exit are ignored.
     pub fn add(&mut self, container: Container, from_now: bool) {
-        let mut source = Source::new(container, Some(self.began.clone()));
+        let mut source = FollowedContainer::new(container, Some(self.began.clone()));
         source.runs = source.container.is_running();
         if !from_now {
             if let Some(code) = source.container.exit_code.filter(|_| !source.runs) {
@@ -112,22 +112,22 @@ impl<'a> Live<'a> {
     }
 
     /// Shows output until a container exits. Returns `None` once none is running.
-    pub async fn next(&mut self) -> Result<Option<End>, Failure> {
+    pub async fn next(&mut self) -> Result<Option<ContainerExit>, Failure> {
         loop {
             if let Some(end) = self.ends.pop_front() {
                 return Ok(Some(end));
             }
             let idle = self.sources.values().all(|source| !source.runs && !source.reading);
-            if idle && !self.may_return && !self.finds_running().await? {
+            if idle && !self.may_return && !self.any_running().await? {
                 return Ok(None);
             }
             tokio::select! {
                 Some(said) = self.from.recv() => self.hear(said)?,
-                event = self.events.next::<Event>() => match event? {
+                event = self.events.next::<EventMessage>() => match event? {
                     Some(event) => self.note(&event),
                     None => return Err(Failure::new("the daemon closed the stream of events")),
                 },
-                () = tokio::time::sleep(RESTART), if idle => self.may_return = false,
+                () = tokio::time::sleep(RESTART_GRACE_PERIOD), if idle => self.may_return = false,
             }
         }
     }
@@ -142,9 +142,9 @@ impl<'a> Live<'a> {
     }
 
     /// Returns whether a container is still running, or about to be restarted by its policy.
-    async fn finds_running(&mut self) -> Result<bool, Failure> {
+    async fn any_running(&mut self) -> Result<bool, Failure> {
         let mut found = false;
-        for container in containers::list(self.context, self.project, &[], Which::All).await? {
+        for container in containers::list(self.context, self.project, &[], ContainerSelection::All).await? {
             if let Some(source) = self.sources.get_mut(&container.id) {
                 source.runs = container.is_running();
                 found |= source.runs;
@@ -153,21 +153,21 @@ impl<'a> Live<'a> {
         Ok(found)
     }
 
-    fn hear(&mut self, said: Said) -> Result<(), Failure> {
+    fn hear(&mut self, said: OutputEvent) -> Result<(), Failure> {
         match said {
-            Said::Line { id, name, time, line } => {
+            OutputEvent::Line { id, name, time, line } => {
                 let shown = self.view.source(&name);
                 self.view.line(shown, &line)?;
                 if let Some(source) = self.sources.get_mut(&id) {
                     source.last = time.or(source.last);
                 }
             }
-            Said::End { id, failure } => {
+            OutputEvent::End { id, failure } => {
                 let Some(mut source) = self.sources.remove(&id) else { return Ok(()) };
                 source.reading = false;
                 self.ends.extend(source.ends.drain(..));
                 if std::mem::take(&mut source.again) {
-                    self.go_on_reading(&mut source);
+                    self.resume_reading(&mut source);
                 }
                 let name = source.container.log_name(self.project);
                 self.sources.insert(id, source);
@@ -183,7 +183,7 @@ impl<'a> Live<'a> {
         Ok(())
     }
 
-    fn note(&mut self, event: &Event) {
+    fn note(&mut self, event: &EventMessage) {
         let container = event.container();
         if !(self.choice.followed)(&container) || container.is_one_off() {
             return;
@@ -191,12 +191,12 @@ impl<'a> Live<'a> {
         let id = container.id.clone();
         match event.action.as_str() {
             "start" => {
-                let mut source = self.sources.remove(&id).unwrap_or_else(|| Source::new(container, None));
+                let mut source = self.sources.remove(&id).unwrap_or_else(|| FollowedContainer::new(container, None));
                 (source.runs, source.signalled, self.may_return) = (true, false, false);
                 if source.reading {
                     source.again = true;
                 } else {
-                    self.go_on_reading(&mut source);
+                    self.resume_reading(&mut source);
                 }
                 self.sources.insert(id, source);
             }
@@ -220,13 +220,13 @@ impl<'a> Live<'a> {
     }
 
     /// Continues to read after the last line that was shown.
-    fn go_on_reading(&mut self, source: &mut Source) {
+    fn resume_reading(&mut self, source: &mut FollowedContainer) {
         let next = source.last.and_then(|last| last.checked_add(jiff::SignedDuration::from_nanos(1)).ok());
-        let since = next.map(project_events::stamp).or_else(|| source.since.clone());
-        self.start_reading(source, Span { since, tail: None, ..self.span.clone() });
+        let since = next.map(project_events::api_timestamp).or_else(|| source.since.clone());
+        self.start_reading(source, LogRange { since, tail: None, ..self.span.clone() });
     }
 
-    fn start_reading(&mut self, source: &mut Source, span: Span) {
+    fn start_reading(&mut self, source: &mut FollowedContainer, span: LogRange) {
         if (self.choice.shown)(&source.container) {
             self.view.source(&source.container.log_name(self.project));
             output::read(&self.context.client, &source.container, self.project, span, self.to.clone());
@@ -235,7 +235,7 @@ impl<'a> Live<'a> {
     }
 }
 
-impl Source {
+impl FollowedContainer {
     fn new(container: Container, since: Option<String>) -> Self {
         Self {
             container,
@@ -250,6 +250,6 @@ impl Source {
     }
 }
 
-fn end_of(container: &Container, project: &str, code: i64) -> End {
-    End { service: container.service().to_owned(), name: container.log_name(project), code }
+fn end_of(container: &Container, project: &str, code: i64) -> ContainerExit {
+    ContainerExit { service: container.service().to_owned(), name: container.log_name(project), code }
 }

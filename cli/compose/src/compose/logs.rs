@@ -1,23 +1,23 @@
 //! `hoist compose logs`: shows the output of the project's containers.
 
-use hoist_cli_base::{Context, Exit, Outcome, format::time};
+use hoist_cli_base::{CommandResult, Context, Exit, format::time};
 use hoist_cli_engine::project_events;
 use tokio::sync::mpsc;
 
 use super::{
     args::{LogsArgs, ProjectArgs},
-    containers::{self, Container, Which},
-    live::{Choice, Live},
-    log_view::{LogView, Style},
-    output::{self, Said, Span},
+    containers::{self, Container, ContainerSelection},
+    live::{FollowSelection, ProjectFollower},
+    log_view::{LogStyle, LogView},
+    output::{self, LogRange, OutputEvent},
     project,
 };
 
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &logs.services).await?;
-    let span = Span {
+    let span = LogRange {
         follow: logs.follow,
         timestamps: logs.timestamps,
         since: logs.since.as_deref().map(|text| time::parse("since", text)).transpose()?,
@@ -28,16 +28,16 @@ pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Outc
         (logs.services.is_empty() || logs.services.iter().any(|service| service == container.service()))
             && logs.index.is_none_or(|index| index == 0 || container.number() == index)
     };
-    let mut view = LogView::new(context.printer, Style { prefix: !logs.no_log_prefix, colour: !logs.no_color });
+    let mut view = LogView::new(context.printer, LogStyle { prefix: !logs.no_log_prefix, colour: !logs.no_color });
     if logs.follow {
         let began = project_events::now(context).await?;
-        let choice = Choice { followed: Box::new(wanted), shown: Box::new(|_| true), strict: true };
-        let (mut live, present) = Live::open(context, &known.name, (view, span), choice, began).await?;
+        let choice = FollowSelection { followed: Box::new(wanted), shown: Box::new(|_| true), strict: true };
+        let (mut live, present) = ProjectFollower::open(context, &known.name, (view, span), choice, began).await?;
         present.into_iter().for_each(|container| live.add(container, false));
         while live.next().await?.is_some() {}
         return Ok(Exit::OK);
     }
-    let mut found = containers::list(context, &known.name, &[], Which::All).await?;
+    let mut found = containers::list(context, &known.name, &[], ContainerSelection::All).await?;
     found.retain(wanted);
     for container in &found {
         view.source(&container.log_name(&known.name));
@@ -47,12 +47,12 @@ pub async fn run(context: &Context, args: &ProjectArgs, logs: &LogsArgs) -> Outc
         let reader = output::read(&context.client, container, &known.name, span.clone(), to);
         while let Some(said) = from.recv().await {
             match said {
-                Said::Line { name, line, .. } => {
+                OutputEvent::Line { name, line, .. } => {
                     let source = view.source(&name);
                     view.line(source, &line)?;
                 }
-                Said::End { failure: Some(failure), .. } => return Err(failure),
-                Said::End { failure: None, .. } => {}
+                OutputEvent::End { failure: Some(failure), .. } => return Err(failure),
+                OutputEvent::End { failure: None, .. } => {}
             }
         }
         reader.abort();

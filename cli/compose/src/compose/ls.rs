@@ -1,6 +1,6 @@
 //! `hoist compose ls` and `version`.
 
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_proto::spec::ProjectSummary;
 use serde_json::{Value, json};
 
@@ -11,7 +11,7 @@ use super::{
 
 /// `hoist compose ls`.
 #[hoist_toolbox::boxed(local)]
-pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
+pub async fn ls(context: &Context, flags: &LsArgs) -> CommandResult {
     let mut projects: Vec<ProjectSummary> = context.client.get("/hoist/v1/projects").read().await?;
     projects.sort_by(|a, b| a.name.cmp(&b.name));
     let running = |project: &ProjectSummary| project.states.keys().any(|state| state != "exited" && state != "created");
@@ -50,7 +50,7 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> Outcome {
 }
 
 /// `hoist compose version`.
-pub fn version(context: &Context, flags: &VersionArgs) -> Outcome {
+pub fn version(context: &Context, flags: &VersionArgs) -> CommandResult {
     const VERSION: &str = env!("CARGO_PKG_VERSION");
     context.printer.line(match (flags.short, flags.format.as_str()) {
         (true, _) => VERSION.to_owned(),

@@ -30,11 +30,11 @@ mod run;
 mod up;
 mod watch;
 
-use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, failure::Failure};
 
-use self::args::{Ansi, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
+use self::args::{AnsiMode, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 
-pub use self::log_view::Lines;
+pub use self::log_view::LineSplitter;
 pub use self::{
     args::{ComposeArgs, ProjectArgs},
     project::load_project as load,
@@ -46,34 +46,34 @@ pub use hoist_args::compose as args;
 fn with_colours(context: &Context, project: &ProjectArgs) -> Context {
     let mut context = context.clone();
     match project.ansi {
-        None | Some(Ansi::Auto) => {}
-        Some(Ansi::Always) => context.printer = context.printer.with_ansi(true),
-        Some(Ansi::Never) => context.printer = context.printer.with_ansi(false),
+        None | Some(AnsiMode::Auto) => {}
+        Some(AnsiMode::Always) => context.printer = context.printer.with_ansi(true),
+        Some(AnsiMode::Never) => context.printer = context.printer.with_ansi(false),
     }
     context
 }
 
 /// `hoist up`
 #[hoist_toolbox::boxed(local)]
-pub async fn up(context: &Context, command: UpCommand) -> Outcome {
+pub async fn up(context: &Context, command: UpCommand) -> CommandResult {
     up::run(&with_colours(context, &command.project), &command.project, &command.up).await
 }
 
 /// `hoist down`
 #[hoist_toolbox::boxed(local)]
-pub async fn down(context: &Context, command: DownCommand) -> Outcome {
+pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
     lifecycle::down(&with_colours(context, &command.project), &command.project, &command.down).await
 }
 
 /// `hoist watch`
 #[hoist_toolbox::boxed(local)]
-pub async fn watch(context: &Context, command: WatchCommand) -> Outcome {
+pub async fn watch(context: &Context, command: WatchCommand) -> CommandResult {
     watch::run(&with_colours(context, &command.project), &command.project, &command.watch).await
 }
 
 /// `hoist compose …`
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: ComposeArgs) -> Outcome {
+pub async fn run(context: &Context, args: ComposeArgs) -> CommandResult {
     let project = &args.project;
     let context = &with_colours(context, project);
     let Some(command) = &args.command else {

@@ -1,20 +1,21 @@
 //! Commands for one container of a service. They find the container and run the engine's command for it.
 
 use hoist_args::{ListFormat, container as engine};
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::container;
 
 use super::{
     args::{AttachArgs, CommitArgs, CpArgs, ExecArgs, ExportArgs, ProjectArgs, StatsArgs},
-    containers::{self, Which},
+    containers::{self, ContainerSelection},
     project,
 };
 
 /// `hoist compose exec`: interactive, and with a pseudo-terminal if the command runs in a terminal.
 #[hoist_toolbox::boxed(local)]
-pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let found = containers::one(context, &known.name, &exec.service, exec.index, Which::Running).await?;
+pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let found =
+        containers::find_one(context, &known.name, &exec.service, exec.index, ContainerSelection::Running).await?;
     let terminal = std::io::IsTerminal::is_terminal(&std::io::stdin()) && context.printer.out_is_terminal();
     if args.dry_run {
         return say(context, &format!("exec in container {}: {}", found.name(), exec.command.join(" ")));
@@ -40,9 +41,10 @@ pub async fn exec(context: &Context, args: &ProjectArgs, exec: &ExecArgs) -> Out
 
 /// `hoist compose attach`.
 #[hoist_toolbox::boxed(local)]
-pub async fn attach(context: &Context, args: &ProjectArgs, attach: &AttachArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let found = containers::one(context, &known.name, &attach.service, attach.index, Which::Running).await?;
+pub async fn attach(context: &Context, args: &ProjectArgs, attach: &AttachArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let found =
+        containers::find_one(context, &known.name, &attach.service, attach.index, ContainerSelection::Running).await?;
     if args.dry_run {
         return say(context, &format!("attach to container {}", found.name()));
     }
@@ -61,9 +63,10 @@ pub async fn attach(context: &Context, args: &ProjectArgs, attach: &AttachArgs) 
 
 /// `hoist compose commit`.
 #[hoist_toolbox::boxed(local)]
-pub async fn commit(context: &Context, args: &ProjectArgs, commit: &CommitArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let found = containers::one(context, &known.name, &commit.service, commit.index, Which::All).await?;
+pub async fn commit(context: &Context, args: &ProjectArgs, commit: &CommitArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let found =
+        containers::find_one(context, &known.name, &commit.service, commit.index, ContainerSelection::All).await?;
     if args.dry_run {
         return say(context, &format!("commit container {}", found.name()));
     }
@@ -88,9 +91,10 @@ pub async fn commit(context: &Context, args: &ProjectArgs, commit: &CommitArgs) 
 
 /// `hoist compose export`.
 #[hoist_toolbox::boxed(local)]
-pub async fn export(context: &Context, args: &ProjectArgs, export: &ExportArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let found = containers::one(context, &known.name, &export.service, export.index, Which::All).await?;
+pub async fn export(context: &Context, args: &ProjectArgs, export: &ExportArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let found =
+        containers::find_one(context, &known.name, &export.service, export.index, ContainerSelection::All).await?;
     if args.dry_run {
         return say(context, &format!("export container {}", found.name()));
     }
@@ -100,9 +104,9 @@ pub async fn export(context: &Context, args: &ProjectArgs, export: &ExportArgs) 
 
 /// `hoist compose cp`: copies from one container, or to all containers of a service.
 #[hoist_toolbox::boxed(local)]
-pub async fn cp(context: &Context, args: &ProjectArgs, cp: &CpArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let which = if cp.all { Which::WithOneOff } else { Which::All };
+pub async fn cp(context: &Context, args: &ProjectArgs, cp: &CpArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let which = if cp.all { ContainerSelection::WithOneOff } else { ContainerSelection::All };
     let flags = |source: String, destination: String| engine::CpArgs {
         archive: cp.archive,
         follow_link: cp.follow_link,
@@ -115,7 +119,7 @@ pub async fn cp(context: &Context, args: &ProjectArgs, cp: &CpArgs) -> Outcome {
             Err(Failure::new("copying from one service to another is not supported").hint("copy to a local file first"))
         }
         (Some((service, path)), None) => {
-            let found = containers::one(context, &known.name, service, cp.index, which).await?;
+            let found = containers::find_one(context, &known.name, service, cp.index, which).await?;
             let source = format!("{}:{path}", found.id);
             if args.dry_run {
                 return say(context, &format!("copy {}:{path} to {}", found.name(), cp.destination));
@@ -124,7 +128,7 @@ pub async fn cp(context: &Context, args: &ProjectArgs, cp: &CpArgs) -> Outcome {
         }
         (None, Some((service, path))) => {
             let found = match cp.index {
-                Some(index) => vec![containers::one(context, &known.name, service, Some(index), which).await?],
+                Some(index) => vec![containers::find_one(context, &known.name, service, Some(index), which).await?],
                 None => containers::list(context, &known.name, &[service.to_owned()], which).await?,
             };
             if found.is_empty() {
@@ -163,11 +167,11 @@ fn service_path(text: &str) -> Option<(&str, &str)> {
 
 /// `hoist compose stats`.
 #[hoist_toolbox::boxed(local)]
-pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     let services: Vec<String> = stats.service.iter().cloned().collect();
     known.check_services(context, &services).await?;
-    let which = if stats.all { Which::All } else { Which::Running };
+    let which = if stats.all { ContainerSelection::All } else { ContainerSelection::Running };
     let found = containers::list(context, &known.name, &services, which).await?;
     if found.is_empty() {
         return Err(Failure::new(format!("no container of project {:?} is running", known.name)));
@@ -186,7 +190,7 @@ pub async fn stats(context: &Context, args: &ProjectArgs, stats: &StatsArgs) -> 
     .await
 }
 
-fn say(context: &Context, text: &str) -> Outcome {
+fn say(context: &Context, text: &str) -> CommandResult {
     context.printer.line(text)?;
     Ok(Exit::OK)
 }
@@ -196,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_and_paths_are_told_apart() {
+    fn service_paths_are_distinguished_from_local_paths() {
         assert_eq!(service_path("web:/etc/hosts"), Some(("web", "/etc/hosts")));
         assert_eq!(service_path("./a:b"), None);
         assert_eq!(service_path("/a:b"), None);

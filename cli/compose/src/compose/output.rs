@@ -11,11 +11,11 @@ use hyper::body::Incoming;
 use jiff::Timestamp;
 use tokio::{sync::mpsc, task::JoinHandle};
 
-use super::{containers::Container, log_view::Lines};
+use super::{containers::Container, log_view::LineSplitter};
 
 /// Selects a part of a container's output.
 #[derive(Debug, Clone, Default)]
-pub struct Span {
+pub struct LogRange {
     pub follow: bool,
     pub timestamps: bool,
     pub since: Option<String>,
@@ -25,7 +25,7 @@ pub struct Span {
 
 /// A line of a container, or the end of its output.
 #[derive(Debug)]
-pub enum Said {
+pub enum OutputEvent {
     /// `time` is when the line was written; it is unknown for a terminal's output.
     Line {
         id: String,
@@ -45,18 +45,18 @@ pub fn read(
     client: &Client,
     container: &Container,
     project: &str,
-    span: Span,
-    to: mpsc::Sender<Said>,
+    span: LogRange,
+    to: mpsc::Sender<OutputEvent>,
 ) -> JoinHandle<()> {
     let (client, id, name) = (client.clone(), container.id.clone(), container.log_name(project));
     tokio::spawn(async move {
         let failure = pump(&client, &id, &name, span, &to).await.err();
         // If the receiver no longer exists, nobody needs the result.
-        let _ = to.send(Said::End { id, failure }).await;
+        let _ = to.send(OutputEvent::End { id, failure }).await;
     })
 }
 
-async fn ask(client: &Client, id: &str, span: &Span, timestamps: bool) -> Result<(Incoming, bool), Failure> {
+async fn ask(client: &Client, id: &str, span: &LogRange, timestamps: bool) -> Result<(Incoming, bool), Failure> {
     let response = client
         .get(format!("/containers/{}/logs", path_segment(id)))
         .query("stdout", "1")
@@ -73,15 +73,21 @@ async fn ask(client: &Client, id: &str, span: &Span, timestamps: bool) -> Result
     Ok((response.into_body(), raw))
 }
 
-async fn pump(client: &Client, id: &str, name: &str, span: Span, to: &mpsc::Sender<Said>) -> Result<(), Failure> {
+async fn pump(
+    client: &Client,
+    id: &str,
+    name: &str,
+    span: LogRange,
+    to: &mpsc::Sender<OutputEvent>,
+) -> Result<(), Failure> {
     let (mut body, raw) = ask(client, id, &span, true).await?;
     if raw && !span.timestamps {
-        // The timestamps in a terminal's output cannot be told from the output itself.
+        // In a terminal's output, timestamps cannot be distinguished from the output itself.
         (body, _) = ask(client, id, &span, false).await?;
     }
     let mut buffer = BytesMut::new();
     // Standard output and standard error can each have an incomplete line.
-    let mut lines = [Lines::default(), Lines::default()];
+    let mut lines = [LineSplitter::default(), LineSplitter::default()];
     let mut latest = None;
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Failure::from_error(&error))?;
@@ -101,14 +107,14 @@ async fn pump(client: &Client, id: &str, name: &str, span: Span, to: &mpsc::Send
         for (kind, time, bytes) in parts {
             latest = time;
             for line in lines[usize::from(kind == frames::STDERR)].push(&bytes) {
-                if to.send(Said::Line { id: id.to_owned(), name: name.to_owned(), time, line }).await.is_err() {
+                if to.send(OutputEvent::Line { id: id.to_owned(), name: name.to_owned(), time, line }).await.is_err() {
                     return Ok(());
                 }
             }
         }
     }
-    for line in lines.iter_mut().filter_map(Lines::finish) {
-        if to.send(Said::Line { id: id.to_owned(), name: name.to_owned(), time: latest, line }).await.is_err() {
+    for line in lines.iter_mut().filter_map(LineSplitter::finish) {
+        if to.send(OutputEvent::Line { id: id.to_owned(), name: name.to_owned(), time: latest, line }).await.is_err() {
             return Ok(());
         }
     }
@@ -126,13 +132,13 @@ fn split_time(part: &Bytes) -> (Option<Timestamp>, Bytes) {
 
 /// Returns the last lines of a container's output without control characters, or nothing if the container no longer
 /// exists.
-pub async fn last_words(client: &Client, id: &str, count: usize) -> Vec<String> {
+pub async fn last_log_lines(client: &Client, id: &str, count: usize) -> Vec<String> {
     let (to, mut from) = mpsc::channel(64);
-    let span = Span { tail: Some(count.to_string()), ..Span::default() };
+    let span = LogRange { tail: Some(count.to_string()), ..LogRange::default() };
     let collect = async {
         let mut words = Vec::new();
         while let Some(said) = from.recv().await {
-            if let Said::Line { line, .. } = said {
+            if let OutputEvent::Line { line, .. } = said {
                 let text = String::from_utf8_lossy(&line);
                 words.push(text.chars().filter(|c| *c == '\t' || !c.is_control()).collect());
             }

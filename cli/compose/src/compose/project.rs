@@ -6,8 +6,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_cli_base::{Context, failure::Failure, spec::Surroundings};
-use hoist_compose::{ConfigFile, Faults, LoadOptions, load, model::Project};
+use hoist_cli_base::{Context, failure::Failure, spec::CallerEnvironment};
+use hoist_compose::{ConfigFile, LoadOptions, ServiceErrorPolicy, load, model::Project};
 use hoist_toolbox::suggest;
 
 use super::{args::ProjectArgs, as_me, containers, remote, up};
@@ -38,7 +38,7 @@ fn load_as(context: &Context, args: &ProjectArgs, options: LoadOptions) -> Resul
         ));
     }
     fill_proxies(&mut project, &context.proxies);
-    as_me::apply(context, &mut project, &Surroundings::real())?;
+    as_me::apply(context, &mut project, &CallerEnvironment::from_process())?;
     Ok(if args.all_resources { project } else { project.without_unused_resources() })
 }
 
@@ -82,7 +82,7 @@ pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Fai
 }
 
 fn config_file(context: &Context, args: &ProjectArgs, path: &Path) -> Result<ConfigFile, Failure> {
-    if let Some(name) = path.to_str().and_then(|path| path.strip_prefix(remote::SCHEME)) {
+    if let Some(name) = path.to_str().and_then(|path| path.strip_prefix(remote::OCI_SCHEME)) {
         return remote::fetch(context, args, name).map(ConfigFile::Path);
     }
     if path != Path::new("-") {
@@ -94,7 +94,7 @@ fn config_file(context: &Context, args: &ProjectArgs, path: &Path) -> Result<Con
 
 /// How to treat containers of services that are not in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Orphans {
+pub enum OrphanPolicy {
     /// They are kept, with a warning.
     Keep,
     Remove,
@@ -102,15 +102,16 @@ pub enum Orphans {
     Ignore,
 }
 
-impl Orphans {
+impl OrphanPolicy {
     /// Returns the choice of `--remove-orphans`, or of the variables `COMPOSE_REMOVE_ORPHANS` and
     /// `COMPOSE_IGNORE_ORPHANS`, which may be set in `.env`.
     ///
     /// # Errors
     /// When both removing and ignoring are requested.
     pub fn of(remove: bool, project: &Project) -> Result<Self, Failure> {
-        let set =
-            |name: &str| project.environment.get(name).is_some_and(|value| hoist_toolbox::truth(value) == Some(true));
+        let set = |name: &str| {
+            project.environment.get(name).is_some_and(|value| hoist_toolbox::parse_bool(value) == Some(true))
+        };
         match (remove || set("COMPOSE_REMOVE_ORPHANS"), set("COMPOSE_IGNORE_ORPHANS")) {
             (true, true) => Err(Failure::usage("COMPOSE_IGNORE_ORPHANS and --remove-orphans cannot be combined")),
             (true, false) => Ok(Self::Remove),
@@ -120,15 +121,15 @@ impl Orphans {
     }
 }
 
-/// A project with its files, or one of which only the containers are known.
+/// A project loaded from its files, or identified only by name through its containers.
 #[derive(Debug)]
-pub struct Known {
+pub struct ResolvedProject {
     pub name: String,
     /// `None` when only the name was given and there are no files.
     pub project: Option<Project>,
 }
 
-impl Known {
+impl ResolvedProject {
     /// Returns the services whose profiles are not active. A command leaves them alone, unless it names them.
     pub fn inactive(&self) -> Vec<String> {
         self.project.iter().flat_map(|project| project.disabled_services.keys().cloned()).collect()
@@ -139,7 +140,7 @@ impl Known {
         &self,
         context: &Context,
         services: &[String],
-        which: containers::Which,
+        which: containers::ContainerSelection,
     ) -> Result<Vec<containers::Container>, Failure> {
         let (mut found, inactive) = (containers::list(context, &self.name, services, which).await?, self.inactive());
         found.retain(|container| !services.is_empty() || !inactive.iter().any(|name| name == container.service()));
@@ -153,9 +154,14 @@ impl Known {
                 project.services.contains_key(service) || project.disabled_services.contains_key(service)
             });
             if !in_file
-                && containers::list(context, &self.name, std::slice::from_ref(service), containers::Which::WithOneOff)
-                    .await?
-                    .is_empty()
+                && containers::list(
+                    context,
+                    &self.name,
+                    std::slice::from_ref(service),
+                    containers::ContainerSelection::WithOneOff,
+                )
+                .await?
+                .is_empty()
             {
                 return Err(no_such_service(service, self.project.as_ref()));
             }
@@ -166,15 +172,19 @@ impl Known {
 
 /// Returns the project for commands on existing containers. A name without files is enough, and the files may contain
 /// services that could not be started.
-pub fn known(context: &Context, args: &ProjectArgs) -> Result<Known, Failure> {
+pub fn resolve_project(context: &Context, args: &ProjectArgs) -> Result<ResolvedProject, Failure> {
     let name_alone = args.files.is_empty() && env::var_os("COMPOSE_FILE").is_none();
     match &args.project_name {
         Some(name) if name_alone && hoist_compose::find_files(&directory(args)).is_empty() => {
-            Ok(Known { name: name.clone(), project: None })
+            Ok(ResolvedProject { name: name.clone(), project: None })
         }
         _ => {
-            let project = load_as(context, args, LoadOptions { faults: Faults::PassOver, ..options(context, args)? })?;
-            Ok(Known { name: project.name.clone(), project: Some(project) })
+            let project = load_as(
+                context,
+                args,
+                LoadOptions { faults: ServiceErrorPolicy::PassOver, ..options(context, args)? },
+            )?;
+            Ok(ResolvedProject { name: project.name.clone(), project: Some(project) })
         }
     }
 }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, path::PathBuf, process::Stdio};
 
 use hoist_cli_base::{Context, failure::Failure};
-use hoist_compose::model::{Dependents, Project, Provider, Service};
+use hoist_compose::model::{DependencySelection, Project, Provider, Service};
 use hoist_toolbox::json;
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,7 +18,7 @@ use tokio::{
 use super::args::ProjectArgs;
 
 /// Directories with plugins of Docker's command line, below the configuration directory and in the system.
-const PLUGINS: [&str; 4] = [
+const PLUGIN_DIRECTORIES: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
     "/usr/lib/docker/cli-plugins",
@@ -27,13 +27,13 @@ const PLUGINS: [&str; 4] = [
 
 /// What the program is asked to do with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verb {
+pub enum ProviderCommand {
     Up,
     Down,
     Stop,
 }
 
-impl Verb {
+impl ProviderCommand {
     fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -45,7 +45,7 @@ impl Verb {
 
 /// A line that the program prints.
 #[derive(Debug, Deserialize)]
-struct Line {
+struct ProviderMessage {
     #[serde(rename = "type")]
     kind: String,
     #[serde(default)]
@@ -55,13 +55,13 @@ struct Line {
 /// The parameters that the program has for a verb, as `compose metadata` describes them.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Parameters {
-    parameters: Vec<Parameter>,
+struct ProviderParameters {
+    parameters: Vec<ProviderParameter>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Parameter {
+struct ProviderParameter {
     name: String,
     required: bool,
 }
@@ -85,7 +85,7 @@ pub async fn up(
     args: &ProjectArgs,
     project: &Project,
     services: &[String],
-    dependents: Dependents,
+    dependents: DependencySelection,
 ) -> Result<Project, Failure> {
     let mut project = project.clone();
     if !any(&project, &[]) {
@@ -98,7 +98,7 @@ pub async fn up(
             context.printer.line(format!("run provider of service {name}"))?;
             Vec::new()
         } else {
-            call(context, args, &project, service, Verb::Up).await?
+            call(context, args, &project, service, ProviderCommand::Up).await?
         };
         let users = project.services.values_mut().filter(|service| service.depends_on.contains_key(&name));
         for service in users {
@@ -107,19 +107,19 @@ pub async fn up(
             }
         }
     }
-    Ok(without(project))
+    Ok(without_providers(project))
 }
 
-/// Has the providers of these services, or of all if the list is empty, release or stop what they have created.
+/// Calls `down` or `stop` on the providers of these services, or of all services if the list is empty.
 ///
 /// # Errors
-/// Returns the first error after all have been asked.
+/// Returns the first error after all providers have been called.
 pub async fn end(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
     services: &[String],
-    verb: Verb,
+    verb: ProviderCommand,
 ) -> Result<(), Failure> {
     let mut failure = None;
     for name in order(project)?.into_iter().rev() {
@@ -152,7 +152,7 @@ fn order(project: &Project) -> Result<Vec<String>, Failure> {
 }
 
 /// Removes the services that have a provider.
-fn without(mut project: Project) -> Project {
+fn without_providers(mut project: Project) -> Project {
     let gone: BTreeSet<String> =
         project.services.values().filter(|service| service.provider.is_some()).map(|one| one.name.clone()).collect();
     project.services.retain(|name, _| !gone.contains(name));
@@ -168,17 +168,17 @@ async fn call(
     args: &ProjectArgs,
     project: &Project,
     service: &Service,
-    verb: Verb,
+    verb: ProviderCommand,
 ) -> Result<Vec<(String, String)>, Failure> {
     let Some(provider) = &service.provider else { return Ok(Vec::new()) };
     let name = &service.name;
     let fail = |why: String| Failure::new(format!("service {name:?}: provider {:?}: {why}", provider.kind));
     let program = find(context, &provider.kind).ok_or_else(|| {
         fail("there is no such program".to_owned())
-            .hint(format!("install {0} or docker-{0} where PATH or Docker's plugin directories have it", provider.kind))
+            .hint(format!("install {0} or docker-{0} in PATH or in one of Docker's plugin directories", provider.kind))
     })?;
     let known = parameters(&program, verb).await;
-    if verb == Verb::Stop && known.is_none() {
+    if verb == ProviderCommand::Stop && known.is_none() {
         // Stopping is optional for a provider.
         return Ok(Vec::new());
     }
@@ -192,11 +192,11 @@ async fn call(
     let mut lines = BufReader::new(stdout.expect("it was piped above")).lines();
     let (mut variables, mut problem) = (Vec::new(), None);
     while let Some(line) = lines.next_line().await? {
-        let said: Line =
-            json::from_str(&line).map_err(|_| fail(format!("it printed {line:?}, which is not a message in JSON")))?;
+        let said: ProviderMessage =
+            json::from_str(&line).map_err(|_| fail(format!("invalid output {line:?}: expected a JSON message")))?;
         let variable = || {
             let pair = said.message.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
-            pair.ok_or_else(|| fail(format!("it sets the variable {:?}: expected NAME=VALUE", said.message)))
+            pair.ok_or_else(|| fail(format!("invalid variable {:?}: expected NAME=VALUE", said.message)))
         };
         match said.kind.as_str() {
             "info" => context.printer.say(format!("Service {name}: {}", said.message)),
@@ -213,7 +213,7 @@ async fn call(
                     stdin.write_all(format!("{}\n", serde_json::to_string(service)?).as_bytes()).await?;
                 }
             }
-            other => return Err(fail(format!("it printed a message of the unknown type {other:?}"))),
+            other => return Err(fail(format!("unknown message type {other:?}"))),
         }
     }
     drop(stdin);
@@ -225,7 +225,7 @@ async fn call(
     }
 }
 
-/// Returns the beginning of the variables of a service.
+/// Returns the prefix for a service's variable names.
 fn prefix(service: &str) -> String {
     service.to_uppercase().replace('-', "_")
 }
@@ -236,7 +236,8 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
         return None;
     }
     let own = context.config_dir.join("cli-plugins");
-    let plugins = std::iter::once(own).chain(PLUGINS.map(PathBuf::from)).map(|dir| dir.join(format!("docker-{kind}")));
+    let plugins =
+        std::iter::once(own).chain(PLUGIN_DIRECTORIES.map(PathBuf::from)).map(|dir| dir.join(format!("docker-{kind}")));
     let path = std::env::var_os("PATH").unwrap_or_default();
     let programs = std::env::split_paths(&path).map(|dir| dir.join(kind)).collect::<Vec<_>>();
     plugins.chain(programs).find(|file| {
@@ -245,15 +246,16 @@ fn find(context: &Context, kind: &str) -> Option<PathBuf> {
     })
 }
 
-/// Asks the program for its parameters of a verb. Programs need not know the question.
-async fn parameters(program: &PathBuf, verb: Verb) -> Option<Parameters> {
+/// Queries the provider's parameters for a command. Providers are not required to support this query.
+async fn parameters(program: &PathBuf, verb: ProviderCommand) -> Option<ProviderParameters> {
     let asked = Command::new(program).args(["compose", "metadata"]).stdin(Stdio::null()).output().await.ok()?;
     let mut described: Value = json::from_slice(&asked.stdout).ok().filter(|_| asked.status.success())?;
     json::from_value(&described.get_mut(verb.name())?.take()).ok()
 }
 
-/// Returns the flags for the service's options: those that the program has for this verb, or all if it does not say.
-fn options(provider: &Provider, known: Option<&Parameters>) -> Result<Vec<String>, String> {
+/// Returns the flags for the service's options: those that the provider declares for this command, or all if it has no
+/// metadata.
+fn options(provider: &Provider, known: Option<&ProviderParameters>) -> Result<Vec<String>, String> {
     if let Some(missing) = known
         .and_then(|known| known.parameters.iter().find(|one| one.required && !provider.options.contains_key(&one.name)))
     {

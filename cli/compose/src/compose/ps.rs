@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
 use hoist_docker::dto::{
-    container::{PortSummary, Top, Waited},
-    image::Inspect,
+    container::{ContainerTopResponse, ContainerWaitResponse, PortSummary},
+    image::ImageInspectResponse,
     volume::VolumeList,
 };
 use hoist_proto::label::PROJECT;
@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 
 use super::{
     args::{ContainerStatus, DownArgs, ImagesArgs, PortArgs, ProjectArgs, PsArgs, ServicesArgs, VolumesArgs, WaitArgs},
-    containers::{self, Container, Which},
+    containers::{self, Container, ContainerSelection},
     lifecycle, project, rows,
 };
 
 /// `hoist compose ps`.
 #[hoist_toolbox::boxed(local)]
-pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &ps.services).await?;
     let mut statuses: Vec<String> = ps.status.iter().map(|status| status_name(*status).to_owned()).collect();
     for filter in &ps.filters {
@@ -34,11 +34,11 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> Outcome {
         }
     }
     let which = if ps.all {
-        Which::WithOneOff
+        ContainerSelection::WithOneOff
     } else if statuses.is_empty() {
-        Which::Running
+        ContainerSelection::Running
     } else {
-        Which::All
+        ContainerSelection::All
     };
     let mut found = containers::list(context, &known.name, &ps.services, which).await?;
     found.retain(|container| statuses.is_empty() || statuses.contains(&container.state));
@@ -137,7 +137,7 @@ fn truncate(text: &str, length: usize) -> String {
 fn ports(ports: &[PortSummary]) -> String {
     let mut texts: Vec<String> = ports
         .iter()
-        .map(|port| match outside(port) {
+        .map(|port| match published_address(port) {
             Some(outside) => format!("{outside}->{}/{}", port.private, port.protocol),
             None => format!("{}/{}", port.private, port.protocol),
         })
@@ -148,7 +148,7 @@ fn ports(ports: &[PortSummary]) -> String {
 }
 
 /// Returns the address at which a port is published: `0.0.0.0:8080` or `[::]:8080`.
-fn outside(port: &PortSummary) -> Option<String> {
+fn published_address(port: &PortSummary) -> Option<String> {
     let public = port.public?;
     Some(match port.ip.as_str() {
         "" => format!("0.0.0.0:{public}"),
@@ -159,12 +159,14 @@ fn outside(port: &PortSummary) -> Option<String> {
 
 /// `hoist compose port`.
 #[hoist_toolbox::boxed(local)]
-pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> Outcome {
-    let known = project::known(context, args)?;
-    let container = containers::one(context, &known.name, &port.service, Some(port.index), Which::Running).await?;
+pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    let container =
+        containers::find_one(context, &known.name, &port.service, Some(port.index), ContainerSelection::Running)
+            .await?;
     let mut bound =
         container.ports.iter().filter(|bound| bound.private == port.private_port && bound.protocol == port.protocol);
-    match bound.find_map(outside) {
+    match bound.find_map(published_address) {
         Some(outside) => {
             context.printer.line(outside)?;
             Ok(Exit::OK)
@@ -184,11 +186,11 @@ pub async fn port(context: &Context, args: &ProjectArgs, port: &PortArgs) -> Out
 
 /// `hoist compose top`.
 #[hoist_toolbox::boxed(local)]
-pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
-    for container in containers::list(context, &known.name, &flags.services, Which::Running).await? {
-        let found: Top =
+    for container in containers::list(context, &known.name, &flags.services, ContainerSelection::Running).await? {
+        let found: ContainerTopResponse =
             context.client.get(format!("/containers/{}/top", path_segment(&container.id))).answer().await?;
         context.printer.line(container.name())?;
         context.printer.text(rows::columns(&found.titles, &found.processes))?;
@@ -199,11 +201,11 @@ pub async fn top(context: &Context, args: &ProjectArgs, flags: &ServicesArgs) ->
 
 /// `hoist compose images`.
 #[hoist_toolbox::boxed(local)]
-pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
-    let found = containers::list(context, &known.name, &flags.services, Which::All).await?;
-    let mut images: BTreeMap<String, Inspect> = BTreeMap::new();
+    let found = containers::list(context, &known.name, &flags.services, ContainerSelection::All).await?;
+    let mut images: BTreeMap<String, ImageInspectResponse> = BTreeMap::new();
     for container in &found {
         if !images.contains_key(&container.image_id) {
             let path = format!("/hoist/v1/containers/{}/image", path_segment(&container.id));
@@ -253,14 +255,14 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
 
 /// `hoist compose volumes`.
 #[hoist_toolbox::boxed(local)]
-pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
     let filters = json!({ "label": [format!("{PROJECT}={}", known.name)] }).to_string();
     let found: VolumeList = context.client.get("/volumes").query("filters", filters).answer().await?;
     let mut volumes = found.volumes;
     if !flags.services.is_empty() {
-        let used: BTreeSet<String> = containers::list(context, &known.name, &flags.services, Which::All)
+        let used: BTreeSet<String> = containers::list(context, &known.name, &flags.services, ContainerSelection::All)
             .await?
             .into_iter()
             .flat_map(|container| container.mounts)
@@ -280,10 +282,10 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
 
 /// `hoist compose wait`: prints the exit code of each container as it ends, and exits with the last one.
 #[hoist_toolbox::boxed(local)]
-pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> Outcome {
-    let known = project::known(context, args)?;
+pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
     known.check_services(context, &flags.services).await?;
-    let found = containers::list(context, &known.name, &flags.services, Which::Running).await?;
+    let found = containers::list(context, &known.name, &flags.services, ContainerSelection::Running).await?;
     if found.is_empty() {
         return Err(Failure::new(format!("no container of {} is running", flags.services.join(", "))));
     }
@@ -291,7 +293,7 @@ pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> Ou
         .iter()
         .map(|container| async move {
             let path = format!("/containers/{}/wait", path_segment(&container.id));
-            let ended: Result<Waited, _> = context.client.post(path).answer().await;
+            let ended: Result<ContainerWaitResponse, _> = context.client.post(path).answer().await;
             (container.name(), ended)
         })
         .collect();
@@ -315,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_written_as_docker_does() {
+    fn ports_are_formatted_like_docker() {
         let port = |ip: &str, public| PortSummary { ip: ip.into(), private: 80, public, protocol: "tcp".into() };
         let list = [port("::", Some(8080)), port("0.0.0.0", Some(8080)), port("", None)];
         assert_eq!(ports(&list), "0.0.0.0:8080->80/tcp, 80/tcp, [::]:8080->80/tcp");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hoist_args::compose::{OciVersion, PublishArgs};
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::{manifest::name, prompt};
 use hoist_compose::{LoadOptions, load_model, model::Project};
 use hoist_image::{Descriptor, Digest, Error, Reference, media_type};
@@ -15,15 +15,16 @@ use super::{
     config, project, pull,
     remote::{self, failed},
 };
-use crate::build::imagetools::{self, Registries};
+use crate::build::imagetools::{self, RegistryAccess};
 
-/// The type of an empty document.
-const EMPTY: &str = "application/vnd.oci.empty.v1+json";
+/// The media type of an empty document.
+const EMPTY_MEDIA_TYPE: &str = "application/vnd.oci.empty.v1+json";
 /// Parts of the names of variables whose values are probably secret.
-const SECRET: [&str; 7] = ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "CREDENTIAL", "API_KEY", "PRIVATE_KEY"];
+const SECRET_NAME_PATTERNS: [&str; 7] =
+    ["PASSWORD", "PASSWD", "SECRET", "TOKEN", "CREDENTIAL", "API_KEY", "PRIVATE_KEY"];
 
 /// A file of the artifact.
-struct File {
+struct ArtifactFile {
     /// Its media type, and the annotation with its name.
     kind: (&'static str, &'static str),
     name: String,
@@ -32,7 +33,7 @@ struct File {
 
 /// `hoist compose publish`
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> CommandResult {
     let target = name(&flags.name)?;
     let project = project::load_project(context, args)?;
     check_images(&project)?;
@@ -66,17 +67,23 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> 
     let built = PushArgs { services: Vec::new(), ignore_push_failures: true, include_deps: false, quiet: false };
     pull::push(context, args, &built).await?;
     let yaml = hoist_compose::model::to_yaml(&model);
-    let mut files = vec![File { kind: remote::COMPOSE_FILE, name: "compose.yaml".into(), bytes: yaml.into_bytes() }];
+    let mut files =
+        vec![ArtifactFile { kind: remote::COMPOSE_FILE, name: "compose.yaml".into(), bytes: yaml.into_bytes() }];
     if flags.resolve_image_digests {
         let pins = config::lock(context, &project, ConfigFormat::Yaml).await?;
-        files.push(File { kind: remote::COMPOSE_FILE, name: "image-digests.yaml".into(), bytes: pins.into_bytes() });
+        files.push(ArtifactFile {
+            kind: remote::COMPOSE_FILE,
+            name: "image-digests.yaml".into(),
+            bytes: pins.into_bytes(),
+        });
     }
     files.extend(env_files);
     let images = match flags.app {
         true => project.services.values().map(|service| name(&project.image_of(service))).collect::<Result<_, _>>()?,
         false => Vec::new(),
     };
-    let registries = Registries::of(context, std::iter::once(&target).chain(&images), flags.insecure_registry)?;
+    let registries =
+        RegistryAccess::for_images(context, std::iter::once(&target).chain(&images), flags.insecure_registry)?;
     let manifest = send(&registries, &target, &files, flags.oci_version).await?;
     if flags.app {
         send_images(&registries, &target, &images, &manifest).await?;
@@ -115,7 +122,10 @@ fn revealed(model: &Value, with_env: bool) -> Vec<String> {
         }
         for (variable, value) in value["environment"].as_object().into_iter().flatten().filter(|_| !with_env) {
             let upper = variable.to_uppercase();
-            if literal(value) && !upper.ends_with("_FILE") && SECRET.iter().any(|part| upper.contains(part)) {
+            if literal(value)
+                && !upper.ends_with("_FILE")
+                && SECRET_NAME_PATTERNS.iter().any(|part| upper.contains(part))
+            {
                 found.push(format!("the value of {variable} of service {service}"));
             }
         }
@@ -133,8 +143,8 @@ fn revealed(model: &Value, with_env: bool) -> Vec<String> {
 
 /// Gives environment files names that do not depend on this machine, and returns the files. `here` is the same model
 /// with the paths of this machine. Also removes what needs the project's directory: build contexts and watched files.
-fn take_env_files(model: &mut Value, here: &Value) -> Result<Vec<File>, Failure> {
-    let mut files: Vec<File> = Vec::new();
+fn take_env_files(model: &mut Value, here: &Value) -> Result<Vec<ArtifactFile>, Failure> {
+    let mut files: Vec<ArtifactFile> = Vec::new();
     for (service, value) in model["services"].as_object_mut().into_iter().flatten() {
         let Some(value) = value.as_object_mut() else { continue };
         value.shift_remove("build");
@@ -150,7 +160,7 @@ fn take_env_files(model: &mut Value, here: &Value) -> Result<Vec<File>, Failure>
             }
             // Files that are not required may be missing.
             if !files.iter().any(|file| file.name == name) && Path::new(path).exists() {
-                files.push(File { kind: remote::ENV_FILE, name, bytes: fs_err::read(path)? });
+                files.push(ArtifactFile { kind: remote::ENV_FILE, name, bytes: fs_err::read(path)? });
             }
         }
     }
@@ -159,9 +169,9 @@ fn take_env_files(model: &mut Value, here: &Value) -> Result<Vec<File>, Failure>
 
 /// Sends the files and their manifest; returns the manifest's descriptor.
 async fn send(
-    registries: &Registries,
+    registries: &RegistryAccess,
     target: &Reference,
-    files: &[File],
+    files: &[ArtifactFile],
     version: Option<OciVersion>,
 ) -> Result<Descriptor, Failure> {
     let auth = || registries.auth(target);
@@ -175,7 +185,7 @@ async fn send(
     }
     let config = registries.remote.put_blob(target, auth(), b"{}").await.map_err(|error| failed(&error))?;
     let put = async |version: OciVersion| {
-        let kind = if version == OciVersion::V1_1 { EMPTY } else { remote::PROJECT_1_0 };
+        let kind = if version == OciVersion::V1_1 { EMPTY_MEDIA_TYPE } else { remote::PROJECT_CONFIG_TYPE_OCI_1_0 };
         let mut manifest = json!({
             "schemaVersion": 2,
             "mediaType": media_type::OCI_MANIFEST,
@@ -183,14 +193,14 @@ async fn send(
             "layers": layers,
         });
         if version == OciVersion::V1_1 {
-            manifest["artifactType"] = json!(remote::PROJECT);
+            manifest["artifactType"] = json!(remote::PROJECT_ARTIFACT_TYPE);
         }
         let bytes = manifest.to_string().into_bytes();
         let digest = registries.remote.put(target, auth(), media_type::OCI_MANIFEST, &bytes).await?;
         Ok::<_, Error>(Descriptor::new(media_type::OCI_MANIFEST, digest, bytes.len() as u64))
     };
     let sent = match put(version.unwrap_or(OciVersion::V1_1)).await {
-        // Older registries do not know artifacts.
+        // Older registries do not support artifacts.
         Err(Error::Registry { status: 400..500, .. }) if version.is_none() => put(OciVersion::V1_0).await,
         sent => sent,
     };
@@ -199,7 +209,7 @@ async fn send(
 
 /// Copies the images to the project's repository, with an index that refers to the project.
 async fn send_images(
-    registries: &Registries,
+    registries: &RegistryAccess,
     target: &Reference,
     images: &[Reference],
     project: &Descriptor,
@@ -215,13 +225,13 @@ async fn send_images(
     let index = json!({
         "schemaVersion": 2,
         "mediaType": media_type::OCI_INDEX,
-        "artifactType": remote::PROJECT,
+        "artifactType": remote::PROJECT_ARTIFACT_TYPE,
         "manifests": parts.iter().map(|(part, _)| part).collect::<Vec<_>>(),
         "subject": project,
     });
     let bytes = index.to_string().into_bytes();
     let place = target.repository().with_digest(Digest::of(&bytes));
-    let plan = imagetools::Plan { media_type: media_type::OCI_INDEX.to_owned(), bytes, parts };
+    let plan = imagetools::ManifestPushPlan { media_type: media_type::OCI_INDEX.to_owned(), bytes, parts };
     imagetools::send(registries, &plan, &place).await.map(drop)
 }
 
@@ -230,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_files_reveal() {
+    fn sensitive_data_in_compose_files_is_reported() {
         let model = json!({
             "services": {"web": {
                 "volumes": [{"type": "bind", "source": "./data"}, {"type": "volume", "source": "v"}],
@@ -245,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn environment_files_travel_under_other_names() {
+    fn env_files_are_renamed_when_published() {
         let dir = tempfile::tempdir().unwrap();
         let there = dir.path().join("a.env");
         std::fs::write(&there, "A=1").unwrap();

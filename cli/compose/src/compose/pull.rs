@@ -6,15 +6,15 @@ use std::{
 };
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     credentials,
     failure::Failure,
-    progress::{Board, Mode, Step},
+    progress::{Mode, ProgressBoard, ProgressStatus},
 };
 use hoist_cli_engine::image::name;
-use hoist_compose::model::{Dependents, Project};
-use hoist_docker::dto::image::Progress;
+use hoist_compose::model::{DependencySelection, Project};
+use hoist_docker::dto::image::ProgressMessage;
 use tokio::sync::Semaphore;
 
 use super::{
@@ -24,7 +24,7 @@ use super::{
 
 /// `hoist compose pull`.
 #[hoist_toolbox::boxed(local)]
-pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Outcome {
+pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> CommandResult {
     let project = chosen(context, args, &pull.services, pull.include_deps)?;
     let mut images = BTreeSet::new();
     for service in project.services.values() {
@@ -54,12 +54,12 @@ pub async fn pull(context: &Context, args: &ProjectArgs, pull: &PullArgs) -> Out
         }
         return Ok(Exit::OK);
     }
-    transfer(context, args, Way::Pull, pull.quiet, images, pull.ignore_pull_failures).await
+    transfer(context, args, TransferDirection::Pull, pull.quiet, images, pull.ignore_pull_failures).await
 }
 
 /// `hoist compose push`.
 #[hoist_toolbox::boxed(local)]
-pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Outcome {
+pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> CommandResult {
     let project = chosen(context, args, &push.services, push.include_deps)?;
     let images: BTreeSet<String> = project
         .services
@@ -73,54 +73,54 @@ pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Out
         }
         return Ok(Exit::OK);
     }
-    transfer(context, args, Way::Push, push.quiet, images, push.ignore_push_failures).await
+    transfer(context, args, TransferDirection::Push, push.quiet, images, push.ignore_push_failures).await
 }
 
 fn chosen(context: &Context, args: &ProjectArgs, services: &[String], with_deps: bool) -> Result<Project, Failure> {
     let project = project::load_for(context, args, services)?;
-    let dependents = if with_deps { Dependents::WithDependencies } else { Dependents::Alone };
+    let dependents = if with_deps { DependencySelection::WithDependencies } else { DependencySelection::Alone };
     project.with_services(services, dependents).map_err(|error| Failure::from_error(&error))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum TransferDirection {
     Pull,
     Push,
 }
 
 /// An image's progress: the transferred and the total bytes, or `None` at its end.
-type News = (String, Result<Option<(u64, u64)>, Failure>);
+type TransferUpdate = (String, Result<Option<(u64, u64)>, Failure>);
 
 async fn transfer(
     context: &Context,
     args: &ProjectArgs,
-    way: Way,
+    way: TransferDirection,
     quiet: bool,
     images: BTreeSet<String>,
     go_on: bool,
-) -> Outcome {
+) -> CommandResult {
     let mode = if quiet { Mode::Quiet } else { args.progress.unwrap_or_default() };
     let (title, working, done) = match way {
-        Way::Pull => ("pull", "Pulling", "Pulled"),
-        Way::Push => ("push", "Pushing", "Pushed"),
+        TransferDirection::Pull => ("pull", "Pulling", "Pulled"),
+        TransferDirection::Push => ("push", "Pushing", "Pushed"),
     };
-    let mut board = Board::new(context.printer, mode, title);
+    let mut board = ProgressBoard::new(context.printer, mode, title);
     let name = |image: &str| format!("Image {image}");
-    let (to, mut from) = tokio::sync::mpsc::channel::<News>(64);
-    let room = Arc::new(Semaphore::new(args.at_once().min(Semaphore::MAX_PERMITS)));
+    let (to, mut from) = tokio::sync::mpsc::channel::<TransferUpdate>(64);
+    let room = Arc::new(Semaphore::new(args.max_parallel().min(Semaphore::MAX_PERMITS)));
     for image in images {
-        board.set(&image, &name(&image), working, Step::Working, None);
+        board.set(&image, &name(&image), working, ProgressStatus::Working, None);
         let (context_client, to) = (context.client.clone(), to.clone());
         let credentials = credentials::header_for(context, &image)?;
         let room = room.clone();
         tokio::spawn(async move {
             let _turn = room.acquire().await;
             let request = match way {
-                Way::Pull => {
+                TransferDirection::Pull => {
                     let (name, tag) = split_or_latest(&image);
                     context_client.post("/images/create").query("fromImage", name).query("tag", tag)
                 }
-                Way::Push => {
+                TransferDirection::Push => {
                     let (name, tag) = split_or_latest(&image);
                     context_client.post(format!("/images/{}/push", path_segment(name))).query("tag", tag)
                 }
@@ -132,14 +132,14 @@ async fn transfer(
     }
     drop(to);
     let mut failure: Option<Failure> = None;
-    let mut ticks = tokio::time::interval(follow::TICK);
+    let mut ticks = tokio::time::interval(follow::REDRAW_INTERVAL);
     loop {
         tokio::select! {
             next = from.recv() => match next {
-                Some((image, Ok(bar @ Some(_)))) => board.set(&image, &name(&image), working, Step::Working, bar),
-                Some((image, Ok(None))) => board.set(&image, &name(&image), done, Step::Done, None),
+                Some((image, Ok(bar @ Some(_)))) => board.set(&image, &name(&image), working, ProgressStatus::Working, bar),
+                Some((image, Ok(None))) => board.set(&image, &name(&image), done, ProgressStatus::Done, None),
                 Some((image, Err(error))) => {
-                    let step = if go_on { Step::Warned } else { Step::Failed };
+                    let step = if go_on { ProgressStatus::Warned } else { ProgressStatus::Failed };
                     board.set(&image, &name(&image), &format!("Error  {}", error.message), step, None);
                     failure.get_or_insert(Failure { message: format!("{image}: {}", error.message), ..error });
                 }
@@ -165,13 +165,13 @@ fn split_or_latest(image: &str) -> (&str, &str) {
 }
 
 async fn read(
-    request: hoist_cli_base::client::Request<'_>,
+    request: hoist_cli_base::client::DaemonRequest<'_>,
     image: &str,
-    to: &tokio::sync::mpsc::Sender<News>,
+    to: &tokio::sync::mpsc::Sender<TransferUpdate>,
 ) -> Result<(), Failure> {
     let mut layers: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     let mut lines = request.lines().await?;
-    while let Some(line) = lines.next::<Progress>().await? {
+    while let Some(line) = lines.next::<ProgressMessage>().await? {
         if let Some(error) = line.error {
             return Err(Failure::new(error));
         }

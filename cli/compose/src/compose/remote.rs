@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use hoist_cli_base::{Context, failure::Failure};
 use hoist_cli_engine::manifest::{self, credentials, name};
-use hoist_image::{AnyManifest, Descriptor, Options, Reference, Remote};
+use hoist_image::{AnyManifest, Descriptor, ImageStoreOptions, Reference, RemoteRegistryClient};
 use hoist_toolbox::hex;
 use hoist_toolbox::json;
 use serde::Deserialize;
@@ -13,22 +13,22 @@ use sha2::{Digest as _, Sha256};
 use super::args::ProjectArgs;
 
 /// Marks the name of a published project among the compose files.
-pub const SCHEME: &str = "oci://";
+pub const OCI_SCHEME: &str = "oci://";
 
 /// The type of the artifact.
-pub const PROJECT: &str = "application/vnd.docker.compose.project";
-/// The type of the empty configuration of an artifact without its own type, as OCI 1.0 has them.
-pub const PROJECT_1_0: &str = "application/vnd.docker.compose.config.empty.v1+json";
+pub const PROJECT_ARTIFACT_TYPE: &str = "application/vnd.docker.compose.project";
+/// The media type of the empty config that identifies the artifact in OCI 1.0, which has no artifact type.
+pub const PROJECT_CONFIG_TYPE_OCI_1_0: &str = "application/vnd.docker.compose.config.empty.v1+json";
 /// The types of its blobs, and the annotations with their file names.
 pub const COMPOSE_FILE: (&str, &str) = ("application/vnd.docker.compose.file+yaml", "com.docker.compose.file");
 pub const ENV_FILE: (&str, &str) = ("application/vnd.docker.compose.envfile", "com.docker.compose.envfile");
-/// Marks compose files that services of others extend.
-const EXTENDED: &str = "com.docker.compose.extends";
+/// The annotation that marks compose files referenced by `extends`.
+const EXTENDS_ANNOTATION: &str = "com.docker.compose.extends";
 
 /// The part of a manifest that distinguishes artifacts from images.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Kind {
+struct ManifestTypeFields {
     #[serde(default)]
     artifact_type: String,
 }
@@ -45,18 +45,19 @@ pub(super) fn failed(error: &hoist_image::Error) -> Failure {
 /// Downloads a published project to the cache and returns the path of its compose file.
 pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBuf, Failure> {
     if text.is_empty() {
-        return Err(Failure::usage(format!("{SCHEME} needs a name, such as {SCHEME}registry.example/shop:1")));
+        return Err(Failure::usage(format!("{OCI_SCHEME} needs a name, such as {OCI_SCHEME}registry.example/shop:1")));
     }
     let reference = name(text)?;
     let auth = credentials(context, &reference)?;
-    let options = Options { insecure_registries: args.insecure_registries.clone(), ..Options::default() };
+    let options =
+        ImageStoreOptions { insecure_registries: args.insecure_registries.clone(), ..ImageStoreOptions::default() };
     let kept = cache()?;
     let work = async {
-        let remote = Remote::new(options);
+        let remote = RemoteRegistryClient::new(options);
         let found = remote.manifest(&reference, auth.clone()).await.map_err(|error| failed(&error))?;
-        let kind: Kind = json::from_slice(&found.bytes)?;
+        let kind: ManifestTypeFields = json::from_slice(&found.bytes)?;
         let AnyManifest::Image(manifest) = &found.content else { return Err(no_project(&reference)) };
-        if kind.artifact_type != PROJECT && manifest.config.media_type != PROJECT_1_0 {
+        if kind.artifact_type != PROJECT_ARTIFACT_TYPE && manifest.config.media_type != PROJECT_CONFIG_TYPE_OCI_1_0 {
             return Err(no_project(&reference));
         }
         let place = kept.join(hex(&Sha256::digest(&found.bytes)));
@@ -71,7 +72,7 @@ pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBu
             let bytes = remote.blob(&reference, auth.clone(), layer).await.map_err(|error| failed(&error))?;
             if layer.media_type == ENV_FILE.0 {
                 fs_err::write(new.path().join(file_name(layer, ENV_FILE.1)?), bytes)?;
-            } else if layer.media_type == COMPOSE_FILE.0 && layer.annotations.contains_key(EXTENDED) {
+            } else if layer.media_type == COMPOSE_FILE.0 && layer.annotations.contains_key(EXTENDS_ANNOTATION) {
                 fs_err::write(new.path().join(file_name(layer, COMPOSE_FILE.1)?), bytes)?;
             } else if layer.media_type == COMPOSE_FILE.0 {
                 if !main.is_empty() {
@@ -116,7 +117,7 @@ fn file_name<'l>(layer: &'l Descriptor, annotation: &str) -> Result<&'l str, Fai
 fn cache() -> Result<PathBuf, Failure> {
     let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let caches = variable("XDG_CACHE_HOME").or_else(|| variable("HOME").map(|home| home.join(".cache")));
-    let caches = caches.ok_or_else(|| Failure::new("cannot keep the published project: HOME is not set"))?;
+    let caches = caches.ok_or_else(|| Failure::new("cannot cache the published project: HOME is not set"))?;
     Ok(caches.join("hoist/compose"))
 }
 
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_stay_in_their_directory() {
+    fn blob_file_names_cannot_escape_the_directory() {
         let name = |text: &str| {
             let mut layer = Descriptor::new(ENV_FILE.0, hoist_image::Digest::of(b""), 0);
             layer.annotations.insert(ENV_FILE.1.to_owned(), text.to_owned());

@@ -1,21 +1,22 @@
 //! Prints lists in the format requested with `--format`: a table, JSON lines or a Go template.
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    format::{List, Row},
+    CommandResult, Context, Exit,
+    format::{ListLayout, ListRow},
 };
 use serde_json::Value;
 
 /// Prints rows as a table with these columns (heading, field), or in the given format.
-pub fn print(context: &Context, format: &str, columns: &[(&str, &str)], rows: &[Value]) -> Outcome {
+pub fn print(context: &Context, format: &str, columns: &[(&str, &str)], rows: &[Value]) -> CommandResult {
     let headings: Vec<(&str, &str)> = columns.iter().map(|(heading, field)| (*field, *heading)).collect();
     let cells: Vec<String> = columns.iter().map(|(_, field)| format!("{{{{.{field}}}}}")).collect();
-    let list = List { headings: &headings, columns: &cells.join("\t"), quiet: "", may_cut: &["Command", "Ports"] };
+    let list =
+        ListLayout { headings: &headings, columns: &cells.join("\t"), quiet: "", may_cut: &["Command", "Ports"] };
     let rows = rows
         .iter()
         .map(|row| {
             let fields = row.as_object().into_iter().flatten();
-            fields.fold(Row::new(), |out, (name, value)| out.set(name, value.clone()))
+            fields.fold(ListRow::new(), |out, (name, value)| out.set(name, value.clone()))
         })
         .collect();
     list.print(context.printer, Some(format), false, false, rows)?;
@@ -44,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up() {
+    fn table_columns_are_aligned() {
         let titles = ["NAME".to_owned(), "STATUS".to_owned()];
         let rows = [vec!["web".to_owned(), "running(2)".to_owned()], vec!["a-long-name".to_owned(), String::new()]];
         assert_eq!(columns(&titles, &rows), "NAME          STATUS\nweb           running(2)\na-long-name\n");

@@ -3,20 +3,20 @@
 use clap::Parser;
 use hoist_args::{Cli, Command};
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::path_segment,
     credentials,
     failure::Failure,
     progress::Mode,
-    spec::{self, Surroundings},
+    spec::{self, CallerEnvironment},
     stream::{DetachKeys, terminal},
 };
 use hoist_cli_engine::container::{
     create::CidFile,
-    run::{Running, run_body},
+    run::{RunSession, run_body},
 };
-use hoist_compose::model::{Dependents, Project};
-use hoist_convert::{OneOff, one_off};
+use hoist_compose::model::{DependencySelection, Project};
+use hoist_convert::{OneOffContainer, one_off};
 use hoist_docker::{ApiVersion, translate};
 use hoist_proto::{
     id::ContainerId,
@@ -26,21 +26,25 @@ use serde_json::json;
 
 use super::{
     api_socket,
-    args::{MakeArgs, ProjectArgs, RunArgs},
+    args::{ContainerCreationArgs, ProjectArgs, RunArgs},
     bind_sources, build, lifecycle, project, providers, up,
 };
 
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> CommandResult {
     let project = project::load_for(context, args, std::slice::from_ref(&flags.service))?;
     if providers::any(&project, std::slice::from_ref(&flags.service)) {
         return Err(Failure::usage(format!("service {:?} has a provider, and so no container", flags.service)));
     }
-    let dependents = if flags.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let dependents = if flags.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let mut project = providers::up(context, args, &project, std::slice::from_ref(&flags.service), dependents).await?;
     api_socket::apply(context, &mut project)?;
-    let make = MakeArgs { build: flags.build, quiet_build: flags.quiet_build, ..MakeArgs::default() };
-    build::before(context, args, &project, std::slice::from_ref(&flags.service), true, &make).await?;
+    let make = ContainerCreationArgs {
+        build: flags.build,
+        quiet_build: flags.quiet_build,
+        ..ContainerCreationArgs::default()
+    };
+    build::build_required_images(context, args, &project, std::slice::from_ref(&flags.service), true, &make).await?;
     let service = &project.services[&flags.service];
     let slug: String = ContainerId::random().as_str().chars().take(12).collect();
     let made = one_off(&project, &flags.service, &slug, read).map_err(|problems| Failure::new(problems.join("\n")))?;
@@ -49,7 +53,8 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outc
         context.printer.line(format!("create container {} of service {}", container.name, flags.service))?;
         return Ok(Exit::OK);
     }
-    if let Ok(chosen) = project.clone().with_services(std::slice::from_ref(&flags.service), Dependents::Alone) {
+    if let Ok(chosen) = project.clone().with_services(std::slice::from_ref(&flags.service), DependencySelection::Alone)
+    {
         bind_sources::check_daemon(context, &chosen).await?;
     }
     bring_up_dependencies(context, args, flags, &project, service.depends_on.keys().cloned().collect()).await?;
@@ -77,7 +82,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Outc
         "detach": flags.detach,
         "console_size": terminal::size().filter(|_| tty),
     });
-    let running = Running {
+    let running = RunSession {
         tty,
         stdin: stdin && !flags.detach,
         signals: !flags.detach,
@@ -94,7 +99,7 @@ fn read(path: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the service's container with the command line's settings applied.
-fn overlay(flags: &RunArgs, made: &OneOff) -> Result<ContainerSpec, Failure> {
+fn overlay(flags: &RunArgs, made: &OneOffContainer) -> Result<ContainerSpec, Failure> {
     let over = given(flags)?;
     let mut container = made.container.clone();
     if let Some(name) = &flags.name {
@@ -157,8 +162,8 @@ fn given(flags: &RunArgs) -> Result<ContainerSpec, Failure> {
     let Command::Run(run) = parsed.command else {
         return Err(Failure::usage("cannot parse the flags of run"));
     };
-    let config = spec::container(&run.create, &Surroundings::real())?;
-    let query = translate::create::Query { name: None, platform: None };
+    let config = spec::container(&run.create, &CallerEnvironment::from_process())?;
+    let query = translate::create::CreateContainerQuery { name: None, platform: None };
     let translated = translate::create::container(query, config, ApiVersion::NEWEST)
         .map_err(|error| Failure::usage(error.to_string()))?;
     Ok(translated.spec)

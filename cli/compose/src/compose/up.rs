@@ -2,26 +2,28 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, credentials, failure::Failure, progress::Mode};
+use hoist_cli_base::{
+    CommandResult, Context, Exit, client::path_segment, credentials, failure::Failure, progress::Mode,
+};
 use hoist_cli_engine::project_events;
-use hoist_compose::model::{Dependents, Project};
+use hoist_compose::model::{DependencySelection, Project};
 use hoist_convert::{own_paths, project_inputs, read_files};
 use hoist_proto::spec::{Plan, ServiceReady, UpOptions, UpRequest};
 use hoist_toolbox::json;
 
 use super::{
     api_socket,
-    args::{CreateArgs, MakeArgs, ProjectArgs, ScaleArgs, UpArgs},
-    attached::{self, Attached},
-    bind_sources::{self, Missing},
+    args::{ContainerCreationArgs, CreateArgs, ProjectArgs, ScaleArgs, UpArgs},
+    attached::{self, ForegroundOptions},
+    bind_sources::{self, MissingBindSources},
     build, follow,
-    project::{self, Orphans},
+    project::{self, OrphanPolicy},
     providers, watch,
 };
 
 /// `hoist up` and `hoist compose up`.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandResult {
     refuse_up(up)?;
     let project = project::load_for(context, args, &up.services)?;
     if up.watch {
@@ -44,15 +46,16 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome 
         no_start: up.no_start,
         ..make_options(args, &up.make, &project)?
     };
-    options.to_be_built = build::before(context, args, &project, &up.services, up.no_deps, &up.make).await?;
+    options.to_be_built =
+        build::build_required_images(context, args, &project, &up.services, up.no_deps, &up.make).await?;
     if args.dry_run {
         return plan(context, args, &project, options).await;
     }
     let in_background = up.detach || up.wait || up.no_start;
     let began = if in_background { String::new() } else { project_events::now(context).await? };
     let shown = quiet_pull(args, &up.make);
-    let missing = Missing::of(&project);
-    let mut signals = attached::Signals::catch()?;
+    let missing = MissingBindSources::for_project(&project);
+    let mut signals = attached::ShutdownSignals::catch()?;
     let ended = {
         let applying = apply(context, &shown, "up", &project, options);
         tokio::pin!(applying);
@@ -61,9 +64,9 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome 
             tokio::select! {
                 ended = &mut applying => break ended?,
                 () = signals.next() => {
-                    // The daemon finishes what it has begun, so there is nothing complete to stop yet.
+                    // The daemon completes the operation in progress, so the project cannot be stopped yet.
                     if in_background || interrupted {
-                        return Ok(Exit::container(attached::INTERRUPTED));
+                        return Ok(Exit::container(attached::INTERRUPTED_EXIT_CODE));
                     }
                     interrupted = true;
                     context.printer.say(
@@ -73,16 +76,16 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome 
             }
         };
         if interrupted {
-            return attached::stop_again(context, args, &project, up.timeout).await;
+            return attached::stop_interrupted(context, args, &project, up.timeout).await;
         }
         ended
     };
     missing.warn(context, &project);
-    say_where(context, &project, &ended.ready).await;
+    print_published_addresses(context, &project, &ended.ready).await;
     if in_background {
         return Ok(Exit::OK);
     }
-    let attached = Attached {
+    let attached = ForegroundOptions {
         services: attached_services(&project, up),
         began,
         started: ended.started,
@@ -94,7 +97,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome 
         prefix: !up.no_log_prefix,
         colour: !up.no_color,
     };
-    let dependents = if up.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let dependents = if up.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let chosen =
         project.clone().with_services(&up.services, dependents).map_err(|error| Failure::from_error(&error))?;
     if !up.watch {
@@ -102,17 +105,18 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> Outcome 
     }
     tokio::select! {
         ended = attached::run(context, args, &chosen, attached, signals) => ended,
-        failed = watch::beside(context, args, &project, &up.services) => failed,
+        failed = watch::watch_in_background(context, args, &project, &up.services) => failed,
     }
 }
 
 /// `hoist compose create`.
 #[hoist_toolbox::boxed(local)]
-pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) -> Outcome {
+pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) -> CommandResult {
     let project = project::load_for(context, args, &create.services)?;
     let mut options =
         UpOptions { services: create.services.clone(), no_start: true, ..make_options(args, &create.make, &project)? };
-    options.to_be_built = build::before(context, args, &project, &create.services, false, &create.make).await?;
+    options.to_be_built =
+        build::build_required_images(context, args, &project, &create.services, false, &create.make).await?;
     if args.dry_run {
         return plan(context, args, &project, options).await;
     }
@@ -122,7 +126,7 @@ pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) 
 
 /// `hoist compose scale`: an `up` of these services that changes only their number of containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> Outcome {
+pub async fn scale(context: &Context, args: &ProjectArgs, scale: &ScaleArgs) -> CommandResult {
     let services: Vec<String> = scale.scale.iter().map(|(service, _)| service.clone()).collect();
     let project = project::load_for(context, args, &services)?;
     let options = UpOptions {
@@ -147,9 +151,9 @@ pub async fn apply(
     title: &'static str,
     project: &Project,
     options: UpOptions,
-) -> Result<follow::Ended, Failure> {
+) -> Result<follow::ProjectChangeResult, Failure> {
     let Some((project, options)) = with_providers(context, args, project, options).await? else {
-        return Ok(follow::Ended::default());
+        return Ok(follow::ProjectChangeResult::default());
     };
     let project = &project;
     let request = request(context, project, with_orphans(project, options)?).await?;
@@ -157,15 +161,15 @@ pub async fn apply(
     follow::follow(context, args, title, context.client.post(path).json(&request)?).await
 }
 
-/// Brings up the services that other programs manage, and returns what is left for the daemon; `None` if only such
-/// services were chosen.
+/// Brings up the provider-managed services, and returns what is left for the daemon; `None` if only such services were
+/// selected.
 async fn with_providers(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
     mut options: UpOptions,
 ) -> Result<Option<(Project, UpOptions)>, Failure> {
-    let dependents = if options.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let dependents = if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let chosen = options.services.len();
     let left = providers::up(context, args, project, &options.services, dependents).await?;
     options.services.retain(|name| left.services.contains_key(name) || left.disabled_services.contains_key(name));
@@ -174,15 +178,15 @@ async fn with_providers(
 
 /// Applies Compose's variables for orphans.
 fn with_orphans(project: &Project, options: UpOptions) -> Result<UpOptions, Failure> {
-    let orphans = Orphans::of(options.remove_orphans, project)?;
-    let (remove_orphans, ignore_orphans) = (orphans == Orphans::Remove, orphans == Orphans::Ignore);
+    let orphans = OrphanPolicy::of(options.remove_orphans, project)?;
+    let (remove_orphans, ignore_orphans) = (orphans == OrphanPolicy::Remove, orphans == OrphanPolicy::Ignore);
     Ok(UpOptions { remove_orphans, ignore_orphans, ..options })
 }
 
 /// Returns the request to the daemon: the project's definition, and the details that only this machine knows.
 #[hoist_toolbox::boxed(local)]
 pub async fn request(context: &Context, project: &Project, options: UpOptions) -> Result<UpRequest, Failure> {
-    let dependents = if options.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+    let dependents = if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     if let Ok(chosen) = project.clone().with_services(&options.services, dependents) {
         bind_sources::check_daemon(context, &chosen).await?;
     }
@@ -219,7 +223,7 @@ fn credentials_of(context: &Context, project: &Project) -> Result<BTreeMap<Strin
     Ok(by_image)
 }
 
-async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options: UpOptions) -> Outcome {
+async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options: UpOptions) -> CommandResult {
     let Some((project, options)) = with_providers(context, args, project, options).await? else { return Ok(Exit::OK) };
     let project = &project;
     let request = request(context, project, with_orphans(project, options)?).await?;
@@ -232,7 +236,7 @@ async fn plan(context: &Context, args: &ProjectArgs, project: &Project, options:
     Ok(Exit::OK)
 }
 
-fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Result<UpOptions, Failure> {
+fn make_options(args: &ProjectArgs, make: &ContainerCreationArgs, project: &Project) -> Result<UpOptions, Failure> {
     let scale: BTreeMap<String, u32> = make.scale.iter().cloned().collect();
     check_names(project, &scale.keys().cloned().collect::<Vec<_>>())?;
     Ok(UpOptions {
@@ -240,7 +244,7 @@ fn make_options(args: &ProjectArgs, make: &MakeArgs, project: &Project) -> Resul
         no_recreate: make.no_recreate,
         remove_orphans: make.remove_orphans,
         pull: make.pull.policy(),
-        parallel: Some(args.at_once()).filter(|limit| *limit < usize::MAX),
+        parallel: Some(args.max_parallel()).filter(|limit| *limit < usize::MAX),
         scale,
         ..UpOptions::default()
     })
@@ -253,7 +257,7 @@ fn refuse_up(up: &UpArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn quiet_pull(args: &ProjectArgs, make: &MakeArgs) -> ProjectArgs {
+fn quiet_pull(args: &ProjectArgs, make: &ContainerCreationArgs) -> ProjectArgs {
     let mut args = args.clone();
     if make.quiet_pull {
         args.progress = Some(Mode::Quiet);
@@ -296,7 +300,7 @@ async fn address(context: &Context) -> String {
 }
 
 /// Prints the address of each published port.
-async fn say_where(context: &Context, project: &Project, ready: &[ServiceReady]) {
+async fn print_published_addresses(context: &Context, project: &Project, ready: &[ServiceReady]) {
     if ready.iter().all(|service| service.ports.is_empty()) {
         return;
     }

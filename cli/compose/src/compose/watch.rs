@@ -14,38 +14,38 @@ use hoist_build::{
     context::{EntryKind, walk},
     dockerfile::IgnoreFile,
 };
-use hoist_cli_base::{Context, Exit, Outcome, client::reader_body, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, client::reader_body, failure::Failure};
 use hoist_cli_engine::container;
-use hoist_compose::model::{Hook, Project, Service, Watch, WatchAction};
+use hoist_compose::model::{DevelopWatchRule, Hook, Project, Service, WatchAction};
 use hoist_proto::spec::UpOptions;
 
 use super::{
-    args::{MakeArgs, ProjectArgs, WatchArgs},
+    args::{ContainerCreationArgs, ProjectArgs, WatchArgs},
     build,
-    containers::{self, Container, Which},
+    containers::{self, Container, ContainerSelection},
     project, up,
 };
-use crate::build::{Source, ignore_text};
+use crate::build::{ContextLocation, ignore_text};
 
-const PACE: Duration = Duration::from_millis(500);
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state of each file: kind and size, modification time, and mode.
-type Seen = BTreeMap<String, (String, i64, u32)>;
+type FileSnapshot = BTreeMap<String, (String, i64, u32)>;
 
 /// A rule with the files that it last found.
-struct Rule<'p> {
+struct ActiveWatchRule<'p> {
     service: &'p str,
-    rule: &'p Watch,
+    rule: &'p DevelopWatchRule,
     root: PathBuf,
     /// The file in `root` to watch, if the rule is for a single file.
     file: Option<String>,
-    filter: Filter,
-    seen: Seen,
+    filter: WatchFilter,
+    seen: FileSnapshot,
 }
 
 /// Selects the files of a directory that a rule watches.
 #[derive(Clone)]
-struct Filter {
+struct WatchFilter {
     ignore: IgnoreFile,
     /// The files that the service's build ignores, and the directory's path in the build context.
     build: Option<(IgnoreFile, String)>,
@@ -54,12 +54,12 @@ struct Filter {
 
 /// `hoist watch`: builds and starts the services, then watches until Ctrl-C.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> Outcome {
+pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> CommandResult {
     let project = project::load_for(context, args, &flags.services)?;
     let mut rules = rules(&project, &flags.services)?;
     if !flags.no_up {
-        let make = MakeArgs { build: true, quiet_build: flags.quiet, ..MakeArgs::default() };
-        build::before(context, args, &project, &flags.services, false, &make).await?;
+        let make = ContainerCreationArgs { build: true, quiet_build: flags.quiet, ..ContainerCreationArgs::default() };
+        build::build_required_images(context, args, &project, &flags.services, false, &make).await?;
         let options = UpOptions { services: flags.services.clone(), ..UpOptions::default() };
         up::apply(context, args, "up", &project, options).await?;
     }
@@ -72,7 +72,12 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> Ou
 
 /// Watches until the caller drops the future.
 #[hoist_toolbox::boxed(local)]
-pub async fn beside(context: &Context, args: &ProjectArgs, project: &Project, services: &[String]) -> Outcome {
+pub async fn watch_in_background(
+    context: &Context,
+    args: &ProjectArgs,
+    project: &Project,
+    services: &[String],
+) -> CommandResult {
     let mut rules = rules(project, services)?;
     follow(context, args, project, &mut rules, false).await?;
     Ok(Exit::OK)
@@ -83,7 +88,7 @@ pub fn check(project: &Project, services: &[String]) -> Result<(), Failure> {
     rules(project, services).map(|_| ())
 }
 
-fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<Rule<'p>>, Failure> {
+fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<ActiveWatchRule<'p>>, Failure> {
     let mut found = Vec::new();
     for service in project.services.values().filter(|service| services.is_empty() || services.contains(&service.name)) {
         for rule in service.develop.iter().flat_map(|develop| &develop.watch) {
@@ -126,12 +131,19 @@ fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<Rule<'p>>,
                 None => None,
             };
             let include = IgnoreFile::from_patterns(rule.include.iter().map(String::as_str));
-            let filter = Filter {
+            let filter = WatchFilter {
                 ignore: ignore.map_err(|what| wrong(&what))?,
                 build,
                 include: include.map_err(|what| wrong(&what))?,
             };
-            let mut rule = Rule { service: &service.name, rule, root, file: name, filter, seen: Seen::default() };
+            let mut rule = ActiveWatchRule {
+                service: &service.name,
+                rule,
+                root,
+                file: name,
+                filter,
+                seen: FileSnapshot::default(),
+            };
             if !rule.rule.initial_sync {
                 rule.seen = look(&rule.root, &rule.filter)?;
             }
@@ -148,7 +160,7 @@ fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<Rule<'p>>,
 /// outside).
 fn ignored_by_build(service: &Service, root: &Path) -> Result<(String, Option<String>), Failure> {
     let Some(build) = &service.build else { return Ok((String::new(), None)) };
-    let Some(Source::Directory(context)) = build.context.as_deref().map(Source::parse) else {
+    let Some(ContextLocation::Directory(context)) = build.context.as_deref().map(ContextLocation::parse) else {
         return Ok((String::new(), None));
     };
     let dockerfile = build.dockerfile.as_ref().map(|file| context.join(file));
@@ -162,8 +174,8 @@ fn patterns(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
-    let Filter { ignore, build, include } = filter;
+fn look(root: &Path, filter: &WatchFilter) -> Result<FileSnapshot, Failure> {
+    let WatchFilter { ignore, build, include } = filter;
     let manifest = walk(root, ignore).map_err(|error| Failure::from_error(&error))?;
     let files = manifest.entries.into_iter().filter_map(|entry| {
         let kind = match entry.kind {
@@ -180,7 +192,7 @@ fn look(root: &Path, filter: &Filter) -> Result<Seen, Failure> {
 }
 
 /// Returns the paths that are new or changed, and those that were removed.
-fn changes(before: &Seen, now: &Seen) -> (Vec<String>, Vec<String>) {
+fn changes(before: &FileSnapshot, now: &FileSnapshot) -> (Vec<String>, Vec<String>) {
     let changed = now.iter().filter(|(path, what)| before.get(*path) != Some(what)).map(|(path, _)| path.clone());
     let gone = before.keys().filter(|path| !now.contains_key(*path)).cloned();
     (changed.collect(), gone.collect())
@@ -190,7 +202,7 @@ async fn follow(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    rules: &mut [Rule<'_>],
+    rules: &mut [ActiveWatchRule<'_>],
     quiet: bool,
 ) -> Result<(), Failure> {
     context.printer.say(" Watching  enabled");
@@ -210,7 +222,7 @@ async fn follow(
                 context.printer.failure(&failure);
             }
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(SCAN_INTERVAL).await;
     }
 }
 
@@ -218,7 +230,7 @@ async fn act(
     context: &Context,
     args: &ProjectArgs,
     project: &Project,
-    rule: &Rule<'_>,
+    rule: &ActiveWatchRule<'_>,
     changed: &[String],
     gone: &[String],
     quiet: bool,
@@ -229,13 +241,13 @@ async fn act(
     let action = rule.rule.action;
     if action == WatchAction::Rebuild {
         context.printer.say(format!(" Watching  {what} of service {} changed: rebuilding", rule.service));
-        let make = MakeArgs { build: true, quiet_build: quiet, ..MakeArgs::default() };
-        build::before(context, args, project, &services, true, &make).await?;
+        let make = ContainerCreationArgs { build: true, quiet_build: quiet, ..ContainerCreationArgs::default() };
+        build::build_required_images(context, args, project, &services, true, &make).await?;
         let options = UpOptions { services: services.to_vec(), no_deps: true, ..UpOptions::default() };
         up::apply(context, args, "up", project, options).await?;
         return Ok(());
     }
-    let found = containers::list(context, &project.name, &services, Which::All).await?;
+    let found = containers::list(context, &project.name, &services, ContainerSelection::All).await?;
     let (running, ended): (Vec<_>, Vec<_>) = found.into_iter().partition(Container::is_running);
     let (crashed, stopped): (Vec<_>, Vec<_>) = ended.into_iter().partition(has_crashed);
     let copies = action != WatchAction::Restart;
@@ -278,19 +290,24 @@ async fn act(
 
 /// Returns whether a container crashed, as opposed to having finished or having been stopped by the user.
 fn has_crashed(container: &Container) -> bool {
-    const KILLED: i64 = 137;
-    const TERMINATED: i64 = 143;
-    container.exit_code.is_some_and(|code| ![0, KILLED, TERMINATED].contains(&code))
+    const EXIT_CODE_SIGKILL: i64 = 137;
+    const EXIT_CODE_SIGTERM: i64 = 143;
+    container.exit_code.is_some_and(|code| ![0, EXIT_CODE_SIGKILL, EXIT_CODE_SIGTERM].contains(&code))
 }
 
 /// Returns the path in the container for a file in the rule's directory.
-fn place(rule: &Rule<'_>, path: &str) -> String {
+fn place(rule: &ActiveWatchRule<'_>, path: &str) -> String {
     let target = rule.rule.target.as_deref().unwrap_or_default().trim_end_matches('/');
     if rule.file.is_some() { target.to_owned() } else { format!("{target}/{path}") }
 }
 
 /// Copies files into a container, which need not be running.
-async fn copy(context: &Context, to: &Container, rule: &Rule<'_>, changed: &[String]) -> Result<(), Failure> {
+async fn copy(
+    context: &Context,
+    to: &Container,
+    rule: &ActiveWatchRule<'_>,
+    changed: &[String],
+) -> Result<(), Failure> {
     if changed.is_empty() {
         return Ok(());
     }
@@ -305,7 +322,12 @@ async fn copy(context: &Context, to: &Container, rule: &Rule<'_>, changed: &[Str
 }
 
 /// Removes files from a running container that no longer exist locally.
-async fn remove(context: &Context, from: &Container, rule: &Rule<'_>, gone: &[String]) -> Result<(), Failure> {
+async fn remove(
+    context: &Context,
+    from: &Container,
+    rule: &ActiveWatchRule<'_>,
+    gone: &[String],
+) -> Result<(), Failure> {
     if gone.is_empty() {
         return Ok(());
     }
@@ -347,7 +369,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_see_their_files_only() {
+    fn watch_rules_match_only_their_own_files() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["a.js", "b.css", "secret.js", "node_modules/x.js"] {
             let path = dir.path().join(name);
@@ -357,7 +379,7 @@ mod tests {
         let ignore = IgnoreFile::from_patterns(["node_modules/"]).unwrap();
         let include = IgnoreFile::from_patterns(["**/*.js"]).unwrap();
         let build = Some((IgnoreFile::from_patterns(["src/secret.js"]).unwrap(), "src".to_owned()));
-        let filter = Filter { ignore, build, include };
+        let filter = WatchFilter { ignore, build, include };
         let before = look(dir.path(), &filter).unwrap();
         assert_eq!(before.keys().collect::<Vec<_>>(), ["a.js"]);
         fs_err::write(dir.path().join("a.js"), "22").unwrap();

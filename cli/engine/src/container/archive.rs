@@ -19,7 +19,7 @@ use super::cp::ends_as_directory;
 
 /// The files to pack.
 #[derive(Debug, Clone)]
-pub struct Packed {
+pub struct PackSource {
     pub source: PathBuf,
     /// The name of the top entry in the archive; `None` for the contents of a directory.
     pub name: Option<OsString>,
@@ -31,25 +31,25 @@ pub struct Packed {
 
 /// The files to copy, and their destination in the container.
 #[derive(Debug, Clone)]
-pub struct Plan {
-    pub packed: Packed,
+pub struct CopyPlan {
+    pub packed: PackSource,
     pub directory: String,
 }
 
 /// Determines names by Docker's rules: a file copied to an existing directory keeps its name, and one copied to a new
 /// path gets that name. `DIR/.` copies the contents of a directory.
-pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -> Result<Plan, Failure> {
+pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -> Result<CopyPlan, Failure> {
     let text = source.as_os_str().to_string_lossy();
     let meta =
         if follow || ends_as_directory(&text) { fs_err::metadata(source)? } else { fs_err::symlink_metadata(source)? };
     let contents = text.ends_with("/.") || text == ".";
-    let packed = |name| Packed { source: source.to_owned(), name, follow, archive_ids: false };
+    let packed = |name| PackSource { source: source.to_owned(), name, follow, archive_ids: false };
     if exists && !is_dir && meta.is_dir() {
         return Err(Failure::new(format!("cannot copy the directory {text} to {to}, which is not a directory")));
     }
     if is_dir {
         let name = if contents { None } else { Some(base(source)?) };
-        return Ok(Plan { packed: packed(name), directory: to.to_owned() });
+        return Ok(CopyPlan { packed: packed(name), directory: to.to_owned() });
     }
     if !exists && ends_as_directory(to) && !meta.is_dir() {
         return Err(Failure::new(format!("there is no directory {to} in the container")));
@@ -57,7 +57,7 @@ pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -
     let trimmed = to.trim_end_matches('/');
     let (parent, name) = trimmed.rsplit_once('/').unwrap_or(("/", trimmed));
     let parent = if parent.is_empty() { "/" } else { parent };
-    Ok(Plan { packed: packed(Some(name.into())), directory: parent.to_owned() })
+    Ok(CopyPlan { packed: packed(Some(name.into())), directory: parent.to_owned() })
 }
 
 fn base(source: &Path) -> Result<OsString, Failure> {
@@ -73,18 +73,18 @@ fn base(source: &Path) -> Result<OsString, Failure> {
 
 /// The result of packing.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Sent {
+pub struct PackResult {
     pub bytes: u64,
     /// Sockets, which are useless without the process that created them.
     pub left_out: Vec<PathBuf>,
 }
 
 /// Packs files on another thread. Returns a reader for the archive, and a handle for the result.
-pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<io::Result<Sent>>) {
+pub fn pack(packed: PackSource) -> (tokio::io::DuplexStream, tokio::task::JoinHandle<io::Result<PackResult>>) {
     let (reader, writer) = tokio::io::duplex(256 << 10);
     let bridge = tokio_util::io::SyncIoBridge::new(writer);
     let handle = tokio::task::spawn_blocking(move || {
-        let mut builder = tar::Builder::new(Counted { inner: bridge, bytes: 0 });
+        let mut builder = tar::Builder::new(CountingWriter { inner: bridge, bytes: 0 });
         builder.follow_symlinks(false);
         let whole = if packed.follow { fs_err::canonicalize(&packed.source)? } else { packed.source.clone() };
         let top = match &packed.name {
@@ -96,7 +96,7 @@ pub fn pack(packed: Packed) -> (tokio::io::DuplexStream, tokio::task::JoinHandle
         let bytes = counted.bytes;
         let mut bridge = counted.inner;
         bridge.shutdown()?;
-        Ok(Sent { bytes, left_out })
+        Ok(PackResult { bytes, left_out })
     });
     (reader, handle)
 }
@@ -151,12 +151,12 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
     Ok(left_out)
 }
 
-struct Counted<W> {
+struct CountingWriter<W> {
     inner: W,
     bytes: u64,
 }
 
-impl<W: Write> Write for Counted<W> {
+impl<W: Write> Write for CountingWriter<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let written = self.inner.write(data)?;
         self.bytes += written as u64;
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn names_follow_docker_rules() {
+    fn unpacked_names_follow_docker_rules() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         let tree = archive(&[("etc", None), ("etc/a", Some("1"))]);
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_written_outside() {
+    fn unpack_never_writes_outside_the_destination() {
         let dir = tempfile::tempdir().unwrap();
         let inside = dir.path().join("in");
         fs_err::create_dir(&inside).unwrap();
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn pipes_come_along_and_sockets_are_named() {
+    fn fifos_are_copied_and_skipped_sockets_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let from = dir.path().join("from");
         let deep = from.join(vec!["d"; 1000].join("/"));
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn plans() {
+    fn copy_plan_depends_on_source_and_destination_type() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("f");
         fs_err::write(&file, "x").unwrap();

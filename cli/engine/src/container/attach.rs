@@ -2,18 +2,18 @@
 
 use hoist_args::container::AttachArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    client::Upgraded,
+    CommandResult, Context, Exit,
+    client::UpgradedConnection,
     failure::Failure,
-    stream::{DetachKeys, End, Session, Wire, terminal},
+    stream::{DetachKeys, SessionEnd, SessionProtocol, TerminalSession, terminal},
 };
-use hoist_docker::dto::container::{Inspect, Waited};
+use hoist_docker::dto::container::{ContainerInspectResponse, ContainerWaitResponse};
 
 use crate::container::{hints, path};
 
 /// Attaches to a running container. Exits with its exit code, or with 0 after detaching.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: AttachArgs) -> Outcome {
+pub async fn run(cx: &Context, args: AttachArgs) -> CommandResult {
     let keys = DetachKeys::parse(args.detach_keys.as_deref())?;
     let target = target(cx, &args.container).await?;
     if !target.state.running {
@@ -30,19 +30,20 @@ pub async fn run(cx: &Context, args: AttachArgs) -> Outcome {
     }
     let stdin = !args.no_stdin && target.config.open_stdin;
     terminal::check(target.config.tty, stdin)?;
-    let stream = open(cx, &target, stdin, Open { logs: args.logs, running: true }, &args.detach_keys).await?;
+    let stream =
+        open(cx, &target, stdin, AttachStreamOptions { logs: args.logs, running: true }, &args.detach_keys).await?;
     let (client, id) = (cx.client.clone(), target.id.clone());
-    let waiting = async move { client.post(path(&id, "wait")).answer::<Waited>().await };
+    let waiting = async move { client.post(path(&id, "wait")).answer::<ContainerWaitResponse>().await };
     resize(cx, &target).await;
     let session = session(&target, stream.1.as_deref(), stdin, args.sig_proxy, keys);
     match session.run(cx, stream.0, &mut ()).await? {
-        End::Detached => Ok(Exit::OK),
-        _ => code(waiting.await?),
+        SessionEnd::Detached => Ok(Exit::OK),
+        _ => exit_code_of(waiting.await?),
     }
 }
 
 #[hoist_toolbox::boxed(local)]
-pub async fn target(cx: &Context, name: &str) -> Result<Inspect, Failure> {
+pub async fn target(cx: &Context, name: &str) -> Result<ContainerInspectResponse, Failure> {
     match cx.client.get(path(name, "json")).answer().await {
         Ok(target) => Ok(target),
         Err(err) => Err(hints::containers(cx, err.into(), name).await),
@@ -51,7 +52,7 @@ pub async fn target(cx: &Context, name: &str) -> Result<Inspect, Failure> {
 
 /// Options for opening a stream.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Open {
+pub struct AttachStreamOptions {
     /// Whether it begins with the earlier output.
     pub logs: bool,
     /// Whether the container is known to have been running. If it has ended since, that is an error instead of a reason
@@ -63,11 +64,11 @@ pub struct Open {
 #[hoist_toolbox::boxed(local)]
 pub async fn open(
     cx: &Context,
-    target: &Inspect,
+    target: &ContainerInspectResponse,
     stdin: bool,
-    how: Open,
+    how: AttachStreamOptions,
     keys: &Option<String>,
-) -> Result<(Upgraded, Option<String>), Failure> {
+) -> Result<(UpgradedConnection, Option<String>), Failure> {
     let request = cx
         .client
         .post(path(&target.id, "attach"))
@@ -81,15 +82,21 @@ pub async fn open(
     Ok(request.upgrade("tcp").await?)
 }
 
-pub fn session(target: &Inspect, content_type: Option<&str>, stdin: bool, signals: bool, keys: DetachKeys) -> Session {
-    // Only the type for multiplexed streams is conclusive; otherwise the terminal decides.
+pub fn session(
+    target: &ContainerInspectResponse,
+    content_type: Option<&str>,
+    stdin: bool,
+    signals: bool,
+    keys: DetachKeys,
+) -> TerminalSession {
+    // Only the multiplexed content type is conclusive; otherwise it depends on whether the container has a terminal.
     let multiplexed = match content_type {
         Some("application/vnd.docker.multiplexed-stream") => true,
         Some("application/vnd.docker.raw-stream") if target.config.tty => false,
         _ => !target.config.tty,
     };
-    Session {
-        wire: Wire::Container { id: target.id.clone(), multiplexed },
+    TerminalSession {
+        wire: SessionProtocol::Container { id: target.id.clone(), multiplexed },
         tty: target.config.tty,
         stdin: stdin && target.config.open_stdin,
         signals,
@@ -99,7 +106,7 @@ pub fn session(target: &Inspect, content_type: Option<&str>, stdin: bool, signal
 
 /// Sends the size of the user's terminal to the container.
 #[hoist_toolbox::boxed(local)]
-pub async fn resize(cx: &Context, target: &Inspect) {
+pub async fn resize(cx: &Context, target: &ContainerInspectResponse) {
     if target.config.tty
         && let Some((rows, columns)) = terminal::size()
     {
@@ -111,7 +118,7 @@ pub async fn resize(cx: &Context, target: &Inspect) {
 }
 
 /// Returns the container's exit code.
-pub fn code(waited: Waited) -> Outcome {
+pub fn exit_code_of(waited: ContainerWaitResponse) -> CommandResult {
     match waited.error.filter(|error| !error.message.is_empty()) {
         Some(error) => Err(Failure::new(error.message).code(Failure::USAGE)),
         None => Ok(Exit::container(waited.status_code)),

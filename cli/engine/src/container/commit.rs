@@ -1,15 +1,15 @@
 //! `hoist commit`
 
 use hoist_args::container::CommitArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
-use hoist_docker::dto::container::Committed;
+use hoist_cli_base::{CommandResult, Context, Exit};
+use hoist_docker::dto::container::CommitResponse;
 
 use crate::{container::hints, image::name};
 
 /// Creates an image from a container's changes and prints its ID.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CommitArgs) -> Outcome {
-    let (repository, tag) = args.image.as_deref().map(name::checked).transpose()?.unwrap_or_default();
+pub async fn run(cx: &Context, args: CommitArgs) -> CommandResult {
+    let (repository, tag) = args.image.as_deref().map(name::split_new_name).transpose()?.unwrap_or_default();
     let mut request = cx
         .client
         .post("/commit")
@@ -23,7 +23,7 @@ pub async fn run(cx: &Context, args: CommitArgs) -> Outcome {
         request = request.query("changes", change);
     }
     // An empty configuration, so that the changes are applied to the container's own.
-    match request.json(&serde_json::json!({}))?.answer::<Committed>().await {
+    match request.json(&serde_json::json!({}))?.answer::<CommitResponse>().await {
         Ok(committed) => cx.printer.line(committed.id)?,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     }

@@ -6,7 +6,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hoist_args::container::CpArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::{ClientError, reader_body},
     failure::Failure,
 };
@@ -18,13 +18,13 @@ use tokio::sync::mpsc;
 use hoist_proto::unit;
 
 use crate::container::{
-    archive::{self, Packed},
+    archive::{self, PackSource},
     export, hints, path,
 };
 
 /// The source or the destination of a copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum End {
+enum CopyEndpoint {
     Container {
         name: String,
         path: String,
@@ -35,15 +35,15 @@ enum End {
 }
 
 /// Parses `CONTAINER:PATH`, a local path, or `-`. A colon after a slash or a dot belongs to a local path.
-fn end(text: &str) -> End {
+fn end(text: &str) -> CopyEndpoint {
     if text == "-" {
-        return End::Stream;
+        return CopyEndpoint::Stream;
     }
     match text.split_once(':') {
         Some((name, path)) if !name.is_empty() && !name.starts_with(['.', '/']) => {
-            End::Container { name: name.to_owned(), path: path.to_owned() }
+            CopyEndpoint::Container { name: name.to_owned(), path: path.to_owned() }
         }
-        _ => End::Here(text.into()),
+        _ => CopyEndpoint::Here(text.into()),
     }
 }
 
@@ -59,20 +59,20 @@ fn is_link(stat: &PathStat) -> bool {
 
 /// Copies files out of a container or into one.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CpArgs) -> Outcome {
+pub async fn run(cx: &Context, args: CpArgs) -> CommandResult {
     match (end(&args.source), end(&args.destination)) {
-        (End::Container { .. }, End::Container { .. }) => {
+        (CopyEndpoint::Container { .. }, CopyEndpoint::Container { .. }) => {
             Err(Failure::new("copying from one container to another is not supported")
                 .hint("copy to a local file first"))
         }
-        (End::Container { name, path }, to) => out_of(cx, &args, &name, &path, to).await,
-        (from, End::Container { name, path }) => into(cx, &args, from, &name, &path).await,
+        (CopyEndpoint::Container { name, path }, to) => out_of(cx, &args, &name, &path, to).await,
+        (from, CopyEndpoint::Container { name, path }) => into(cx, &args, from, &name, &path).await,
         _ => Err(Failure::new("either the source or the destination must be in a container")
             .hint("write it as CONTAINER:PATH")),
     }
 }
 
-async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) -> Outcome {
+async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: CopyEndpoint) -> CommandResult {
     if from.is_empty() {
         return Err(Failure::new("the path in the container is missing"));
     }
@@ -89,7 +89,7 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) ->
         Err(err) => return Err(hints::containers(cx, err.into(), name).await),
     };
     let to = match to {
-        End::Here(to) => to,
+        CopyEndpoint::Here(to) => to,
         _ => {
             export::check(cx, None)?;
             return export::write(cx, response, None).await;
@@ -119,7 +119,7 @@ async fn out_of(cx: &Context, args: &CpArgs, name: &str, from: &str, to: End) ->
     Ok(Exit::OK)
 }
 
-async fn into(cx: &Context, args: &CpArgs, from: End, name: &str, to: &str) -> Outcome {
+async fn into(cx: &Context, args: &CpArgs, from: CopyEndpoint, name: &str, to: &str) -> CommandResult {
     if to.is_empty() {
         return Err(Failure::new("the path in the container is missing"));
     }
@@ -139,7 +139,7 @@ async fn into(cx: &Context, args: &CpArgs, from: End, name: &str, to: &str) -> O
             .flag("copyUIDGID", args.archive)
     };
     let from = match from {
-        End::Here(from) => from,
+        CopyEndpoint::Here(from) => from,
         _ => {
             if !into_dir {
                 return Err(Failure::new(format!("{name}:{to} must be a directory to extract an archive there")));
@@ -149,7 +149,7 @@ async fn into(cx: &Context, args: &CpArgs, from: End, name: &str, to: &str) -> O
         }
     };
     let plan = archive::plan(&from, args.follow_link, &to, into_dir, found.is_some())?;
-    let (reader, packing) = archive::pack(Packed { archive_ids: args.archive, ..plan.packed });
+    let (reader, packing) = archive::pack(PackSource { archive_ids: args.archive, ..plan.packed });
     let sent = put(&plan.directory).stream(reader_body(reader), "application/x-tar").done().await;
     let packed = packing.await.map_err(|_| Failure::new("packing the files failed unexpectedly"))?;
     // The reason why packing stopped is more helpful than the lost connection.
@@ -202,11 +202,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends() {
-        assert_eq!(end("web:/etc"), End::Container { name: "web".into(), path: "/etc".into() });
-        assert_eq!(end("./web:/etc"), End::Here("./web:/etc".into()));
-        assert_eq!(end("/a:b"), End::Here("/a:b".into()));
-        assert_eq!(end("file"), End::Here("file".into()));
-        assert_eq!(end("-"), End::Stream);
+    fn copy_arguments_parse_as_local_container_or_stream() {
+        assert_eq!(end("web:/etc"), CopyEndpoint::Container { name: "web".into(), path: "/etc".into() });
+        assert_eq!(end("./web:/etc"), CopyEndpoint::Here("./web:/etc".into()));
+        assert_eq!(end("/a:b"), CopyEndpoint::Here("/a:b".into()));
+        assert_eq!(end("file"), CopyEndpoint::Here("file".into()));
+        assert_eq!(end("-"), CopyEndpoint::Stream);
     }
 }

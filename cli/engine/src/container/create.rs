@@ -5,15 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use hoist_args::create::{CreateArgs, CreateFlags, PullWhen};
+use hoist_args::create::{CreateArgs, CreateFlags, PullMode};
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    client::Host,
+    CommandResult, Context, Exit,
+    client::DaemonHost,
     failure::Failure,
     progress::Mode,
-    spec::{self, Surroundings},
+    spec::{self, CallerEnvironment},
 };
-use hoist_docker::dto::container::Created;
+use hoist_docker::dto::container::ContainerCreateResponse;
 
 use crate::{
     container::{hints, in_job},
@@ -22,7 +22,7 @@ use crate::{
 
 /// Refuses flags that refer to this machine's users and directories if the daemon may be on another one.
 pub fn here_only(cx: &Context, flags: &CreateFlags) -> Result<(), Failure> {
-    if flags.process.as_me && !matches!(cx.client.host(), Host::Unix(_)) {
+    if flags.process.as_me && !matches!(cx.client.host(), DaemonHost::Unix(_)) {
         let host = cx.client.host();
         return Err(Failure::usage(format!(
             "--as-me requires a daemon on this machine, but {host} may be on another one"
@@ -33,15 +33,15 @@ pub fn here_only(cx: &Context, flags: &CreateFlags) -> Result<(), Failure> {
 
 /// Creates a container and prints its id.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     let flags = &args.create;
     here_only(cx, flags)?;
-    let mut config = spec::container(flags, &Surroundings::real())?;
+    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
     in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
     let mut cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let platform = flags.lifecycle.platform.as_deref();
     let mode = if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto };
-    if flags.lifecycle.pull == PullWhen::Always {
+    if flags.lifecycle.pull == PullMode::Always {
         pull::fetch(cx, &config.image, platform, mode).await?;
     }
     let create = async || {
@@ -51,10 +51,10 @@ pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
             .query_opt("name", flags.lifecycle.name.as_deref())
             .query_opt("platform", platform)
             .json(&config)?;
-        request.answer::<Created>().await.map_err(Failure::from)
+        request.answer::<ContainerCreateResponse>().await.map_err(Failure::from)
     };
     let created = match create().await {
-        Err(failure) if failure.is_not_found() && flags.lifecycle.pull == PullWhen::Missing && is_image(&failure) => {
+        Err(failure) if failure.is_not_found() && flags.lifecycle.pull == PullMode::Missing && is_image(&failure) => {
             cx.printer.say(format!("image {} not found locally; pulling it", config.image));
             if let Err(failure) = pull::fetch(cx, &config.image, platform, mode).await {
                 return Err(hints::images(cx, failure, &config.image).await);

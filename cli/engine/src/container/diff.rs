@@ -1,15 +1,15 @@
 //! `hoist diff`
 
-use hoist_args::container::OneArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
-use hoist_docker::dto::container::Change;
+use hoist_args::container::SingleContainerArgs;
+use hoist_cli_base::{CommandResult, Context, Exit};
+use hoist_docker::dto::container::FilesystemChange;
 
 use crate::container::{hints, path};
 
 /// Shows the changes in a container's file system.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: OneArgs) -> Outcome {
-    let changes: Vec<Change> = match cx.client.get(path(&args.container, "changes")).answer().await {
+pub async fn run(cx: &Context, args: SingleContainerArgs) -> CommandResult {
+    let changes: Vec<FilesystemChange> = match cx.client.get(path(&args.container, "changes")).answer().await {
         Ok(changes) => changes,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     };

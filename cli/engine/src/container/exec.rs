@@ -2,28 +2,28 @@
 
 use hoist_args::container::ExecArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
-    spec::{self, Surroundings},
-    stream::{DetachKeys, End, Events, Session, Wire, terminal},
+    spec::{self, CallerEnvironment},
+    stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
 use serde_json::{Value, json};
 
 use crate::container::{
     hints,
-    run::{ended, open},
+    run::{exit_from_event, open},
 };
 
 /// Runs a command in a running container.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ExecArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
     let container = args.words[0].clone();
     if args.words.len() < 2 {
         return Err(Failure::new("the command to run is missing")
             .hint("usage: hoist exec [OPTIONS] CONTAINER COMMAND [ARG...]"));
     }
     let detach_keys = DetachKeys::parse(args.detach_keys.as_deref())?;
-    let exec = spec::exec(&args, &Surroundings::real())?;
+    let exec = spec::exec(&args, &CallerEnvironment::from_process())?;
     terminal::check(exec.tty, exec.attach_stdin)?;
     let size = if exec.tty && !args.detach { terminal::size() } else { None };
     let (tty, stdin) = (exec.tty, exec.attach_stdin);
@@ -32,14 +32,14 @@ pub async fn run(cx: &Context, args: ExecArgs) -> Outcome {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::containers(cx, failure, &container).await),
     };
-    let session = Session { wire: Wire::Frames, tty, stdin, signals: !args.detach, detach_keys };
+    let session = TerminalSession { wire: SessionProtocol::Frames, tty, stdin, signals: !args.detach, detach_keys };
     let mut events = ExecEvents { detach: args.detach };
     match session.run(cx, stream, &mut events).await? {
-        End::Event(last) => match ended(&last) {
+        SessionEnd::Event(last) => match exit_from_event(&last) {
             Err(failure) => Err(hints::containers(cx, failure, &container).await),
             done => done,
         },
-        End::Detached | End::Closed => Ok(Exit::OK),
+        SessionEnd::Detached | SessionEnd::Closed => Ok(Exit::OK),
     }
 }
 
@@ -47,7 +47,7 @@ struct ExecEvents {
     detach: bool,
 }
 
-impl Events for ExecEvents {
+impl SessionEventHandler for ExecEvents {
     fn event(&mut self, event: Value) -> Result<Option<Value>, Failure> {
         Ok(match event["event"].as_str().unwrap_or_default() {
             "started" if self.detach => Some(json!({ "event": "exit", "code": 0 })),

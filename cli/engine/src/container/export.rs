@@ -3,7 +3,7 @@
 use std::{io::IsTerminal, path::Path};
 
 use hoist_args::container::ExportArgs;
-use hoist_cli_base::{Context, Exit, Outcome, client::ClientError, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, client::ClientError, failure::Failure};
 use http_body_util::BodyExt;
 use hyper::{Response, body::Incoming};
 use tokio::io::AsyncWriteExt;
@@ -12,7 +12,7 @@ use crate::container::{hints, path};
 
 /// Writes a container's file system as a tar archive.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ExportArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ExportArgs) -> CommandResult {
     check(cx, args.output.as_deref())?;
     let response = match cx.client.get(path(&args.container, "export")).send().await {
         Ok(response) => response,
@@ -33,7 +33,7 @@ pub fn check(cx: &Context, output: Option<&Path>) -> Result<(), Failure> {
 
 /// Writes a response's body to standard output or to a file. The file is created only if the download succeeds.
 #[hoist_toolbox::boxed(local)]
-pub async fn write(cx: &Context, response: Response<Incoming>, output: Option<&Path>) -> Outcome {
+pub async fn write(cx: &Context, response: Response<Incoming>, output: Option<&Path>) -> CommandResult {
     let mut body = response.into_body();
     let Some(output) = output else {
         while let Some(frame) = body.frame().await {

@@ -10,7 +10,8 @@ pub async fn containers(cx: &Context, failure: Failure, name: &str) -> Failure {
     if !failure.is_not_found() || !failure.hints.is_empty() {
         return failure;
     }
-    let Ok(lines) = cx.client.get("/containers/json").flag("all", true).answer::<Vec<container::Summary>>().await
+    let Ok(lines) =
+        cx.client.get("/containers/json").flag("all", true).answer::<Vec<container::ContainerListEntry>>().await
     else {
         return failure;
     };
@@ -28,7 +29,7 @@ pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
     if !absent || !failure.hints.is_empty() {
         return failure;
     }
-    let Ok(lines) = cx.client.get("/images/json").answer::<Vec<image::Summary>>().await else { return failure };
+    let Ok(lines) = cx.client.get("/images/json").answer::<Vec<image::ImageListEntry>>().await else { return failure };
     let tags: Vec<String> = lines.into_iter().flat_map(|line| line.repo_tags).collect();
     // If the name has no tag, compare it without tags.
     let known: Vec<&str> = tags

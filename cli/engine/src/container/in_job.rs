@@ -1,36 +1,39 @@
 //! Containers that an ordinary user runs in a job of a batch system, as in `srun hoist run IMAGE`.
 
 use futures_util::TryStreamExt;
-use hoist_args::create::PullWhen;
+use hoist_args::create::PullMode;
 use hoist_cli_base::{
     Context,
-    client::{Autostart, Client, Host, path_segment, reader_body},
+    client::{Autostart, Client, DaemonHost, path_segment, reader_body},
     failure::Failure,
-    spec::Surroundings,
+    spec::CallerEnvironment,
 };
-use hoist_docker::dto::{config::Config, host_config::DeviceRequest, image::Progress};
+use hoist_docker::dto::{config::Config, host_config::DeviceRequest, image::ProgressMessage};
 use http_body_util::BodyExt;
 use tokio_util::io::StreamReader;
 
-/// Beginnings of the variables that describe a job and its task.
-const OF_JOB: [&str; 6] = ["SLURM_", "SLURMD_", "PBS_", "LSB_", "FLUX_JOB_", "FLUX_TASK_"];
-/// Such variables that hold a credential, or paths of the host.
-const OF_HOST: [&str; 4] = ["SLURM_JWT", "SLURM_CONF", "PBS_O_PATH", "PBS_NODEFILE"];
+/// Prefixes of the variables that describe a job and its task.
+const JOB_ENV_PREFIXES: [&str; 6] = ["SLURM_", "SLURMD_", "PBS_", "LSB_", "FLUX_JOB_", "FLUX_TASK_"];
+/// Job variables that hold a credential or host paths.
+const HOST_ONLY_VARIABLES: [&str; 4] = ["SLURM_JWT", "SLURM_CONF", "PBS_O_PATH", "PBS_NODEFILE"];
 /// Variables with which a batch system tells a job which GPUs to use.
-const GPUS: [&str; 5] =
+const GPU_ENV_VARIABLES: [&str; 5] =
     ["CUDA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "GPU_DEVICE_ORDINAL", "ZE_AFFINITY_MASK"];
 
-/// Gives a container the variables and GPUs of its job, and the job's daemon the image. Does nothing elsewhere.
+/// Passes the job's variables and GPUs to a container, and copies the image to the job's daemon. Does nothing outside a
+/// job.
 ///
 /// # Errors
 /// If the container asks for more GPUs than the job has.
-pub async fn adapt(cx: &Context, config: &mut Config, pull: PullWhen) -> Result<(), Failure> {
-    let Some(own) = cx.client.autostart().filter(|own| own.is_of_job()) else { return Ok(()) };
+pub async fn adapt(cx: &Context, config: &mut Config, pull: PullMode) -> Result<(), Failure> {
+    let Some(own) = cx.client.autostart().filter(|own| own.belongs_to_job()) else { return Ok(()) };
     // Scripts for pyxis write `REGISTRY#IMAGE`.
     config.image = config.image.strip_prefix("docker://").unwrap_or(&config.image).replacen('#', "/", 1);
-    let around = Surroundings::real();
+    let around = CallerEnvironment::from_process();
     let mut variables = around.all();
-    variables.retain(|name, _| OF_JOB.iter().any(|begin| name.starts_with(begin)) && !OF_HOST.contains(&name.as_str()));
+    variables.retain(|name, _| {
+        JOB_ENV_PREFIXES.iter().any(|begin| name.starts_with(begin)) && !HOST_ONLY_VARIABLES.contains(&name.as_str())
+    });
     let requests = config.host_config.iter_mut().flat_map(|host| host.device_requests.iter_mut().flatten());
     for request in requests {
         variables.extend(gpus(request, &around)?);
@@ -38,7 +41,7 @@ pub async fn adapt(cx: &Context, config: &mut Config, pull: PullWhen) -> Result<
     let env = &mut config.env;
     variables.retain(|name, _| !env.iter().any(|given| given.split('=').next() == Some(name)));
     env.extend(variables.iter().map(|(name, value)| format!("{name}={value}")));
-    if pull != PullWhen::Always
+    if pull != PullMode::Always
         && let Err(failure) = borrow(cx, own, &config.image).await
     {
         cx.printer.warn(format!("cannot copy {} from your images on this node: {}", config.image, failure.message));
@@ -46,10 +49,11 @@ pub async fn adapt(cx: &Context, config: &mut Config, pull: PullWhen) -> Result<
     Ok(())
 }
 
-/// Returns the variables that limit a request for any GPUs to those of the job. Their numbers only hold among all GPUs
-/// of the node, so the request becomes one for all.
-fn gpus(request: &mut DeviceRequest, around: &Surroundings) -> Result<Vec<(String, String)>, Failure> {
-    let mut variables: Vec<_> = GPUS.iter().filter_map(|name| Some(((*name).to_owned(), around.var(name)?))).collect();
+/// Returns the variables that restrict a request for any GPUs to those of the job. Their indices refer to all GPUs of
+/// the node, so the request is changed to ask for all GPUs.
+fn gpus(request: &mut DeviceRequest, around: &CallerEnvironment) -> Result<Vec<(String, String)>, Failure> {
+    let mut variables: Vec<_> =
+        GPU_ENV_VARIABLES.iter().filter_map(|name| Some(((*name).to_owned(), around.var(name)?))).collect();
     if variables.is_empty() || request.device_ids.as_ref().is_some_and(|ids| !ids.is_empty()) {
         return Ok(Vec::new());
     }
@@ -75,13 +79,14 @@ async fn has(client: &Client, image: &str) -> bool {
 /// Copies an image from the user's usual data root to a job's daemon that has a temporary one.
 async fn borrow(cx: &Context, own: &Autostart, image: &str) -> Result<(), Failure> {
     let mut copied = Ok(());
-    // The other daemon may end with its job at any moment.
+    // The other daemon may exit with its job at any moment.
     for _ in 0..3 {
         if has(&cx.client, image).await {
             return Ok(());
         }
-        let Some((usual, _turn)) = own.with_usual_images() else { return Ok(()) };
-        let other = Client::new(Host::of_run_root(&usual.run_root), Some(usual).filter(Autostart::is_of_job));
+        let Some((usual, _turn)) = own.with_user_images() else { return Ok(()) };
+        let other =
+            Client::new(DaemonHost::from_run_root(&usual.run_root), Some(usual).filter(Autostart::belongs_to_job));
         if has(&cx.client, image).await {
             return Ok(());
         }
@@ -97,7 +102,7 @@ async fn copy(from: &Client, to: &Client, image: &str) -> Result<(), Failure> {
     let archive = from.get("/images/get").query("names", image).send().await?.into_body();
     let archive = reader_body(StreamReader::new(archive.into_data_stream().map_err(std::io::Error::other)));
     let mut lines = to.post("/images/load").flag("quiet", true).stream(archive, "application/x-tar").lines().await?;
-    while let Some(message) = lines.next::<Progress>().await? {
+    while let Some(message) = lines.next::<ProgressMessage>().await? {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             return Err(Failure::new(error));
         }
@@ -111,8 +116,8 @@ mod tests {
 
     #[test]
     fn a_container_uses_the_gpus_of_its_job() {
-        let job = Surroundings::of(&[("CUDA_VISIBLE_DEVICES", "2,5")], "/");
-        let asked = |count, ids: &[&str], around: &Surroundings| {
+        let job = CallerEnvironment::for_test(&[("CUDA_VISIBLE_DEVICES", "2,5")], "/");
+        let asked = |count, ids: &[&str], around: &CallerEnvironment| {
             let device_ids = Some(ids.iter().map(|id| (*id).to_owned()).collect());
             let mut request = DeviceRequest { count, device_ids, ..DeviceRequest::default() };
             let variables = gpus(&mut request, around).map_err(|failure| failure.message)?;
@@ -122,6 +127,6 @@ mod tests {
         assert_eq!(asked(1, &[], &job), Ok((-1, "2".into())));
         assert!(asked(3, &[], &job).unwrap_err().contains("the job has only 2"));
         assert_eq!(asked(0, &["5"], &job), Ok((0, String::new())));
-        assert_eq!(asked(1, &[], &Surroundings::of(&[], "/")), Ok((1, String::new())));
+        assert_eq!(asked(1, &[], &CallerEnvironment::for_test(&[], "/")), Ok((1, String::new())));
     }
 }

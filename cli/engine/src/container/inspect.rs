@@ -2,16 +2,16 @@
 
 use hoist_args::container::InspectArgs;
 use hoist_cli_base::{
-    Context, Outcome,
-    each::{gather, inspected},
-    format::Kind,
+    CommandResult, Context,
+    each::{gather, print_inspected},
+    format::ApiObjectKind,
 };
 
 use crate::container::{hints, path};
 
 /// Shows details of containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     let size = args.size;
     let (found, failures) = gather(cx, &args.containers, |name| async move {
         match cx.client.get(path(name, "json")).flag("size", size).read().await {
@@ -20,5 +20,5 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         }
     })
     .await;
-    inspected(cx, args.format.as_deref(), Kind::Container, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Container, found, &failures)
 }

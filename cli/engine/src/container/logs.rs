@@ -2,21 +2,23 @@
 
 use bytes::{Bytes, BytesMut};
 use hoist_args::container::LogsArgs;
-use hoist_cli_base::{Context, Exit, Outcome, client::ClientError, failure::Failure, format::time, stream::Wire};
-use hoist_docker::dto::container::Inspect;
+use hoist_cli_base::{
+    CommandResult, Context, Exit, client::ClientError, failure::Failure, format::time, stream::SessionProtocol,
+};
+use hoist_docker::dto::container::ContainerInspectResponse;
 use http_body_util::BodyExt;
 
 use crate::container::{hints, path};
 
 /// Shows a container's output.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LogsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
     if args.tail != "all" && args.tail.parse::<i64>().is_err() {
         return Err(Failure::new(format!("invalid value {:?} for --tail: expected a number or all", args.tail)));
     }
     let since = args.since.as_deref().map(|text| time::parse("since", text)).transpose()?;
     let until = args.until.as_deref().map(|text| time::parse("until", text)).transpose()?;
-    let container: Inspect = match cx.client.get(path(&args.container, "json")).answer().await {
+    let container: ContainerInspectResponse = match cx.client.get(path(&args.container, "json")).answer().await {
         Ok(container) => container,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     };
@@ -34,17 +36,17 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Outcome {
         .query_opt("until", until)
         .send()
         .await?;
-    if response.headers().contains_key(hoist_docker::LOG_CUT) {
+    if response.headers().contains_key(hoist_docker::LOG_TRUNCATED_HEADER) {
         cx.printer
             .warn("the oldest lines were removed by log rotation; to keep more, see --log-opt max-size and max-file");
     }
-    let wire = Wire::Container { id: String::new(), multiplexed: !container.config.tty };
+    let wire = SessionProtocol::Container { id: String::new(), multiplexed: !container.config.tty };
     let mut body = response.into_body();
     let mut buffer = BytesMut::new();
     while let Some(frame) = body.frame().await {
         let data: Bytes = frame.map_err(ClientError::Broken)?.into_data().unwrap_or_default();
         buffer.extend_from_slice(&data);
-        wire.pass_on(&mut buffer, cx.printer)?;
+        wire.forward_output(&mut buffer, cx.printer)?;
     }
     Ok(Exit::OK)
 }

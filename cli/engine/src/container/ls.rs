@@ -1,18 +1,18 @@
 //! `hoist ps`
 
 use hoist_args::container::PsArgs;
-pub use hoist_cli_base::format::short;
+pub use hoist_cli_base::format::short_id;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
-    format::{List, Row, Value, time},
+    format::{ListLayout, ListRow, Value, time},
 };
-use hoist_docker::dto::container::Summary;
+use hoist_docker::dto::container::ContainerListEntry;
 use hoist_proto::{label, unit};
 
 use crate::container::port_list::describe;
 
-const LIST: List<'_> = List {
+const CONTAINER_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "CONTAINER ID"),
         ("Names", "NAMES"),
@@ -38,14 +38,14 @@ const LIST: List<'_> = List {
 
 /// Lists containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
     let mut format = args.format.format.as_deref().filter(|format| !format.is_empty());
     if args.quiet && format.take().is_some_and(|format| format != "table") {
         cx.printer.warn("ignoring --format because of --quiet");
     }
     let size = args.size || format.is_some_and(wants_size);
     let last = if args.latest { Some(1) } else { args.last.filter(|last| *last > 0) };
-    let mut found: Vec<Summary> = cx
+    let mut found: Vec<ContainerListEntry> = cx
         .client
         .get("/containers/json")
         .flag("all", args.all || last.is_some())
@@ -66,8 +66,8 @@ pub async fn run(cx: &Context, args: PsArgs) -> Outcome {
         }
     }
     let rows = found.iter().map(|container| row(container, args.no_trunc)).collect();
-    let sized = List { columns: &format!("{}\t{{{{.Size}}}}", LIST.columns), ..LIST };
-    let list = if args.size { sized } else { LIST };
+    let sized = ListLayout { columns: &format!("{}\t{{{{.Size}}}}", CONTAINER_TABLE.columns), ..CONTAINER_TABLE };
+    let list = if args.size { sized } else { CONTAINER_TABLE };
     list.print(cx.printer, format, args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }
@@ -78,7 +78,7 @@ fn wants_size(format: &str) -> bool {
 }
 
 /// Returns a container's fields for templates.
-pub fn row(container: &Summary, whole: bool) -> Row {
+pub fn row(container: &ContainerListEntry, whole: bool) -> ListRow {
     let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
     if !whole && let Some(own) = names.iter().copied().find(|name| !name.contains('/')) {
         // The other names are the aliases that linked containers use for it.
@@ -93,11 +93,11 @@ pub fn row(container: &Summary, whole: bool) -> Row {
     let networks: Vec<&str> = container.network_settings.networks.keys().map(String::as_str).collect();
     let command = if whole { container.command.clone() } else { ellipsis(&container.command, 20) };
     let local = container.mounts.iter().filter(|mount| mount.driver == "local").count();
-    Row::new()
+    ListRow::new()
         .set("Command", hoist_cli_base::escape::quoted(&command))
-        .set("CreatedAt", time::stamp(container.created))
+        .set("CreatedAt", time::go_timestamp(container.created))
         .set("HealthStatus", container.health.as_ref().map_or("", |health| &health.status))
-        .set("ID", short(&container.id, whole))
+        .set("ID", short_id(&container.id, whole))
         .set("Image", image(container, whole))
         .labels(&container.labels)
         .set("LocalVolumes", local.to_string())
@@ -113,7 +113,7 @@ pub fn row(container: &Summary, whole: bool) -> Row {
 }
 
 /// Returns the platform of the image, if the daemon reports it.
-fn platform(container: &Summary) -> Value {
+fn platform(container: &ContainerListEntry) -> Value {
     let Some(found) = container.image_manifest_descriptor.as_ref().and_then(|image| image.platform.as_ref()) else {
         return Value::Nil;
     };
@@ -121,9 +121,9 @@ fn platform(container: &Summary) -> Value {
 }
 
 /// Returns the image's name, or its ID if it no longer has a name.
-fn image(container: &Summary, whole: bool) -> String {
+fn image(container: &ContainerListEntry, whole: bool) -> String {
     match container.image.strip_prefix("sha256:") {
-        Some(hex) if !whole => short(hex, false),
+        Some(hex) if !whole => short_id(hex, false),
         _ if container.image.is_empty() => "<no image>".to_owned(),
         _ => match container.image.split_once('@') {
             Some((name, _)) if !whole => name.to_owned(),
@@ -132,7 +132,7 @@ fn image(container: &Summary, whole: bool) -> String {
     }
 }
 
-fn size(container: &Summary) -> String {
+fn size(container: &ContainerListEntry) -> String {
     let own = unit::format_bytes_short(bytes(container.size_rw));
     match bytes(container.size_root_fs) {
         all if all > 0 => format!("{own} (virtual {})", unit::format_bytes_short(all)),
@@ -160,8 +160,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_as_docker_prints_it() {
-        let container: Summary = serde_json::from_value(serde_json::json!({
+    fn container_list_matches_docker_output() {
+        let container: ContainerListEntry = serde_json::from_value(serde_json::json!({
             "Id": "ca5534a51dd04bbcebe9b23ba05f389466cf0c190f1f8f182d7eea92a9671d00", "Names": ["/web"], "Image": "nginx",
             "Command": "/docker-entrypoint.sh nginx -g 'daemon off;'", "Created": 1, "State": "running", "Status": "Up 4 hours",
             "Ports": [{"IP": "0.0.0.0", "PrivatePort": 80, "PublicPort": 8080, "Type": "tcp"},
@@ -171,7 +171,7 @@ mod tests {
             "NetworkSettings": {"Networks": {"bridge": {}}}
         }))
         .unwrap();
-        let text = LIST
+        let text = CONTAINER_TABLE
             .render(
                 Some("table {{.ID}}\\t{{.Command}}\\t{{.Status}}\\t{{.Ports}}\\t{{.Names}}"),
                 false,
@@ -188,7 +188,7 @@ mod tests {
                 "ca5534a51dd0 \"/docker-entrypoint.…\" Up 4 hours 443/tcp, 0.0.0.0:8080->80/tcp, [::]:8080->80/tcp web"
             ]
         );
-        let text = LIST
+        let text = CONTAINER_TABLE
             .render(
                 Some("{{.Image}} {{.Label \"a\"}} {{.Mounts}} {{.Networks}}"),
                 false,

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use hoist_args::container::PortArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
-use hoist_docker::dto::container::Inspect;
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
+use hoist_docker::dto::container::ContainerInspectResponse;
 
 use crate::container::{hints, path};
 
 /// Shows a container's published ports.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PortArgs) -> Outcome {
-    let container: Inspect = match cx.client.get(path(&args.container, "json")).answer().await {
+pub async fn run(cx: &Context, args: PortArgs) -> CommandResult {
+    let container: ContainerInspectResponse = match cx.client.get(path(&args.container, "json")).answer().await {
         Ok(container) => container,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),
     };

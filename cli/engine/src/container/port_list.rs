@@ -8,7 +8,7 @@ pub fn describe(ports: &[PortSummary]) -> String {
     let mut sorted: Vec<&PortSummary> = ports.iter().collect();
     sorted.sort_by_key(|port| (port.private, &port.ip, port.public, &port.protocol));
     // The current range of each address and protocol, in the order in which they began.
-    let mut ranges: Vec<Range<'_>> = Vec::new();
+    let mut ranges: Vec<ConsecutivePorts<'_>> = Vec::new();
     let (mut done, mut elsewhere) = (Vec::new(), Vec::new());
     for port in sorted {
         if !port.ip.is_empty() && port.public != Some(port.private) {
@@ -22,9 +22,12 @@ pub fn describe(ports: &[PortSummary]) -> String {
                 done.push(range.to_string());
                 (range.first, range.last) = (port.private, port.private);
             }
-            None => {
-                ranges.push(Range { ip: &port.ip, protocol: &port.protocol, first: port.private, last: port.private })
-            }
+            None => ranges.push(ConsecutivePorts {
+                ip: &port.ip,
+                protocol: &port.protocol,
+                first: port.private,
+                last: port.private,
+            }),
         }
     }
     done.extend(ranges.iter().map(ToString::to_string));
@@ -32,14 +35,14 @@ pub fn describe(ports: &[PortSummary]) -> String {
     done.join(", ")
 }
 
-struct Range<'a> {
+struct ConsecutivePorts<'a> {
     ip: &'a str,
     protocol: &'a str,
     first: u16,
     last: u16,
 }
 
-impl std::fmt::Display for Range<'_> {
+impl std::fmt::Display for ConsecutivePorts<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { ip, protocol, first, last } = self;
         let ports = if first == last { first.to_string() } else { format!("{first}-{last}") };
@@ -64,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges() {
+    fn consecutive_ports_are_merged_into_ranges() {
         let ports = [
             port("0.0.0.0", 80, Some(8080), "tcp"),
             port("::", 80, Some(8080), "tcp"),

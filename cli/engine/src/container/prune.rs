@@ -1,7 +1,7 @@
 //! `hoist container prune`
 
 use hoist_args::container::PruneArgs;
-use hoist_cli_base::{Context, Exit, Outcome, client::filters, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, client::filters, failure::Failure};
 use hoist_docker::dto::container::ContainersPruned;
 use hoist_proto::unit;
 
@@ -9,7 +9,7 @@ use crate::prompt::confirm;
 
 /// Removes all stopped containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     if !args.force && !confirm(cx, "This will remove all stopped containers.")? {
         return Ok(Exit::OK);
     }

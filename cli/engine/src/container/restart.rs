@@ -1,13 +1,13 @@
 //! `hoist restart`
 
 use hoist_args::container::RestartArgs;
-use hoist_cli_base::{Context, Outcome, each::each};
+use hoist_cli_base::{CommandResult, Context, each::each};
 
 use crate::container::{hints, path};
 
 /// Restarts containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: RestartArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RestartArgs) -> CommandResult {
     let (signal, timeout) = (args.signal.as_deref(), args.timeout.map(|seconds| seconds.to_string()));
     let timeout = timeout.as_deref();
     each(cx, &args.containers, |name| async move {

@@ -1,13 +1,13 @@
 //! `hoist rm`
 
 use hoist_args::container::RmArgs;
-use hoist_cli_base::{Context, Outcome, client::path_segment, each::each, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, client::path_segment, each::each, failure::Failure};
 
 use crate::container::hints;
 
 /// Removes containers.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
     let args = &args;
     each(cx, &args.containers, |name| async move {
         let path = format!("/containers/{}", path_segment(name.trim_start_matches('/')));

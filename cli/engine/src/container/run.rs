@@ -1,16 +1,16 @@
 //! `hoist run`: creates, starts, attaches and waits on a single connection.
 
-use hoist_args::create::{CreateFlags, PullWhen, RunArgs};
+use hoist_args::create::{CreateFlags, PullMode, RunArgs};
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    client::Upgraded,
+    CommandResult, Context, Exit,
+    client::UpgradedConnection,
     credentials,
     failure::Failure,
-    progress::{Mode, Transfer},
-    spec::{self, SpecError, Surroundings},
-    stream::{DetachKeys, End, Events, Session, Wire, terminal},
+    progress::{Mode, TransferProgress},
+    spec::{self, CallerEnvironment, SpecError},
+    stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
-use hoist_docker::dto::image::Progress;
+use hoist_docker::dto::image::ProgressMessage;
 use hoist_toolbox::json;
 use serde_json::{Value, json};
 
@@ -21,10 +21,10 @@ use crate::container::{
 
 /// Runs a new container.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
     let flags = &args.create;
     here_only(cx, flags)?;
-    let mut config = spec::container(flags, &Surroundings::real())?;
+    let mut config = spec::container(flags, &CallerEnvironment::from_process())?;
     in_job::adapt(cx, &mut config, flags.lifecycle.pull).await?;
     let detach_keys = DetachKeys::parse(args.detach_keys.as_deref())?;
     if args.detach {
@@ -49,7 +49,7 @@ pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
         "detach": args.detach,
         "console_size": size,
     });
-    let running = Running {
+    let running = RunSession {
         tty,
         stdin,
         signals: args.sig_proxy && !args.detach,
@@ -62,7 +62,7 @@ pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
 }
 
 /// The settings of a run, and its connection to this terminal.
-pub struct Running {
+pub struct RunSession {
     pub tty: bool,
     pub stdin: bool,
     pub signals: bool,
@@ -74,33 +74,33 @@ pub struct Running {
 
 /// Sends the request for a run and stays connected until the run has ended.
 #[hoist_toolbox::boxed(local)]
-pub async fn run_body(cx: &Context, body: &Value, image: &str, running: Running) -> Outcome {
-    let Running { tty, stdin, signals, detach, detach_keys, progress, cid_file } = running;
+pub async fn run_body(cx: &Context, body: &Value, image: &str, running: RunSession) -> CommandResult {
+    let RunSession { tty, stdin, signals, detach, detach_keys, progress, cid_file } = running;
     let stream = open(cx, "/hoist/v1/run", body).await.map_err(|failure| failure.code(Failure::USAGE));
     let stream = match stream {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::images(cx, failure, image).await),
     };
-    let session = Session { wire: Wire::Frames, tty, stdin, signals, detach_keys };
+    let session = TerminalSession { wire: SessionProtocol::Frames, tty, stdin, signals, detach_keys };
     let mut events = RunEvents { cx, detach, progress, cid_file, id: String::new(), transfer: None };
     match session.run(cx, stream, &mut events).await {
-        Ok(End::Event(last)) => match ended(&last) {
+        Ok(SessionEnd::Event(last)) => match exit_from_event(&last) {
             Err(failure) => Err(hints::images(cx, failure, image).await),
             done => done,
         },
-        Ok(End::Detached | End::Closed) => Ok(Exit::OK),
+        Ok(SessionEnd::Detached | SessionEnd::Closed) => Ok(Exit::OK),
         Err(failure) => Err(failure),
     }
 }
 
 /// Returns the credentials for the image's registry. A credential helper is called only when the image must be fetched.
 async fn auth(cx: &Context, flags: &CreateFlags, image: &str) -> Result<Option<String>, Failure> {
-    if flags.lifecycle.pull == PullWhen::Never {
+    if flags.lifecycle.pull == PullMode::Never {
         return Ok(None);
     }
-    let config = credentials::Config::load(&cx.config_dir)?;
+    let config = credentials::CredentialsConfig::load(&cx.config_dir)?;
     let registry = credentials::registry_of(image);
-    if config.helper(registry).is_some() && flags.lifecycle.pull == PullWhen::Missing {
+    if config.helper(registry).is_some() && flags.lifecycle.pull == PullMode::Missing {
         let path = format!("/images/{}/json", hoist_cli_base::client::path_segment(image));
         if cx.client.get(path).done().await.is_ok() {
             return Ok(None);
@@ -111,13 +111,13 @@ async fn auth(cx: &Context, flags: &CreateFlags, image: &str) -> Result<Option<S
 
 /// Opens one of Hoist's framed streams.
 #[hoist_toolbox::boxed(local)]
-pub async fn open(cx: &Context, path: &str, body: &Value) -> Result<Upgraded, Failure> {
+pub async fn open(cx: &Context, path: &str, body: &Value) -> Result<UpgradedConnection, Failure> {
     let (stream, _) = cx.client.post(path).json(body)?.upgrade("hoist-frames").await?;
     Ok(stream)
 }
 
 /// Returns the container's exit code from the last event, or the failure that it reports.
-pub fn ended(last: &Value) -> Outcome {
+pub fn exit_from_event(last: &Value) -> CommandResult {
     if last["event"] == "error" {
         let mut failure =
             Failure::new(last["message"].as_str().unwrap_or("the daemon reported an error without a message"));
@@ -134,16 +134,17 @@ struct RunEvents<'a> {
     progress: Mode,
     cid_file: CidFile,
     id: String,
-    transfer: Option<Transfer>,
+    transfer: Option<TransferProgress>,
 }
 
-impl Events for RunEvents<'_> {
+impl SessionEventHandler for RunEvents<'_> {
     fn event(&mut self, event: Value) -> Result<Option<Value>, Failure> {
         match event["event"].as_str().unwrap_or_default() {
             "pull" => {
-                let transfer =
-                    self.transfer.get_or_insert_with(|| Transfer::new(self.cx.printer, self.progress, "Pulling"));
-                transfer.message(json::from_value::<Progress>(&event).unwrap_or_default())?;
+                let transfer = self
+                    .transfer
+                    .get_or_insert_with(|| TransferProgress::new(self.cx.printer, self.progress, "Pulling"));
+                transfer.message(json::from_value::<ProgressMessage>(&event).unwrap_or_default())?;
             }
             "created" => {
                 if let Some(mut transfer) = self.transfer.take() {

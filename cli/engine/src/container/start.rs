@@ -2,13 +2,13 @@
 
 use hoist_args::container::StartArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    client::Request,
+    CommandResult, Context, Exit,
+    client::DaemonRequest,
     each::each,
     failure::Failure,
-    stream::{DetachKeys, End, terminal},
+    stream::{DetachKeys, SessionEnd, terminal},
 };
-use hoist_docker::dto::container::Waited;
+use hoist_docker::dto::container::ContainerWaitResponse;
 
 use crate::{
     checkpoint::directory,
@@ -16,13 +16,13 @@ use crate::{
 };
 
 /// The checkpoint from which a container is restored, if any.
-struct Origin {
+struct CheckpointSource {
     checkpoint: Option<String>,
     dir: Option<String>,
 }
 
-impl Origin {
-    fn ask<'a>(&self, cx: &'a Context, name: &str) -> Request<'a> {
+impl CheckpointSource {
+    fn ask<'a>(&self, cx: &'a Context, name: &str) -> DaemonRequest<'a> {
         let request = cx.client.post(path(name, "start"));
         request.query_opt("checkpoint", self.checkpoint.as_ref()).query_opt("checkpoint-dir", self.dir.as_ref())
     }
@@ -30,11 +30,11 @@ impl Origin {
 
 /// Starts containers. With `-a` or `-i` there is only one, and its exit code is returned.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: StartArgs) -> Outcome {
+pub async fn run(cx: &Context, args: StartArgs) -> CommandResult {
     if args.checkpoint.is_some() && args.containers.len() > 1 {
         return Err(Failure::usage("only one container can be restored at a time"));
     }
-    let from = Origin { checkpoint: args.checkpoint.clone(), dir: directory(args.checkpoint_dir.clone())? };
+    let from = CheckpointSource { checkpoint: args.checkpoint.clone(), dir: directory(args.checkpoint_dir.clone())? };
     if args.attach || args.interactive {
         let [name] = args.containers.as_slice() else {
             return Err(Failure::new("--attach and --interactive work with only one container at a time"));
@@ -51,17 +51,18 @@ pub async fn run(cx: &Context, args: StartArgs) -> Outcome {
     .await
 }
 
-async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &Origin) -> Outcome {
+async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &CheckpointSource) -> CommandResult {
     let keys = DetachKeys::parse(args.detach_keys.as_deref())?;
     let target = attach::target(cx, name).await?;
-    let stream = attach::open(cx, &target, args.interactive, attach::Open::default(), &args.detach_keys).await?;
+    let stream =
+        attach::open(cx, &target, args.interactive, attach::AttachStreamOptions::default(), &args.detach_keys).await?;
     let session = attach::session(&target, stream.1.as_deref(), args.interactive, true, keys);
     terminal::check(session.tty, session.stdin)?;
     // Requested before the start, so that the exit of a short-lived container is not missed.
     let mut waiting = tokio::spawn({
         let request = cx.client.clone();
         let path = path(&target.id, "wait");
-        async move { request.post(path).query("condition", "next-exit").answer::<Waited>().await }
+        async move { request.post(path).query("condition", "next-exit").answer::<ContainerWaitResponse>().await }
     });
     // The request must have been sent before the start.
     tokio::select! {
@@ -78,9 +79,9 @@ async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &Origin) -> 
     }
     attach::resize(cx, &target).await;
     match session.run(cx, stream.0, &mut ()).await? {
-        End::Detached => Ok(Exit::OK),
+        SessionEnd::Detached => Ok(Exit::OK),
         _ => match waiting.await {
-            Ok(waited) => attach::code(waited?),
+            Ok(waited) => attach::exit_code_of(waited?),
             Err(_) => Err(Failure::new("lost the connection while waiting for the container to exit")),
         },
     }

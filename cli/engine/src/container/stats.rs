@@ -5,20 +5,20 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hoist_args::container::StatsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
-use hoist_docker::dto::{container::Summary, stats::Stats};
+use hoist_docker::dto::{container::ContainerListEntry, stats::ContainerStatsResponse};
 
 use crate::container::{
     hints,
-    ls::short,
+    ls::short_id,
     path,
     usage::{has_devices, row},
 };
 
-const LIST: List<'_> = List {
+const STATS_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "CONTAINER ID"),
         ("Container", "CONTAINER"),
@@ -38,17 +38,17 @@ const LIST: List<'_> = List {
 };
 
 /// The columns if a container has devices with measurements.
-const WITH_DEVICES: List<'_> = List {
+const STATS_TABLE_WITH_DEVICES: ListLayout<'_> = ListLayout {
     columns: "{{.ID}}\t{{.Name}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.MemPerc}}\t{{.GPUPerc}}\t{{.GPUMem}}\t{{.NetIO}}\t{{.BlockIO}}\t{{.PIDs}}",
-    ..LIST
+    ..STATS_TABLE
 };
 
 /// The time between two updates of the table.
-const PACE: Duration = Duration::from_millis(1000);
+const REFRESH_INTERVAL: Duration = Duration::from_millis(1000);
 
 /// Shows the resource usage of containers, once or continuously.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: StatsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: StatsArgs) -> CommandResult {
     let format = args.format.format.as_deref();
     let live =
         !args.no_stream && cx.printer.out_is_terminal() && format.is_none_or(|format| format.starts_with("table"));
@@ -59,7 +59,7 @@ pub async fn run(cx: &Context, args: StatsArgs) -> Outcome {
             match result {
                 Ok(stats) => {
                     devices |= has_devices(&stats);
-                    rows.push(row(name, &stats, |id| short(id, args.no_trunc)));
+                    rows.push(row(name, &stats, |id| short_id(id, args.no_trunc)));
                 }
                 // The container may have been removed since it was listed.
                 Err(failure) if args.containers.is_empty() && failure.is_not_found() => {}
@@ -69,15 +69,15 @@ pub async fn run(cx: &Context, args: StatsArgs) -> Outcome {
         if let Some(failure) = failures.into_iter().next() {
             return Err(failure);
         }
-        show(cx, &args, live, if devices { &WITH_DEVICES } else { &LIST }, rows)?;
+        show(cx, &args, live, if devices { &STATS_TABLE_WITH_DEVICES } else { &STATS_TABLE }, rows)?;
         if args.no_stream {
             return Ok(Exit::OK);
         }
-        tokio::time::sleep(PACE).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
     }
 }
 
-fn show(cx: &Context, args: &StatsArgs, live: bool, list: &List<'_>, rows: Vec<Row>) -> Result<(), Failure> {
+fn show(cx: &Context, args: &StatsArgs, live: bool, list: &ListLayout<'_>, rows: Vec<ListRow>) -> Result<(), Failure> {
     let width = if args.no_trunc { None } else { cx.printer.width() };
     let text = list.render(args.format.format.as_deref(), false, width, rows)?;
     if live { cx.printer.page(&text) } else { cx.printer.text(text) }
@@ -87,11 +87,11 @@ async fn names(cx: &Context, args: &StatsArgs) -> Result<Vec<String>, Failure> {
     if !args.containers.is_empty() {
         return Ok(args.containers.clone());
     }
-    let found: Vec<Summary> = cx.client.get("/containers/json").flag("all", args.all).answer().await?;
+    let found: Vec<ContainerListEntry> = cx.client.get("/containers/json").flag("all", args.all).answer().await?;
     Ok(found.into_iter().map(|container| container.id).collect())
 }
 
 /// Returns a container's usage, based on two samples, which the CPU share requires.
-async fn one(cx: &Context, name: &str) -> Result<Stats, Failure> {
+async fn one(cx: &Context, name: &str) -> Result<ContainerStatsResponse, Failure> {
     Ok(cx.client.get(path(name, "stats")).query("stream", "0").answer().await?)
 }

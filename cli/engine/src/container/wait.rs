@@ -1,16 +1,16 @@
 //! `hoist wait`
 
-use hoist_args::container::NamesArgs;
-use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
-use hoist_docker::dto::container::Waited;
+use hoist_args::container::ContainerNamesArgs;
+use hoist_cli_base::{CommandResult, Context, each::each, failure::Failure};
+use hoist_docker::dto::container::ContainerWaitResponse;
 
 use crate::container::{hints, path};
 
 /// Waits for containers to stop and prints their exit codes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: NamesArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ContainerNamesArgs) -> CommandResult {
     each(cx, &args.containers, |name| async move {
-        let waited = match cx.client.post(path(name, "wait")).answer::<Waited>().await {
+        let waited = match cx.client.post(path(name, "wait")).answer::<ContainerWaitResponse>().await {
             Ok(waited) => waited,
             Err(err) => return Err(hints::containers(cx, err.into(), name).await),
         };

@@ -2,18 +2,18 @@
 
 use hoist_args::image::ImportArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::{file_body, reader_body},
     failure::Failure,
 };
-use hoist_docker::dto::image::Progress;
+use hoist_docker::dto::image::ProgressMessage;
 
 use super::name;
 
 /// Creates an image from a tar archive of a file system and prints its ID.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ImportArgs) -> Outcome {
-    let (repository, tag) = args.image.as_deref().map(name::checked).transpose()?.unwrap_or_default();
+pub async fn run(cx: &Context, args: ImportArgs) -> CommandResult {
+    let (repository, tag) = args.image.as_deref().map(name::split_new_name).transpose()?.unwrap_or_default();
     let remote = args.source.starts_with("http://") || args.source.starts_with("https://");
     let mut request = cx
         .client
@@ -33,7 +33,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Outcome {
     }
     let mut lines = request.lines().await?;
     let mut id = None;
-    while let Some(message) = lines.next::<Progress>().await? {
+    while let Some(message) = lines.next::<ProgressMessage>().await? {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             return Err(Failure::new(error));
         }

@@ -2,9 +2,9 @@
 
 use hoist_args::image::InspectArgs;
 use hoist_cli_base::{
-    Context, Outcome,
-    each::{gather, inspected},
-    format::Kind,
+    CommandResult, Context,
+    each::{gather, print_inspected},
+    format::ApiObjectKind,
 };
 
 use super::{path, platform_json};
@@ -12,7 +12,7 @@ use crate::container::hints;
 
 /// Shows details of images.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     let platform = args.platform.as_deref().map(platform_json).transpose()?;
     let platform = &platform;
     let (found, failures) = gather(cx, &args.images, |name| async move {
@@ -22,5 +22,5 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         }
     })
     .await;
-    inspected(cx, args.format.as_deref(), Kind::Image, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Image, found, &failures)
 }

@@ -4,17 +4,17 @@ use std::io::IsTerminal;
 
 use hoist_args::image::LoadArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::{file_body, reader_body},
     failure::Failure,
 };
-use hoist_docker::dto::image::Progress;
+use hoist_docker::dto::image::ProgressMessage;
 
 use super::platform_json;
 
 /// Loads images from a tar archive and prints their names.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LoadArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LoadArgs) -> CommandResult {
     let body = match &args.input {
         Some(path) => file_body(fs_err::tokio::File::open(path).await?),
         None if std::io::stdin().is_terminal() => {
@@ -27,7 +27,7 @@ pub async fn run(cx: &Context, args: LoadArgs) -> Outcome {
         request = request.query("platform", platform_json(platform)?);
     }
     let mut lines = request.stream(body, "application/x-tar").lines().await?;
-    while let Some(message) = lines.next::<Progress>().await? {
+    while let Some(message) = lines.next::<ProgressMessage>().await? {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             return Err(Failure::new(error));
         }

@@ -18,7 +18,7 @@ pub fn split(image: &str) -> (&str, &str) {
 ///
 /// # Errors
 /// Returns an error if the name is invalid.
-pub fn checked(image: &str) -> Result<(&str, &str), Failure> {
+pub fn split_new_name(image: &str) -> Result<(&str, &str), Failure> {
     let wrong = |why: String| Failure::new(format!("invalid image name {image:?}: {why}"));
     let parsed = hoist_image::Reference::parse(image).map_err(|error| wrong(error.to_string()))?;
     match parsed.digest() {
@@ -32,14 +32,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn image_names_split_into_repository_and_tag() {
         assert_eq!(split("busybox"), ("busybox", ""));
         assert_eq!(split("localhost:5000/a/b"), ("localhost:5000/a/b", ""));
         assert_eq!(split("localhost:5000/a:1"), ("localhost:5000/a", "1"));
         assert_eq!(split("a@sha256:00"), ("a", "sha256:00"));
-        assert_eq!(checked("localhost:5000/a:1").unwrap(), ("localhost:5000/a", "1"));
+        assert_eq!(split_new_name("localhost:5000/a:1").unwrap(), ("localhost:5000/a", "1"));
         for wrong in ["a:B:c", "Up", "", &format!("a@sha256:{}", "0".repeat(64))] {
-            assert!(checked(wrong).is_err(), "{wrong}");
+            assert!(split_new_name(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! `hoist image prune`
 
 use hoist_args::image::PruneArgs;
-use hoist_cli_base::{Context, Exit, Outcome, client::filters, failure::Failure};
-use hoist_docker::dto::image::Pruned;
+use hoist_cli_base::{CommandResult, Context, Exit, client::filters, failure::Failure};
+use hoist_docker::dto::image::ImagePruneResponse;
 use hoist_proto::unit;
 
 use super::rm;
@@ -10,7 +10,7 @@ use crate::prompt::confirm;
 
 /// Removes unused images.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     let question = if args.all {
         "This will remove all images that no container uses."
     } else {
@@ -29,7 +29,8 @@ pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
 pub async fn prune(cx: &Context, all: bool, filter: &[String]) -> Result<(String, u64), Failure> {
     let mut filter = filter.to_vec();
     filter.push(format!("dangling={}", !all));
-    let pruned: Pruned = cx.client.post("/images/prune").query_opt("filters", filters(&filter)?).answer().await?;
+    let pruned: ImagePruneResponse =
+        cx.client.post("/images/prune").query_opt("filters", filters(&filter)?).answer().await?;
     let deleted: Vec<String> = pruned.images_deleted.unwrap_or_default().iter().map(rm::line).collect();
     let text = if deleted.is_empty() {
         String::new()

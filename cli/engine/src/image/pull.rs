@@ -2,9 +2,9 @@
 
 use hoist_args::image::PullArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome, credentials,
+    CommandResult, Context, Exit, credentials,
     failure::Failure,
-    progress::{Mode, Transfer},
+    progress::{Mode, TransferProgress},
     spec::SpecError,
 };
 
@@ -13,10 +13,10 @@ use crate::container::hints;
 
 /// Pulls an image and prints its full name.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PullArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PullArgs) -> CommandResult {
     let (repository, tag) = name::split(&args.image);
     if args.all_tags && !tag.is_empty() {
-        return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").found_late());
+        return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").into_late_failure());
     }
     let _ = repository;
     let mode = if args.quiet { Mode::Quiet } else { args.progress };
@@ -26,7 +26,7 @@ pub async fn run(cx: &Context, args: PullArgs) -> Outcome {
     if let Err(failure) = get(cx, &args.image, args.platform.as_deref(), mode, args.all_tags).await {
         return Err(hints::images(cx, failure, &args.image).await);
     }
-    cx.printer.line(whole(&args.image, args.all_tags))?;
+    cx.printer.line(qualified_name(&args.image, args.all_tags))?;
     Ok(Exit::OK)
 }
 
@@ -48,11 +48,11 @@ async fn get(cx: &Context, image: &str, platform: Option<&str>, mode: Mode, all:
         .header_opt("x-registry-auth", credentials::header_for(cx, image)?)
         .lines()
         .await?;
-    Transfer::new(cx.printer, mode, "Pulling").show(lines, |_| {}).await
+    TransferProgress::new(cx.printer, mode, "Pulling").show(lines, |_| {}).await
 }
 
 /// Returns the full name, such as `docker.io/library/busybox:latest`.
-fn whole(image: &str, all: bool) -> String {
+fn qualified_name(image: &str, all: bool) -> String {
     let (repository, tag) = name::split(image);
     let domain = repository
         .split_once('/')
@@ -76,10 +76,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_names() {
-        assert_eq!(whole("busybox", false), "docker.io/library/busybox:latest");
-        assert_eq!(whole("me/app:2", false), "docker.io/me/app:2");
-        assert_eq!(whole("localhost:5000/x", false), "localhost:5000/x:latest");
-        assert_eq!(whole("x@sha256:0", false), "docker.io/library/x@sha256:0");
+    fn short_image_names_are_fully_qualified() {
+        assert_eq!(qualified_name("busybox", false), "docker.io/library/busybox:latest");
+        assert_eq!(qualified_name("me/app:2", false), "docker.io/me/app:2");
+        assert_eq!(qualified_name("localhost:5000/x", false), "localhost:5000/x:latest");
+        assert_eq!(qualified_name("x@sha256:0", false), "docker.io/library/x@sha256:0");
     }
 }

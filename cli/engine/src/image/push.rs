@@ -2,9 +2,9 @@
 
 use hoist_args::image::PushArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     credentials::{self, Credentials},
-    progress::{Mode, Transfer},
+    progress::{Mode, TransferProgress},
     spec::SpecError,
 };
 
@@ -12,10 +12,10 @@ use super::{name, path, platform_json};
 
 /// Pushes an image to its registry.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PushArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PushArgs) -> CommandResult {
     let (repository, tag) = name::split(&args.image);
     if args.all_tags && !tag.is_empty() {
-        return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").found_late());
+        return Err(SpecError::value("all-tags", &args.image, "the name must not have a tag").into_late_failure());
     }
     let tag = if tag.is_empty() && !args.all_tags { "latest" } else { tag };
     // The API requires this header, even without credentials.
@@ -26,7 +26,7 @@ pub async fn run(cx: &Context, args: PushArgs) -> Outcome {
     }
     let lines = request.query_opt("platform", args.platform.as_deref().map(platform_json).transpose()?).lines().await?;
     let mode = if args.quiet { Mode::Quiet } else { args.progress };
-    Transfer::new(cx.printer, mode, "Pushing").show(lines, |_| {}).await?;
+    TransferProgress::new(cx.printer, mode, "Pushing").show(lines, |_| {}).await?;
     cx.printer.line(if tag.is_empty() { repository.to_owned() } else { format!("{repository}:{tag}") })?;
     Ok(Exit::OK)
 }

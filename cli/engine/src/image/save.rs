@@ -1,14 +1,14 @@
 //! `hoist save`
 
 use hoist_args::image::SaveArgs;
-use hoist_cli_base::{Context, Outcome};
+use hoist_cli_base::{CommandResult, Context};
 
 use super::platform_json;
 use crate::container::{export, hints};
 
 /// Writes images to a tar archive.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: SaveArgs) -> Outcome {
+pub async fn run(cx: &Context, args: SaveArgs) -> CommandResult {
     export::check(cx, args.output.as_deref())?;
     let mut request = cx.client.get("/images/get");
     for image in &args.images {

@@ -1,15 +1,15 @@
 //! `hoist images --tree`: lists the platforms below each image.
 
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    format::{List, Row},
+    CommandResult, Context, Exit,
+    format::{ListLayout, ListRow},
 };
-use hoist_docker::dto::image::{Manifest, Summary};
+use hoist_docker::dto::image::{ImageListEntry, ImageManifestSummary};
 use hoist_proto::unit;
 
-use crate::container::ls::short;
+use crate::container::ls::short_id;
 
-const LIST: List<'_> = List {
+const IMAGE_TREE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Image", "IMAGE"),
         ("ID", "ID"),
@@ -23,24 +23,25 @@ const LIST: List<'_> = List {
 };
 
 /// Prints the images with their local platforms below; `U` marks those that containers use.
-pub fn print(cx: &Context, images: &[Summary]) -> Outcome {
+pub fn print(cx: &Context, images: &[ImageListEntry]) -> CommandResult {
     cx.printer.say("U = in use by a container");
-    LIST.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect())?;
+    IMAGE_TREE_TABLE.print(cx.printer, None, false, false, images.iter().flat_map(branch).collect())?;
     Ok(Exit::OK)
 }
 
-fn branch(image: &Summary) -> Vec<Row> {
+fn branch(image: &ImageListEntry) -> Vec<ListRow> {
     let names = image.repo_tags.iter().filter(|tag| *tag != "<none>:<none>");
     let mut names: Vec<String> = names.cloned().collect();
     if names.is_empty() {
         names.push("<untagged>".into());
     }
     let manifests = image.manifests.as_deref().unwrap_or_default();
-    let is_used = |manifest: &Manifest| manifest.image_data.as_ref().is_some_and(|data| !data.containers.is_empty());
+    let is_used =
+        |manifest: &ImageManifestSummary| manifest.image_data.as_ref().is_some_and(|data| !data.containers.is_empty());
     let row = |name: String, id: &str, (usage, content): (u64, u64), used: bool| {
-        Row::new()
+        ListRow::new()
             .set("Image", name)
-            .set("ID", short(id, false))
+            .set("ID", short_id(id, false))
             .set("Usage", unit::format_bytes_short(usage))
             .set("Content", unit::format_bytes_short(content))
             .set("Extra", if used { "U" } else { "" })
@@ -50,7 +51,7 @@ fn branch(image: &Summary) -> Vec<Row> {
         manifests.iter().map(|manifest| manifest.size.content).sum(),
     );
     let used = manifests.iter().any(is_used);
-    let mut rows: Vec<Row> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect();
+    let mut rows: Vec<ListRow> = names.into_iter().map(|name| row(name, &image.id, all, used)).collect();
     for (at, manifest) in manifests.iter().enumerate() {
         let platform = manifest.image_data.as_ref().map(|data| data.platform.to_string()).unwrap_or_default();
         let branch = if at + 1 == manifests.len() { "└─" } else { "├─" };
@@ -65,8 +66,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_over_the_platforms() {
-        let image: Summary = serde_json::from_str(
+    fn tree_lists_platforms_below_image_names() {
+        let image: ImageListEntry = serde_json::from_str(
             r#"{"Id": "sha256:0123456789abcdef", "RepoTags": ["a:1", "b:latest"], "Manifests": [
                 {"ID": "sha256:1111111111111111", "Size": {"Content": 1000000, "Total": 3000000},
                  "ImageData": {"Platform": {"os": "linux", "architecture": "amd64"}, "Containers": []}},
@@ -75,7 +76,7 @@ mod tests {
                                "Containers": ["c"]}}]}"#,
         )
         .unwrap();
-        let shown = LIST.render(None, false, None, branch(&image)).unwrap();
+        let shown = IMAGE_TREE_TABLE.render(None, false, None, branch(&image)).unwrap();
         let lines: Vec<String> =
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(

@@ -1,13 +1,13 @@
 //! `hoist manifest annotate`
 
 use hoist_args::manifest::AnnotateArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_image::Platform;
 
-use super::{Store, name};
+use super::{ManifestListStore, name};
 
 /// The operating systems and architectures that Go supports, whose names are the common ones.
-const KNOWN: &[(&str, &[&str])] = &[
+const SUPPORTED_PLATFORMS: &[(&str, &[&str])] = &[
     ("aix", &["ppc64"]),
     ("android", &["386", "amd64", "arm", "arm64"]),
     ("darwin", &["386", "amd64", "arm", "arm64"]),
@@ -30,9 +30,9 @@ const KNOWN: &[(&str, &[&str])] = &[
 ];
 
 /// Sets the platform of an image in a manifest list.
-pub fn run(cx: &Context, args: AnnotateArgs) -> Outcome {
+pub fn run(cx: &Context, args: AnnotateArgs) -> CommandResult {
     let (list, image) = (name(&args.list)?, name(&args.manifest)?);
-    let store = Store::of(&cx.config_dir);
+    let store = ManifestListStore::of(&cx.config_dir);
     let mut kept = store
         .get(&list, &image)?
         .ok_or_else(|| Failure::new(format!("manifest for image {image} does not exist in {list}")))?;
@@ -63,14 +63,14 @@ pub fn run(cx: &Context, args: AnnotateArgs) -> Outcome {
         }
     }
     let (os, arch) = (platform.os.as_str(), platform.architecture.as_str());
-    if !KNOWN.iter().any(|(known, all)| *known == os && all.contains(&arch)) {
+    if !SUPPORTED_PLATFORMS.iter().any(|(known, all)| *known == os && all.contains(&arch)) {
         let failure =
             Failure::new(format!("manifest entry for image has unsupported os/arch combination: {os}/{arch}"));
-        return Err(match KNOWN.iter().find(|(known, _)| *known == os) {
+        return Err(match SUPPORTED_PLATFORMS.iter().find(|(known, _)| *known == os) {
             Some((_, all)) => failure.hint(format!("for {os}, use one of {}", all.join(", "))),
             None => failure.hint(format!(
                 "supported operating systems: {}",
-                KNOWN.iter().map(|(os, _)| *os).collect::<Vec<_>>().join(", ")
+                SUPPORTED_PLATFORMS.iter().map(|(os, _)| *os).collect::<Vec<_>>().join(", ")
             )),
         });
     }

@@ -1,20 +1,20 @@
 //! `hoist manifest inspect`
 
 use hoist_args::manifest::InspectArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_image::AnyManifest;
 use hoist_toolbox::json;
 use serde_json::Value;
 
 use super::{
-    Kept, Store, failed, image, name, registry,
+    ManifestListStore, StoredManifest, failed, image, name, registry,
     store::{indented, index},
 };
 
 /// Shows a local manifest list or an image in it, or the manifest that a registry has under the name.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
-    let store = Store::of(&cx.config_dir);
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
+    let store = ManifestListStore::of(&cx.config_dir);
     if let [list, manifest] = args.names.as_slice() {
         let (list, manifest) = (name(list)?, name(manifest)?);
         let kept = store
@@ -29,7 +29,7 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
     let (remote, auth) = registry(cx, &wanted, args.insecure)?;
     let found = remote.manifest(&wanted, auth).await.map_err(|err| failed(&err))?;
     match &found.content {
-        AnyManifest::Image(_) => one(cx, &Kept::new(&wanted, found)?, args.verbose),
+        AnyManifest::Image(_) => one(cx, &StoredManifest::new(&wanted, found)?, args.verbose),
         AnyManifest::Index(_) if !args.verbose => {
             cx.printer.line(indented(&json::from_slice::<Value>(&found.bytes)?, "   ")?)?;
             Ok(Exit::OK)
@@ -48,14 +48,14 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
     }
 }
 
-fn one(cx: &Context, kept: &Kept, verbose: bool) -> Outcome {
+fn one(cx: &Context, kept: &StoredManifest, verbose: bool) -> CommandResult {
     let text =
         if verbose { indented(kept, "\t")? } else { indented(&json::from_slice::<Value>(&kept.bytes()?)?, "\t")? };
     cx.printer.line(text)?;
     Ok(Exit::OK)
 }
 
-fn list(cx: &Context, all: &[Kept], verbose: bool) -> Outcome {
+fn list(cx: &Context, all: &[StoredManifest], verbose: bool) -> CommandResult {
     cx.printer.line(if verbose { indented(&all, "\t")? } else { indented(&index(all), "   ")? })?;
     Ok(Exit::OK)
 }

@@ -9,18 +9,18 @@ mod store;
 
 use hoist_args::manifest::ManifestCommand;
 use hoist_cli_base::{
-    Context, Outcome,
+    CommandResult, Context,
     credentials::{for_registry, registry_of},
     failure::Failure,
 };
-use hoist_image::{Credentials, Options, Reference, Remote};
+use hoist_image::{ImageStoreOptions, Reference, RegistryCredentials, RemoteRegistryClient};
 
 pub use store::indented;
-use store::{Kept, Store};
+use store::{ManifestListStore, StoredManifest};
 
 /// Runs a subcommand.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, command: ManifestCommand) -> Outcome {
+pub async fn run(cx: &Context, command: ManifestCommand) -> CommandResult {
     use ManifestCommand as C;
     match command {
         C::Annotate(args) => annotate::run(cx, args),
@@ -38,9 +38,9 @@ pub fn name(text: &str) -> Result<Reference, Failure> {
 }
 
 /// Returns the user's credentials for a name's registry.
-pub fn credentials(cx: &Context, name: &Reference) -> Result<Option<Credentials>, Failure> {
+pub fn credentials(cx: &Context, name: &Reference) -> Result<Option<RegistryCredentials>, Failure> {
     let found = for_registry(cx, registry_of(&name.to_string()))?;
-    Ok(found.map(|found| Credentials {
+    Ok(found.map(|found| RegistryCredentials {
         username: found.username,
         password: found.password,
         identity_token: Some(found.identitytoken).filter(|token| !token.is_empty()),
@@ -49,13 +49,17 @@ pub fn credentials(cx: &Context, name: &Reference) -> Result<Option<Credentials>
 }
 
 /// Returns the client for a name's registry, and the user's credentials.
-fn registry(cx: &Context, name: &Reference, insecure: bool) -> Result<(Remote, Option<Credentials>), Failure> {
+fn registry(
+    cx: &Context,
+    name: &Reference,
+    insecure: bool,
+) -> Result<(RemoteRegistryClient, Option<RegistryCredentials>), Failure> {
     let auth = credentials(cx, name)?;
-    let mut options = Options::default();
+    let mut options = ImageStoreOptions::default();
     if insecure {
         options.insecure_registries.push(name.domain().to_owned());
     }
-    Ok((Remote::new(options), auth))
+    Ok((RemoteRegistryClient::new(options), auth))
 }
 
 /// Converts an error of a registry. If it is unreachable, a hint mentions `--insecure`.
@@ -71,16 +75,21 @@ pub fn failed(error: &hoist_image::Error) -> Failure {
 }
 
 /// Returns an image's manifest, from the local list if possible and otherwise from its registry.
-async fn image(cx: &Context, list: Option<&Reference>, name: &Reference, insecure: bool) -> Result<Kept, Failure> {
+async fn image(
+    cx: &Context,
+    list: Option<&Reference>,
+    name: &Reference,
+    insecure: bool,
+) -> Result<StoredManifest, Failure> {
     if let Some(list) = list
-        && let Some(kept) = Store::of(&cx.config_dir).get(list, name)?
+        && let Some(kept) = ManifestListStore::of(&cx.config_dir).get(list, name)?
     {
         return Ok(kept);
     }
     let (remote, auth) = registry(cx, name, insecure)?;
     let found = remote.manifest(name, auth).await.map_err(|err| failed(&err))?;
     match found.content {
-        hoist_image::AnyManifest::Image(_) => Kept::new(name, found),
+        hoist_image::AnyManifest::Image(_) => StoredManifest::new(name, found),
         hoist_image::AnyManifest::Index(_) => Err(Failure::new(format!("{name} is a manifest list"))
             .hint("use its images by digest; list them with \"hoist manifest inspect\"")),
     }

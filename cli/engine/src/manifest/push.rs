@@ -1,16 +1,16 @@
 //! `hoist manifest push`
 
 use hoist_args::manifest::PushArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_image::Reference;
 
-use super::{Kept, Store, failed, name, registry, store::indented, store::index};
+use super::{ManifestListStore, StoredManifest, failed, name, registry, store::indented, store::index};
 
 /// Pushes a list to its registry. Images in other repositories of the registry are copied first.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PushArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PushArgs) -> CommandResult {
     let list = name(&args.list)?;
-    let store = Store::of(&cx.config_dir);
+    let store = ManifestListStore::of(&cx.config_dir);
     let images = store.list(&list)?.unwrap_or_default();
     if images.is_empty() {
         return Err(Failure::new(format!("{list} not found")).hint("create it with \"hoist manifest create\""));
@@ -28,7 +28,7 @@ pub async fn run(cx: &Context, args: PushArgs) -> Outcome {
         // Foreign layers, which have their own URLs, must not be pushed.
         let blobs = manifest.layers.iter().chain([&manifest.config]).filter(|blob| blob.urls.is_empty());
         for blob in blobs {
-            remote.carry_blob(&from, &list, (auth.clone(), auth.clone()), blob).await.map_err(|err| failed(&err))?;
+            remote.copy_blob(&from, &list, (auth.clone(), auth.clone()), blob).await.map_err(|err| failed(&err))?;
         }
         let place = list.repository().with_digest(image.descriptor.digest.clone());
         let kind = &image.descriptor.media_type;
@@ -47,7 +47,7 @@ pub async fn run(cx: &Context, args: PushArgs) -> Outcome {
 }
 
 /// Checks that an image can be pushed with the list: it is in the same registry, and its platform is known.
-fn check(list: &Reference, image: &Kept) -> Result<Reference, Failure> {
+fn check(list: &Reference, image: &StoredManifest) -> Result<Reference, Failure> {
     let reference = image.reference()?;
     if reference.domain() != list.domain() {
         return Err(Failure::new(format!(

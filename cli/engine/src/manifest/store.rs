@@ -6,18 +6,18 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_cli_base::failure::Failure;
 use hoist_image::{AnyManifest, Descriptor, Index, Manifest, Reference, RemoteManifest, media_type};
-use hoist_toolbox::Replace;
+use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The directory of all lists.
-pub struct Store(PathBuf);
+pub struct ManifestListStore(PathBuf);
 
 /// An image of a list.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Kept {
+pub struct StoredManifest {
     #[serde(rename = "Ref")]
     pub name: String,
     pub descriptor: Descriptor,
@@ -31,7 +31,7 @@ pub struct Kept {
     oci: Option<Value>,
 }
 
-impl Kept {
+impl StoredManifest {
     pub fn new(name: &Reference, found: RemoteManifest) -> Result<Self, Failure> {
         let value = Some(json::from_slice(&found.bytes)?);
         let (docker, oci) = match found.descriptor.media_type.as_str() {
@@ -69,7 +69,7 @@ impl Kept {
     }
 }
 
-impl Store {
+impl ManifestListStore {
     pub fn of(config_dir: &std::path::Path) -> Self {
         Self(config_dir.join("manifests"))
     }
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// Returns the images of a list by name, or `None` if the list does not exist.
-    pub fn list(&self, list: &Reference) -> Result<Option<Vec<Kept>>, Failure> {
+    pub fn list(&self, list: &Reference) -> Result<Option<Vec<StoredManifest>>, Failure> {
         let entries = match fs_err::read_dir(self.dir(list)) {
             Ok(entries) => entries,
             Err(err) if err.kind() == ErrorKind::NotFound => return Ok(None),
@@ -98,16 +98,16 @@ impl Store {
     }
 
     /// Returns an image of a list.
-    pub fn get(&self, list: &Reference, name: &Reference) -> Result<Option<Kept>, Failure> {
+    pub fn get(&self, list: &Reference, name: &Reference) -> Result<Option<StoredManifest>, Failure> {
         let path = self.dir(list).join(file_name(name));
         if path.exists() { read(&path).map(Some) } else { Ok(None) }
     }
 
     /// Adds an image to a list, or replaces it.
-    pub fn save(&self, list: &Reference, name: &Reference, kept: &Kept) -> Result<(), Failure> {
+    pub fn save(&self, list: &Reference, name: &Reference, kept: &StoredManifest) -> Result<(), Failure> {
         let dir = self.dir(list);
         fs_err::create_dir_all(&dir)?;
-        Ok(Replace::PUBLIC.durable(false).write(&dir.join(file_name(name)), &serde_json::to_vec(kept)?)?)
+        Ok(AtomicWrite::PUBLIC.durable(false).write(&dir.join(file_name(name)), &serde_json::to_vec(kept)?)?)
     }
 
     /// Removes a list; returns whether it existed.
@@ -120,7 +120,7 @@ impl Store {
     }
 }
 
-fn read(path: &std::path::Path) -> Result<Kept, Failure> {
+fn read(path: &std::path::Path) -> Result<StoredManifest, Failure> {
     let text = fs_err::read(path)?;
     json::from_slice(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))
 }
@@ -132,7 +132,7 @@ fn file_name(reference: &Reference) -> String {
 
 /// Returns the list for a registry: an OCI index if the first image is in OCI's format, and Docker's manifest list
 /// otherwise.
-pub fn index(images: &[Kept]) -> Index {
+pub fn index(images: &[StoredManifest]) -> Index {
     let oci = images.first().is_some_and(|image| image.descriptor.media_type == media_type::OCI_MANIFEST);
     let kind = if oci { media_type::OCI_INDEX } else { media_type::DOCKER_LIST };
     Index {

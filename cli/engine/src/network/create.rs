@@ -4,17 +4,17 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use hoist_args::network::CreateArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     spec::{SpecError, key_values},
 };
-use hoist_docker::dto::network::Created;
+use hoist_docker::dto::network::NetworkCreateResponse;
 use serde_json::{Value, json};
 
 /// Creates a network and prints its ID.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
-    let created: Created =
-        cx.client.post("/networks/create").json(&body(&args).map_err(SpecError::found_late)?)?.answer().await?;
+pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
+    let created: NetworkCreateResponse =
+        cx.client.post("/networks/create").json(&body(&args).map_err(SpecError::into_late_failure)?)?.answer().await?;
     if !created.warning.is_empty() {
         cx.printer.warn(created.warning);
     }
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn pools_gather_what_lies_in_them() {
+    fn ipam_options_are_grouped_by_containing_subnet() {
         let line = "hoist network create --subnet 10.9.0.0/16 --subnet fd00::/64 --gateway fd00::1,10.9.0.1 --ip-range 10.9.8.0/24 --aux-address a=10.9.0.5 --ipv6 net";
         let body = made(line).unwrap();
         assert_eq!(

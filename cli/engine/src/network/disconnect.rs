@@ -1,13 +1,13 @@
 //! `hoist network disconnect`
 
 use hoist_args::network::DisconnectArgs;
-use hoist_cli_base::{Context, Exit, Outcome};
+use hoist_cli_base::{CommandResult, Context, Exit};
 
 use super::{hint, path};
 
 /// Disconnects a container from a network.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: DisconnectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: DisconnectArgs) -> CommandResult {
     let body = serde_json::json!({ "Container": args.container, "Force": args.force });
     match cx.client.post(format!("{}/disconnect", path(&args.network))).json(&body)?.done().await {
         Ok(()) => Ok(Exit::OK),

@@ -2,16 +2,16 @@
 
 use hoist_args::network::InspectArgs;
 use hoist_cli_base::{
-    Context, Outcome,
-    each::{gather, inspected},
-    format::Kind,
+    CommandResult, Context,
+    each::{gather, print_inspected},
+    format::ApiObjectKind,
 };
 
 use super::{hint, path};
 
 /// Shows details of networks.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     let verbose = args.verbose;
     let (found, failures) = gather(cx, &args.networks, |name| async move {
         match cx.client.get(path(name)).flag("verbose", verbose).read().await {
@@ -20,5 +20,5 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         }
     })
     .await;
-    inspected(cx, args.format.as_deref(), Kind::Network, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Network, found, &failures)
 }

@@ -2,15 +2,15 @@
 
 use hoist_args::network::LsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
-    format::{List, Row, time},
+    format::{ListLayout, ListRow, time},
 };
 use hoist_docker::dto::network::Network;
 
-use crate::container::ls::short;
+use crate::container::ls::short_id;
 
-const LIST: List<'_> = List {
+const NETWORK_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "NETWORK ID"),
         ("Name", "NAME"),
@@ -29,17 +29,17 @@ const LIST: List<'_> = List {
 
 /// Lists networks.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
     let mut lines: Vec<Network> =
         cx.client.get("/networks").query_opt("filters", filters(&args.filters)?).answer().await?;
     lines.sort_by(|a, b| a.name.cmp(&b.name));
     let rows = lines
         .into_iter()
         .map(|line| {
-            Row::new()
-                .set("CreatedAt", time::stamp_of(&line.created))
+            ListRow::new()
+                .set("CreatedAt", time::go_timestamp_from_api(&line.created))
                 .set("Driver", line.driver)
-                .set("ID", short(&line.id, args.no_trunc))
+                .set("ID", short_id(&line.id, args.no_trunc))
                 .set("IPv4", line.enable_ipv4.to_string())
                 .set("IPv6", line.enable_ipv6.to_string())
                 .set("Internal", line.internal.to_string())
@@ -48,6 +48,6 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
                 .set("Scope", line.scope)
         })
         .collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
+    NETWORK_TABLE.print(cx.printer, args.format.format.as_deref(), args.quiet, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

@@ -1,13 +1,13 @@
 //! `hoist network rm`
 
 use hoist_args::network::RmArgs;
-use hoist_cli_base::{Context, Outcome, each::each, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, each::each, failure::Failure};
 
 use super::{hint, path};
 
 /// Removes networks.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
     let force = args.force;
     each(cx, &args.networks, |name| async move {
         match cx.client.delete(path(name)).done().await.map_err(Failure::from) {

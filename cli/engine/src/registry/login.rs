@@ -4,8 +4,8 @@ use std::io::{self, BufRead, IsTerminal, Read};
 
 use hoist_args::registry::LoginArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
-    credentials::{self, Config, Credentials},
+    CommandResult, Context, Exit,
+    credentials::{self, Credentials, CredentialsConfig},
     failure::Failure,
 };
 use hoist_docker::dto::system::AuthResponse;
@@ -15,9 +15,9 @@ use super::server;
 
 /// Checks credentials with the registry and stores them.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LoginArgs) -> Outcome {
+pub async fn run(cx: &Context, args: LoginArgs) -> CommandResult {
     let server = server(args.server.as_deref());
-    let mut config = Config::load(&cx.config_dir)?;
+    let mut config = CredentialsConfig::load(&cx.config_dir)?;
     let kept = credentials::for_registry(cx, &server)?;
     let given = args.username.is_some() || args.password.is_some() || args.password_stdin;
     let mut credentials = match kept {
@@ -84,7 +84,7 @@ pub fn ask_password(cx: &Context) -> Result<String, Failure> {
         return Err(Failure::new("the password is missing").hint("pipe it to standard input, with --password-stdin"));
     }
     cx.printer.raw_err(b"Password: ")?;
-    let hidden = Hidden::begin()?;
+    let hidden = NoEchoGuard::begin()?;
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     drop(hidden);
@@ -93,9 +93,9 @@ pub fn ask_password(cx: &Context) -> Result<String, Failure> {
 }
 
 /// Hides typed characters until it is dropped.
-struct Hidden(Termios);
+struct NoEchoGuard(Termios);
 
-impl Hidden {
+impl NoEchoGuard {
     fn begin() -> io::Result<Self> {
         let before = termios::tcgetattr(io::stdin())?;
         let mut silent = before.clone();
@@ -105,7 +105,7 @@ impl Hidden {
     }
 }
 
-impl Drop for Hidden {
+impl Drop for NoEchoGuard {
     fn drop(&mut self) {
         let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &self.0);
     }

@@ -1,14 +1,14 @@
 //! `hoist logout`
 
 use hoist_args::registry::LogoutArgs;
-use hoist_cli_base::{Context, Exit, Outcome, credentials::Config};
+use hoist_cli_base::{CommandResult, Context, Exit, credentials::CredentialsConfig};
 
 use super::server;
 
 /// Removes the credentials of a registry.
-pub fn run(cx: &Context, args: LogoutArgs) -> Outcome {
+pub fn run(cx: &Context, args: LogoutArgs) -> CommandResult {
     let server = server(args.server.as_deref());
-    let mut config = Config::load(&cx.config_dir)?;
+    let mut config = CredentialsConfig::load(&cx.config_dir)?;
     let (found, failure) = config.erase(&server);
     if found {
         config.save(&cx.config_dir)?;

@@ -2,16 +2,16 @@
 
 use hoist_args::registry::SearchArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
     credentials,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 use hoist_docker::dto::image::SearchResult;
 
 use crate::container::ls::ellipsis;
 
-const LIST: List<'_> = List {
+const SEARCH_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "NAME"),
         ("Description", "DESCRIPTION"),
@@ -26,7 +26,7 @@ const LIST: List<'_> = List {
 
 /// Searches Docker Hub.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
+pub async fn run(cx: &Context, args: SearchArgs) -> CommandResult {
     let found: Vec<SearchResult> = cx
         .client
         .get("/images/search")
@@ -40,7 +40,7 @@ pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
         .into_iter()
         .map(|line| {
             let text = line.description.replace(['\n', '\r', '\t'], " ");
-            Row::new()
+            ListRow::new()
                 .set("Description", if args.no_trunc { text } else { ellipsis(&text, 45) })
                 .set("IsAutomated", "")
                 .set("IsOfficial", if line.is_official { "[OK]" } else { "" })
@@ -48,6 +48,6 @@ pub async fn run(cx: &Context, args: SearchArgs) -> Outcome {
                 .set("StarCount", line.star_count.to_string())
         })
         .collect();
-    LIST.print(cx.printer, args.format.as_deref(), false, args.no_trunc, rows)?;
+    SEARCH_TABLE.print(cx.printer, args.format.as_deref(), false, args.no_trunc, rows)?;
     Ok(Exit::OK)
 }

@@ -1,13 +1,13 @@
 //! `hoist volume create`
 
 use hoist_args::volume::CreateArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure, spec::key_values};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure, spec::key_values};
 use hoist_docker::dto::volume::Volume;
 use serde_json::json;
 
 /// Creates a volume and prints its name.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: CreateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     if args.name.is_some() && args.old_name.is_some() {
         return Err(Failure::new("the volume's name cannot be given both as --name and as an argument"));
     }

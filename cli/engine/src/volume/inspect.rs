@@ -2,16 +2,16 @@
 
 use hoist_args::volume::InspectArgs;
 use hoist_cli_base::{
-    Context, Outcome,
-    each::{gather, inspected},
-    format::Kind,
+    CommandResult, Context,
+    each::{gather, print_inspected},
+    format::ApiObjectKind,
 };
 
 use super::{hint, path};
 
 /// Shows details of volumes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     let (found, failures) = gather(cx, &args.volumes, |name| async move {
         match cx.client.get(path(name)).read().await {
             Ok(value) => Ok(value),
@@ -19,5 +19,5 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         }
     })
     .await;
-    inspected(cx, args.format.as_deref(), Kind::Volume, found, &failures)
+    print_inspected(cx, args.format.as_deref(), ApiObjectKind::Volume, found, &failures)
 }

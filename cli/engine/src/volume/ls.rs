@@ -2,14 +2,14 @@
 
 use hoist_args::volume::LsArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     client::filters,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 use hoist_docker::dto::volume::{Volume, VolumeList};
 use hoist_proto::unit;
 
-const LIST: List<'_> = List {
+const VOLUME_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "VOLUME NAME"),
         ("Driver", "DRIVER"),
@@ -28,12 +28,14 @@ const LIST: List<'_> = List {
     may_cut: &["Mountpoint", "Labels"],
 };
 
-const ALL_NODES: List<'_> = List { columns: "{{.Driver}}\t{{.Name}}\t{{.Node}}", ..LIST };
+const VOLUME_TABLE_ALL_NODES: ListLayout<'_> =
+    ListLayout { columns: "{{.Driver}}\t{{.Name}}\t{{.Node}}", ..VOLUME_TABLE };
 
 /// Lists volumes.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let (path, list) = if args.all_nodes { ("/hoist/v1/volumes", ALL_NODES) } else { ("/volumes", LIST) };
+pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
+    let (path, list) =
+        if args.all_nodes { ("/hoist/v1/volumes", VOLUME_TABLE_ALL_NODES) } else { ("/volumes", VOLUME_TABLE) };
     let listed: VolumeList = cx.client.get(path).query_opt("filters", filters(&args.filters)?).answer().await?;
     for warning in listed.warnings.iter().flatten() {
         cx.printer.warn(warning);
@@ -46,13 +48,13 @@ pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
 }
 
 /// Returns a volume's fields for templates.
-pub fn row(volume: &Volume) -> Row {
+pub fn row(volume: &Volume) -> ListRow {
     let usage = volume.usage_data.clone();
     let (links, size) = match usage.filter(|usage| usage.size >= 0) {
         Some(usage) => (usage.ref_count.to_string(), unit::format_bytes(usage.size.unsigned_abs())),
         None => ("N/A".to_owned(), "N/A".to_owned()),
     };
-    let row = Row::new()
+    let row = ListRow::new()
         .set("Availability", "N/A")
         .set("Driver", volume.driver.clone())
         .set("Group", "N/A")

@@ -1,15 +1,15 @@
 //! `hoist volume prune`
 
 use hoist_args::volume::PruneArgs;
-use hoist_cli_base::{Context, Exit, Outcome, client::filters, failure::Failure};
-use hoist_docker::dto::volume::Pruned;
+use hoist_cli_base::{CommandResult, Context, Exit, client::filters, failure::Failure};
+use hoist_docker::dto::volume::VolumePruneResponse;
 use hoist_proto::unit;
 
 use crate::prompt::confirm;
 
 /// Removes volumes that no container uses.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     let question = if args.all {
         "This will remove all volumes that no container uses."
     } else {
@@ -30,7 +30,8 @@ pub async fn prune(cx: &Context, all: bool, filter: &[String]) -> Result<(String
     if all {
         filter.push("all=true".to_owned());
     }
-    let pruned: Pruned = cx.client.post("/volumes/prune").query_opt("filters", filters(&filter)?).answer().await?;
+    let pruned: VolumePruneResponse =
+        cx.client.post("/volumes/prune").query_opt("filters", filters(&filter)?).answer().await?;
     let deleted = pruned.volumes_deleted.unwrap_or_default();
     let text = if deleted.is_empty() { String::new() } else { format!("Deleted Volumes:\n{}\n\n", deleted.join("\n")) };
     Ok((text, pruned.space_reclaimed))

@@ -3,18 +3,20 @@
 use std::io::{Read, Write};
 
 use crate::{
-    args::context::{CreateArgs, ExportArgs, ImportArgs, RmArgs, UpdateArgs, UseArgs},
-    client::Host,
-    contexts::{self, Choice, DEFAULT, Endpoint, Meta, Store},
+    args::context::{
+        ContextCreateArgs, ContextExportArgs, ContextImportArgs, ContextRmArgs, ContextUpdateArgs, ContextUseArgs,
+    },
+    client::DaemonHost,
+    contexts::{self, ContextEndpoint, ContextMeta, ContextStore, DEFAULT_CONTEXT, DaemonSelection},
     failure::Failure,
     printer::Printer,
 };
 
 /// The names and contents of certificates for the store.
-type Certificates = Vec<(&'static str, Vec<u8>)>;
+type CertificateFiles = Vec<(&'static str, Vec<u8>)>;
 
 fn check_name(name: &str) -> Result<(), Failure> {
-    if name == DEFAULT {
+    if name == DEFAULT_CONTEXT {
         return Err(Failure::new("\"default\" is the built-in context; choose another name"));
     }
     let good = |c: char| c.is_ascii_alphanumeric() || "_.+-".contains(c);
@@ -26,16 +28,16 @@ fn check_name(name: &str) -> Result<(), Failure> {
 }
 
 /// Parses `host=…,ca=…,cert=…,key=…`.
-fn endpoint(text: &str) -> Result<(Endpoint, Option<Certificates>), Failure> {
-    let mut endpoint = Endpoint::default();
-    let mut files = Certificates::new();
+fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), Failure> {
+    let mut endpoint = ContextEndpoint::default();
+    let mut files = CertificateFiles::new();
     for part in text.split(',') {
         let (key, value) = part
             .split_once('=')
             .ok_or_else(|| Failure::usage(format!("invalid value {part:?} for --docker: expected KEY=VALUE")))?;
         let name = match key {
             "host" => {
-                Host::parse(value)?;
+                DaemonHost::parse(value)?;
                 value.clone_into(&mut endpoint.host);
                 continue;
             }
@@ -62,17 +64,17 @@ fn endpoint(text: &str) -> Result<(Endpoint, Option<Certificates>), Failure> {
     Ok((endpoint, Some(files)))
 }
 
-pub fn create(args: CreateArgs, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn create(args: ContextCreateArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
     check_name(&args.name)?;
     if store.has(&args.name) {
         return Err(Failure::new(format!("context {:?} already exists", args.name)));
     }
-    let mut meta = match args.from.as_deref().filter(|from| *from != DEFAULT) {
+    let mut meta = match args.from.as_deref().filter(|from| *from != DEFAULT_CONTEXT) {
         Some(from) => {
             store.import(&args.name, &store.export(from)?)?;
             store.get(&args.name)?
         }
-        None => Meta { name: args.name.clone(), ..Meta::default() },
+        None => ContextMeta { name: args.name.clone(), ..ContextMeta::default() },
     };
     let mut files = None;
     if let Some(text) = &args.docker {
@@ -83,7 +85,7 @@ pub fn create(args: CreateArgs, store: &Store, printer: Printer) -> Result<(), F
         let host = contexts::env("HOIST_HOST").or_else(|| contexts::env("DOCKER_HOST")).ok_or_else(|| {
             Failure::usage("--docker host=URL is required, as neither HOIST_HOST nor DOCKER_HOST is set")
         })?;
-        meta.endpoints.insert("docker".to_owned(), Endpoint { host, skip_tls_verify: false });
+        meta.endpoints.insert("docker".to_owned(), ContextEndpoint { host, skip_tls_verify: false });
     }
     if let Some(text) = args.description {
         meta.metadata.description = text;
@@ -94,7 +96,7 @@ pub fn create(args: CreateArgs, store: &Store, printer: Printer) -> Result<(), F
     Ok(())
 }
 
-pub fn update(args: UpdateArgs, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn update(args: ContextUpdateArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
     check_name(&args.name)?;
     let mut meta = store.get(&args.name)?;
     let mut files = None;
@@ -112,7 +114,7 @@ pub fn update(args: UpdateArgs, store: &Store, printer: Printer) -> Result<(), F
     Ok(())
 }
 
-pub fn export(args: ExportArgs, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn export(args: ContextExportArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
     let archive = store.export(&args.name)?;
     let file = args.file.unwrap_or_else(|| format!("{}.dockercontext", args.name));
     if file == "-" {
@@ -127,7 +129,7 @@ pub fn export(args: ExportArgs, store: &Store, printer: Printer) -> Result<(), F
     Ok(())
 }
 
-pub fn import(args: ImportArgs, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn import(args: ContextImportArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
     check_name(&args.name)?;
     if store.has(&args.name) {
         return Err(Failure::new(format!("context {:?} already exists", args.name)));
@@ -145,7 +147,12 @@ pub fn import(args: ImportArgs, store: &Store, printer: Printer) -> Result<(), F
     Ok(())
 }
 
-pub fn remove(args: RmArgs, choice: &Choice, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn remove(
+    args: ContextRmArgs,
+    choice: &DaemonSelection,
+    store: &ContextStore,
+    printer: Printer,
+) -> Result<(), Failure> {
     let current = contexts::current(choice, store)?;
     for name in &args.names {
         check_name(name)?;
@@ -158,7 +165,7 @@ pub fn remove(args: RmArgs, choice: &Choice, store: &Store, printer: Printer) ->
                 return Err(Failure::new(format!("context {name:?} is in use"))
                     .hint("choose another one first (hoist context use default), or use --force"));
             }
-            store.set_current(DEFAULT)?;
+            store.set_current(DEFAULT_CONTEXT)?;
         }
         store.remove(name)?;
         printer.line(name)?;
@@ -166,8 +173,8 @@ pub fn remove(args: RmArgs, choice: &Choice, store: &Store, printer: Printer) ->
     Ok(())
 }
 
-pub fn select(args: UseArgs, store: &Store, printer: Printer) -> Result<(), Failure> {
-    if args.name != DEFAULT {
+pub fn select(args: ContextUseArgs, store: &ContextStore, printer: Printer) -> Result<(), Failure> {
+    if args.name != DEFAULT_CONTEXT {
         store.get(&args.name)?;
     }
     store.set_current(&args.name)?;

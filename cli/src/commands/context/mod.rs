@@ -4,14 +4,14 @@ mod change;
 mod show;
 
 use crate::{
-    Exit, Outcome,
+    CommandResult, Exit,
     args::context::ContextCommand,
-    contexts::{Choice, Store},
+    contexts::{ContextStore, DaemonSelection},
     printer::Printer,
 };
 
 /// Runs a command for contexts, which needs no daemon.
-pub fn run(command: ContextCommand, choice: &Choice, store: &Store, printer: Printer) -> Outcome {
+pub fn run(command: ContextCommand, choice: &DaemonSelection, store: &ContextStore, printer: Printer) -> CommandResult {
     use ContextCommand as C;
     match command {
         C::Create(args) => change::create(args, store, printer)?,

@@ -4,14 +4,14 @@ use hoist_toolbox::json;
 use serde_json::{Value, json};
 
 use crate::{
-    args::context::{InspectArgs, LsArgs},
-    contexts::{self, Choice, DEFAULT, Store},
+    args::context::{ContextInspectArgs, ContextLsArgs},
+    contexts::{self, ContextStore, DEFAULT_CONTEXT, DaemonSelection},
     failure::Failure,
-    format::{Kind, List, Row, inspect as rendered},
+    format::{ApiObjectKind, ListLayout, ListRow, inspect as rendered},
     printer::Printer,
 };
 
-const LIST: List<'_> = List {
+const CONTEXT_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "NAME"),
         ("Description", "DESCRIPTION"),
@@ -26,7 +26,7 @@ const LIST: List<'_> = List {
 };
 
 /// Returns the daemon that the default context refers to.
-fn default_host(choice: &Choice) -> String {
+fn default_host(choice: &DaemonSelection) -> String {
     choice
         .host
         .clone()
@@ -35,10 +35,15 @@ fn default_host(choice: &Choice) -> String {
         .unwrap_or_else(|| "unix:///run/hoist/hoist.sock".to_owned())
 }
 
-pub fn list(args: LsArgs, choice: &Choice, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn list(
+    args: ContextLsArgs,
+    choice: &DaemonSelection,
+    store: &ContextStore,
+    printer: Printer,
+) -> Result<(), Failure> {
     let current = contexts::current(choice, store)?;
     let row = |name: &str, description: &str, host: String| {
-        Row::new()
+        ListRow::new()
             .set("Current", Value::Bool(name == current))
             .set("Description", description)
             .set("DockerEndpoint", host)
@@ -46,20 +51,25 @@ pub fn list(args: LsArgs, choice: &Choice, store: &Store, printer: Printer) -> R
             .set("Name", name)
     };
     let mut rows =
-        vec![row(DEFAULT, "The daemon from the environment, or the one on this machine", default_host(choice))];
+        vec![row(DEFAULT_CONTEXT, "The daemon from the environment, or the one on this machine", default_host(choice))];
     for meta in store.list()? {
         rows.push(row(&meta.name, &meta.metadata.description, meta.docker().host));
     }
-    LIST.print(printer, args.format.format.as_deref(), args.quiet, false, rows)
+    CONTEXT_TABLE.print(printer, args.format.format.as_deref(), args.quiet, false, rows)
 }
 
-pub fn inspect(args: InspectArgs, choice: &Choice, store: &Store, printer: Printer) -> Result<(), Failure> {
+pub fn inspect(
+    args: ContextInspectArgs,
+    choice: &DaemonSelection,
+    store: &ContextStore,
+    printer: Printer,
+) -> Result<(), Failure> {
     let names = if args.names.is_empty() { vec![contexts::current(choice, store)?] } else { args.names };
     let mut objects = Vec::new();
     for name in names {
-        if name == DEFAULT {
+        if name == DEFAULT_CONTEXT {
             objects.push(json!({
-                "Name": DEFAULT,
+                "Name": DEFAULT_CONTEXT,
                 "Metadata": {},
                 "Endpoints": {"docker": {"Host": default_host(choice), "SkipTLSVerify": false}},
                 "TLSMaterial": {},
@@ -72,9 +82,9 @@ pub fn inspect(args: InspectArgs, choice: &Choice, store: &Store, printer: Print
         let material = if tls.is_some() { json!({"docker": ["ca.pem", "cert.pem", "key.pem"]}) } else { json!({}) };
         let mut object = json::to_value(&meta)?;
         object["TLSMaterial"] = material;
-        object["Storage"] = store.places(&name);
+        object["Storage"] = store.storage_paths(&name);
         objects.push(object);
     }
-    let objects = objects.into_iter().map(|object| (Kind::Context, object)).collect();
+    let objects = objects.into_iter().map(|object| (ApiObjectKind::Context, object)).collect();
     printer.text(rendered::render(args.format.as_deref(), objects)?)
 }

@@ -9,29 +9,29 @@ use hoist_proto::{
 };
 use hoist_toolbox::SYSTEM_DIRS;
 
-use super::{exported, sbatch::Sbatch, script::Script};
-use crate::{args::job::SubmitFlags, failure::Failure, spec::Surroundings};
+use super::{exported, sbatch::SbatchOptions, script::JobScript};
+use crate::{args::job::SubmitFlags, failure::Failure, spec::CallerEnvironment};
 
 /// The directory that contains the scripts in their containers.
-const SCRIPTS: &str = "/var/spool/hoist";
-/// Further directories that images need, so that no directory of this machine may replace them.
-const OF_IMAGES: [&str; 6] = ["/", "/opt", "/usr/bin", "/usr/lib", "/usr/local", "/var"];
+const SCRIPT_SPOOL_DIR: &str = "/var/spool/hoist";
+/// Additional image directories that must not be hidden by a host mount.
+const PROTECTED_IMAGE_DIRS: [&str; 6] = ["/", "/opt", "/usr/bin", "/usr/lib", "/usr/local", "/var"];
 
 /// A script's additions to its job.
 #[derive(Debug)]
-pub struct Batch {
+pub struct PreparedScript {
     pub job: JobBatch,
     /// The script, and the variables of the submitting shell.
     files: Vec<FileMount>,
     mounts: Vec<PathBuf>,
     env: Vec<String>,
-    /// Whether it was written for Slurm, which gives programs 30 seconds to end.
+    /// Whether it was written for Slurm, which gives programs 30 seconds to exit.
     pub is_for_slurm: bool,
 }
 
-/// The place from which a script is submitted.
-pub struct Place<'a> {
-    pub around: &'a Surroundings,
+/// The environment from which a script is submitted.
+pub struct SubmitContext<'a> {
+    pub around: &'a CallerEnvironment,
     /// Whether the daemon is on this machine and can access its files.
     pub is_local: bool,
     /// Whether there is an output file even if none was requested, as with `sbatch`.
@@ -43,27 +43,27 @@ pub struct Place<'a> {
 /// # Errors
 /// When an output file is in a directory that cannot be mounted into a container.
 pub fn prepare(
-    script: Script,
+    script: JobScript,
     flags: &mut SubmitFlags,
     arguments: Vec<String>,
-    place: &Place<'_>,
-) -> Result<(Batch, Vec<String>), Failure> {
-    let Script { name, text, slurm, .. } = script;
+    place: &SubmitContext<'_>,
+) -> Result<(PreparedScript, Vec<String>), Failure> {
+    let JobScript { name, text, slurm, .. } = script;
     let here = place.around.absolute(Path::new("."));
     let chdir = slurm.chdir.as_ref().map(|dir| place.around.absolute(Path::new(dir)));
     let mut mounts = Vec::new();
-    let mut command = vec![JobBatch::PATHS[0].to_owned()];
+    let mut command = vec![JobBatch::HELPER_PATHS[0].to_owned()];
     let mut base = here.clone();
     if let Some(dir) = &chdir {
         // The directory may be on this machine or in the image.
         flags.process.workdir = flags.process.workdir.take().or(Some(dir.display().to_string()));
         if place.is_local && dir.is_dir() {
             base.clone_from(dir);
-            show(&mut mounts, dir);
+            add_host_mount(&mut mounts, dir);
         }
     }
     if slurm.is_any && place.is_local {
-        show(&mut mounts, &here);
+        add_host_mount(&mut mounts, &here);
         if flags.process.workdir.is_none() {
             command.extend(["--begin-in".to_owned(), here.display().to_string()]);
         }
@@ -75,7 +75,7 @@ pub fn prepare(
         let path = base.join(&pattern);
         if path != Path::new("/dev/null") {
             let dir = directory(&path);
-            show(&mut mounts, &dir);
+            add_host_mount(&mut mounts, &dir);
             if !mounts.iter().any(|shown| dir.starts_with(shown)) {
                 if flag == "--output" && slurm.output.is_none() {
                     continue;
@@ -99,19 +99,19 @@ pub fn prepare(
             command.push("--warn-script".to_owned());
         }
     }
-    let target = format!("{SCRIPTS}/{name}");
+    let target = format!("{SCRIPT_SPOOL_DIR}/{name}");
     command.extend(["--".to_owned(), target.clone()]);
     command.extend(arguments);
     let mut env = variables(&slurm, place, &here);
     if slurm.is_any {
-        // `srun` checks that a step asks for no other container than the job has.
+        // `srun` checks that a step does not request a different container than the job's.
         env.push(format!("HOIST_JOB_IMAGE={}", flags.job.image.as_deref().unwrap_or_default()));
         env.push(format!("HOIST_JOB_MOUNTS={}", slurm.mounts.join(",")));
     }
     if slurm.mounts_home
         && let Some(home) = place.around.var("HOME")
     {
-        show(&mut mounts, Path::new(&home));
+        add_host_mount(&mut mounts, Path::new(&home));
         env.push(format!("HOME={home}"));
     }
     let job = JobBatch { tasks: if slurm.is_any { slurm.all_tasks() } else { 0 }, array: None, once: slurm.once };
@@ -120,17 +120,17 @@ pub fn prepare(
     if slurm.is_any && !slurm.exports_listed {
         files.push(FileMount {
             source: "variables".to_owned(),
-            target: JobBatch::VARIABLES.to_owned(),
+            target: JobBatch::VARIABLES_FILE.to_owned(),
             mode: Some(0o644),
-            content: FileContent::Inline(exported::of_shell(place.around)),
+            content: FileContent::Inline(exported::shell_variables(place.around)),
             ..FileMount::default()
         });
     }
-    Ok((Batch { job, files, mounts, env, is_for_slurm: slurm.is_any }, command))
+    Ok((PreparedScript { job, files, mounts, env, is_for_slurm: slurm.is_any }, command))
 }
 
-fn variables(slurm: &Sbatch, place: &Place<'_>, here: &Path) -> Vec<String> {
-    let person = place.around.person();
+fn variables(slurm: &SbatchOptions, place: &SubmitContext<'_>, here: &Path) -> Vec<String> {
+    let person = place.around.caller();
     let mut env = vec![
         format!("SLURM_SUBMIT_DIR={}", here.display()),
         format!("SLURM_SUBMIT_HOST={}", hoist_toolbox::host_name()),
@@ -153,8 +153,8 @@ fn directory(path: &Path) -> PathBuf {
 }
 
 /// Mounts a directory at its path on this machine, unless it is already mounted or would hide one of the image's own.
-fn show(mounts: &mut Vec<PathBuf>, dir: &Path) {
-    if !SYSTEM_DIRS.iter().chain(&OF_IMAGES).any(|own| dir == Path::new(own))
+fn add_host_mount(mounts: &mut Vec<PathBuf>, dir: &Path) {
+    if !SYSTEM_DIRS.iter().chain(&PROTECTED_IMAGE_DIRS).any(|own| dir == Path::new(own))
         && !mounts.iter().any(|shown| dir.starts_with(shown))
     {
         mounts.retain(|shown| !shown.starts_with(dir));
@@ -162,7 +162,7 @@ fn show(mounts: &mut Vec<PathBuf>, dir: &Path) {
     }
 }
 
-impl Batch {
+impl PreparedScript {
     /// Adds the script to the container. Mounts and variables from other flags take precedence.
     pub fn add_to(self, container: &mut ContainerSpec) -> JobBatch {
         container.files.extend(self.files);
@@ -193,10 +193,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn directories_are_shown_once_and_never_in_place_of_the_image() {
+    fn host_directories_are_mounted_once_and_never_hide_image_directories() {
         let mut mounts = Vec::new();
         for dir in ["/home/ann/run", "/home/ann/run/logs", "/home/ann", "/usr", "/", "/data"] {
-            show(&mut mounts, Path::new(dir));
+            add_host_mount(&mut mounts, Path::new(dir));
         }
         assert_eq!(mounts, [Path::new("/home/ann"), Path::new("/data")]);
         assert_eq!(directory(Path::new("/tmp/%x/logs/%j.out")), Path::new("/tmp"));

@@ -2,15 +2,15 @@
 
 use hoist_proto::spec::{Job, JobChange, JobState};
 
-use super::{ls::these, path, request, when};
+use super::{ls::selected_jobs, path, request, when};
 use crate::{
-    Context, Exit, Outcome,
-    args::job::{NamesArgs, UpdateArgs, WhichJobs},
+    CommandResult, Context, Exit,
+    args::job::{JobFilterArgs, JobNamesArgs, JobUpdateArgs},
     failure::Failure,
 };
 
 /// Applies a command to each job. Failures are reported and do not stop the others.
-pub async fn run(cx: &Context, args: NamesArgs, verb: &str) -> Outcome {
+pub async fn run(cx: &Context, args: JobNamesArgs, verb: &str) -> CommandResult {
     let concerns = |job: &Job| match verb {
         "hold" => job.status.state == JobState::Pending && !job.status.held,
         "release" => job.status.held,
@@ -29,20 +29,20 @@ pub async fn run(cx: &Context, args: NamesArgs, verb: &str) -> Outcome {
 }
 
 /// Removes jobs that have ended.
-pub async fn remove(cx: &Context, args: NamesArgs) -> Outcome {
+pub async fn remove(cx: &Context, args: JobNamesArgs) -> CommandResult {
     let names = names(cx, args, |job| job.status.state.is_final()).await?;
     each(cx, &names, async |name| Ok(cx.client.delete(path(name)).read().await?)).await
 }
 
 /// Changes the settings of jobs.
-pub async fn update(cx: &Context, args: UpdateArgs) -> Outcome {
+pub async fn update(cx: &Context, args: JobUpdateArgs) -> CommandResult {
     let change = JobChange {
         priority: args.priority,
         time_limit: request::time_limit(args.time.as_deref())?,
         partition: args.partition,
         project: args.project,
-        begin: args.begin.as_deref().map(|text| when::moment("begin", text)).transpose()?,
-        deadline: args.deadline.as_deref().map(|text| when::moment("deadline", text)).transpose()?,
+        begin: args.begin.as_deref().map(|text| when::parse_time_flag("begin", text)).transpose()?,
+        deadline: args.deadline.as_deref().map(|text| when::parse_time_flag("deadline", text)).transpose()?,
         retries: args.retries,
     };
     if change == JobChange::default() {
@@ -56,16 +56,16 @@ pub async fn update(cx: &Context, args: UpdateArgs) -> Outcome {
 }
 
 /// Returns the named jobs, and those selected by flags to which the command can be applied.
-async fn names(cx: &Context, args: NamesArgs, concerns: impl Fn(&Job) -> bool) -> Result<Vec<String>, Failure> {
-    let NamesArgs { mut jobs, which } = args;
+async fn names(cx: &Context, args: JobNamesArgs, concerns: impl Fn(&Job) -> bool) -> Result<Vec<String>, Failure> {
+    let JobNamesArgs { mut jobs, which } = args;
     if !which.me && which.user.is_none() && which.state.is_none() {
         return Ok(jobs);
     }
     if !jobs.is_empty() {
         return Err(Failure::usage("jobs cannot be combined with --me, --user or --state"));
     }
-    let known = these(cx, &WhichJobs { me: which.me, ..WhichJobs::default() }).await?;
-    let chosen: Vec<Job> = these(cx, &which).await?.into_iter().filter(|job| concerns(job)).collect();
+    let known = selected_jobs(cx, &JobFilterArgs { me: which.me, ..JobFilterArgs::default() }).await?;
+    let chosen: Vec<Job> = selected_jobs(cx, &which).await?.into_iter().filter(|job| concerns(job)).collect();
     for same in chosen.chunk_by(|one, next| one.number == next.number) {
         // A whole array needs only one request.
         let number = same[0].number;
@@ -78,7 +78,11 @@ async fn names(cx: &Context, args: NamesArgs, concerns: impl Fn(&Job) -> bool) -
     Ok(jobs)
 }
 
-async fn each(cx: &Context, names: &[String], act: impl AsyncFn(&str) -> Result<Vec<String>, Failure>) -> Outcome {
+async fn each(
+    cx: &Context,
+    names: &[String],
+    act: impl AsyncFn(&str) -> Result<Vec<String>, Failure>,
+) -> CommandResult {
     let mut failed = false;
     for name in names {
         match act(name).await {
@@ -96,8 +100,8 @@ async fn each(cx: &Context, names: &[String], act: impl AsyncFn(&str) -> Result<
     Ok(if failed { Exit::FAILED } else { Exit::OK })
 }
 
-/// Waits for jobs and prints how each has ended. The exit code is that of the first unsuccessful one.
-pub async fn wait(cx: &Context, args: NamesArgs) -> Outcome {
+/// Waits for jobs and prints the result of each. The exit code is that of the first unsuccessful one.
+pub async fn wait(cx: &Context, args: JobNamesArgs) -> CommandResult {
     let mut exit = Exit::OK;
     for name in &names(cx, args, |job| !job.status.state.is_final()).await? {
         let jobs: Vec<Job> = cx.client.post(format!("{}/wait", path(name))).read().await?;
@@ -105,15 +109,15 @@ pub async fn wait(cx: &Context, args: NamesArgs) -> Outcome {
             let code = job.status.exit_code.map(|code| format!(" ({code})")).unwrap_or_default();
             cx.printer.line(format!("{} {}{code}", job.label(), job.status.state))?;
             if exit == Exit::OK {
-                exit = ended(&job);
+                exit = job_exit_code(&job);
             }
         }
     }
     Ok(exit)
 }
 
-/// Returns the exit code that corresponds to a job's end.
-pub fn ended(job: &Job) -> Exit {
+/// Returns the exit code for a finished job.
+pub fn job_exit_code(job: &Job) -> Exit {
     match (job.status.state, job.status.exit_code) {
         (JobState::Completed, _) => Exit::OK,
         (JobState::Failed, Some(code)) if code != 0 => Exit::container(i64::from(code)),

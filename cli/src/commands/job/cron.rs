@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Cron, CronSpec, JobRequest},
+    spec::{CronSpec, JobRequest, RecurringJob},
     unit,
 };
 
 use super::ls::whole_seconds;
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::job::{CronCommand, CronLsArgs, JobFlags},
     client::path_segment,
     commands::each::each,
     credentials,
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
-const LIST: List<'_> = List {
+const CRON_JOB_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "NAME"),
         ("Schedule", "SCHEDULE"),
@@ -43,7 +43,7 @@ fn path(name: &str) -> String {
 }
 
 /// Creates a scheduled job and prints its name.
-pub async fn add(cx: &Context, schedule: &str, flags: &JobFlags, request: JobRequest) -> Outcome {
+pub async fn add(cx: &Context, schedule: &str, flags: &JobFlags, request: JobRequest) -> CommandResult {
     let own = jiff::tz::TimeZone::system().iana_name().unwrap_or("UTC").to_owned();
     let spec = CronSpec {
         schedule: schedule.to_owned(),
@@ -59,7 +59,7 @@ pub async fn add(cx: &Context, schedule: &str, flags: &JobFlags, request: JobReq
     Ok(Exit::OK)
 }
 
-pub async fn run(cx: &Context, command: CronCommand) -> Outcome {
+pub async fn run(cx: &Context, command: CronCommand) -> CommandResult {
     match command {
         CronCommand::Ls(args) => ls(cx, args).await,
         CronCommand::Pause(args) => change(cx, &args.names, "pause").await,
@@ -74,7 +74,7 @@ pub async fn run(cx: &Context, command: CronCommand) -> Outcome {
     }
 }
 
-async fn change(cx: &Context, names: &[String], verb: &str) -> Outcome {
+async fn change(cx: &Context, names: &[String], verb: &str) -> CommandResult {
     each(cx, names, |name| async move {
         cx.client.post(format!("{}/{verb}", path(name))).done().await?;
         Ok(name.to_owned())
@@ -82,19 +82,19 @@ async fn change(cx: &Context, names: &[String], verb: &str) -> Outcome {
     .await
 }
 
-async fn ls(cx: &Context, args: CronLsArgs) -> Outcome {
-    let crons: BTreeMap<String, Cron> = cx.client.get("/hoist/v1/crons").read().await?;
+async fn ls(cx: &Context, args: CronLsArgs) -> CommandResult {
+    let crons: BTreeMap<String, RecurringJob> = cx.client.get("/hoist/v1/crons").read().await?;
     let now = Timestamp::now();
     let rows = crons.iter().map(|(name, cron)| row(name, cron, now)).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    CRON_JOB_TABLE.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
-fn row(name: &str, cron: &Cron, now: Timestamp) -> Row {
+fn row(name: &str, cron: &RecurringJob, now: Timestamp) -> ListRow {
     let zone = if cron.spec.zone.is_empty() { "UTC" } else { &cron.spec.zone };
     let moment = |at: Option<Timestamp>| at.map(|at| at.to_string()).unwrap_or_default();
     let comes = cron.next.map(|at| format!("in {}", unit::format_duration(whole_seconds(at.duration_since(now)))));
-    Row::new()
+    ListRow::new()
         .set("Name", name)
         .set("Schedule", cron.spec.schedule.clone())
         .set("Zone", zone)

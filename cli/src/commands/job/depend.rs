@@ -11,7 +11,7 @@ use crate::failure::Failure;
 
 /// The dependencies of a job.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct After {
+pub struct DependencyFlags {
     pub jobs: Vec<JobDependency>,
     /// Whether one of them is enough.
     pub any: bool,
@@ -21,8 +21,8 @@ pub struct After {
 
 /// Parses all values of `--after`: `12`, `success:12`, `start:12+5m`, `singleton`, and alternatives such as
 /// `12?failure:13`.
-pub fn read(texts: &[String]) -> Result<After, Failure> {
-    let mut after = After::default();
+pub fn parse_after(texts: &[String]) -> Result<DependencyFlags, Failure> {
+    let mut after = DependencyFlags::default();
     for text in texts {
         if text == "singleton" {
             after.singleton = true;
@@ -70,7 +70,7 @@ fn condition(text: &str) -> Option<JobDependency> {
 ///
 /// # Errors
 /// When a kind of dependency has no equivalent.
-pub fn of_slurm(text: &str) -> Result<Vec<String>, String> {
+pub fn from_slurm_dependency(text: &str) -> Result<Vec<String>, String> {
     let mark = if text.contains('?') { '?' } else { ',' };
     let mut found = Vec::new();
     for one in text.split(mark).map(str::trim).filter(|one| !one.is_empty()) {
@@ -102,12 +102,12 @@ pub fn of_slurm(text: &str) -> Result<Vec<String>, String> {
 mod tests {
     use super::*;
 
-    fn after(texts: &[&str]) -> Result<After, Failure> {
-        read(&texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
+    fn after(texts: &[&str]) -> Result<DependencyFlags, Failure> {
+        parse_after(&texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
     }
 
     #[test]
-    fn conditions_are_read() {
+    fn after_flag_parses_dependency_conditions() {
         let all = after(&["12", "end:3_4", "start:5+10m", "singleton"]).unwrap();
         assert_eq!(all.jobs[0], JobDependency { job: 12, ..JobDependency::default() });
         assert_eq!((all.jobs[1].index, all.jobs[1].when), (Some(4), JobCondition::End));
@@ -120,10 +120,13 @@ mod tests {
     }
 
     #[test]
-    fn those_of_slurm_are_translated() {
-        assert_eq!(of_slurm("afterok:12:13,afterany:14").unwrap(), ["success:12", "success:13", "end:14"]);
-        assert_eq!(of_slurm("after:1+5,singleton,aftercorr:2").unwrap(), ["start:1+5m", "singleton", "same:2"]);
-        assert_eq!(of_slurm("afterok:1?afternotok:2").unwrap(), ["success:1?failure:2"]);
-        assert!(of_slurm("afterburstbuffer:1").is_err() && of_slurm("afterok").is_err());
+    fn slurm_dependencies_are_translated() {
+        assert_eq!(from_slurm_dependency("afterok:12:13,afterany:14").unwrap(), ["success:12", "success:13", "end:14"]);
+        assert_eq!(
+            from_slurm_dependency("after:1+5,singleton,aftercorr:2").unwrap(),
+            ["start:1+5m", "singleton", "same:2"]
+        );
+        assert_eq!(from_slurm_dependency("afterok:1?afternotok:2").unwrap(), ["success:1?failure:2"]);
+        assert!(from_slurm_dependency("afterburstbuffer:1").is_err() && from_slurm_dependency("afterok").is_err());
     }
 }

@@ -1,9 +1,9 @@
-//! The variables of the submitting shell that a script for Slurm gets, as in `LR=0.1 sbatch train.sh`.
+//! The variables of the submitting shell that are exported to a Slurm script, as in `LR=0.1 sbatch train.sh`.
 
-use crate::spec::Surroundings;
+use crate::spec::CallerEnvironment;
 
 /// Variables that describe this machine or this login, and would be wrong in a container.
-const OF_MACHINE: &[&str] = &[
+const HOST_VARIABLES: &[&str] = &[
     "_",
     "COLORTERM",
     "DISPLAY",
@@ -33,8 +33,8 @@ const OF_MACHINE: &[&str] = &[
     "XAUTHORITY",
     "CDPATH",
 ];
-/// Beginnings of such names.
-const FAMILIES: &[&str] = &[
+/// Name prefixes of host-specific variables.
+const HOST_VARIABLE_PREFIXES: &[&str] = &[
     "BASH",
     "CONDA_",
     "CUDA_VISIBLE_",
@@ -55,15 +55,16 @@ const FAMILIES: &[&str] = &[
     "_CE_",
 ];
 /// Variables beyond this size are left out, as each job of an array has a copy.
-const LARGEST: usize = 64 << 10;
+const MAX_EXPORTED_BYTES: usize = 64 << 10;
 
 /// Returns the variables as `NAME=VALUE`, each followed by a null byte. The image's own take precedence over them.
-pub fn of_shell(around: &Surroundings) -> Vec<u8> {
+pub fn shell_variables(around: &CallerEnvironment) -> Vec<u8> {
     let mut text = String::new();
     for (name, value) in around.all() {
         let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-        let stays = OF_MACHINE.contains(&name.as_str()) || FAMILIES.iter().any(|begin| name.starts_with(begin));
-        if is_name && !stays && text.len() + name.len() + value.len() < LARGEST {
+        let stays = HOST_VARIABLES.contains(&name.as_str())
+            || HOST_VARIABLE_PREFIXES.iter().any(|begin| name.starts_with(begin));
+        if is_name && !stays && text.len() + name.len() + value.len() < MAX_EXPORTED_BYTES {
             text.push_str(&format!("{name}={value}\0"));
         }
     }
@@ -75,9 +76,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_of_the_machine_stay_behind() {
+    fn host_specific_variables_are_not_exported() {
         let shell =
             [("LR", "0.1"), ("PATH", "/bin"), ("LC_ALL", "C"), ("BASH_FUNC_module%%", "() { :; }"), ("USER", "ann")];
-        assert_eq!(of_shell(&Surroundings::of(&shell, "/")), b"LR=0.1\0USER=ann\0");
+        assert_eq!(shell_variables(&CallerEnvironment::for_test(&shell, "/")), b"LR=0.1\0USER=ann\0");
     }
 }

@@ -4,28 +4,28 @@
 use hoist_proto::spec::{ContainerSpec, JobRequest, QueueSpec};
 
 use super::{
-    batch::{self, Batch, Place},
+    batch::{self, PreparedScript, SubmitContext},
     request::request,
-    script::{self, Script},
+    script::{self, JobScript},
     service,
 };
 use crate::{
     Context,
-    args::{job::SubmitFlags, merge::Over},
-    client::Host,
+    args::{job::SubmitFlags, merge::MergeFlags},
+    client::DaemonHost,
     failure::Failure,
-    spec::Surroundings,
+    spec::CallerEnvironment,
 };
 
 /// The complete settings of a job before it is submitted.
 #[derive(Debug, Default)]
-pub struct Resolved {
+pub struct ResolvedJobFlags {
     /// The effective flags, including the image and the command.
     pub flags: SubmitFlags,
     /// The container of the service that the flags name.
     pub of_service: Option<ContainerSpec>,
-    pub batch: Option<Batch>,
-    /// The partition from Slurm's options. It may be one of another cluster.
+    pub batch: Option<PreparedScript>,
+    /// The partition from the Slurm options. It may belong to another cluster.
     pub of_slurm: Option<String>,
 }
 
@@ -33,25 +33,29 @@ pub struct Resolved {
 ///
 /// # Errors
 /// For a script or a service that cannot be read, and for flags whose effect the queue decides.
-pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<Resolved, Failure> {
+pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags, Failure> {
     let resolved = if let Some(path) = typed.job.script.clone() {
         let script = script::read(&path.display().to_string(), fs_err::read(&path)?, &[])?;
         let arguments = std::mem::take(&mut typed.words);
-        of_script(cx, script, typed, arguments, false)?
+        resolve_script(cx, script, typed, arguments, false)?
     } else if let Some(service) = typed.job.service.clone() {
         if typed.job.image.is_some() {
             return Err(Failure::usage("--image can only be used with --script: a service has its own image"));
         }
         let (mut job, container) = service::read(cx, &typed.job.file, &service)?;
         job.over(std::mem::take(&mut typed.job));
-        Resolved { flags: SubmitFlags { job, ..typed }, of_service: Some(container), ..Resolved::default() }
+        ResolvedJobFlags {
+            flags: SubmitFlags { job, ..typed },
+            of_service: Some(container),
+            ..ResolvedJobFlags::default()
+        }
     } else {
         if let Some(image) = typed.job.image.clone() {
             typed.words.insert(0, image);
         }
-        Resolved { flags: typed, ..Resolved::default() }
+        ResolvedJobFlags { flags: typed, ..ResolvedJobFlags::default() }
     };
-    refuse_what_the_queue_decides(&resolved.flags)?;
+    reject_lifecycle_flags(&resolved.flags)?;
     Ok(resolved)
 }
 
@@ -59,13 +63,13 @@ pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<Resolved, Failure
 ///
 /// # Errors
 /// When no image is named, and for output files that cannot be written.
-pub fn of_script(
+pub fn resolve_script(
     cx: &Context,
-    mut script: Script,
+    mut script: JobScript,
     typed: SubmitFlags,
     arguments: Vec<String>,
     is_sbatch: bool,
-) -> Result<Resolved, Failure> {
+) -> Result<ResolvedJobFlags, Failure> {
     let name = script.name.clone();
     let passed_over = &script.slurm.passed_over;
     if !passed_over.is_empty() {
@@ -87,19 +91,19 @@ pub fn of_script(
         let stem = name.rsplit_once('.').map_or(name.as_str(), |(stem, _)| stem);
         flags.lifecycle.name = Some(if is_sbatch || stem.is_empty() { name.clone() } else { stem.to_owned() });
     }
-    let place = Place {
-        around: &Surroundings::real(),
-        is_local: matches!(cx.client.host(), Host::Unix(_)),
+    let place = SubmitContext {
+        around: &CallerEnvironment::from_process(),
+        is_local: matches!(cx.client.host(), DaemonHost::Unix(_)),
         always_writes: is_sbatch,
     };
     let of_slurm = script.slurm.partition.clone();
     flags.job.image = Some(image.clone());
     let (batch, command) = batch::prepare(script, &mut flags, arguments, &place)?;
     flags.words = [vec![image], command].concat();
-    Ok(Resolved { flags, batch: Some(batch), of_slurm, of_service: None })
+    Ok(ResolvedJobFlags { flags, batch: Some(batch), of_slurm, of_service: None })
 }
 
-impl Resolved {
+impl ResolvedJobFlags {
     /// Returns the request to the queue.
     ///
     /// # Errors
@@ -117,8 +121,8 @@ impl Resolved {
     }
 }
 
-/// Refuses flags for a container's lifecycle that the queue decides for jobs.
-fn refuse_what_the_queue_decides(flags: &SubmitFlags) -> Result<(), Failure> {
+/// Rejects container lifecycle flags, because the queue controls the lifecycle of jobs.
+fn reject_lifecycle_flags(flags: &SubmitFlags) -> Result<(), Failure> {
     let lifecycle = &flags.lifecycle;
     let wrong = [
         (lifecycle.rm, "--rm", "a job's containers are kept until the job is removed with hoist job rm"),

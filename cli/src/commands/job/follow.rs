@@ -6,23 +6,23 @@ use hoist_proto::spec::{JobStartProgress, Task};
 
 use super::{
     path,
-    together::{Options, follow_all, label},
+    together::{TaskLogOptions, follow_all, label},
 };
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::{
         container::{AttachArgs, ExecArgs as ContainerExec, LogsArgs as ContainerLogs, TopArgs},
-        job::{ExecArgs, LogsArgs, OneArgs},
+        job::{JobExecArgs, JobLogsArgs, JobTaskArgs},
     },
     commands::container,
     failure::Failure,
 };
 
 /// The interval for checking a job that has not started yet.
-pub const LOOK: Duration = Duration::from_millis(200);
+pub const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `hoist job logs`: shows the output of one task after the other, or of all at the same time with `--follow`.
-pub async fn logs(cx: &Context, args: LogsArgs) -> Outcome {
+pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
     let tasks = tasks(cx, &args.job).await?;
     let chosen: Vec<&Task> = match args.rank {
         Some(rank) => tasks.iter().filter(|task| task.slot == rank + 1).collect(),
@@ -34,7 +34,7 @@ pub async fn logs(cx: &Context, args: LogsArgs) -> Outcome {
     }
     if args.follow && chosen.len() > 1 {
         let tail = if args.tail.starts_with('-') { "all".to_owned() } else { args.tail };
-        follow_all(cx, &args.job, &Options { tail, timestamps: args.timestamps }).await?;
+        follow_all(cx, &args.job, &TaskLogOptions { tail, timestamps: args.timestamps }).await?;
         return Ok(Exit::OK);
     }
     for task in &chosen {
@@ -61,20 +61,20 @@ pub async fn logs(cx: &Context, args: LogsArgs) -> Outcome {
 }
 
 /// `hoist job attach`
-pub async fn attach(cx: &Context, args: OneArgs) -> Outcome {
+pub async fn attach(cx: &Context, args: JobTaskArgs) -> CommandResult {
     let container = container(cx, &args).await?;
     let attach = AttachArgs { detach_keys: None, no_stdin: false, sig_proxy: true, logs: false, container };
     Box::pin(container::attach::run(cx, attach)).await
 }
 
 /// `hoist job exec`
-pub async fn exec(cx: &Context, args: ExecArgs) -> Outcome {
-    let ExecArgs { rank, env, interactive, tty, user, workdir, mut words } = args;
+pub async fn exec(cx: &Context, args: JobExecArgs) -> CommandResult {
+    let JobExecArgs { rank, env, interactive, tty, user, workdir, mut words } = args;
     if words.len() < 2 {
         return Err(Failure::usage("the command to run is missing")
             .hint("usage: hoist job exec [OPTIONS] JOB COMMAND [ARG...]"));
     }
-    words[0] = container(cx, &OneArgs { rank, job: words[0].clone() }).await?;
+    words[0] = container(cx, &JobTaskArgs { rank, job: words[0].clone() }).await?;
     let exec = ContainerExec {
         detach: false,
         detach_keys: None,
@@ -91,12 +91,12 @@ pub async fn exec(cx: &Context, args: ExecArgs) -> Outcome {
 }
 
 /// `hoist job top`
-pub async fn top(cx: &Context, args: OneArgs) -> Outcome {
+pub async fn top(cx: &Context, args: JobTaskArgs) -> CommandResult {
     let container = container(cx, &args).await?;
     container::top::run(cx, TopArgs { words: vec![container.into()] }).await
 }
 
-async fn container(cx: &Context, args: &OneArgs) -> Result<String, Failure> {
+async fn container(cx: &Context, args: &JobTaskArgs) -> Result<String, Failure> {
     let tasks = tasks(cx, &args.job).await?;
     let task = tasks.iter().find(|task| task.slot == args.rank + 1);
     task.and_then(|task| task.status.container_id.clone())

@@ -7,7 +7,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::follow;
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::job::ForwardArgs,
     client::{Client, path_segment},
     failure::Failure,
@@ -15,12 +15,12 @@ use crate::{
 
 /// A local address and a port in the container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Forward {
+pub struct PortForward {
     here: SocketAddr,
     there: u16,
 }
 
-impl Forward {
+impl PortForward {
     /// Parses `8888`, `9000:8888` or `0.0.0.0:9000:8888`. Without an address, only local programs can connect.
     pub fn parse(text: &str) -> Result<Self, Failure> {
         let fail = |why: &str| Failure::usage(format!("-p {text:?} {why}")).hint("such as -p 8888 or -p 9000:8888");
@@ -45,9 +45,9 @@ impl Forward {
 }
 
 /// Starts to listen. Called before the job is submitted, so that a port in use is reported immediately.
-pub async fn listen(forwards: &[Forward]) -> Result<Vec<(TcpListener, u16)>, Failure> {
+pub async fn listen(forwards: &[PortForward]) -> Result<Vec<(TcpListener, u16)>, Failure> {
     let mut listeners = Vec::new();
-    for Forward { here, there } in forwards {
+    for PortForward { here, there } in forwards {
         let listener = TcpListener::bind(here).await;
         let listener = listener.map_err(|error| Failure::new(format!("cannot listen on {here}: {error}")))?;
         listeners.push((listener, *there));
@@ -72,7 +72,7 @@ pub fn serve(
                 tokio::select! {
                     Ok((stream, _)) = listener.accept() => {
                         let (client, container) = (client.clone(), container.clone());
-                        talks.spawn(async move { talk(&client, stream, &container, port).await });
+                        talks.spawn(async move { forward_connection(&client, stream, &container, port).await });
                     }
                     Some(_) = talks.join_next() => {}
                     else => return,
@@ -84,7 +84,7 @@ pub fn serve(
 }
 
 /// Forwards a connection. If the container cannot be reached, the connection is closed.
-async fn talk(client: &Client, mut stream: TcpStream, container: &str, port: u16) {
+async fn forward_connection(client: &Client, mut stream: TcpStream, container: &str, port: u16) {
     let path = format!("/hoist/v1/containers/{}/connect", path_segment(container));
     let asked = client.post(path).query("port", port.to_string()).upgrade("hoist-frames").await;
     match asked {
@@ -96,8 +96,8 @@ async fn talk(client: &Client, mut stream: TcpStream, container: &str, port: u16
 }
 
 /// `hoist job forward`
-pub async fn run(cx: &Context, args: ForwardArgs) -> Outcome {
-    let forwards = args.ports.iter().map(|port| Forward::parse(port)).collect::<Result<Vec<_>, _>>()?;
+pub async fn run(cx: &Context, args: ForwardArgs) -> CommandResult {
+    let forwards = args.ports.iter().map(|port| PortForward::parse(port)).collect::<Result<Vec<_>, _>>()?;
     let tasks = follow::tasks(cx, &args.job).await?;
     let task = tasks.iter().find(|task| task.slot == args.rank + 1);
     let container = task
@@ -116,8 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_read() {
-        let parse = |text: &str| Forward::parse(text).map(|one| (one.here.to_string(), one.there)).ok();
+    fn port_forward_specs_are_parsed() {
+        let parse = |text: &str| PortForward::parse(text).map(|one| (one.here.to_string(), one.there)).ok();
         assert_eq!(parse("8888"), Some(("127.0.0.1:8888".into(), 8888)));
         assert_eq!(parse("9000:8888/tcp"), Some(("127.0.0.1:9000".into(), 8888)));
         assert_eq!(parse("0.0.0.0:9000:80"), Some(("0.0.0.0:9000".into(), 80)));

@@ -8,14 +8,14 @@ use hoist_proto::{
 use hoist_toolbox::json;
 
 use crate::{
-    Context, Exit, Outcome,
-    args::job::{LsArgs, WhichJobs},
+    CommandResult, Context, Exit,
+    args::job::{JobFilterArgs, JobLsArgs},
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
 /// The fields of a job in templates, with the headings of their columns.
-pub const HEADINGS: &[(&str, &str)] = &[
+pub const JOB_HEADINGS: &[(&str, &str)] = &[
     ("ID", "ID"),
     ("Job", "JOB"),
     ("Name", "NAME"),
@@ -38,29 +38,29 @@ pub const HEADINGS: &[(&str, &str)] = &[
     ("Starts", "EXPECTED"),
 ];
 
-const LIST: List<'_> = List {
-    headings: HEADINGS,
+const JOB_TABLE: ListLayout<'_> = ListLayout {
+    headings: JOB_HEADINGS,
     columns: "{{.Job}}\t{{.Name}}\t{{.User}}\t{{.State}}\t{{.Priority}}\t{{.Tasks}}\t{{.Wants}}\t{{.Time}}\t{{.Nodes}}\t{{.Reason}}",
     quiet: "{{.Job}}",
     may_cut: &["Reason", "Name", "Wants", "Nodes"],
 };
 
 /// Lists jobs.
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let jobs = these(cx, &args.which).await?;
+pub async fn run(cx: &Context, args: JobLsArgs) -> CommandResult {
+    let jobs = selected_jobs(cx, &args.which).await?;
     let shown = jobs.iter().filter(|job| args.all || args.which.state.is_some() || !job.status.state.is_final());
     let now = Timestamp::now();
     let rows = if args.quiet || args.format.format.is_some() {
         shown.map(|job| row(job, now)).collect()
     } else {
-        folded(shown.collect(), now).into_iter().map(|(_, row)| row).collect()
+        collapse_arrays(shown.collect(), now).into_iter().map(|(_, row)| row).collect()
     };
-    LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
+    JOB_TABLE.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
-/// Returns the rows for people: the jobs of an array that are in the same state share one, except running ones.
-pub fn folded(jobs: Vec<&Job>, now: Timestamp) -> Vec<(&Job, Row)> {
+/// Returns the table rows. The jobs of an array that are in the same state share one row, except running ones.
+pub fn collapse_arrays(jobs: Vec<&Job>, now: Timestamp) -> Vec<(&Job, ListRow)> {
     let mut rows = Vec::new();
     for same in jobs.chunk_by(|one, next| one.number == next.number) {
         let mut groups: Vec<(&Job, Vec<u32>)> = Vec::new();
@@ -96,7 +96,7 @@ pub fn ranges(numbers: &[u32]) -> String {
 }
 
 /// Returns the jobs that the flags select.
-pub async fn these(cx: &Context, which: &WhichJobs) -> Result<Vec<Job>, Failure> {
+pub async fn selected_jobs(cx: &Context, which: &JobFilterArgs) -> Result<Vec<Job>, Failure> {
     let state = which.state.as_deref().map(state).transpose()?;
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", which.me).read().await?;
     jobs.retain(|job| {
@@ -114,7 +114,7 @@ fn state(text: &str) -> Result<JobState, Failure> {
 }
 
 /// Returns a job's fields for templates.
-pub fn row(job: &Job, now: Timestamp) -> Row {
+pub fn row(job: &Job, now: Timestamp) -> ListRow {
     let since = |from: Option<Timestamp>, to: Timestamp| {
         from.map(|from| unit::format_duration(whole_seconds(to.duration_since(from)))).unwrap_or_default()
     };
@@ -129,7 +129,7 @@ pub fn row(job: &Job, now: Timestamp) -> Row {
         (JobState::Pending, _) if status.held => "held".to_owned(),
         (state, _) => state.to_string(),
     };
-    Row::new()
+    ListRow::new()
         .set("ID", job.id.to_string())
         .set("Job", job.label())
         .set("Name", job.spec.name.clone())
@@ -139,7 +139,7 @@ pub fn row(job: &Job, now: Timestamp) -> Row {
         .set("State", state)
         .set("Priority", job.spec.priority.to_string())
         .set("Tasks", job.spec.tasks.to_string())
-        .set("Wants", wants(job))
+        .set("Wants", describe_resources(job))
         .set("Time", time)
         .set("Image", job.spec.container.image.clone())
         .set("Attempts", status.attempts.to_string())
@@ -151,12 +151,12 @@ pub fn row(job: &Job, now: Timestamp) -> Row {
 }
 
 /// Describes the requested resources, such as `2 gpu, 4 CPUs, 16GiB`.
-pub fn wants(job: &Job) -> String {
+pub fn describe_resources(job: &Job) -> String {
     let each = &job.spec.each;
     let mut parts: Vec<String> = each.devices.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
     parts.extend(each.requests.iter().map(|request| match request.count {
-        Some(count) if count > 0 => format!("{count} {}", request.what()),
-        _ => request.what(),
+        Some(count) if count > 0 => format!("{count} {}", request.describe()),
+        _ => request.describe(),
     }));
     if each.nano_cpus > 0 {
         parts.push(format!("{} CPUs", each.nano_cpus as f64 / 1e9));
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indices_are_told_in_short() {
+    fn array_indices_are_formatted_as_ranges() {
         assert_eq!(ranges(&[1, 2, 3, 7, 9, 10]), "1-3,7,9-10");
         assert_eq!(ranges(&[]), "");
     }

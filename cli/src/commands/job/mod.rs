@@ -29,9 +29,9 @@ use hoist_proto::spec::Job;
 pub use queue::queue;
 pub use usage::usage;
 
-use hoist_docker::OF_JOB;
+use hoist_docker::JOB_CONTAINER_HEADER;
 
-use crate::{Context, Outcome, args::job::JobCommand, client::path_segment, failure::Failure};
+use crate::{CommandResult, Context, args::job::JobCommand, client::path_segment, failure::Failure};
 
 /// Returns a job's path in the API.
 fn path(name: &str) -> String {
@@ -40,10 +40,10 @@ fn path(name: &str) -> String {
 
 /// Runs a subcommand of `hoist job`.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, command: JobCommand) -> Outcome {
+pub async fn run(cx: &Context, command: JobCommand) -> CommandResult {
     use JobCommand as C;
     // A worker forwards requests with this header to a manager, which knows where the job's container is.
-    let cx = &Context { client: cx.client.clone().with_header(OF_JOB), ..cx.clone() };
+    let cx = &Context { client: cx.client.clone().with_header(JOB_CONTAINER_HEADER), ..cx.clone() };
     match command {
         C::Run(args) => submit::run(cx, *args).await,
         C::Submit(args) => submit::submit(cx, *args).await,
@@ -66,6 +66,6 @@ pub async fn run(cx: &Context, command: JobCommand) -> Outcome {
 }
 
 /// Returns the jobs with this number or name.
-async fn called(cx: &Context, name: &str) -> Result<Vec<Job>, Failure> {
+async fn jobs_named(cx: &Context, name: &str) -> Result<Vec<Job>, Failure> {
     Ok(cx.client.get(path(name)).read().await?)
 }

@@ -2,7 +2,7 @@
 
 /// Whether an option has a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Takes {
+pub enum OptionArity {
     Nothing,
     Value,
     /// A value is optional, and only possible after `=`.
@@ -11,7 +11,7 @@ pub enum Takes {
 
 /// How an option is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Does {
+pub enum OptionHandling {
     /// It corresponds to this flag of `hoist job submit`, with the same value.
     Flag(&'static str),
     /// It corresponds to this flag, which has no value.
@@ -27,21 +27,21 @@ pub enum Does {
 
 /// An option of Slurm.
 #[derive(Debug)]
-pub struct Known {
+pub struct SlurmOption {
     letter: &'static str,
     pub name: &'static str,
-    pub takes: Takes,
-    pub does: Does,
+    pub takes: OptionArity,
+    pub does: OptionHandling,
 }
 
-const fn known(letter: &'static str, name: &'static str, takes: Takes, does: Does) -> Known {
-    Known { letter, name, takes, does }
+const fn known(letter: &'static str, name: &'static str, takes: OptionArity, does: OptionHandling) -> SlurmOption {
+    SlurmOption { letter, name, takes, does }
 }
 
-use Does::{Advice, Flag, Refused, Special, Switch};
-use Takes::{Maybe, Value};
+use OptionArity::{Maybe, Value};
+use OptionHandling::{Advice, Flag, Refused, Special, Switch};
 
-const OPTIONS: &[Known] = &[
+const SLURM_OPTIONS: &[SlurmOption] = &[
     known("A", "account", Value, Flag("--project")),
     known("a", "array", Value, Flag("--array")),
     known("b", "begin", Value, Flag("--begin")),
@@ -49,10 +49,10 @@ const OPTIONS: &[Known] = &[
     known("", "deadline", Value, Flag("--deadline")),
     known("", "priority", Value, Flag("--priority")),
     known("", "container-workdir", Value, Flag("--workdir")),
-    known("H", "hold", Takes::Nothing, Switch("--hold")),
-    known("", "container-readonly", Takes::Nothing, Switch("--read-only")),
-    known("", "no-container-remap-root", Takes::Nothing, Switch("--as-me")),
-    known("", "no-container-entrypoint", Takes::Nothing, Switch("--entrypoint=")),
+    known("H", "hold", OptionArity::Nothing, Switch("--hold")),
+    known("", "container-readonly", OptionArity::Nothing, Switch("--read-only")),
+    known("", "no-container-remap-root", OptionArity::Nothing, Switch("--as-me")),
+    known("", "no-container-entrypoint", OptionArity::Nothing, Switch("--entrypoint=")),
     // Each of these is handled separately.
     known("c", "cpus-per-task", Value, Special),
     known("C", "constraint", Value, Special),
@@ -67,9 +67,9 @@ const OPTIONS: &[Known] = &[
     known("", "gpus-per-node", Value, Special),
     known("", "gpus-per-task", Value, Special),
     known("", "gres", Value, Special),
-    known("h", "help", Takes::Nothing, Special),
-    known("", "usage", Takes::Nothing, Special),
-    known("V", "version", Takes::Nothing, Special),
+    known("h", "help", OptionArity::Nothing, Special),
+    known("", "usage", OptionArity::Nothing, Special),
+    known("V", "version", OptionArity::Nothing, Special),
     known("i", "input", Value, Special),
     known("", "jobid", Value, Special),
     known("", "kill-on-invalid-dep", Value, Special),
@@ -78,41 +78,41 @@ const OPTIONS: &[Known] = &[
     known("", "mem-per-gpu", Value, Special),
     known("", "mincpus", Value, Special),
     known("", "nice", Maybe, Special),
-    known("", "no-requeue", Takes::Nothing, Special),
+    known("", "no-requeue", OptionArity::Nothing, Special),
     known("w", "nodelist", Value, Special),
     known("N", "nodes", Value, Special),
     known("n", "ntasks", Value, Special),
     known("", "ntasks-per-node", Value, Special),
     known("", "open-mode", Value, Special),
     known("o", "output", Value, Special),
-    known("", "parsable", Takes::Nothing, Special),
+    known("", "parsable", OptionArity::Nothing, Special),
     known("p", "partition", Value, Special),
-    known("", "pty", Takes::Nothing, Special),
-    known("Q", "quiet", Takes::Nothing, Special),
-    known("", "requeue", Takes::Nothing, Special),
+    known("", "pty", OptionArity::Nothing, Special),
+    known("Q", "quiet", OptionArity::Nothing, Special),
+    known("", "requeue", OptionArity::Nothing, Special),
     known("", "signal", Value, Special),
     known("t", "time", Value, Special),
-    known("W", "wait", Takes::Nothing, Special),
+    known("W", "wait", OptionArity::Nothing, Special),
     known("", "wrap", Value, Special),
     known("", "container-image", Value, Special),
     known("", "container-mounts", Value, Special),
     known("", "container-env", Value, Special),
-    known("", "container-mount-home", Takes::Nothing, Special),
-    known("l", "label", Takes::Nothing, Special),
+    known("", "container-mount-home", OptionArity::Nothing, Special),
+    known("l", "label", OptionArity::Nothing, Special),
     known("K", "kill-on-bad-exit", Maybe, Special),
     // These request the default behaviour.
-    known("", "get-user-env", Maybe, Does::Nothing),
-    known("", "ignore-pbs", Takes::Nothing, Does::Nothing),
-    known("v", "verbose", Takes::Nothing, Does::Nothing),
-    known("u", "unbuffered", Takes::Nothing, Does::Nothing),
-    known("", "container-writable", Takes::Nothing, Does::Nothing),
-    known("", "container-remap-root", Takes::Nothing, Does::Nothing),
-    known("", "container-entrypoint", Takes::Nothing, Does::Nothing),
-    known("", "no-container-mount-home", Takes::Nothing, Does::Nothing),
-    // These are hints for Slurm's scheduler, or for people.
+    known("", "get-user-env", Maybe, OptionHandling::Nothing),
+    known("", "ignore-pbs", OptionArity::Nothing, OptionHandling::Nothing),
+    known("v", "verbose", OptionArity::Nothing, OptionHandling::Nothing),
+    known("u", "unbuffered", OptionArity::Nothing, OptionHandling::Nothing),
+    known("", "container-writable", OptionArity::Nothing, OptionHandling::Nothing),
+    known("", "container-remap-root", OptionArity::Nothing, OptionHandling::Nothing),
+    known("", "container-entrypoint", OptionArity::Nothing, OptionHandling::Nothing),
+    known("", "no-container-mount-home", OptionArity::Nothing, OptionHandling::Nothing),
+    // These are hints for Slurm's scheduler, or purely informational.
     known("", "acctg-freq", Value, Advice),
     known("", "comment", Value, Advice),
-    known("", "contiguous", Takes::Nothing, Advice),
+    known("", "contiguous", OptionArity::Nothing, Advice),
     known("S", "core-spec", Value, Advice),
     known("", "cores-per-socket", Value, Advice),
     known("", "cpu-bind", Value, Advice),
@@ -134,29 +134,29 @@ const OPTIONS: &[Known] = &[
     known("k", "no-kill", Maybe, Advice),
     known("", "ntasks-per-core", Value, Advice),
     known("", "ntasks-per-socket", Value, Advice),
-    known("O", "overcommit", Takes::Nothing, Advice),
-    known("", "overlap", Takes::Nothing, Advice),
-    known("", "exact", Takes::Nothing, Advice),
-    known("s", "oversubscribe", Takes::Nothing, Advice),
+    known("O", "overcommit", OptionArity::Nothing, Advice),
+    known("", "overlap", OptionArity::Nothing, Advice),
+    known("", "exact", OptionArity::Nothing, Advice),
+    known("s", "oversubscribe", OptionArity::Nothing, Advice),
     known("", "power", Value, Advice),
     known("", "prefer", Value, Advice),
     known("", "profile", Value, Advice),
     known("", "propagate", Maybe, Advice),
     known("q", "qos", Value, Advice),
-    known("", "reboot", Takes::Nothing, Advice),
+    known("", "reboot", OptionArity::Nothing, Advice),
     known("", "reservation", Value, Advice),
     known("", "resv-ports", Maybe, Advice),
     known("", "segment", Value, Advice),
     known("", "sockets-per-node", Value, Advice),
-    known("", "spread-job", Takes::Nothing, Advice),
-    known("", "stepmgr", Takes::Nothing, Advice),
+    known("", "spread-job", OptionArity::Nothing, Advice),
+    known("", "stepmgr", OptionArity::Nothing, Advice),
     known("", "switches", Value, Advice),
     known("", "thread-spec", Value, Advice),
     known("", "threads-per-core", Value, Advice),
     known("", "time-min", Value, Advice),
     known("", "tmp", Value, Advice),
     known("", "tres-bind", Value, Advice),
-    known("", "use-min-nodes", Takes::Nothing, Advice),
+    known("", "use-min-nodes", OptionArity::Nothing, Advice),
     known("", "wait-all-nodes", Value, Advice),
     known("", "wckey", Value, Advice),
     known("", "container-name", Value, Advice),
@@ -174,23 +174,23 @@ const OPTIONS: &[Known] = &[
     known("", "container", Value, Refused("it names an OCI bundle; use --container-image")),
     known("", "container-id", Value, Refused("it names an OCI bundle; use --container-image")),
     known("", "container-save", Value, Refused("use hoist commit")),
-    known("", "export-file", Value, Refused("name the variables with --export, or use #HOIST --env-file")),
+    known("", "export-file", Value, Refused("list the variables with --export, or use #HOIST --env-file")),
     known("", "gid", Value, Refused("use #HOIST --user UID:GID")),
     known("", "gpus-per-socket", Value, Refused("use --gpus-per-node")),
-    known("L", "licenses", Value, Refused("the queue does not count licences")),
+    known("L", "licenses", Value, Refused("the queue does not track licenses")),
     known("F", "nodefile", Value, Refused("use --nodelist")),
     known("", "ntasks-per-gpu", Value, Refused("use --ntasks and --gpus-per-node")),
     known(
         "",
         "test-only",
-        Takes::Nothing,
-        Refused("submit the job with --hold, and hoist queue shows what it waits for"),
+        OptionArity::Nothing,
+        Refused("submit the job with --hold, then check its status with hoist queue"),
     ),
     known("", "tres-per-task", Value, Refused("use --cpus-per-task and --gpus-per-task")),
     known("", "uid", Value, Refused("use #HOIST --for USER")),
 ];
 
 /// Finds an option by its long name or its letter.
-pub fn find(name: &str) -> Option<&'static Known> {
-    OPTIONS.iter().find(|known| if name.len() == 1 { known.letter == name } else { known.name == name })
+pub fn find(name: &str) -> Option<&'static SlurmOption> {
+    SLURM_OPTIONS.iter().find(|known| if name.len() == 1 { known.letter == name } else { known.name == name })
 }

@@ -1,9 +1,9 @@
-//! Converts the options of pyxis, with which scripts for Slurm name their container.
+//! Converts the pyxis options that Slurm scripts use to specify their container.
 
 /// Converts an image's name from the format `REGISTRY#IMAGE:TAG`. Files of enroot are not supported.
 ///
 /// # Errors
-/// For a file.
+/// Returns an error if the image is an enroot file.
 pub fn image(text: &str) -> Result<String, String> {
     if text.starts_with(['/', '.']) || text.ends_with(".sqsh") {
         return Err(format!("--container-image={text} is not supported: enroot files cannot be used; name an image"));
@@ -16,7 +16,7 @@ pub fn image(text: &str) -> Result<String, String> {
 /// otherwise.
 ///
 /// # Errors
-/// For unknown flags.
+/// Returns an error for unknown flags.
 pub fn mount(text: &str) -> Result<String, String> {
     let mut parts = text.splitn(3, ':');
     let source = parts.next().unwrap_or_default();

@@ -6,23 +6,23 @@ use hoist_proto::{
     unit,
 };
 
-use super::ls::{HEADINGS, folded, row, wants, whole_seconds};
+use super::ls::{JOB_HEADINGS, collapse_arrays, describe_resources, row, whole_seconds};
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::job::{QueueArgs, QueueCommand},
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
-const LIST: List<'_> = List {
-    headings: HEADINGS,
+const QUEUE_TABLE: ListLayout<'_> = ListLayout {
+    headings: JOB_HEADINGS,
     columns: "{{.Job}}\t{{.Name}}\t{{.User}}\t{{.Priority}}\t{{.Tasks}}\t{{.Wants}}\t{{.Waits}}\t{{.Starts}}\t{{.Reason}}",
     quiet: "{{.Job}}",
     may_cut: &["Reason", "Name", "Wants"],
 };
 
 /// Shows the pending jobs, or shows or replaces the rules.
-pub async fn queue(cx: &Context, args: QueueArgs) -> Outcome {
+pub async fn queue(cx: &Context, args: QueueArgs) -> CommandResult {
     match args.command {
         Some(QueueCommand::Rules { file: None }) => {
             let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
@@ -50,7 +50,7 @@ fn read(text: &str) -> Result<QueueSpec, String> {
     }
 }
 
-async fn list(cx: &Context, format: Option<&str>) -> Outcome {
+async fn list(cx: &Context, format: Option<&str>) -> CommandResult {
     let jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
     let now = Timestamp::now();
     let mut waiting: Vec<&Job> = jobs.iter().filter(|job| job.status.state == JobState::Pending).collect();
@@ -59,12 +59,12 @@ async fn list(cx: &Context, format: Option<&str>) -> Outcome {
         let expected = job.status.expected;
         (expected.is_none(), expected, std::cmp::Reverse(job.spec.priority), job.meta.created, job.number)
     });
-    let entry = |job: &Job, row: Row| {
+    let entry = |job: &Job, row: ListRow| {
         let starts = job.status.expected.map(|at| match whole_seconds(at.duration_since(now)) {
             span if span.is_zero() => "now".to_owned(),
             span => format!("in {}", unit::format_duration(span)),
         });
-        row.set("Wants", wants(job))
+        row.set("Wants", describe_resources(job))
             .set("Waits", unit::format_duration(whole_seconds(now.duration_since(job.meta.created))))
             .set("Starts", starts.unwrap_or_default())
     };
@@ -72,9 +72,9 @@ async fn list(cx: &Context, format: Option<&str>) -> Outcome {
         waiting.into_iter().map(|job| entry(job, row(job, now))).collect()
     } else {
         // The first job of an array represents the others.
-        folded(waiting, now).into_iter().map(|(job, row)| entry(job, row)).collect()
+        collapse_arrays(waiting, now).into_iter().map(|(job, row)| entry(job, row)).collect()
     };
-    LIST.print(cx.printer, format, false, false, rows)?;
+    QUEUE_TABLE.print(cx.printer, format, false, false, rows)?;
     Ok(Exit::OK)
 }
 
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rules_that_say_nothing_change_nothing() {
+    fn empty_rules_file_is_rejected() {
         for text in ["", "# nothing yet\n", "~"] {
             assert!(read(text).unwrap_err().contains("contains no rules"), "{text:?}");
         }

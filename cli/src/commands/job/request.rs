@@ -6,27 +6,27 @@ use hoist_docker::{ApiVersion, translate};
 use hoist_proto::{
     spec::{
         ArrayRequest, ContainerSpec, JobCheckpoint, JobLayout, JobRequest, JobResources, JobSpec, JobWarning,
-        MOST_IN_ARRAY, Resources,
+        MAX_ARRAY_JOBS, Resources,
     },
     unit,
 };
 use hoist_toolbox::json;
 
-use super::{batch::Batch, depend, sbatch, service, when::moment};
+use super::{batch::PreparedScript, depend, sbatch, service, when::parse_time_flag};
 use crate::{
     args::job::SubmitFlags,
     failure::Failure,
-    spec::{self, Surroundings},
+    spec::{self, CallerEnvironment},
 };
 
 /// Returns the request for the flags, with the container of their service or with a script.
 pub fn request(
     flags: &SubmitFlags,
     of_service: Option<ContainerSpec>,
-    batch: Option<Batch>,
+    batch: Option<PreparedScript>,
 ) -> Result<JobRequest, Failure> {
     let mut container = match of_service {
-        Some(container) => service::over(container, flags)?,
+        Some(container) => service::apply_flags(container, flags)?,
         None if flags.words.is_empty() => {
             return Err(Failure::usage("a job needs an image, --script or --service")
                 .hint("hoist job submit --help shows examples"));
@@ -39,28 +39,29 @@ pub fn request(
     let mut spec = job_spec(flags, container, each)?;
     spec.batch = batch;
     if is_for_slurm {
-        spec.grace = spec.grace.or(Some(GRACE_OF_SLURM));
+        spec.grace = spec.grace.or(Some(SLURM_KILL_WAIT));
     }
     let array = flags.job.array.as_deref().map(array).transpose()?;
     Ok(JobRequest { spec, array, hold: flags.job.hold, user: flags.job.for_user.clone() })
 }
 
 /// The time between SIGTERM and SIGKILL in Slurm's default configuration.
-const GRACE_OF_SLURM: Duration = Duration::from_secs(30);
+const SLURM_KILL_WAIT: Duration = Duration::from_secs(30);
 
 /// Returns the container for the flags, which are parsed as in `hoist run`.
 pub(super) fn given(flags: &SubmitFlags) -> Result<ContainerSpec, Failure> {
     let mut create = flags.create();
     // The name belongs to the job; the containers of each attempt have other names.
     create.lifecycle.name = None;
-    let config = spec::container(&create, &Surroundings::real())?;
-    let query = translate::create::Query { name: None, platform: create.lifecycle.platform.as_deref() };
+    let config = spec::container(&create, &CallerEnvironment::from_process())?;
+    let query = translate::create::CreateContainerQuery { name: None, platform: create.lifecycle.platform.as_deref() };
     let translated = translate::create::container(query, config, ApiVersion::NEWEST)
         .map_err(|error| Failure::usage(error.message))?;
     Ok(translated.spec)
 }
 
-/// Moves the resources that the queue counts out of the container's, as the scheduler assigns the devices.
+/// Moves the resources that the queue accounts for from the container to the job, because the scheduler assigns the
+/// devices.
 fn take_resources(resources: &mut Resources) -> Result<JobResources, Failure> {
     let mut devices: BTreeMap<String, u32> = BTreeMap::new();
     let mut requests = Vec::new();
@@ -102,7 +103,7 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
     let duration = |text: &str| unit::parse_duration(text).map_err(|error| Failure::usage(format!("--grace: {error}")));
     let named = flags.lifecycle.name.clone().or(job.service.clone());
     let name = named.unwrap_or_else(|| short_name(&container.image));
-    let after = depend::read(&job.after)?;
+    let after = depend::parse_after(&job.after)?;
     Ok(JobSpec {
         name,
         project: job.project.clone(),
@@ -121,8 +122,8 @@ fn job_spec(flags: &SubmitFlags, container: ContainerSpec, each: JobResources) -
         depends: after.jobs,
         depends_on_any: after.any,
         singleton: after.singleton,
-        begin: job.begin.as_deref().map(|text| moment("begin", text)).transpose()?,
-        deadline: job.deadline.as_deref().map(|text| moment("deadline", text)).transpose()?,
+        begin: job.begin.as_deref().map(|text| parse_time_flag("begin", text)).transpose()?,
+        deadline: job.deadline.as_deref().map(|text| parse_time_flag("deadline", text)).transpose()?,
         labels: BTreeMap::new(),
         image: None,
         registry_auth: None,
@@ -191,9 +192,9 @@ fn array(text: &str) -> Result<ArrayRequest, Failure> {
         jobs += u64::from((last - first) / step) + 1;
         ranges.push((first..=last).step_by(step as usize));
     }
-    if jobs > u64::from(MOST_IN_ARRAY) {
+    if jobs > u64::from(MAX_ARRAY_JOBS) {
         return Err(Failure::usage(format!(
-            "--array {text:?} has {jobs} jobs, but an array can have at most {MOST_IN_ARRAY}"
+            "--array {text:?} has {jobs} jobs, but an array can have at most {MAX_ARRAY_JOBS}"
         )));
     }
     let mut indices: Vec<u32> = ranges.into_iter().flatten().collect();
@@ -207,7 +208,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_are_read() {
+    fn array_specs_are_parsed() {
         assert_eq!(array("1-3,7%2").unwrap(), ArrayRequest { indices: vec![1, 2, 3, 7], at_once: 2 });
         assert_eq!(array("0-30:10").unwrap().indices, [0, 10, 20, 30]);
         for wrong in ["", "3-1", "1-x", "1%0", "1-3:0", "0-4000000000", "-1"] {
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_devices_are_counted_and_others_asked_for_as_they_are() {
+    fn simple_device_requests_become_counts_and_others_are_kept() {
         let request = |options: &[(&str, &str)]| hoist_proto::spec::DeviceRequest {
             count: Some(2),
             capabilities: vec![vec!["gpu".into()]],
@@ -227,13 +228,13 @@ mod tests {
         let plain = asked(request(&[])).unwrap();
         assert_eq!((plain.devices["gpu"], plain.requests.len()), (2, 0));
         let typed = asked(request(&[("model", "h100")])).unwrap();
-        assert_eq!((typed.devices.len(), typed.requests[0].what().as_str()), (0, "gpu with model=h100"));
+        assert_eq!((typed.devices.len(), typed.requests[0].describe().as_str()), (0, "gpu with model=h100"));
         let all = hoist_proto::spec::DeviceRequest { count: Some(-1), ..request(&[]) };
         assert!(asked(all).unwrap_err().to_string().contains("cannot request all devices"));
     }
 
     #[test]
-    fn names_are_read() {
+    fn short_name_is_derived_from_image() {
         assert_eq!(short_name("lab.example:5000/vision/trainer:2"), "trainer");
     }
 }

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use super::{
     depend,
-    options::{Does, Takes, find},
+    options::{OptionArity, OptionHandling, find},
     pyxis,
 };
 
 /// Flags that can be repeated.
-const LISTS: [&str; 5] = ["--after", "--constraint", "--env", "--mount", "--volume"];
+const REPEATABLE_FLAGS: [&str; 5] = ["--after", "--constraint", "--env", "--mount", "--volume"];
 
 /// The options of one job.
 #[derive(Debug, Default)]
-pub struct Sbatch {
+pub struct SbatchOptions {
     /// The corresponding flags of `hoist job submit`.
     pub flags: Vec<String>,
     /// Options that were ignored, as they are only hints and have no equivalent.
@@ -23,7 +23,7 @@ pub struct Sbatch {
     pub nodes: Option<u32>,
     pub per_node: Option<u32>,
     pub cpus: Option<u32>,
-    /// In bytes, like the next.
+    /// In bytes, like `per_gpu`.
     pub per_cpu: Option<u64>,
     per_gpu: Option<u64>,
     cpus_per_gpu: Option<u32>,
@@ -58,11 +58,11 @@ pub struct Sbatch {
     pub is_any: bool,
 }
 
-impl Sbatch {
+impl SbatchOptions {
     /// Parses options up to the first other argument, and returns its index.
     ///
     /// # Errors
-    /// For unknown options, and for those that are essential to a job and not supported.
+    /// Returns an error for unknown options, and for unsupported ones that the job cannot run without.
     pub fn take(&mut self, words: &[String]) -> Result<usize, String> {
         self.is_any = true;
         let mut at = 0;
@@ -84,22 +84,24 @@ impl Sbatch {
             let (name, mut value) = split(&word);
             let option = find(&name).ok_or_else(|| format!("unknown option {word}"))?;
             match option.takes {
-                Takes::Value if value.is_none() => {
+                OptionArity::Value if value.is_none() => {
                     value = Some(words.get(at).ok_or_else(|| format!("{word} needs a value"))?.clone());
                     at += 1;
                 }
                 // `-vQ` combines two letters.
-                Takes::Nothing if !word.starts_with("--") => letters = value.take().map(|rest| format!("-{rest}")),
+                OptionArity::Nothing if !word.starts_with("--") => {
+                    letters = value.take().map(|rest| format!("-{rest}"))
+                }
                 _ => {}
             }
             let value = value.unwrap_or_default();
             match option.does {
-                Does::Flag(flag) => self.flags.push(format!("{flag}={value}")),
-                Does::Switch(flag) => self.flags.push(flag.to_owned()),
-                Does::Nothing => {}
-                Does::Advice => self.passed_over.push(format!("--{}", option.name)),
-                Does::Refused(why) => return Err(format!("--{} is not supported: {why}", option.name)),
-                Does::Special => self.special(option.name, &value)?,
+                OptionHandling::Flag(flag) => self.flags.push(format!("{flag}={value}")),
+                OptionHandling::Switch(flag) => self.flags.push(flag.to_owned()),
+                OptionHandling::Nothing => {}
+                OptionHandling::Advice => self.passed_over.push(format!("--{}", option.name)),
+                OptionHandling::Refused(why) => return Err(format!("--{} is not supported: {why}", option.name)),
+                OptionHandling::Special => self.special(option.name, &value)?,
             }
         }
         Ok(at)
@@ -149,7 +151,8 @@ impl Sbatch {
             }
             "dependency" => {
                 self.flags.retain(|flag| !flag.starts_with("--after="));
-                self.flags.extend(depend::of_slurm(value)?.into_iter().map(|after| format!("--after={after}")));
+                self.flags
+                    .extend(depend::from_slurm_dependency(value)?.into_iter().map(|after| format!("--after={after}")));
             }
             "nice" => {
                 // Slurm's priorities are in the thousands, so 100 of them are one step here. 100 is also its default
@@ -273,11 +276,11 @@ impl Sbatch {
         self.tasks.unwrap_or_else(|| self.containers().saturating_mul(self.per_node.unwrap_or(1)))
     }
 
-    /// Completes the flags after the last option: resources per task and per processor are converted to those of each
-    /// container.
+    /// Completes the flags after the last option: per-task and per-CPU resources are converted to per-container
+    /// resources.
     ///
     /// # Errors
-    /// For numbers that do not fit together.
+    /// Returns an error if the counts are inconsistent.
     pub fn finish(&mut self) -> Result<(), String> {
         let containers = self.containers();
         let each = self.all_tasks().div_ceil(containers);
@@ -319,7 +322,7 @@ impl Sbatch {
     /// Returns the flags so far that are not lists, which replace those from earlier sources.
     pub fn single_values(mut self) -> Vec<String> {
         self.keep_last();
-        self.flags.retain(|flag| !LISTS.contains(&flag.split('=').next().unwrap_or_default()));
+        self.flags.retain(|flag| !REPEATABLE_FLAGS.contains(&flag.split('=').next().unwrap_or_default()));
         self.flags
     }
 
@@ -330,7 +333,7 @@ impl Sbatch {
         let mut kept: Vec<String> = Vec::new();
         for flag in std::mem::take(&mut self.flags).into_iter().rev() {
             let name = name(&flag);
-            if LISTS.contains(&name.as_str()) || !seen.contains(&name) {
+            if REPEATABLE_FLAGS.contains(&name.as_str()) || !seen.contains(&name) {
                 kept.push(flag);
             }
             seen.push(name);
@@ -446,8 +449,8 @@ pub fn time(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
-    fn read(lines: &[&str]) -> Result<Sbatch, String> {
-        let mut sbatch = Sbatch::default();
+    fn read(lines: &[&str]) -> Result<SbatchOptions, String> {
+        let mut sbatch = SbatchOptions::default();
         for line in lines {
             let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
             if sbatch.take(&words)? < words.len() {
@@ -463,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn options_become_flags() {
+    fn sbatch_options_are_converted_to_job_flags() {
         let lines = ["-J resnet -t 1-12", "--gres=gpu:h100:2 --mem=64G -c8", "--dependency=afterok:12:13,afterany:14"];
         let expected = "--name=resnet --time=129600s --gpus=\"count=2\",\"options=model=h100\" --memory=68719476736b \
                         --after=success:12 --after=success:13 --after=end:14 --cpus=8";
@@ -507,14 +510,14 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_passed_over() {
+    fn scheduler_hints_are_ignored() {
         let sbatch = read(&["--mail-type END --quiet -vQ -o out --signal=B:USR1@300"]).unwrap();
         assert_eq!((sbatch.passed_over.as_slice(), sbatch.warns_script), (&["--mail-type".to_owned()][..], true));
         assert_eq!((sbatch.output.as_deref(), sbatch.quiet), (Some("out"), true));
     }
 
     #[test]
-    fn times_are_read_as_slurm_has_them() {
+    fn slurm_time_formats_are_parsed() {
         let seconds = |text| time(text).map(|time| time.as_secs());
         assert_eq!(
             ["90", "90:30", "4:00:00", "1-12", "1-0:30", "UNLIMITED"].map(seconds),

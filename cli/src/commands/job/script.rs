@@ -3,40 +3,40 @@
 
 use clap::Parser;
 
-use super::{sbatch::Sbatch, steps};
+use super::{sbatch::SbatchOptions, steps};
 use crate::{
-    args::{job::SubmitFlags, merge::Over},
+    args::{job::SubmitFlags, merge::MergeFlags},
     failure::Failure,
-    spec::Surroundings,
+    spec::CallerEnvironment,
 };
 
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
-struct Lines {
+struct DirectiveParser {
     #[command(flatten)]
     flags: SubmitFlags,
 }
 
 /// A script with its options.
 #[derive(Debug)]
-pub struct Script {
+pub struct JobScript {
     /// The file's name, without its directory.
     pub name: String,
     /// The text with `\n` as line ends. In an unknown encoding it is unchanged.
     pub text: Vec<u8>,
     pub flags: SubmitFlags,
-    pub slurm: Sbatch,
+    pub slurm: SbatchOptions,
 }
 
 /// The maximum size of a script in bytes, as in Slurm.
-const LONGEST: usize = 4 << 20;
+const MAX_SCRIPT_BYTES: usize = 4 << 20;
 
 /// Parses a script. `typed` contains options of `sbatch` that take precedence over the script's.
 ///
 /// # Errors
 /// For invalid options, with their line.
-pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<Script, Failure> {
-    if bytes.len() > LONGEST {
+pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<JobScript, Failure> {
+    if bytes.len() > MAX_SCRIPT_BYTES {
         return Err(Failure::usage(format!("{name} has {} bytes, but a script can have at most 4 MiB", bytes.len())));
     }
     // Text in an unknown encoding still runs, as only its options must be readable.
@@ -50,7 +50,7 @@ pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<Script, Fail
         text.clone().into_bytes()
     };
     let mut words = Vec::new();
-    let mut slurm = Sbatch::default();
+    let mut slurm = SbatchOptions::default();
     // Comments after the first command do not count: the script may contain the text of another one.
     let options = text.lines().enumerate().take_while(|(_, line)| line.trim().is_empty() || line.starts_with('#'));
     for (index, line) in options {
@@ -69,7 +69,7 @@ pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<Script, Fail
         let Some(rest) = of("#HOIST") else { continue };
         let more = hoist_compose::words::split(rest).map_err(|error| at(&error))?;
         // Parse each line separately first, so that an error names its line.
-        match Lines::try_parse_from(&more) {
+        match DirectiveParser::try_parse_from(&more) {
             Ok(one) => {
                 if let Some(word) = one.flags.words.first() {
                     return Err(at(&format!("{word:?} is not a flag; to set the image, use --image IMAGE")));
@@ -88,18 +88,18 @@ pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<Script, Fail
         slurm.take(typed).map_err(Failure::usage)?;
     }
     let has_image = [&slurm.flags, &words].into_iter().flatten().any(|flag| flag.split('=').next() == Some("--image"));
-    steps::adopt(&text, has_image, &mut slurm, &Surroundings::real())
+    steps::adopt(&text, has_image, &mut slurm, &CallerEnvironment::from_process())
         .map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     slurm.finish().map_err(|error| Failure::usage(format!("{name}: {error}")))?;
     let mut flags = parse(name, &slurm.flags)?;
     flags.over(parse(name, &words)?);
     if !typed.is_empty() {
-        let mut last = Sbatch::default();
+        let mut last = SbatchOptions::default();
         last.take(typed).map_err(Failure::usage)?;
         flags.over(parse("the command line", &last.single_values())?);
     }
     let name = name.rsplit('/').next().unwrap_or(name).to_owned();
-    Ok(Script { name, text: bytes, flags, slurm })
+    Ok(JobScript { name, text: bytes, flags, slurm })
 }
 
 /// Removes a comment from the end of a line, but not within quotes.
@@ -123,7 +123,7 @@ fn without_comment(line: &str) -> &str {
 /// # Errors
 /// For unknown or invalid flags.
 pub fn parse(name: &str, words: &[String]) -> Result<SubmitFlags, Failure> {
-    let read = Lines::try_parse_from(words).map(|lines| lines.flags);
+    let read = DirectiveParser::try_parse_from(words).map(|lines| lines.flags);
     read.map_err(|error| {
         let text = error.to_string();
         Failure::usage(format!("{name}: {}", text.trim_start_matches("error: ").lines().next().unwrap_or_default()))
@@ -134,15 +134,15 @@ pub fn parse(name: &str, words: &[String]) -> Result<SubmitFlags, Failure> {
 mod tests {
     use super::*;
 
-    fn script(name: &str, text: &str) -> Result<Script, Failure> {
+    fn script(name: &str, text: &str) -> Result<JobScript, Failure> {
         read(name, text.as_bytes().to_vec(), &[])
     }
 
     #[test]
-    fn first_comments_are_flags_and_all_of_it_runs() {
+    fn leading_comments_set_flags_and_script_text_is_kept() {
         let text =
             "#!/bin/bash\n#HOIST --image trainer --gpus 2\n\n#HOIST --time '2h'\n#HOISTED\necho hi\n#HOIST --nosuch\n";
-        let Script { flags, text: runs, name, .. } = script("dir/a.sh", text).unwrap();
+        let JobScript { flags, text: runs, name, .. } = script("dir/a.sh", text).unwrap();
         assert_eq!((flags.job.image.as_deref(), flags.job.time.as_deref()), (Some("trainer"), Some("2h")));
         assert_eq!((runs.as_slice(), name.as_str()), (text.as_bytes(), "a.sh"));
         // Windows line ends are converted, and text in another encoding is unchanged.
@@ -153,10 +153,10 @@ mod tests {
     }
 
     #[test]
-    fn lines_for_slurm_count_and_what_is_typed_goes_over_them() {
+    fn command_line_overrides_sbatch_directives() {
         let text =
             "#!/bin/bash\n#SBATCH -J net --time=4:00:00 -o out # where\n#HOIST --image trainer --time 2h\necho\n";
-        let Script { flags, slurm, .. } = script("a.sh", text).unwrap();
+        let JobScript { flags, slurm, .. } = script("a.sh", text).unwrap();
         assert_eq!((flags.lifecycle.name.as_deref(), flags.job.time.as_deref()), (Some("net"), Some("2h")));
         assert_eq!(slurm.output.as_deref(), Some("out"));
         let typed = ["--job-name=other".to_owned(), "-n3".to_owned()];
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_line_is_named() {
+    fn invalid_directive_error_includes_its_line() {
         let error = script("a.sh", "#!/bin/sh\n#HOIST --gpu 2\n").unwrap_err();
         assert!(error.message.starts_with("a.sh:2: "), "{}", error.message);
         let error = script("a.sh", "#HOIST trainer\n").unwrap_err();

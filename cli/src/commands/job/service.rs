@@ -19,15 +19,15 @@ use crate::{
 };
 
 /// The key of a service with the job's flags, by their long names.
-const KEY: &str = "x-hoist-job";
+const JOB_EXTENSION_KEY: &str = "x-hoist-job";
 /// Flags that select what to run, which the service already defines.
-const ORIGIN: [&str; 4] = ["script", "image", "service", "file"];
+const SOURCE_FLAGS: [&str; 4] = ["script", "image", "service", "file"];
 /// Lists that are replaced as a whole, because the user sets them with a single value.
-const ONE_VALUE: [&str; 3] = ["entrypoint", "command", "device_requests"];
+const REPLACED_LIST_FIELDS: [&str; 3] = ["entrypoint", "command", "device_requests"];
 
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true)]
-struct Keys {
+struct JobExtensionParser {
     #[command(flatten)]
     job: JobFlags,
 }
@@ -41,8 +41,9 @@ pub fn read(cx: &Context, files: &[PathBuf], name: &str) -> Result<(JobFlags, Co
     let project = compose::load(cx, &args)?;
     let project = project.with_targets_enabled(&[name.to_owned()]).map_err(|error| Failure::from_error(&error))?;
     let service = project.services.get(name);
-    let keys = service.and_then(|service| service.extensions.get(KEY)).map_or(Ok(JobFlags::default()), flags);
-    let keys = keys.map_err(|why| Failure::usage(format!("service {name:?}: {KEY}: {why}")))?;
+    let keys =
+        service.and_then(|service| service.extensions.get(JOB_EXTENSION_KEY)).map_or(Ok(JobFlags::default()), flags);
+    let keys = keys.map_err(|why| Failure::usage(format!("service {name:?}: {JOB_EXTENSION_KEY}: {why}")))?;
     Ok((keys, container(&project, name)?))
 }
 
@@ -66,7 +67,7 @@ fn flags(value: &Value) -> Result<JobFlags, String> {
     let Value::Object(keys) = value else { return Err(format!("expected flags with their values, not {value}")) };
     let mut words = Vec::new();
     for (key, value) in keys {
-        if ORIGIN.contains(&key.as_str()) {
+        if SOURCE_FLAGS.contains(&key.as_str()) {
             return Err(format!("{key} cannot be set for a service, which already defines what to run"));
         }
         let values = if let Value::Array(values) = value { values.iter().collect() } else { vec![value] };
@@ -82,7 +83,7 @@ fn flags(value: &Value) -> Result<JobFlags, String> {
             }
         }
     }
-    Keys::try_parse_from(&words).map(|keys| keys.job).map_err(|error| {
+    JobExtensionParser::try_parse_from(&words).map(|keys| keys.job).map_err(|error| {
         let of = |kind| error.get(kind).map(|value| value.to_string().trim_start_matches("--").to_owned());
         match (error.kind(), of(ContextKind::InvalidArg)) {
             (clap::error::ErrorKind::UnknownArgument, Some(key)) => {
@@ -100,7 +101,7 @@ fn flags(value: &Value) -> Result<JobFlags, String> {
 ///
 /// # Errors
 /// Returns an error if the flags are invalid.
-pub fn over(mut container: ContainerSpec, typed: &SubmitFlags) -> Result<ContainerSpec, Failure> {
+pub fn apply_flags(mut container: ContainerSpec, typed: &SubmitFlags) -> Result<ContainerSpec, Failure> {
     if !typed.words.is_empty() {
         container.command = Some(typed.words.clone());
     }
@@ -111,12 +112,12 @@ pub fn over(mut container: ContainerSpec, typed: &SubmitFlags) -> Result<Contain
     container.ulimits.retain(|limit| typed.ulimits.iter().all(|new| new.name != limit.name));
     let json = |spec: &ContainerSpec| json::to_value(&spec).map_err(|error| Failure::from_error(&error));
     let mut merged = json(&container)?;
-    lay_over(&mut merged, &json(&plain)?, json(&typed)?);
+    merge_overrides(&mut merged, &json(&plain)?, json(&typed)?);
     json::from_value(&merged).map_err(|error| Failure::from_error(&error))
 }
 
 /// Applies the values in `typed` that differ from the defaults in `plain`.
-fn lay_over(base: &mut Value, plain: &Value, typed: Value) {
+fn merge_overrides(base: &mut Value, plain: &Value, typed: Value) {
     let (Value::Object(base), Value::Object(typed)) = (base, typed) else { return };
     for (key, typed) in typed {
         let plain = plain.get(&key).unwrap_or(&Value::Null);
@@ -129,14 +130,16 @@ fn lay_over(base: &mut Value, plain: &Value, typed: Value) {
         };
         match (base, typed) {
             (base @ Value::Object(_), typed) if ["resources", "security", "namespaces"].contains(&key.as_str()) => {
-                lay_over(base, plain, typed);
+                merge_overrides(base, plain, typed);
             }
             (Value::Object(base), Value::Object(typed))
                 if ["labels", "annotations", "sysctls", "storage_options"].contains(&key.as_str()) =>
             {
                 base.extend(typed);
             }
-            (Value::Array(base), Value::Array(typed)) if !ONE_VALUE.contains(&key.as_str()) => base.extend(typed),
+            (Value::Array(base), Value::Array(typed)) if !REPLACED_LIST_FIELDS.contains(&key.as_str()) => {
+                base.extend(typed)
+            }
             (base, typed) => *base = typed,
         }
     }
@@ -149,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_flags() {
+    fn extension_keys_are_parsed_as_job_flags() {
         let job =
             flags(&json!({"priority": -5, "time": "4h", "checkpoint": true, "hold": false, "after": [12, "end:13"]}));
         let job = job.unwrap();
@@ -170,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_is_typed_goes_over_the_service() {
+    fn command_line_flags_override_the_service() {
         let container = ContainerSpec {
             image: "trainer".into(),
             command: Some(vec!["train".into()]),
@@ -183,11 +186,11 @@ mod tests {
         let typed = |words: &[&str]| {
             #[derive(Parser)]
             #[command(no_binary_name = true, disable_help_flag = true)]
-            struct Line {
+            struct TestCommandLine {
                 #[command(flatten)]
                 flags: SubmitFlags,
             }
-            over(container.clone(), &Line::try_parse_from(words).unwrap().flags).unwrap()
+            apply_flags(container.clone(), &TestCommandLine::try_parse_from(words).unwrap().flags).unwrap()
         };
         assert_eq!(typed(&[]), container);
         let flags = ["--cap-add", "NET_ADMIN", "--memory", "1g", "--label", "b=2", "--network", "host", "-e", "B=2"];

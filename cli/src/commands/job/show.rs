@@ -8,30 +8,31 @@ use hoist_proto::{
 use hoist_toolbox::json;
 
 use super::{
-    called,
-    ls::{HEADINGS, row, wants},
+    jobs_named,
+    ls::{JOB_HEADINGS, describe_resources, row},
     slurm,
 };
 use crate::{
-    Context, Exit, Outcome,
-    args::job::ShowArgs,
+    CommandResult, Context, Exit,
+    args::job::JobShowArgs,
     failure::Failure,
-    format::{List, time},
+    format::{ListLayout, time},
 };
 
-const LIST: List<'_> = List { headings: HEADINGS, columns: "{{.Job}}", quiet: "{{.Job}}", may_cut: &[] };
+const JOB_SHOW_TABLE: ListLayout<'_> =
+    ListLayout { headings: JOB_HEADINGS, columns: "{{.Job}}", quiet: "{{.Job}}", may_cut: &[] };
 
-/// Shows jobs, as text for people or in the given format.
-pub async fn run(cx: &Context, args: ShowArgs) -> Outcome {
+/// Shows jobs, as human-readable text or in the given format.
+pub async fn run(cx: &Context, args: JobShowArgs) -> CommandResult {
     let mut jobs = Vec::new();
     for name in &args.jobs {
-        jobs.extend(called(cx, name).await?);
+        jobs.extend(jobs_named(cx, name).await?);
     }
     match args.format.as_deref() {
         Some("json") => cx.printer.line(json::to_string_pretty(&jobs).map_err(|e| Failure::from_error(&e))?)?,
         Some(format) => {
             let rows = jobs.iter().map(|job| row(job, Timestamp::now())).collect();
-            LIST.print(cx.printer, Some(format), false, true, rows)?;
+            JOB_SHOW_TABLE.print(cx.printer, Some(format), false, true, rows)?;
         }
         None => {
             let texts: Vec<String> = jobs.iter().map(text).collect();
@@ -61,7 +62,7 @@ fn text(job: &Job) -> String {
     optional("Image", Some(job.spec.container.image.clone()));
     optional("Command", Some(slurm::command(job)));
     optional("Tasks", Some(job.spec.tasks.to_string()));
-    optional("Each has", Some(wants(job)));
+    optional("Each has", Some(describe_resources(job)));
     optional("Time limit", job.spec.time_limit.map(unit::format_duration));
     optional(
         "Warning",

@@ -1,43 +1,44 @@
 //! Finds the container in the `srun` lines of a script, where scripts for pyxis usually name it.
 //!
-//! A job has one container, which must be known before the script runs. So the script is read, not run: values can use
-//! variables that it assigns, and those of the submitting shell. Whatever this misses or gets wrong, `srun` refuses
-//! inside the job.
+//! A job has one container, which must be known before the script runs. The script is therefore parsed, not executed:
+//! values can use variables that it assigns, and those of the submitting shell. If this misses or misreads an option,
+//! `srun` rejects it inside the job.
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::sbatch::Sbatch;
-use crate::spec::Surroundings;
+use super::sbatch::SbatchOptions;
+use crate::spec::CallerEnvironment;
 
-const IMAGE: &str = "--container-image";
-const MOUNTS: &str = "--container-mounts";
-const HOME: &str = "--container-mount-home";
+const IMAGE_OPTION: &str = "--container-image";
+const MOUNTS_OPTION: &str = "--container-mounts";
+const MOUNT_HOME_OPTION: &str = "--container-mount-home";
 
 /// Adds the image and the mounts of a script's steps to its options. `has_image` tells whether these name an image.
 ///
 /// # Errors
 /// If the steps need different containers, or a value is invalid.
-pub fn adopt(text: &str, has_image: bool, slurm: &mut Sbatch, around: &Surroundings) -> Result<(), String> {
+pub fn adopt(text: &str, has_image: bool, slurm: &mut SbatchOptions, around: &CallerEnvironment) -> Result<(), String> {
     if !text.contains("srun") || !text.contains("--container-") {
         return Ok(());
     }
     let here = around.absolute(Path::new(slurm.chdir.as_deref().unwrap_or("."))).display().to_string();
     let submitted_in = around.absolute(Path::new(".")).display().to_string();
     let known = [("PWD".to_owned(), Some(here.clone())), ("SLURM_SUBMIT_DIR".to_owned(), Some(submitted_in))];
-    let mut shell = Shell { around, assigned: known.into(), used_home: false };
+    let mut shell = ShellVariables { around, assigned: known.into(), used_home: false };
     let (mut images, mut mounts, mut options) = (Vec::new(), Vec::new(), Vec::new());
     for line in text.replace("\\\n", " ").lines().map(str::trim).filter(|line| !line.starts_with('#')) {
         shell.assign(line);
-        images.extend(shell.values(line, IMAGE));
-        mounts.extend(shell.values(line, MOUNTS).iter().flat_map(|list| list.split(',').map(str::to_owned)));
-        options.extend(line.contains(HOME).then(|| HOME.to_owned()));
+        images.extend(shell.values(line, IMAGE_OPTION));
+        mounts.extend(shell.values(line, MOUNTS_OPTION).iter().flat_map(|list| list.split(',').map(str::to_owned)));
+        options.extend(line.contains(MOUNT_HOME_OPTION).then(|| MOUNT_HOME_OPTION.to_owned()));
     }
     images.dedup();
     match (has_image, &images[..]) {
         (true, _) | (false, []) => {}
         (false, [image]) => {
-            options.push(format!("{IMAGE}={image}"));
-            // Written to run outside of a container, such a script expects its own directory, not the image's.
+            options.push(format!("{IMAGE_OPTION}={image}"));
+            // Such a script was written to run outside a container, so it expects its own working directory, not the
+            // image's.
             slurm.chdir.get_or_insert(here);
         }
         (false, [one, other, ..]) => {
@@ -53,26 +54,26 @@ pub fn adopt(text: &str, has_image: bool, slurm: &mut Sbatch, around: &Surroundi
             Some(other) if *other == mount => {}
             Some(other) => {
                 return Err(format!(
-                    "{MOUNTS} has {other} and {mount}, but all steps share the job's mounts; use two targets"
+                    "{MOUNTS_OPTION} has {other} and {mount}, but all steps share the job's mounts; use two targets"
                 ));
             }
             None => {
-                options.push(format!("{MOUNTS}={mount}"));
+                options.push(format!("{MOUNTS_OPTION}={mount}"));
                 all.push(mount);
             }
         }
     }
     if !options.is_empty() {
         slurm.take(&options)?;
-        // The script must arrive at the same paths when it runs.
+        // The script must compute the same paths when it runs.
         slurm.flags.extend(around.var("HOME").filter(|_| shell.used_home).map(|home| format!("--env=HOME={home}")));
     }
     Ok(())
 }
 
 /// The variables at a line of the script.
-struct Shell<'a> {
-    around: &'a Surroundings,
+struct ShellVariables<'a> {
+    around: &'a CallerEnvironment,
     /// `None` for a value that is only known when the script runs.
     assigned: BTreeMap<String, Option<String>>,
     used_home: bool,
@@ -82,7 +83,7 @@ fn name_at(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
 }
 
-impl Shell<'_> {
+impl ShellVariables<'_> {
     /// Follows `NAME=value`, `export NAME=value` and `: "${NAME:=value}"`.
     fn assign(&mut self, line: &str) {
         if let Some(rest) = line.strip_prefix(": ") {
@@ -108,7 +109,7 @@ impl Shell<'_> {
 
     fn variable(&mut self, name: &str) -> Option<String> {
         self.used_home |= name == "HOME";
-        // Those of a job in which this one is submitted have other values in the new one.
+        // Variables of an enclosing job will have different values in the new job.
         let of_shell = || self.around.var(name).filter(|_| !name.starts_with("SLURM_"));
         self.assigned.get(name).cloned().unwrap_or_else(of_shell)
     }
@@ -124,7 +125,7 @@ impl Shell<'_> {
             match c {
                 _ if quote == Some(c) => quote = None,
                 _ if quote == Some('\'') => word.push(c),
-                // A single quotation mark closes a text in which the option stands.
+                // An unmatched quote closes the string that contains the option.
                 '"' | '\'' if quote.is_none() && !text.contains(c) => break,
                 '"' | '\'' if quote.is_none() => quote = Some(c),
                 '$' => word.push_str(&self.expansion(&mut text)?),
@@ -136,7 +137,7 @@ impl Shell<'_> {
         Some(word).filter(|word| !word.is_empty())
     }
 
-    /// Expands what follows a dollar sign, and moves the text behind it.
+    /// Expands what follows a dollar sign, and advances `text` past it.
     fn expansion(&mut self, text: &mut &str) -> Option<String> {
         if let Some(rest) = text.strip_prefix("(pwd)") {
             *text = rest;
@@ -171,14 +172,14 @@ mod tests {
     use super::*;
 
     fn flags(text: &str, has_image: bool) -> Result<String, String> {
-        let mut slurm = Sbatch::default();
-        adopt(text, has_image, &mut slurm, &Surroundings::of(&[("HOME", "/h"), ("TAG", "2")], "/here"))?;
+        let mut slurm = SbatchOptions::default();
+        adopt(text, has_image, &mut slurm, &CallerEnvironment::for_test(&[("HOME", "/h"), ("TAG", "2")], "/here"))?;
         let others = slurm.flags.iter().filter(|flag| !flag.starts_with("--mount")).cloned();
         Ok(others.chain(slurm.mounts.clone()).collect::<Vec<_>>().join(" "))
     }
 
     #[test]
-    fn containers_are_found_as_people_write_them() {
+    fn container_options_are_found_in_typical_srun_lines() {
         for (text, wanted) in [
             (
                 "srun -l \\\n --container-image=r.io#a/b:1 \\\n --container-mounts /a:/b,/c x",

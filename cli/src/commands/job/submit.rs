@@ -1,20 +1,20 @@
 //! `hoist job submit` and `hoist job run`
 
-use hoist_proto::spec::{Job, Submitted};
+use hoist_proto::spec::{Job, SubmittedJob};
 
 use super::{
-    change::ended,
-    flags::{Resolved, resolve},
+    change::job_exit_code,
+    flags::{ResolvedJobFlags, resolve},
     follow, forward,
-    forward::Forward,
+    forward::PortForward,
     path,
-    together::{Options, follow_all},
+    together::{TaskLogOptions, follow_all},
 };
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::{
         container::{AttachArgs, LogsArgs},
-        job::{RunArgs, SubmitArgs},
+        job::{JobRunArgs, SubmitArgs},
     },
     commands::container,
     credentials,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Submits a job and prints its number.
-pub async fn submit(cx: &Context, args: SubmitArgs) -> Outcome {
+pub async fn submit(cx: &Context, args: SubmitArgs) -> CommandResult {
     let resolved = resolve(cx, args.submit)?;
     let job = resolved.flags.job.clone();
     let request = resolved.request(cx).await?;
@@ -36,15 +36,15 @@ pub async fn submit(cx: &Context, args: SubmitArgs) -> Outcome {
 }
 
 /// Sends a request to the queue.
-pub async fn send(cx: &Context, request: &hoist_proto::spec::JobRequest) -> Result<Submitted, Failure> {
+pub async fn send(cx: &Context, request: &hoist_proto::spec::JobRequest) -> Result<SubmittedJob, Failure> {
     let auth = credentials::header_for(cx, &request.spec.container.image)?;
     let asked = cx.client.post("/hoist/v1/jobs").header_opt("x-registry-auth", auth).json(request)?;
-    let answer = asked.read::<Submitted>().await;
+    let answer = asked.read::<SubmittedJob>().await;
     answer.map_err(|error| Failure::from(error).code(Failure::USAGE))
 }
 
-/// How long to wait for a job's end after its container has ended.
-const ENDS: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long to wait for a job to finish after its container has exited.
+const JOB_FINISH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Returns the options for all output of a container, until it ends.
 fn all_of(container: String) -> LogsArgs {
@@ -60,13 +60,13 @@ fn all_of(container: String) -> LogsArgs {
 }
 
 /// Submits a job, shows its output and exits with its exit code. An interrupt cancels the job.
-pub async fn run(cx: &Context, args: RunArgs) -> Outcome {
+pub async fn run(cx: &Context, args: JobRunArgs) -> CommandResult {
     let resolved = resolve(cx, args.submit)?;
     follow_new(cx, resolved).await
 }
 
-/// Does the same for a job whose flags are already resolved.
-pub async fn follow_new(cx: &Context, mut resolved: Resolved) -> Outcome {
+/// Submits and follows a job whose flags are already resolved.
+pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags) -> CommandResult {
     let flags = &mut resolved.flags;
     for (given, flag) in [(flags.job.array.is_some(), "--array"), (flags.job.cron.is_some(), "--cron")] {
         if given {
@@ -76,7 +76,7 @@ pub async fn follow_new(cx: &Context, mut resolved: Resolved) -> Outcome {
         }
     }
     // Published ports are forwarded to this machine, wherever the job runs.
-    let forwards = flags.network.publish.iter().map(|port| Forward::parse(port)).collect::<Result<Vec<_>, _>>()?;
+    let forwards = flags.network.publish.iter().map(|port| PortForward::parse(port)).collect::<Result<Vec<_>, _>>()?;
     flags.network.publish.clear();
     let request = resolved.request(cx).await?;
     let container = &request.spec.container;
@@ -99,14 +99,14 @@ pub async fn follow_new(cx: &Context, mut resolved: Resolved) -> Outcome {
                 // If the container has ended meanwhile, the job's end is reported soon, and only its output remains to
                 // be shown.
                 let path = format!("{}/wait", path(&job));
-                let ended = tokio::time::timeout(ENDS, cx.client.post(path).read::<Vec<Job>>()).await;
+                let ended = tokio::time::timeout(JOB_FINISH_TIMEOUT, cx.client.post(path).read::<Vec<Job>>()).await;
                 if !matches!(ended, Ok(Ok(_))) {
                     return Err(failure);
                 }
                 container::logs::run(cx, all_of(container)).await?;
             }
         } else if several {
-            follow_all(cx, &job, &Options { tail: "all".into(), timestamps: false }).await?;
+            follow_all(cx, &job, &TaskLogOptions { tail: "all".into(), timestamps: false }).await?;
         } else {
             container::logs::run(cx, all_of(container)).await?;
         }
@@ -124,5 +124,5 @@ pub async fn follow_new(cx: &Context, mut resolved: Resolved) -> Outcome {
     if !last.status.reason.is_empty() {
         cx.printer.say(format!("job {job} {}: {}", last.status.state, last.status.reason));
     }
-    Ok(ended(last))
+    Ok(job_exit_code(last))
 }

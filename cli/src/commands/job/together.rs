@@ -7,32 +7,32 @@ use hoist_proto::spec::Task;
 use http_body_util::BodyExt;
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::follow::{LOOK, tasks};
+use super::follow::{START_POLL_INTERVAL, tasks};
 use crate::{
     Context,
     client::{Client, path_segment},
-    commands::compose::Lines,
+    commands::compose::LineSplitter,
     failure::Failure,
-    stream::{Arrival, Wire},
+    stream::{IncomingMessage, SessionProtocol},
 };
 
 /// Options for the output.
 #[derive(Debug, Clone)]
-pub struct Options {
+pub struct TaskLogOptions {
     pub tail: String,
     pub timestamps: bool,
 }
 
 /// A line, and whether it was written to standard error.
-struct Said {
+struct TaskLogLine {
     label: String,
     line: Vec<u8>,
     err: bool,
 }
 
 /// Follows all tasks until they have ended, including those that start later.
-pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<(), Failure> {
-    let (to, mut from) = mpsc::channel::<Said>(256);
+pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Result<(), Failure> {
+    let (to, mut from) = mpsc::channel::<TaskLogLine>(256);
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
     let mut labels: BTreeMap<String, String> = BTreeMap::new();
     let mut complete = false;
@@ -61,7 +61,7 @@ pub async fn follow_all(cx: &Context, job: &str, options: &Options) -> Result<()
             biased;
             Some(said) = from.recv() => show(cx, &said, width)?,
             Some(done) = readers.join_next() => done.map_err(|error| Failure::from_error(&error))??,
-            () = tokio::time::sleep(LOOK), if !complete => {}
+            () = tokio::time::sleep(START_POLL_INTERVAL), if !complete => {}
         }
     }
 }
@@ -78,7 +78,7 @@ pub fn label(task: &Task, all: &[Task]) -> String {
     }
 }
 
-fn show(cx: &Context, said: &Said, width: usize) -> Result<(), Failure> {
+fn show(cx: &Context, said: &TaskLogLine, width: usize) -> Result<(), Failure> {
     let mut out = format!("{:>width$}: ", said.label).into_bytes();
     out.extend_from_slice(&said.line);
     out.push(b'\n');
@@ -89,8 +89,8 @@ async fn read(
     client: &Client,
     container: &str,
     label: String,
-    options: &Options,
-    to: &mpsc::Sender<Said>,
+    options: &TaskLogOptions,
+    to: &mpsc::Sender<TaskLogLine>,
 ) -> Result<(), Failure> {
     let response = client
         .get(format!("/containers/{}/logs", path_segment(container)))
@@ -103,29 +103,29 @@ async fn read(
         .await?;
     let kind = response.headers().get(http::header::CONTENT_TYPE);
     let multiplexed = kind.is_none_or(|kind| kind.as_bytes() != b"application/vnd.docker.raw-stream");
-    let wire = Wire::Container { id: String::new(), multiplexed };
+    let wire = SessionProtocol::Container { id: String::new(), multiplexed };
     let mut body = response.into_body();
     let mut buffer = BytesMut::new();
     // Standard output and standard error can each have an incomplete line.
-    let mut unfinished = [Lines::default(), Lines::default()];
+    let mut unfinished = [LineSplitter::default(), LineSplitter::default()];
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| Failure::from_error(&error))?;
         buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         while let Some(arrival) = wire.take(&mut buffer).map_err(|_| Failure::new("the daemon sent invalid data"))? {
             let (bytes, err) = match arrival {
-                Arrival::Stdout(bytes) => (bytes, false),
-                Arrival::Stderr(bytes) => (bytes, true),
-                Arrival::Event(_) => continue,
+                IncomingMessage::Stdout(bytes) => (bytes, false),
+                IncomingMessage::Stderr(bytes) => (bytes, true),
+                IncomingMessage::Event(_) => continue,
             };
             for line in unfinished[usize::from(err)].push(&bytes) {
                 // This fails only if the receiver has ended, and then this task ends too.
-                let _ = to.send(Said { label: label.clone(), line, err }).await;
+                let _ = to.send(TaskLogLine { label: label.clone(), line, err }).await;
             }
         }
     }
     for (err, lines) in [false, true].into_iter().zip(&mut unfinished) {
         if let Some(line) = lines.finish() {
-            let _ = to.send(Said { label: label.clone(), line, err }).await;
+            let _ = to.send(TaskLogLine { label: label.clone(), line, err }).await;
         }
     }
     Ok(())

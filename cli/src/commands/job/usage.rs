@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use hoist_proto::spec::{DeviceUse, UsageRow};
+use hoist_proto::spec::{DeviceUsageTotals, UsageRow};
 
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::job::UsageArgs,
     failure::Failure,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
 #[derive(Default)]
-struct Sum {
+struct UsageTotals {
     jobs: u64,
     device_millis: u64,
     cpu_millis: u64,
-    used: DeviceUse,
+    used: DeviceUsageTotals,
 }
 
-impl Sum {
+impl UsageTotals {
     /// Returns the share of device time in which the devices were idle, in percent, or nothing without measurements.
     fn idle(&self) -> String {
         self.used.idle_percent().map(|percent| format!("{percent:.1}")).unwrap_or_default()
@@ -27,17 +27,17 @@ impl Sum {
 
     /// Returns the energy in kWh.
     fn energy(&self) -> f64 {
-        self.used.energy_millijoules as f64 / KWH
+        self.used.energy_millijoules as f64 / MILLIJOULES_PER_KWH
     }
 }
 
 /// Millijoules in a kWh.
-const KWH: f64 = 3_600_000_000.0;
+const MILLIJOULES_PER_KWH: f64 = 3_600_000_000.0;
 
-const HOUR: f64 = 3_600_000.0;
+const MILLIS_PER_HOUR: f64 = 3_600_000.0;
 
 /// Shows device and CPU hours.
-pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
+pub async fn usage(cx: &Context, args: UsageArgs) -> CommandResult {
     for (flag, day) in [("since", &args.since), ("until", &args.until)] {
         if let Some(text) = day
             && text.parse::<jiff::civil::Date>().is_err()
@@ -46,7 +46,7 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
         }
     }
     let rows: Vec<UsageRow> = cx.client.get("/hoist/v1/usage").read().await?;
-    let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
+    let mut sums: BTreeMap<String, UsageTotals> = BTreeMap::new();
     let within = |row: &&UsageRow| {
         args.since.as_ref().is_none_or(|since| row.day >= *since) && args.until.as_ref().is_none_or(|u| row.day <= *u)
     };
@@ -66,13 +66,13 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
     if args.format.as_deref() == Some("csv") {
         cx.printer.line(format!("{},jobs,device_hours,cpu_hours,idle_percent,energy_kwh", args.by))?;
         for (key, sum) in &sums {
-            let (devices, cpus) = (sum.device_millis as f64 / HOUR, sum.cpu_millis as f64 / HOUR);
+            let (devices, cpus) = (sum.device_millis as f64 / MILLIS_PER_HOUR, sum.cpu_millis as f64 / MILLIS_PER_HOUR);
             let key = cell(key);
             cx.printer.line(format!("{key},{},{devices:.3},{cpus:.3},{},{:.4}", sum.jobs, sum.idle(), sum.energy()))?;
         }
         return Ok(Exit::OK);
     }
-    let list = List {
+    let list = ListLayout {
         headings: &[
             ("Account", heading.as_str()),
             ("Jobs", "JOBS"),
@@ -88,11 +88,11 @@ pub async fn usage(cx: &Context, args: UsageArgs) -> Outcome {
     let rows = sums
         .into_iter()
         .map(|(key, sum)| {
-            Row::new()
+            ListRow::new()
                 .set("Account", key)
                 .set("Jobs", sum.jobs.to_string())
-                .set("DeviceHours", format!("{:.2}", sum.device_millis as f64 / HOUR))
-                .set("CPUHours", format!("{:.2}", sum.cpu_millis as f64 / HOUR))
+                .set("DeviceHours", format!("{:.2}", sum.device_millis as f64 / MILLIS_PER_HOUR))
+                .set("CPUHours", format!("{:.2}", sum.cpu_millis as f64 / MILLIS_PER_HOUR))
                 .set(
                     "Idle",
                     Some(sum.idle()).filter(|idle| !idle.is_empty()).map(|idle| format!("{idle}%")).unwrap_or_default(),
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_is_never_a_formula() {
+    fn csv_cells_escape_formulas() {
         let cells = ["ann", "-", "=cmd|x", "@SUM(1)", "a,\"b\"", "+1,2"].map(cell);
         assert_eq!(cells, ["ann", "-", "'=cmd|x", "'@SUM(1)", "\"a,\"\"b\"\"\"", "\"'+1,2\""]);
     }

@@ -1,4 +1,4 @@
-//! Parses points in time as people write them: `--begin now+1hour`, `16:00`, `tomorrow`, `2026-12-24T18:00`, `90m`.
+//! Parses human-readable times: `--begin now+1hour`, `16:00`, `tomorrow`, `2026-12-24T18:00`, `90m`.
 
 use hoist_proto::{clock::Timestamp, unit};
 use jiff::{
@@ -13,7 +13,7 @@ use crate::failure::Failure;
 ///
 /// # Errors
 /// When the text has none of the supported forms, which the error lists.
-pub fn moment(flag: &str, text: &str) -> Result<Timestamp, Failure> {
+pub fn parse_time_flag(flag: &str, text: &str) -> Result<Timestamp, Failure> {
     read(text, &Zoned::now()).ok_or_else(|| {
         Failure::usage(format!(
             "invalid --{flag} {text:?}: expected a date and time (2026-12-24T18:00), a time (16:00, tomorrow) or a duration \
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_forms_are_read() {
+    fn all_time_formats_are_parsed() {
         let now: Zoned = "2026-12-21T15:30:00[UTC]".parse().unwrap();
         let at = |text| read(text, &now).map(|at| at.strftime("%d %H:%M:%S").to_string());
         for (text, expected) in [

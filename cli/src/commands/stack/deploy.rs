@@ -6,18 +6,18 @@ use hoist_proto::spec::{PlanAction, ProjectEvent, UpOptions};
 
 use super::{project_args, services_of};
 use crate::{
-    Context, Exit, Outcome,
-    args::stack::{DeployArgs, Resolve},
+    CommandResult, Context, Exit,
+    args::stack::{DeployArgs, ResolveImageMode},
     client::path_segment,
     commands::{compose, service::image},
     failure::Failure,
 };
 
 /// Deploys a new stack or updates an existing one.
-pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
+pub async fn run(cx: &Context, args: DeployArgs) -> CommandResult {
     let project_args = project_args(&args.compose_files, Some(&args.stack), args.quiet);
     let mut project = compose::load(cx, &project_args)?;
-    if args.resolve_image != Resolve::Never {
+    if args.resolve_image != ResolveImageMode::Never {
         let before: BTreeMap<String, String> = services_of(cx, &args.stack)
             .await?
             .into_iter()
@@ -31,7 +31,7 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
             let Some(named) = service.image.as_mut().filter(|_| service.build.is_none()) else { continue };
             let known = before.get(&format!("{}_{name}", args.stack));
             let same = known.is_some_and(|known| known.split('@').next() == Some(named.as_str()));
-            match known.filter(|_| args.resolve_image == Resolve::Changed && same) {
+            match known.filter(|_| args.resolve_image == ResolveImageMode::Changed && same) {
                 Some(known) => named.clone_from(known),
                 None => *named = image::pinned(cx, named).await,
             }
@@ -51,7 +51,12 @@ pub async fn run(cx: &Context, args: DeployArgs) -> Outcome {
 }
 
 /// Prints the planned changes, and returns while the cluster makes them.
-async fn detached(cx: &Context, project: &hoist_compose::model::Project, options: UpOptions, quiet: bool) -> Outcome {
+async fn detached(
+    cx: &Context,
+    project: &hoist_compose::model::Project,
+    options: UpOptions,
+    quiet: bool,
+) -> CommandResult {
     let request = compose::request(cx, project, options).await?;
     let path = format!("/hoist/v1/projects/{}/up", path_segment(&project.name));
     let mut lines = cx.client.post(path).json(&request)?.lines().await?;

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::NAMESPACE;
+use super::STACK_NAMESPACE_LABEL;
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::stack::LsArgs,
     client::filters,
     commands::service::ls as services_ls,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
-const LIST: List<'_> = List {
+const STACK_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("Name", "NAME"), ("Services", "SERVICES"), ("Orchestrator", "ORCHESTRATOR")],
     columns: "{{.Name}}\t{{.Services}}",
     quiet: "{{.Name}}",
@@ -19,18 +19,18 @@ const LIST: List<'_> = List {
 };
 
 /// Lists stacks.
-pub async fn run(cx: &Context, args: LsArgs) -> Outcome {
-    let services = services_ls::list(cx, filters(&[format!("label={NAMESPACE}")])?).await?;
+pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
+    let services = services_ls::list(cx, filters(&[format!("label={STACK_NAMESPACE_LABEL}")])?).await?;
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
     for service in services {
-        if let Some(stack) = service.spec.labels.get(NAMESPACE) {
+        if let Some(stack) = service.spec.labels.get(STACK_NAMESPACE_LABEL) {
             *stacks.entry(stack.clone()).or_default() += 1;
         }
     }
     let row = |(name, services): (String, usize)| {
-        Row::new().set("Name", name).set("Services", services.to_string()).set("Orchestrator", "Swarm")
+        ListRow::new().set("Name", name).set("Services", services.to_string()).set("Orchestrator", "Swarm")
     };
     let rows = stacks.into_iter().map(row).collect();
-    LIST.print(cx.printer, args.format.format.as_deref(), false, false, rows)?;
+    STACK_TABLE.print(cx.printer, args.format.format.as_deref(), false, false, rows)?;
     Ok(Exit::OK)
 }

@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// The label of all objects that belong to a stack.
-pub const NAMESPACE: &str = "com.docker.stack.namespace";
+pub const STACK_NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 
 /// Returns the filter for a stack's objects.
 fn label(stack: &str) -> String {
-    format!("label={NAMESPACE}={stack}")
+    format!("label={STACK_NAMESPACE_LABEL}={stack}")
 }
 
 /// Returns the services of a stack.

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{label, nothing_in, project_args, services_of};
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::stack::RmArgs,
     client::{filters, path_segment},
     commands::compose,
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Removes stacks.
-pub async fn run(cx: &Context, args: RmArgs) -> Outcome {
+pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
     let mut exit = Exit::OK;
     for stack in &args.stacks {
         if let Err(failure) = remove(cx, stack, args.detach).await {

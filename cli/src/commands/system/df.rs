@@ -5,9 +5,9 @@ use hoist_proto::unit;
 
 use super::df_verbose;
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::system::DfArgs,
-    format::{List, Row},
+    format::{ListLayout, ListRow},
 };
 
 /// Returns the bytes of the build cache that are not shared with images.
@@ -21,9 +21,9 @@ pub fn bytes(size: i64) -> u64 {
 }
 
 /// A version of the API that lists all objects. After 1.52, responses contain only totals.
-const LISTING: &str = "/v1.44/system/df";
+const DISK_USAGE_PATH: &str = "/v1.44/system/df";
 
-const LIST: List<'_> = List {
+const DISK_USAGE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("Type", "TYPE"),
         ("TotalCount", "TOTAL"),
@@ -37,27 +37,27 @@ const LIST: List<'_> = List {
 };
 
 /// Shows the disk usage.
-pub async fn run(cx: &Context, args: DfArgs) -> Outcome {
-    let usage: DiskUsage = cx.client.get(LISTING).answer().await?;
+pub async fn run(cx: &Context, args: DfArgs) -> CommandResult {
+    let usage: DiskUsage = cx.client.get(DISK_USAGE_PATH).answer().await?;
     if args.verbose {
         cx.printer.text(match args.format.format.as_deref() {
             None | Some("" | "table") => df_verbose::render(&usage)?,
-            Some(format) => df_verbose::through(&usage, format)?,
+            Some(format) => df_verbose::render_with_format(&usage, format)?,
         })?;
         return Ok(Exit::OK);
     }
-    LIST.print(cx.printer, args.format.format.as_deref(), false, true, rows(&usage))?;
+    DISK_USAGE_TABLE.print(cx.printer, args.format.format.as_deref(), false, true, rows(&usage))?;
     Ok(Exit::OK)
 }
 
-fn rows(usage: &DiskUsage) -> Vec<Row> {
+fn rows(usage: &DiskUsage) -> Vec<ListRow> {
     let images = usage.images.as_deref().unwrap_or_default();
     let used = images.iter().filter(|image| image.containers > 0);
     let used_size: u64 = used.clone().map(|image| bytes(image.size - image.shared_size.max(0))).sum();
     let layers = bytes(usage.layers_size.unwrap_or(0));
     let containers = usage.containers.as_deref().unwrap_or_default();
-    let active = |container: &&container::Summary| container.is_running();
-    let size = |containers: &mut dyn Iterator<Item = &container::Summary>| -> u64 {
+    let active = |container: &&container::ContainerListEntry| container.is_running();
+    let size = |containers: &mut dyn Iterator<Item = &container::ContainerListEntry>| -> u64 {
         containers.map(|container| bytes(container.size_rw.unwrap_or(0))).sum()
     };
     let volumes = usage.volumes.as_deref().unwrap_or_default();
@@ -77,9 +77,9 @@ fn rows(usage: &DiskUsage) -> Vec<Row> {
     ]
 }
 
-fn row(kind: &str, total: usize, active: usize, size: u64, free: u64) -> Row {
+fn row(kind: &str, total: usize, active: usize, size: u64, free: u64) -> ListRow {
     let share = (free * 100).checked_div(size).map(|share| format!(" ({share}%)")).unwrap_or_default();
-    Row::new()
+    ListRow::new()
         .set("Active", active.to_string())
         .set("Reclaimable", format!("{}{share}", unit::format_bytes(free)))
         .set("Size", unit::format_bytes(size))
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares() {
+    fn reclaimable_space_is_shown_with_percentage() {
         let usage: DiskUsage = serde_json::from_value(serde_json::json!({
             "LayersSize": 1000, "Images": [{"Id": "a", "Size": 600, "SharedSize": 0, "Containers": 1}, {"Id": "b", "Size": 400}],
             "Containers": [{"Id": "c", "State": "running", "SizeRw": 10}, {"Id": "d", "State": "exited", "SizeRw": 30}],
@@ -100,7 +100,7 @@ mod tests {
         }))
         .unwrap();
         assert_eq!(
-            LIST.render(None, false, None, rows(&usage)).unwrap(),
+            DISK_USAGE_TABLE.render(None, false, None, rows(&usage)).unwrap(),
             "TYPE            TOTAL     ACTIVE    SIZE      RECLAIMABLE\n\
              Images          2         1         1kB       400B (40%)\n\
              Containers      2         1         40B       30B (75%)\n\

@@ -1,7 +1,7 @@
 //! `hoist system df -v`: lists each image, container, volume and build result.
 
 use hoist_docker::dto::{
-    container::Summary,
+    container::ContainerListEntry,
     system::{BuildCache, DiskUsage},
 };
 use hoist_proto::unit;
@@ -10,10 +10,10 @@ use super::df::{bytes, own_build_cache};
 use crate::{
     commands::{container, image, volume},
     failure::Failure,
-    format::{List, Row, time},
+    format::{ListLayout, ListRow, time},
 };
 
-const IMAGES: List<'_> = List {
+const IMAGE_USAGE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "IMAGE ID"),
         ("Repository", "REPOSITORY"),
@@ -29,7 +29,7 @@ const IMAGES: List<'_> = List {
     may_cut: &[],
 };
 
-const CONTAINERS: List<'_> = List {
+const CONTAINER_USAGE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "CONTAINER ID"),
         ("Image", "IMAGE"),
@@ -45,14 +45,14 @@ const CONTAINERS: List<'_> = List {
     may_cut: &[],
 };
 
-const VOLUMES: List<'_> = List {
+const VOLUME_USAGE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[("Name", "VOLUME NAME"), ("Links", "LINKS"), ("Size", "SIZE")],
     columns: "{{.Name}}\t{{.Links}}\t{{.Size}}",
     quiet: "",
     may_cut: &[],
 };
 
-const BUILD_CACHE: List<'_> = List {
+const BUILD_CACHE_TABLE: ListLayout<'_> = ListLayout {
     headings: &[
         ("ID", "CACHE ID"),
         ("CacheType", "CACHE TYPE"),
@@ -67,15 +67,15 @@ const BUILD_CACHE: List<'_> = List {
     may_cut: &[],
 };
 
-fn result(entry: &BuildCache) -> Row {
+fn result(entry: &BuildCache) -> ListRow {
     let ago = |moment: &str| moment.parse().map(|moment: jiff::Timestamp| time::ago(moment.as_second()));
-    Row::new()
+    ListRow::new()
         .set("ID", entry.id.chars().take(12).collect::<String>())
         .set("CacheType", entry.kind.clone())
-        .set("CreatedAt", time::stamp_of(&entry.created_at))
+        .set("CreatedAt", time::go_timestamp_from_api(&entry.created_at))
         .set("Description", entry.description.clone())
         .set("InUse", entry.in_use.to_string())
-        .set("LastUsedAt", time::stamp_of(&entry.last_used_at))
+        .set("LastUsedAt", time::go_timestamp_from_api(&entry.last_used_at))
         .set("Parent", entry.parents.join(", "))
         .set("Size", unit::format_bytes_short(bytes(entry.size)))
         .set("CreatedSince", ago(&entry.created_at).unwrap_or_default())
@@ -86,9 +86,11 @@ fn result(entry: &BuildCache) -> Row {
 
 /// Returns the rows for images, containers, volumes and the build cache. An image has only one row, with its first
 /// name; a container's size does not include its image.
-fn rows(usage: &DiskUsage, whole: bool) -> [Vec<Row>; 4] {
+fn rows(usage: &DiskUsage, whole: bool) -> [Vec<ListRow>; 4] {
     let first = |image| image::ls::rows(image, whole, false, true).into_iter().take(1);
-    let own = |container: &Summary| container::ls::row(&Summary { size_root_fs: None, ..container.clone() }, whole);
+    let own = |container: &ContainerListEntry| {
+        container::ls::row(&ContainerListEntry { size_root_fs: None, ..container.clone() }, whole)
+    };
     [
         usage.images.iter().flatten().flat_map(first).collect(),
         usage.containers.iter().flatten().map(own).collect(),
@@ -103,23 +105,23 @@ pub fn render(usage: &DiskUsage) -> Result<String, Failure> {
     Ok(format!(
         "Images space usage:\n\n{}\nContainers space usage:\n\n{}\nLocal Volumes space usage:\n\n{}\n\
          Build cache usage: {}\n\n{}",
-        IMAGES.render(None, false, None, images)?,
-        CONTAINERS.render(None, false, None, containers)?,
-        VOLUMES.render(None, false, None, volumes)?,
+        IMAGE_USAGE_TABLE.render(None, false, None, images)?,
+        CONTAINER_USAGE_TABLE.render(None, false, None, containers)?,
+        VOLUME_USAGE_TABLE.render(None, false, None, volumes)?,
         unit::format_bytes(own_build_cache(usage)),
-        BUILD_CACHE.render(None, false, None, results)?
+        BUILD_CACHE_TABLE.render(None, false, None, results)?
     ))
 }
 
 /// Returns one object with the four lists, formatted by a template or as JSON.
-pub fn through(usage: &DiskUsage, format: &str) -> Result<String, Failure> {
+pub fn render_with_format(usage: &DiskUsage, format: &str) -> Result<String, Failure> {
     let [images, containers, volumes, results] = rows(usage, true);
-    let all = Row::new()
+    let all = ListRow::new()
         .list("Images", images)
         .list("Containers", containers)
         .list("Volumes", volumes)
         .list("BuildCache", results);
-    let list = List { headings: &[], columns: "{{json .}}", quiet: "", may_cut: &[] };
+    let list = ListLayout { headings: &[], columns: "{{json .}}", quiet: "", may_cut: &[] };
     list.render(Some(format), false, None, vec![all])
 }
 
@@ -128,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_template_sees_all_four_lists() {
+    fn verbose_format_template_can_access_all_four_lists() {
         let usage: DiskUsage = serde_json::from_value(serde_json::json!({
             "Images": [{"Id": "sha256:ab", "RepoTags": ["box:1", "box:2"], "Size": 600, "SharedSize": 100, "Containers": 1}],
             "Containers": [{"Id": "c", "Names": ["/web"], "SizeRw": 10}],
@@ -138,8 +140,8 @@ mod tests {
         .unwrap();
         let format = "{{range .Images}}{{.Repository}}:{{.Tag}} {{.UniqueSize}};{{end}} {{len .Containers}} \
                       {{range .Volumes}}{{.Name}} {{.Links}}{{end}} {{range .BuildCache}}{{.CacheType}}{{end}}";
-        assert_eq!(through(&usage, format).unwrap(), "box:1 500B; 1 v 2 regular\n");
-        assert!(through(&usage, "json").unwrap().starts_with("{\"Images\":[{"));
-        assert!(through(&usage, "{{.Networks}}").is_err());
+        assert_eq!(render_with_format(&usage, format).unwrap(), "box:1 500B; 1 v 2 regular\n");
+        assert!(render_with_format(&usage, "json").unwrap().starts_with("{\"Images\":[{"));
+        assert!(render_with_format(&usage, "{{.Networks}}").is_err());
     }
 }

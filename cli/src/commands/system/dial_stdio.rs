@@ -2,10 +2,10 @@
 
 use tokio::io::AsyncWriteExt;
 
-use crate::{Context, Exit, Outcome};
+use crate::{CommandResult, Context, Exit};
 
 /// Connects standard input and output to the daemon's socket, for a client at the other end of an SSH connection.
-pub async fn run(cx: &Context) -> Outcome {
+pub async fn run(cx: &Context) -> CommandResult {
     let (mut reader, mut writer) = tokio::io::split(cx.client.open().await?);
     tokio::spawn(async move {
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut writer).await;

@@ -3,14 +3,14 @@
 use serde_json::Value;
 
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::system::EventsArgs,
     client::filters,
-    format::{Kind, Template, list::unescape, time},
+    format::{ApiObjectKind, Template, list::unescape, time},
 };
 
 /// Shows events until the time given with `--until`, or until the daemon stops.
-pub async fn run(cx: &Context, args: EventsArgs) -> Outcome {
+pub async fn run(cx: &Context, args: EventsArgs) -> CommandResult {
     let template = match args.format.as_deref() {
         None | Some("" | "json") => None,
         Some(format) => Some(Template::parse(&unescape(format))?),
@@ -28,7 +28,7 @@ pub async fn run(cx: &Context, args: EventsArgs) -> Outcome {
         .await?;
     while let Some(event) = lines.next::<Value>().await? {
         cx.printer.line(match &template {
-            Some(template) => template.render_object(Kind::Event, with_old_names(event))?,
+            Some(template) => template.render_object(ApiObjectKind::Event, with_old_names(event))?,
             None if json => event.to_string(),
             None => line(&event),
         })?;
@@ -66,7 +66,7 @@ fn line(event: &Value) -> String {
         .map(|(key, value)| format!("{}={}", key.replace('\n', "\\n"), text(value).replace('\n', "\\n")))
         .collect();
     attributes.sort();
-    let mut out = format!("{} {} {}", time::precise(nanos), text(&event["Type"]), text(&event["Action"]));
+    let mut out = format!("{} {} {}", time::rfc3339_nanos(nanos), text(&event["Type"]), text(&event["Action"]));
     let id = text(&event["Actor"]["ID"]);
     if !id.is_empty() {
         out.push_str(&format!(" {id}"));
@@ -82,11 +82,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_names_are_there_for_templates() {
+    fn legacy_event_fields_are_available_to_templates() {
         let event = serde_json::json!({"Type": "container", "Action": "start", "timeNano": 5, "scope": "local",
             "Actor": {"ID": "0123", "Attributes": {"image": "busybox"}}});
         let template = Template::parse("{{.ID}} {{.Status}} {{.From}} {{.Scope}} {{.TimeNano}}").unwrap();
-        let render = |event| template.render_object(Kind::Event, with_old_names(event)).unwrap();
+        let render = |event| template.render_object(ApiObjectKind::Event, with_old_names(event)).unwrap();
         assert_eq!(render(event), "0123 start busybox local 5");
         let event = serde_json::json!({"Type": "network", "Action": "connect", "timeNano": 5, "scope": "swarm",
             "Actor": {"ID": "0123", "Attributes": {}}});
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_says_what_happened_to_what() {
+    fn event_line_shows_action_and_object() {
         let event = serde_json::json!({"Type": "container", "Action": "start", "timeNano": 0,
             "Actor": {"ID": "0123", "Attributes": {"name": "web", "image": "busybox"}}});
         assert!(line(&event).ends_with(" container start 0123 (image=busybox, name=web)"), "{}", line(&event));

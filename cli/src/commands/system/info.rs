@@ -7,18 +7,18 @@ use serde_json::Value;
 
 use super::version;
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::system::InfoArgs,
-    format::{Kind, inspect},
+    format::{ApiObjectKind, inspect},
 };
 
 /// Shows information about the daemon.
-pub async fn run(cx: &Context, args: InfoArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InfoArgs) -> CommandResult {
     let mut info: Value = cx.client.get("/info").read().await?;
     match args.format.as_deref().filter(|format| !format.is_empty()) {
         Some(format) => {
             info["ClientInfo"] = client(cx);
-            cx.printer.text(inspect::one(format, (Kind::Info, info))?)?;
+            cx.printer.text(inspect::render_one(format, (ApiObjectKind::Info, info))?)?;
         }
         None => {
             cx.printer.text(text(&info))?;

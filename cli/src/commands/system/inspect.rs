@@ -1,20 +1,20 @@
 //! `hoist inspect`
 
 use crate::{
-    Context, Outcome,
+    CommandResult, Context,
     args::system::{InspectArgs, ObjectKind},
     client::path_segment,
     commands::{
         container::{self, hints},
-        each::{gather, inspected_kinds},
+        each::{gather, print_inspected_mixed},
         image, network, service, volume,
     },
     failure::Failure,
-    format::{Kind, inspect::Found},
+    format::{ApiObjectKind, inspect::InspectedObject},
 };
 
 /// The kinds, in the order in which a name is looked up.
-const KINDS: [ObjectKind; 10] = [
+const LOOKUP_ORDER: [ObjectKind; 10] = [
     ObjectKind::Container,
     ObjectKind::Image,
     ObjectKind::Network,
@@ -29,13 +29,13 @@ const KINDS: [ObjectKind; 10] = [
 
 /// Shows details of objects of any kind. Names are looked up among containers first, then among images, networks,
 /// volumes and the cluster's objects.
-pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: InspectArgs) -> CommandResult {
     let (kind, size) = (args.kind, args.size);
     let (found, failures) = gather(cx, &args.names, |name| async move {
         if let Some(kind) = kind {
             return ask(cx, kind, name, size).await;
         }
-        for kind in KINDS {
+        for kind in LOOKUP_ORDER {
             match ask(cx, kind, name, size).await {
                 // A name that is invalid for one kind may be valid for another, and not every daemon is in a cluster.
                 Err(failure) if matches!(failure.status, Some(404 | 400 | 406 | 503)) => {}
@@ -47,21 +47,21 @@ pub async fn run(cx: &Context, args: InspectArgs) -> Outcome {
         Err(hints::containers(cx, failure, name).await)
     })
     .await;
-    inspected_kinds(cx, args.format.as_deref(), found, &failures)
+    print_inspected_mixed(cx, args.format.as_deref(), found, &failures)
 }
 
-async fn ask(cx: &Context, kind: ObjectKind, name: &str, size: bool) -> Result<Found, Failure> {
+async fn ask(cx: &Context, kind: ObjectKind, name: &str, size: bool) -> Result<InspectedObject, Failure> {
     let (kind_of_api, path) = match kind {
-        ObjectKind::Container => (Kind::Container, container::path(name, "json")),
-        ObjectKind::Image => (Kind::Image, image::path(name, "json")),
-        ObjectKind::Network => (Kind::Network, network::path(name)),
-        ObjectKind::Volume => (Kind::Volume, volume::path(name)),
-        ObjectKind::Service => (Kind::Service, service::path(name)),
-        ObjectKind::Task => (Kind::Task, format!("/tasks/{}", path_segment(name))),
-        ObjectKind::Node => (Kind::Node, format!("/nodes/{}", path_segment(name))),
-        ObjectKind::Plugin => (Kind::Plugin, format!("/plugins/{}/json", path_segment(name))),
-        ObjectKind::Secret => (Kind::Secret, format!("/secrets/{}", path_segment(name))),
-        ObjectKind::Config => (Kind::Config, format!("/configs/{}", path_segment(name))),
+        ObjectKind::Container => (ApiObjectKind::Container, container::path(name, "json")),
+        ObjectKind::Image => (ApiObjectKind::Image, image::path(name, "json")),
+        ObjectKind::Network => (ApiObjectKind::Network, network::path(name)),
+        ObjectKind::Volume => (ApiObjectKind::Volume, volume::path(name)),
+        ObjectKind::Service => (ApiObjectKind::Service, service::path(name)),
+        ObjectKind::Task => (ApiObjectKind::Task, format!("/tasks/{}", path_segment(name))),
+        ObjectKind::Node => (ApiObjectKind::Node, format!("/nodes/{}", path_segment(name))),
+        ObjectKind::Plugin => (ApiObjectKind::Plugin, format!("/plugins/{}/json", path_segment(name))),
+        ObjectKind::Secret => (ApiObjectKind::Secret, format!("/secrets/{}", path_segment(name))),
+        ObjectKind::Config => (ApiObjectKind::Config, format!("/configs/{}", path_segment(name))),
     };
     let object = cx.client.get(path).flag("size", size && kind == ObjectKind::Container).read().await?;
     Ok((kind_of_api, object))

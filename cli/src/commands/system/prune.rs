@@ -3,14 +3,14 @@
 use hoist_proto::unit;
 
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::system::PruneArgs,
     commands::{build::storage, container, image, network, prompt::confirm, volume},
     failure::Failure,
 };
 
 /// Removes unused containers, networks and images, and volumes if requested.
-pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
+pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     if args.volumes && args.filters.iter().any(|filter| filter.starts_with("until=")) {
         return Err(Failure::new("the filter until= is not supported with --volumes"));
     }
@@ -27,7 +27,7 @@ pub async fn run(cx: &Context, args: PruneArgs) -> Outcome {
     let (more, freed) = image::prune::prune(cx, args.all, &args.filters).await?;
     text.push_str(&more);
     space += freed;
-    // Build cache has no labels, and only an age.
+    // The build cache has no labels and can only be filtered by age.
     let age = |filter: &String| unit::parse_duration(filter.strip_prefix("until=")?).ok();
     let ages: Option<Vec<_>> = args.filters.iter().map(age).collect();
     if let Some(ages) = ages {

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 use hoist_docker::ApiVersion;
 
 use crate::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     args::system::VersionArgs,
-    format::{Kind, inspect},
+    format::{ApiObjectKind, inspect},
 };
 
 /// Shows the versions of the client and the daemon. An unreachable daemon is reported at the end.
-pub async fn run(cx: &Context, args: VersionArgs) -> Outcome {
+pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
     let (server, failure) = match cx.client.get("/version").read::<Value>().await {
         Ok(server) => (server, None),
         Err(err) => (Value::Null, Some(err)),
@@ -24,7 +24,7 @@ pub async fn run(cx: &Context, args: VersionArgs) -> Outcome {
             // The response omits this field if it is false.
             both["Server"]["Experimental"] = Value::Bool(both["Server"]["Experimental"].as_bool().unwrap_or(false));
         }
-        match (inspect::one(format, (Kind::Version, both)), failure) {
+        match (inspect::render_one(format, (ApiObjectKind::Version, both)), failure) {
             (Ok(text), failure) => {
                 cx.printer.text(text)?;
                 return failure.map_or(Ok(Exit::OK), |err| Err(err.into()));

@@ -16,10 +16,10 @@ use std::{collections::HashMap, rc::Rc, sync::LazyLock};
 use base64::Engine;
 use serde_json::Value as Json;
 
-use crate::value::{Map, Object, Of, Value};
+use crate::value::{MapKind, TemplateMap, TypedObject, Value};
 
 /// The definitions as text.
-const TABLE: [&str; 6] = [
+const TYPE_DEFINITIONS: [&str; 6] = [
     include_str!("container.types"),
     include_str!("image.types"),
     include_str!("network.types"),
@@ -28,14 +28,14 @@ const TABLE: [&str; 6] = [
     include_str!("client.types"),
 ];
 
-static SHAPES: LazyLock<HashMap<&'static str, Shape>> = LazyLock::new(|| {
-    let types = TABLE.iter().flat_map(|text| text.split("\n\n"));
-    types.map(|text| Shape::parse(text.trim_end())).map(|shape| (shape.name, shape)).collect()
+static API_STRUCTS: LazyLock<HashMap<&'static str, GoStruct>> = LazyLock::new(|| {
+    let types = TYPE_DEFINITIONS.iter().flat_map(|text| text.split("\n\n"));
+    types.map(|text| GoStruct::parse(text.trim_end())).map(|shape| (shape.name, shape)).collect()
 });
 
 /// A kind of object that a command displays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ApiObjectKind {
     Container,
     Image,
     Network,
@@ -58,9 +58,9 @@ pub enum Kind {
     Other,
 }
 
-impl Kind {
+impl ApiObjectKind {
     /// Every kind that has a type.
-    pub const TYPED: [Self; 14] = [
+    pub const TYPED_KINDS: [Self; 14] = [
         Self::Container,
         Self::Image,
         Self::Network,
@@ -79,8 +79,8 @@ impl Kind {
 }
 
 /// Converts an object for templates: fields that are missing in the JSON are empty.
-pub fn value(kind: Kind, object: Json) -> Value {
-    match SHAPES.get(format!("{kind:?}").as_str()) {
+pub fn value(kind: ApiObjectKind, object: Json) -> Value {
+    match API_STRUCTS.get(format!("{kind:?}").as_str()) {
         Some(shape) => shape.value(object),
         None => Value::from(object),
     }
@@ -88,25 +88,25 @@ pub fn value(kind: Kind, object: Json) -> Value {
 
 /// A type and its fields.
 #[derive(Debug)]
-pub(crate) struct Shape {
+pub(crate) struct GoStruct {
     pub(crate) name: &'static str,
     /// The form in which a value is printed, such as `{Name}={Soft}`.
     pub(crate) form: Option<&'static str>,
-    pub(crate) fields: Vec<Field>,
+    pub(crate) fields: Vec<GoField>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Field {
+pub(crate) struct GoField {
     /// The name in Go's type.
     pub(crate) name: &'static str,
     pub(crate) json: &'static str,
     pub(crate) is_embedded: bool,
     may_be_left_out: bool,
-    of: Type,
+    of: GoType,
 }
 
 #[derive(Debug)]
-enum Type {
+enum GoType {
     Text,
     Bool,
     Int,
@@ -119,21 +119,21 @@ enum Type {
     Any,
     Shape(&'static str),
     /// A value that may be unset.
-    Pointer(Box<Type>),
-    List(Box<Type>),
-    Pair(Box<Type>),
+    Pointer(Box<GoType>),
+    List(Box<GoType>),
+    Pair(Box<GoType>),
     Map {
         by_port: bool,
-        of: Box<Type>,
+        of: Box<GoType>,
     },
 }
 
-impl Shape {
+impl GoStruct {
     fn parse(text: &'static str) -> Self {
         let mut lines = text.lines();
         let head = lines.next().unwrap_or_default();
         let (name, form) = head.split_once(' ').map_or((head, None), |(name, form)| (name, Some(form)));
-        Self { name, form, fields: lines.filter_map(Field::parse).collect() }
+        Self { name, form, fields: lines.filter_map(GoField::parse).collect() }
     }
 
     /// Converts JSON to a value of this type; anything but an object is kept as it is.
@@ -149,11 +149,11 @@ impl Shape {
     }
 
     /// Moves this type's fields out of an object.
-    fn take(&'static self, entries: &mut serde_json::Map<String, Json>) -> Object {
-        let field = |field: &'static Field| {
+    fn take(&'static self, entries: &mut serde_json::Map<String, Json>) -> TypedObject {
+        let field = |field: &'static GoField| {
             if field.is_embedded
-                && let Type::Shape(name) = &field.of
-                && let Some(shape) = SHAPES.get(name)
+                && let GoType::Shape(name) = &field.of
+                && let Some(shape) = API_STRUCTS.get(name)
             {
                 return Value::Object(Rc::new(shape.take(entries)));
             }
@@ -164,32 +164,32 @@ impl Shape {
             });
             field.of.value(json.unwrap_or_default())
         };
-        Object { shape: self, fields: self.fields.iter().map(field).collect(), others: Default::default() }
+        TypedObject { shape: self, fields: self.fields.iter().map(field).collect(), others: Default::default() }
     }
 }
 
-impl Field {
+impl GoField {
     fn parse(line: &'static str) -> Option<Self> {
         let (name, of) = line.trim().split_once(' ')?;
         if name == "+" {
-            return Some(Self { name: of, json: "", is_embedded: true, may_be_left_out: false, of: Type::Shape(of) });
+            return Some(Self { name: of, json: "", is_embedded: true, may_be_left_out: false, of: GoType::Shape(of) });
         }
         let (name, may_be_left_out) = name.strip_suffix('?').map_or((name, false), |name| (name, true));
         let (name, json) = name.split_once('=').unwrap_or((name, name));
-        Some(Self { name, json, is_embedded: false, may_be_left_out, of: Type::parse(of) })
+        Some(Self { name, json, is_embedded: false, may_be_left_out, of: GoType::parse(of) })
     }
 
     /// Returns whether JSON omits the field if it has this value.
-    pub(crate) fn is_left_out(&self, value: &Value) -> bool {
+    pub(crate) fn is_omitted(&self, value: &Value) -> bool {
         self.may_be_left_out
             && match self.of {
-                Type::Pointer(_) => matches!(value, Value::Nil),
+                GoType::Pointer(_) => matches!(value, Value::Nil),
                 _ => value.is_empty(),
             }
     }
 }
 
-impl Type {
+impl GoType {
     fn parse(text: &'static str) -> Self {
         let inner = |prefix: &str| text.strip_prefix(prefix).map(|rest| Box::new(Self::parse(rest)));
         if let Some(of) = inner("*") {
@@ -227,7 +227,7 @@ impl Type {
         match (self, json) {
             (Self::Pointer(_), Json::Null) => Value::Nil,
             (Self::Pointer(of), json) => of.value(json),
-            (Self::Shape(name), json) => match SHAPES.get(name) {
+            (Self::Shape(name), json) => match API_STRUCTS.get(name) {
                 Some(shape) => shape.value(json),
                 None => Value::from(json),
             },
@@ -256,9 +256,9 @@ impl Type {
             (Self::Map { by_port, of }, json @ (Json::Null | Json::Object(_))) => {
                 let unset = json.is_null();
                 let entries = if let Json::Object(entries) = json { entries } else { serde_json::Map::new() };
-                Value::Map(Rc::new(Map {
+                Value::Map(Rc::new(TemplateMap {
                     entries: entries.into_iter().map(|(key, value)| (key, of.value(value))).collect(),
-                    of: Of::Data { empty: of.value(Json::Null), unset, by_port: *by_port },
+                    of: MapKind::Data { empty: of.value(Json::Null), unset, by_port: *by_port },
                 }))
             }
             (_, json) => Value::from(json),
@@ -266,7 +266,7 @@ impl Type {
     }
 }
 
-impl Object {
+impl TypedObject {
     /// Returns a field by its name in Go.
     pub(crate) fn field(&self, name: &str) -> Option<Value> {
         let own = self.shape.fields.iter().zip(&self.fields);
@@ -278,7 +278,7 @@ impl Object {
     /// Returns a field by its name in Go or JSON, ignoring case.
     pub(crate) fn field_of_any_name(&self, name: &str) -> Option<Value> {
         let own = self.shape.fields.iter().zip(&self.fields);
-        let is_meant = |field: &Field| field.name.eq_ignore_ascii_case(name) || field.json.eq_ignore_ascii_case(name);
+        let is_meant = |field: &GoField| field.name.eq_ignore_ascii_case(name) || field.json.eq_ignore_ascii_case(name);
         let other = || self.others.iter().find(|(other, _)| other.eq_ignore_ascii_case(name));
         self.field(name)
             .or_else(|| own.clone().find(|(field, _)| is_meant(field)).map(|(_, value)| value.clone()))
@@ -300,7 +300,7 @@ impl Object {
     }
 }
 
-fn embedded<'a>(field: &Field, value: &'a Value) -> Option<&'a Object> {
+fn embedded<'a>(field: &GoField, value: &'a Value) -> Option<&'a TypedObject> {
     match value {
         Value::Object(inner) if field.is_embedded => Some(inner),
         _ => None,

@@ -1,16 +1,16 @@
 //! The short forms of a service's parts and of resources.
 
 use super::lists::{list, names};
-use super::{Context, entry, mapping, set_default, string, waits};
-use crate::load::node::{Entries, Node, Value};
+use super::{CanonicalizeContext, entry, has_unresolved_variables, mapping, set_default, string};
+use crate::load::node::{Node, NodeEntries, Value};
 use crate::load::{short, words};
 
 /// The maximum number of ports in one file after ranges are expanded: more cannot be published anyway.
 const MAX_PORTS: usize = 65_535;
 
-pub(super) fn command(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn command(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     let Some(text) = node.as_str() else { return Ok(()) };
-    if waits(text, context) {
+    if has_unresolved_variables(text, context) {
         return Ok(());
     }
     let words = words::split(text)?;
@@ -18,7 +18,7 @@ pub(super) fn command(node: &mut Node, context: &mut Context<'_>) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn test(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn test(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Some(text) = node.as_str() {
         node.value = Value::Seq(vec![node.string("CMD-SHELL"), node.string(text)]);
     }
@@ -31,21 +31,21 @@ pub(super) fn test(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
     }
 }
 
-pub(super) fn build(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn build(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Value::String(context) = &node.value {
         node.value = mapping(node, [("context", string(context))]);
     }
     Ok(())
 }
 
-pub(super) fn extends(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn extends(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Value::String(service) = &node.value {
         node.value = mapping(node, [("service", string(service))]);
     }
     Ok(())
 }
 
-pub(super) fn include(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn include(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Value::String(path) = &node.value {
         node.value = mapping(node, [("path", string(path))]);
     }
@@ -57,14 +57,14 @@ pub(super) fn include(node: &mut Node, context: &mut Context<'_>) -> Result<(), 
     Ok(())
 }
 
-pub(super) fn file_mount(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn file_mount(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Value::String(source) = &node.value {
         node.value = mapping(node, [("source", string(source))]);
     }
     Ok(())
 }
 
-pub(super) fn depends_on(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn depends_on(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     let short = matches!(node.value, Value::Seq(_));
     names(node, context)?;
     if let Some(map) = node.as_map_mut() {
@@ -78,7 +78,7 @@ pub(super) fn depends_on(node: &mut Node, context: &mut Context<'_>) -> Result<(
     Ok(())
 }
 
-pub(super) fn env_files(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn env_files(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     list(node, context)?;
     if let Value::Seq(items) = &mut node.value {
         for item in items {
@@ -91,7 +91,7 @@ pub(super) fn env_files(node: &mut Node, context: &mut Context<'_>) -> Result<()
     Ok(())
 }
 
-pub(super) fn device_request(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn device_request(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Some(count) = node.as_map_mut().and_then(|map| map.get_mut("count"))
         && count.as_str() == Some("all")
     {
@@ -100,7 +100,7 @@ pub(super) fn device_request(node: &mut Node, _: &mut Context<'_>) -> Result<(),
     Ok(())
 }
 
-pub(super) fn gpus(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn gpus(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if matches!(node.value, Value::String(_)) {
         let all = node.derived(mapping(node, [("count", Value::Int(-1))]));
         node.value = Value::Seq(vec![all]);
@@ -122,9 +122,9 @@ pub(super) fn gpus(node: &mut Node, context: &mut Context<'_>) -> Result<(), Str
     Ok(())
 }
 
-pub(super) fn device(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn device(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Some(text) = node.as_str() {
-        if waits(text, context) {
+        if has_unresolved_variables(text, context) {
             return Ok(());
         }
         let (source, target, permissions) = short::device(text)?;
@@ -136,7 +136,7 @@ pub(super) fn device(node: &mut Node, context: &mut Context<'_>) -> Result<(), S
     Ok(())
 }
 
-pub(super) fn ports(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn ports(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     let Value::Seq(items) = &mut node.value else { return Ok(()) };
     let mut long = Vec::new();
     for mut item in std::mem::take(items) {
@@ -146,7 +146,7 @@ pub(super) fn ports(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
             continue;
         }
         let text = item.text().unwrap_or_default();
-        if waits(&text, context) {
+        if has_unresolved_variables(&text, context) {
             long.push(item);
             continue;
         }
@@ -159,7 +159,7 @@ pub(super) fn ports(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
         });
         match expanded {
             Ok(ports) => long.extend(ports.into_iter().map(|port| {
-                let mut entries = Entries::new();
+                let mut entries = NodeEntries::new();
                 let mut set = |key: &str, value: Option<Value>| {
                     if let Some(value) = value {
                         entries.insert(key.to_owned(), Node::new(value, item.mark));
@@ -196,9 +196,9 @@ pub(super) fn port_defaults(item: &mut Node) {
     set_default(item, "protocol", string("tcp"));
 }
 
-pub(super) fn mount(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn mount(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Some(text) = node.as_str() {
-        if waits(text, context) {
+        if has_unresolved_variables(text, context) {
             return Ok(());
         }
         node.value = short::mount(text)?.into_value(node);
@@ -210,7 +210,7 @@ pub(super) fn mount(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
 }
 
 /// `external: {name: X}` is the old form of `external: true` with `name: X`.
-pub(super) fn resource(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn resource(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     let Some(map) = node.as_map_mut() else { return Ok(()) };
     let Some(external) = map.get_mut("external") else { return Ok(()) };
     let Value::Map(old) = &external.value else { return Ok(()) };

@@ -1,16 +1,16 @@
 //! Lists that may also be mappings, and values that may also be lists.
 
-use super::{Context, string, waits};
-use crate::load::node::{Entries, Node, Value};
+use super::{CanonicalizeContext, has_unresolved_variables, string};
+use crate::load::node::{Node, NodeEntries, Value};
 
-pub(super) fn text(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn text(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Some(text) = node.text() {
         node.value = Value::String(text);
     }
     Ok(())
 }
 
-pub(super) fn list(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn list(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if matches!(node.value, Value::String(_)) {
         node.value = Value::Seq(vec![node.string(node.text().unwrap_or_default())]);
     }
@@ -18,12 +18,12 @@ pub(super) fn list(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
 }
 
 /// Converts `NAME=VALUE` items to entries; a name alone has the value null.
-pub(super) fn optional_mapping(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn optional_mapping(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     key_values(node, |_| Value::Null)
 }
 
-/// Does the same, but a name alone has an empty text as its value.
-pub(super) fn text_mapping(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+/// Converts `NAME=VALUE` items to entries; a name alone has an empty string as its value.
+pub(super) fn text_mapping(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     key_values(node, |_| string(""))?;
     if let Some(map) = node.as_map_mut() {
         for value in map.values_mut().filter(|value| value.is_null()) {
@@ -35,7 +35,7 @@ pub(super) fn text_mapping(node: &mut Node, _: &mut Context<'_>) -> Result<(), S
 
 pub(super) fn key_values(node: &mut Node, alone: fn(&str) -> Value) -> Result<(), String> {
     if let Value::Seq(items) = &node.value {
-        let mut map = Entries::new();
+        let mut map = NodeEntries::new();
         for item in items {
             let Some(text) = item.as_str() else { continue };
             let (key, value) = match text.split_once('=') {
@@ -63,7 +63,7 @@ pub(super) fn key_values(node: &mut Node, alone: fn(&str) -> Value) -> Result<()
     Ok(())
 }
 
-pub(super) fn ssh(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn ssh(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     key_values(node, |_| string(""))?;
     if let Some(map) = node.as_map_mut() {
         map.values_mut().filter(|value| value.is_null()).for_each(|value| value.value = string(""));
@@ -71,8 +71,8 @@ pub(super) fn ssh(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn hosts(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
-    let mut map = Entries::new();
+pub(super) fn hosts(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
+    let mut map = NodeEntries::new();
     let mut insert = |host: &str, at: &Node, ips: Vec<Node>| match map.get_mut(host).map(|n: &mut Node| &mut n.value) {
         Some(Value::Seq(present)) => {
             for ip in ips {
@@ -91,7 +91,7 @@ pub(super) fn hosts(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
             for item in items {
                 let Some(text) = item.as_str() else { continue };
                 let Some((host, ip)) = crate::model::split_host(text) else {
-                    if waits(text, context) {
+                    if has_unresolved_variables(text, context) {
                         return Ok(());
                     }
                     return Err(format!("\"{text}\" is not host=address"));
@@ -117,7 +117,7 @@ pub(super) fn hosts(node: &mut Node, context: &mut Context<'_>) -> Result<(), St
 }
 
 /// Converts a list of names to a mapping from each name to null.
-pub(super) fn names(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> {
+pub(super) fn names(node: &mut Node, _: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     if let Value::Seq(items) = &node.value {
         node.value =
             Value::Map(items.iter().filter_map(|item| Some((item.text()?, item.derived(Value::Null)))).collect());
@@ -125,11 +125,11 @@ pub(super) fn names(node: &mut Node, _: &mut Context<'_>) -> Result<(), String> 
     Ok(())
 }
 
-/// Does the same with an empty mapping for each name, as a model's entry cannot be null.
-pub(super) fn model_names(node: &mut Node, context: &mut Context<'_>) -> Result<(), String> {
+/// Converts a list of names to a mapping from each name to an empty mapping, as a model's entry cannot be null.
+pub(super) fn model_names(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
     names(node, context)?;
     for value in node.as_map_mut().into_iter().flat_map(|map| map.values_mut()).filter(|value| value.is_null()) {
-        value.value = Value::Map(Entries::new());
+        value.value = Value::Map(NodeEntries::new());
     }
     Ok(())
 }

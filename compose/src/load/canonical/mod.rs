@@ -11,17 +11,17 @@ mod forms;
 mod lists;
 
 use super::merge;
-use super::node::{Mark, Node, Value};
-use super::pattern::{Path, Table};
-use super::report::Report;
+use super::node::{Node, SourceMark, Value};
+use super::pattern::{KeyPath, PatternTable};
+use super::report::LoadReport;
 use forms::*;
 use lists::*;
 
-type Rule = fn(&mut Node, &mut Context<'_>) -> Result<(), String>;
+type CanonicalizeRule = fn(&mut Node, &mut CanonicalizeContext<'_>) -> Result<(), String>;
 
 /// The rules. Each is applied to a value before its children are visited.
-static RULES: LazyLock<Table<Rule>> = LazyLock::new(|| {
-    Table::new(&[
+static CANONICALIZE_RULES: LazyLock<PatternTable<CanonicalizeRule>> = LazyLock::new(|| {
+    PatternTable::new(&[
         ("include.*", include),
         ("services.*.annotations", text_mapping),
         ("services.*.blkio_config.*.*.rate", text),
@@ -91,10 +91,10 @@ static RULES: LazyLock<Table<Rule>> = LazyLock::new(|| {
 });
 
 /// The information that the rules need, and the report that they add to.
-struct Context<'a> {
-    report: &'a mut Report,
+struct CanonicalizeContext<'a> {
+    report: &'a mut LoadReport,
     /// The path of the value to which a rule is applied.
-    path: Path,
+    path: KeyPath,
     /// The number of ports so far after ranges were expanded.
     ports: usize,
     /// Without interpolation, a short syntax that contains a variable stays unchanged.
@@ -102,13 +102,13 @@ struct Context<'a> {
 }
 
 /// Converts one file's tree to canonical form.
-pub(super) fn canonical(node: &mut Node, keep_variables: bool, report: &mut Report) {
-    let mut context = Context { report, path: Path::default(), ports: 0, keep_variables };
+pub(super) fn canonical(node: &mut Node, keep_variables: bool, report: &mut LoadReport) {
+    let mut context = CanonicalizeContext { report, path: KeyPath::default(), ports: 0, keep_variables };
     walk(node, &mut context);
 }
 
-fn walk(node: &mut Node, context: &mut Context<'_>) {
-    if let Some(rule) = RULES.get(&context.path)
+fn walk(node: &mut Node, context: &mut CanonicalizeContext<'_>) {
+    if let Some(rule) = CANONICALIZE_RULES.get(&context.path)
         && let Err(message) = rule(node, context)
     {
         context.report.error_at(node.mark, &context.path, message);
@@ -141,7 +141,7 @@ fn walk(node: &mut Node, context: &mut Context<'_>) {
 }
 
 /// Warns about mounts with the same target, of which only the last one has an effect.
-fn warn_of_covered_mounts(mounts: &[Node], context: &mut Context<'_>) {
+fn warn_of_covered_mounts(mounts: &[Node], context: &mut CanonicalizeContext<'_>) {
     let mut last = HashMap::new();
     for mount in mounts.iter().rev() {
         let Some(target) = mount.get("target").and_then(Node::as_str) else { continue };
@@ -155,11 +155,11 @@ fn warn_of_covered_mounts(mounts: &[Node], context: &mut Context<'_>) {
 }
 
 /// Returns whether a text cannot be converted until its variables are known.
-fn waits(text: &str, context: &Context<'_>) -> bool {
+fn has_unresolved_variables(text: &str, context: &CanonicalizeContext<'_>) -> bool {
     context.keep_variables && text.contains('$')
 }
 
-fn entry(key: Mark, node: Node) -> Node {
+fn entry(key: SourceMark, node: Node) -> Node {
     Node { key, ..node }
 }
 

@@ -7,13 +7,13 @@ use std::{
     rc::Rc,
 };
 
-use super::{Layers, Surroundings};
+use super::{FileContext, LayerLoader};
 use crate::{
-    diagnostic::{circle, nearest},
+    diagnostic::{format_cycle, nearest},
     load::{
         discover::{is_remote, remote},
         merge::{merge_service, strip_resets},
-        node::{Entries, Mark, Node, Value},
+        node::{Node, NodeEntries, SourceMark, Value},
         options::ConfigFile,
         paths::clean,
     },
@@ -21,48 +21,48 @@ use crate::{
 
 /// The maximum number of values that all services may have together after `extends` is applied. Each service in a chain
 /// contains the values of those before it.
-const MAX_VALUES: usize = 500_000;
+const MAX_EXTENDED_VALUES: usize = 500_000;
 
 /// The services of a file that others extend, in canonical form.
-pub(super) struct Extended {
+pub(super) struct ExtendedFile {
     path: PathBuf,
-    services: Entries,
-    surroundings: Surroundings,
+    services: NodeEntries,
+    surroundings: FileContext,
 }
 
 /// Services that have already been merged, and the files that they come from.
 #[derive(Default)]
-pub(super) struct Extensions {
-    files: HashMap<PathBuf, Option<Rc<Extended>>>,
+pub(super) struct ExtendsCache {
+    files: HashMap<PathBuf, Option<Rc<ExtendedFile>>>,
     /// `None` if an error was reported.
-    finished: HashMap<Link, Option<Node>>,
+    finished: HashMap<ExtendsLink, Option<Node>>,
     values: usize,
 }
 
 /// A service, identified by its file (`None`: the one that is being loaded) and its name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Link {
+struct ExtendsLink {
     file: Option<PathBuf>,
     name: String,
 }
 
 /// The file that is being loaded.
-struct Own<'a> {
-    services: &'a Entries,
+struct CurrentFile<'a> {
+    services: &'a NodeEntries,
     /// The services of the files before this one.
-    earlier: Option<&'a Entries>,
-    surroundings: &'a Surroundings,
+    earlier: Option<&'a NodeEntries>,
+    surroundings: &'a FileContext,
 }
 
-impl Own<'_> {
+impl CurrentFile<'_> {
     fn get(&self, name: &str) -> Option<&Node> {
         self.services.get(name).or_else(|| self.earlier?.get(name))
     }
 }
 
-impl Layers<'_> {
+impl LayerLoader<'_> {
     /// Replaces each service that extends another one by the merged result.
-    pub(super) fn extend_services(&mut self, root: &mut Node, surroundings: &Surroundings, earlier: Option<&Node>) {
+    pub(super) fn extend_services(&mut self, root: &mut Node, surroundings: &FileContext, earlier: Option<&Node>) {
         let Some(services) = root.as_map_mut().and_then(|map| map.get_mut("services")).and_then(Node::as_map_mut)
         else {
             return;
@@ -73,23 +73,23 @@ impl Layers<'_> {
             return;
         }
         let earlier = earlier.and_then(|tree| tree.get("services")).and_then(Node::as_map);
-        let own = Own { services, earlier, surroundings };
+        let own = CurrentFile { services, earlier, surroundings };
         self.extensions.finished.retain(|link, _| link.file.is_some());
         for name in &extending {
-            self.extend(Link { file: None, name: name.clone() }, &own);
+            self.extend(ExtendsLink { file: None, name: name.clone() }, &own);
         }
         for name in extending {
-            if let Some(Some(node)) = self.extensions.finished.remove(&Link { file: None, name: name.clone() }) {
+            if let Some(Some(node)) = self.extensions.finished.remove(&ExtendsLink { file: None, name: name.clone() }) {
                 services.insert(name, node);
             }
         }
     }
 
     /// Merges a service with everything that it extends.
-    fn extend(&mut self, first: Link, own: &Own<'_>) {
-        let (mut link, mut from) = (first, None::<Rc<Extended>>);
-        // The services in the chain, without their `extends`, and the place of that key.
-        let mut chain: Vec<(Link, Node, Mark)> = Vec::new();
+    fn extend(&mut self, first: ExtendsLink, own: &CurrentFile<'_>) {
+        let (mut link, mut from) = (first, None::<Rc<ExtendedFile>>);
+        // The services in the chain, without their `extends`, and the location of that key.
+        let mut chain: Vec<(ExtendsLink, Node, SourceMark)> = Vec::new();
         let mut on_the_way = HashSet::new();
         let mut base = loop {
             if let Some(known) = self.extensions.finished.get(&link) {
@@ -117,8 +117,9 @@ impl Layers<'_> {
                 strip_resets(&mut base);
                 let merged = merge_service(&link.name, base, service, self.report);
                 self.extensions.values += merged.size();
-                if self.extensions.values > MAX_VALUES {
-                    let message = format!("the services have more than {MAX_VALUES} values after extends is applied");
+                if self.extensions.values > MAX_EXTENDED_VALUES {
+                    let message =
+                        format!("the services have more than {MAX_EXTENDED_VALUES} values after extends is applied");
                     self.report.error(mark, format!("service \"{}\": {message}", link.name));
                     return None;
                 }
@@ -133,9 +134,9 @@ impl Layers<'_> {
         &mut self,
         name: &str,
         extends: &Node,
-        from: Option<&Rc<Extended>>,
-        own: &Own<'_>,
-    ) -> Option<(Link, Option<Rc<Extended>>)> {
+        from: Option<&Rc<ExtendedFile>>,
+        own: &CurrentFile<'_>,
+    ) -> Option<(ExtendsLink, Option<Rc<ExtendedFile>>)> {
         let Some(service) = extends.get("service") else {
             self.report.error(extends.mark, format!("service \"{name}\": extends: the key \"service\" is missing"));
             return None;
@@ -158,22 +159,29 @@ impl Layers<'_> {
             self.report_missing(name, &target, service.mark, services, file.as_ref().map(|file| &*file.path));
             return None;
         }
-        Some((Link { file: file.as_ref().map(|file| file.path.clone()), name: target }, file))
+        Some((ExtendsLink { file: file.as_ref().map(|file| file.path.clone()), name: target }, file))
     }
 
-    fn report_circle(&mut self, chain: &[(Link, Node, Mark)], again: &Link) {
-        let called = |link: &Link| match &link.file {
+    fn report_circle(&mut self, chain: &[(ExtendsLink, Node, SourceMark)], again: &ExtendsLink) {
+        let called = |link: &ExtendsLink| match &link.file {
             Some(file) => format!("{} ({})", link.name, self.report.display_name(file).display()),
             None => link.name.clone(),
         };
         let names: Vec<String> = chain.iter().map(|(link, _, _)| called(link)).chain([called(again)]).collect();
         if let Some((_, _, mark)) = chain.iter().find(|(link, _, _)| link == again) {
-            let message = format!("service \"{}\": extends forms a cycle: {}", again.name, circle(&names));
+            let message = format!("service \"{}\": extends forms a cycle: {}", again.name, format_cycle(&names));
             self.report.error(*mark, message);
         }
     }
 
-    fn report_missing(&mut self, name: &str, target: &str, mark: Mark, services: &Entries, file: Option<&Path>) {
+    fn report_missing(
+        &mut self,
+        name: &str,
+        target: &str,
+        mark: SourceMark,
+        services: &NodeEntries,
+        file: Option<&Path>,
+    ) {
         let place = file.map(|file| format!(" in {}", self.report.display_name(file).display())).unwrap_or_default();
         let hint = match nearest(target, services.keys().map(String::as_str)) {
             Some(near) => format!(", did you mean \"{near}\"?"),
@@ -183,13 +191,13 @@ impl Layers<'_> {
     }
 
     /// Returns the services of a file that others extend.
-    fn extended_file(&mut self, path: &Path, mark: Mark, from: &Surroundings) -> Option<Rc<Extended>> {
+    fn extended_file(&mut self, path: &Path, mark: SourceMark, from: &FileContext) -> Option<Rc<ExtendedFile>> {
         if let Some(known) = self.extensions.files.get(path) {
             return known.clone();
         }
         let surroundings = self.within(path.parent().unwrap_or(Path::new("/")), from, from.environment.clone());
         let loaded = self.parse(&ConfigFile::Path(path.to_owned()), Some(mark)).map(|document| {
-            let mut services = Entries::new();
+            let mut services = NodeEntries::new();
             for mut root in document.roots {
                 // Only services can be extended; the rest of the file, including its `include`, is ignored.
                 self.prepare(&mut root, &surroundings);
@@ -198,7 +206,7 @@ impl Layers<'_> {
                     services.extend(found);
                 }
             }
-            Rc::new(Extended { path: path.to_owned(), services, surroundings })
+            Rc::new(ExtendedFile { path: path.to_owned(), services, surroundings })
         });
         self.extensions.files.insert(path.to_owned(), loaded.clone());
         loaded

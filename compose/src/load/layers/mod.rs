@@ -8,81 +8,81 @@ use std::rc::Rc;
 
 use indexmap::IndexMap;
 
-use super::discover::{Found, is_remote, read_env, remote};
-use super::files::Files;
-use super::interpolate::{self, Mentioned};
+use super::discover::{DiscoveredProject, is_remote, read_env, remote};
+use super::files::FileAccess;
+use super::interpolate::{self, ReferencedVariables};
 use super::merge::{merge, strip_resets};
-use super::node::{Entries, Mark, Node, Value};
+use super::node::{Node, NodeEntries, SourceMark, Value};
 use super::options::{ConfigFile, LoadOptions};
-use super::paths::{self, Base, clean};
-use super::report::Report;
+use super::paths::{self, PathBase, clean};
+use super::report::LoadReport;
 use super::{canonical, schema, yaml};
-use crate::diagnostic::circle;
-use extend::Extensions;
+use crate::diagnostic::format_cycle;
+use extend::ExtendsCache;
 
 /// The maximum depth of nested includes.
-const MAX_INCLUDES: usize = 50;
+const MAX_INCLUDE_DEPTH: usize = 50;
 /// The sections that are taken from an included project.
-const SECTIONS: [&str; 6] = ["services", "networks", "volumes", "secrets", "configs", "models"];
+const INCLUDED_SECTIONS: [&str; 6] = ["services", "networks", "volumes", "secrets", "configs", "models"];
 
 /// One parsed file; it has no roots if it is empty.
-pub(super) struct Document {
+pub(super) struct ParsedFile {
     file: u32,
     pub roots: Vec<Node>,
 }
 
-/// The directory in which a file's relative paths start, and the file's variables.
+/// The base directory for a file's relative paths, and the file's variables.
 #[derive(Clone)]
-struct Surroundings {
+struct FileContext {
     /// The directory, absolute.
     directory: PathBuf,
     /// The base for resolving paths in the tree; `None` if they stay as written.
-    base: Option<Base>,
+    base: Option<PathBase>,
     environment: Rc<IndexMap<String, String>>,
 }
 
-pub(super) struct Layers<'a> {
+pub(super) struct LayerLoader<'a> {
     options: &'a LoadOptions,
-    files: &'a dyn Files,
-    pub report: &'a mut Report,
-    pub mentioned: Mentioned,
+    files: &'a dyn FileAccess,
+    pub report: &'a mut LoadReport,
+    pub mentioned: ReferencedVariables,
     /// The size of all expanded texts in bytes.
     expanded: usize,
     /// Files that are being included, outermost first.
     including: Vec<PathBuf>,
     /// The depth of the current file in the chain of includes.
     depth: usize,
-    extensions: Extensions,
+    extensions: ExtendsCache,
 }
 
-impl<'a> Layers<'a> {
-    pub fn new(options: &'a LoadOptions, files: &'a dyn Files, report: &'a mut Report) -> Self {
-        Layers {
+impl<'a> LayerLoader<'a> {
+    pub fn new(options: &'a LoadOptions, files: &'a dyn FileAccess, report: &'a mut LoadReport) -> Self {
+        LayerLoader {
             options,
             files,
             report,
-            mentioned: Mentioned::new(),
+            mentioned: ReferencedVariables::new(),
             expanded: 0,
             including: Vec::new(),
             depth: 0,
-            extensions: Extensions::default(),
+            extensions: ExtendsCache::default(),
         }
     }
 
     /// Parses the files of the project; those with errors are left out.
-    pub fn parse_all(&mut self, files: &[ConfigFile]) -> Vec<Document> {
-        let documents: Vec<Document> = files.iter().filter_map(|file| self.parse(file, None)).collect();
+    pub fn parse_all(&mut self, files: &[ConfigFile]) -> Vec<ParsedFile> {
+        let documents: Vec<ParsedFile> = files.iter().filter_map(|file| self.parse(file, None)).collect();
         // An override file in which everything is commented out changes nothing, but a project needs some content.
         if let Some(first) = documents.first()
             && documents.len() == files.len()
             && documents.iter().all(|document| document.roots.is_empty())
         {
-            self.report.error(Mark { file: first.file, line: 1, column: 1 }, "the file is empty");
+            self.report.error(SourceMark { file: first.file, line: 1, column: 1 }, "the file is empty");
         }
         documents
     }
 
-    fn parse(&mut self, file: &ConfigFile, mentioned_at: Option<Mark>) -> Option<Document> {
+    fn parse(&mut self, file: &ConfigFile, mentioned_at: Option<SourceMark>) -> Option<ParsedFile> {
         let (name, text) = match file {
             ConfigFile::Text { name, text } => (name.clone(), text.clone()),
             ConfigFile::Path(path) => match self.files.read(path) {
@@ -113,25 +113,22 @@ impl<'a> Layers<'a> {
                 _ => self.report.error(root.mark, format!("a compose file is a mapping, found {}", root.kind())),
             }
         }
-        Some(Document { file: id, roots: maps })
+        Some(ParsedFile { file: id, roots: maps })
     }
 
     /// Returns the tree of the whole project.
-    pub fn load_root(&mut self, documents: Vec<Document>, found: &Found) -> Node {
+    pub fn load_root(&mut self, documents: Vec<ParsedFile>, found: &DiscoveredProject) -> Node {
         let base = self
             .options
             .resolve_paths
-            .then(|| Base { directory: found.working_dir.clone(), home: self.options.home() });
-        let surroundings = Surroundings {
-            directory: found.working_dir.clone(),
-            base,
-            environment: Rc::new(found.environment.clone()),
-        };
+            .then(|| PathBase { directory: found.working_dir.clone(), home: self.options.home() });
+        let surroundings =
+            FileContext { directory: found.working_dir.clone(), base, environment: Rc::new(found.environment.clone()) };
         self.including = found.files.iter().filter_map(ConfigFile::path).map(Path::to_owned).collect();
         self.load(documents, &surroundings)
     }
 
-    fn load(&mut self, documents: Vec<Document>, surroundings: &Surroundings) -> Node {
+    fn load(&mut self, documents: Vec<ParsedFile>, surroundings: &FileContext) -> Node {
         let mut tree: Option<Node> = None;
         for mut root in documents.into_iter().flat_map(|document| document.roots) {
             self.prepare(&mut root, surroundings);
@@ -142,17 +139,17 @@ impl<'a> Layers<'a> {
                 Some(base) => merge(base, root, self.report),
             });
         }
-        tree.unwrap_or_else(|| Node::new(Value::Map(Entries::new()), Mark::default()))
+        tree.unwrap_or_else(|| Node::new(Value::Map(NodeEntries::new()), SourceMark::default()))
     }
 
     /// Converts one document to canonical form. Errors are reported and the values removed, so that the load can
     /// continue and find more errors.
-    fn prepare(&mut self, root: &mut Node, surroundings: &Surroundings) {
+    fn prepare(&mut self, root: &mut Node, surroundings: &FileContext) {
         if self.options.interpolate {
             let (mentioned, total) = (&mut self.mentioned, &mut self.expanded);
             interpolate::interpolate(root, &surroundings.environment, mentioned, total, self.report);
         } else {
-            interpolate::mentions(root, &mut self.mentioned);
+            interpolate::collect_variables(root, &mut self.mentioned);
         }
         schema::check_and_prune(root, self.report);
         canonical::canonical(root, !self.options.interpolate, self.report);
@@ -161,8 +158,8 @@ impl<'a> Layers<'a> {
         }
     }
 
-    /// Returns the surroundings of a file in another directory.
-    fn within(&self, directory: &Path, from: &Surroundings, environment: Rc<IndexMap<String, String>>) -> Surroundings {
+    /// Returns the context for a file in another directory.
+    fn within(&self, directory: &Path, from: &FileContext, environment: Rc<IndexMap<String, String>>) -> FileContext {
         let base_directory = match &from.base {
             Some(base) if base.directory.is_absolute() => directory.to_owned(),
             // Paths stay relative to the project, so they must contain this directory.
@@ -170,12 +167,12 @@ impl<'a> Layers<'a> {
         };
         let same = base_directory == Path::new(".") || base_directory.as_os_str().is_empty();
         let base =
-            (from.base.is_some() || !same).then(|| Base { directory: base_directory, home: self.options.home() });
-        Surroundings { directory: directory.to_owned(), base, environment }
+            (from.base.is_some() || !same).then(|| PathBase { directory: base_directory, home: self.options.home() });
+        FileContext { directory: directory.to_owned(), base, environment }
     }
 
     /// Returns the directory to which relative paths in the result refer.
-    fn root_directory(&self, from: &Surroundings) -> PathBuf {
+    fn root_directory(&self, from: &FileContext) -> PathBuf {
         match &from.base {
             Some(base) if base.directory.is_relative() => {
                 let mut root = from.directory.clone();
@@ -188,7 +185,7 @@ impl<'a> Layers<'a> {
         }
     }
 
-    fn include(&mut self, root: &mut Node, surroundings: &Surroundings) {
+    fn include(&mut self, root: &mut Node, surroundings: &FileContext) {
         let Some(include) = root.as_map_mut().and_then(|map| map.shift_remove("include")) else { return };
         for entry in include.as_seq().unwrap_or_default() {
             let Some(included) = self.included(entry, surroundings) else { continue };
@@ -197,8 +194,8 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns the tree of one entry of `include`.
-    fn included(&mut self, entry: &Node, surroundings: &Surroundings) -> Option<Node> {
-        let texts = |key: &str| -> Vec<(PathBuf, Mark)> {
+    fn included(&mut self, entry: &Node, surroundings: &FileContext) -> Option<Node> {
+        let texts = |key: &str| -> Vec<(PathBuf, SourceMark)> {
             let items = entry.get(key).and_then(Node::as_seq).unwrap_or_default();
             items.iter().filter_map(|item| Some((PathBuf::from(item.as_str()?), item.mark))).collect()
         };
@@ -211,7 +208,7 @@ impl<'a> Layers<'a> {
             return None;
         }
         let resolve = |path: &Path| clean(&surroundings.directory.join(path));
-        let paths: Vec<(PathBuf, Mark)> =
+        let paths: Vec<(PathBuf, SourceMark)> =
             texts("path").into_iter().map(|(path, mark)| (resolve(&path), mark)).collect();
         let Some((first, _)) = paths.first() else {
             self.report.error(entry.mark, "include: the key \"path\" is missing");
@@ -226,12 +223,12 @@ impl<'a> Layers<'a> {
                 let files = self.including.iter().chain([path]);
                 let names: Vec<String> =
                     files.map(|file| self.report.display_name(file).display().to_string()).collect();
-                self.report.error(*mark, format!("include forms a cycle: {}", circle(&names)));
+                self.report.error(*mark, format!("include forms a cycle: {}", format_cycle(&names)));
                 return None;
             }
         }
-        if self.depth >= MAX_INCLUDES {
-            self.report.error(entry.mark, format!("files are included more than {MAX_INCLUDES} levels deep"));
+        if self.depth >= MAX_INCLUDE_DEPTH {
+            self.report.error(entry.mark, format!("files are included more than {MAX_INCLUDE_DEPTH} levels deep"));
             return None;
         }
         let environment = self.included_environment(&texts("env_file"), &directory, surroundings);
@@ -239,7 +236,7 @@ impl<'a> Layers<'a> {
         let outside = self.including.len();
         self.depth += 1;
         self.including.extend(paths.iter().map(|(path, _)| path.clone()));
-        let documents: Vec<Document> =
+        let documents: Vec<ParsedFile> =
             paths.iter().filter_map(|(path, mark)| self.parse(&ConfigFile::Path(path.clone()), Some(*mark))).collect();
         let mut tree = self.load(documents, &inner);
         strip_resets(&mut tree);
@@ -252,9 +249,9 @@ impl<'a> Layers<'a> {
     /// includes it.
     fn included_environment(
         &mut self,
-        env_files: &[(PathBuf, Mark)],
+        env_files: &[(PathBuf, SourceMark)],
         directory: &Path,
-        surroundings: &Surroundings,
+        surroundings: &FileContext,
     ) -> IndexMap<String, String> {
         let mut environment = (*surroundings.environment).clone();
         if env_files.is_empty() {
@@ -277,17 +274,17 @@ impl<'a> Layers<'a> {
 
     /// Copies an included project's resources. They are not merged: a name that exists twice with different contents is
     /// an error (14-include.md).
-    fn import(&mut self, root: &mut Node, mut included: Node, at: Mark) {
-        for section in SECTIONS {
+    fn import(&mut self, root: &mut Node, mut included: Node, at: SourceMark) {
+        for section in INCLUDED_SECTIONS {
             let Some(Value::Map(resources)) =
                 included.as_map_mut().and_then(|map| map.shift_remove(section)).map(|node| node.value)
             else {
                 continue;
             };
             let Some(map) = root.as_map_mut() else { return };
-            let target = map.entry(section.to_owned()).or_insert_with(|| Node::new(Value::Map(Entries::new()), at));
+            let target = map.entry(section.to_owned()).or_insert_with(|| Node::new(Value::Map(NodeEntries::new()), at));
             if target.is_null() {
-                target.value = Value::Map(Entries::new());
+                target.value = Value::Map(NodeEntries::new());
             }
             let Some(target) = target.as_map_mut() else { return };
             for (name, resource) in resources {

@@ -10,10 +10,10 @@ use std::{
 };
 
 /// The maximum number of bytes that may be parsed again because of such lines.
-const MAX_PARSED_AGAIN: usize = 256 << 20;
+const MAX_REPARSED_BYTES: usize = 256 << 20;
 
 /// A file's text as passed to the parser.
-pub(super) struct Layout<'a> {
+pub(super) struct ReindentedText<'a> {
     text: Cow<'a, str>,
     /// How many columns were added to each line, counted from 1.
     added: BTreeMap<usize, usize>,
@@ -22,9 +22,9 @@ pub(super) struct Layout<'a> {
     parsed_again: usize,
 }
 
-impl<'a> Layout<'a> {
+impl<'a> ReindentedText<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Layout { text: Cow::Borrowed(text), added: BTreeMap::new(), indented: BTreeSet::new(), parsed_again: 0 }
+        ReindentedText { text: Cow::Borrowed(text), added: BTreeMap::new(), indented: BTreeSet::new(), parsed_again: 0 }
     }
 
     pub(super) fn text(&self) -> &str {
@@ -53,7 +53,7 @@ impl<'a> Layout<'a> {
         let Some(breaks) = line_breaks(&self.text[start..]) else { return false };
         let length = self.text.len().saturating_add(breaks.len().saturating_mul(width));
         self.parsed_again = self.parsed_again.saturating_add(length);
-        if self.parsed_again > MAX_PARSED_AGAIN {
+        if self.parsed_again > MAX_REPARSED_BYTES {
             return false;
         }
         let mut text = String::with_capacity(length);

@@ -7,39 +7,39 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Span, StrInpu
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-use super::node::{Directive, Entries, Mark, Node, Value};
+use super::node::{MergeDirective, Node, NodeEntries, SourceMark, Value};
 use super::scalar;
-use layout::Layout;
+use layout::ReindentedText;
 
 /// The maximum number of nodes in one file after aliases are copied: a file of ten lines can describe billions.
 const MAX_NODES: usize = 200_000;
 /// The maximum number of values that anchors and aliases may copy in one file. A text counts once more for every
-/// [`TEXT`] bytes.
-const MAX_COPIED: usize = 1_000_000;
-/// See [`MAX_COPIED`].
-const TEXT: usize = 64;
+/// [`TEXT_BYTES_PER_VALUE`] bytes.
+const MAX_COPIED_VALUES: usize = 1_000_000;
+/// See [`MAX_COPIED_VALUES`].
+const TEXT_BYTES_PER_VALUE: usize = 64;
 /// The maximum depth of lists and mappings.
-const MAX_DEPTH: usize = 64;
+const MAX_NESTING_DEPTH: usize = 64;
 /// The maximum size of a file in bytes.
-const MAX_BYTES: usize = 8 << 20;
+const MAX_FILE_BYTES: usize = 8 << 20;
 
 /// An error in a file's YAML.
 pub(super) struct SyntaxError {
-    pub mark: Mark,
+    pub mark: SourceMark,
     pub message: String,
 }
 
 /// Parses all documents of a file.
 pub(super) fn parse(text: &str, file: u32) -> Result<Vec<Node>, SyntaxError> {
-    if text.len() > MAX_BYTES {
+    if text.len() > MAX_FILE_BYTES {
         return Err(SyntaxError {
-            mark: Mark { file, line: 1, column: 1 },
-            message: format!("the file is larger than {} MiB", MAX_BYTES >> 20),
+            mark: SourceMark { file, line: 1, column: 1 },
+            message: format!("the file is larger than {} MiB", MAX_FILE_BYTES >> 20),
         });
     }
-    let mut layout = Layout::new(text.strip_prefix('\u{feff}').unwrap_or(text));
+    let mut layout = ReindentedText::new(text.strip_prefix('\u{feff}').unwrap_or(text));
     loop {
-        let mut builder = Builder::new(file);
+        let mut builder = YamlTreeBuilder::new(file);
         let Some(error) = builder.read(&layout)? else { return Ok(builder.documents) };
         if !layout.indent(builder.open.iter().map(|open| open.start), builder.last) {
             let mark = mark(file, error.marker(), &layout);
@@ -48,19 +48,19 @@ pub(super) fn parse(text: &str, file: u32) -> Result<Vec<Node>, SyntaxError> {
     }
 }
 
-/// Returns the place of a marker in the original file.
-fn mark(file: u32, at: &Marker, layout: &Layout<'_>) -> Mark {
+/// Returns the location of a marker in the original file.
+fn mark(file: u32, at: &Marker, layout: &ReindentedText<'_>) -> SourceMark {
     let narrow = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let column = layout.column(at.line(), at.col());
-    Mark { file, line: narrow(at.line().max(1)), column: narrow(column + 1) }
+    SourceMark { file, line: narrow(at.line().max(1)), column: narrow(column + 1) }
 }
 
 /// A list or mapping that has not ended yet.
-struct Open {
+struct OpenCollection {
     node: Node,
     anchor: usize,
     /// In a mapping: the key that waits for its value, and whether it is `<<`.
-    key: Option<(String, Mark, bool)>,
+    key: Option<(String, SourceMark, bool)>,
     /// In a mapping: the values of `<<`, nearest first.
     merges: Vec<Node>,
     /// The number of nodes and the bytes of text before it.
@@ -73,17 +73,17 @@ struct Open {
 
 /// A finished value: its node, the number of nodes and the bytes of text in it, and its levels of lists and mappings.
 #[derive(Clone)]
-struct Finished {
+struct FinishedValue {
     node: Node,
     size: usize,
     text: usize,
     height: usize,
 }
 
-struct Builder {
+struct YamlTreeBuilder {
     file: u32,
-    open: Vec<Open>,
-    anchors: HashMap<usize, Finished>,
+    open: Vec<OpenCollection>,
+    anchors: HashMap<usize, FinishedValue>,
     documents: Vec<Node>,
     nodes: usize,
     /// Bytes of text in all nodes.
@@ -93,7 +93,7 @@ struct Builder {
     last: usize,
 }
 
-impl Builder {
+impl YamlTreeBuilder {
     fn new(file: u32) -> Self {
         Self {
             file,
@@ -108,7 +108,7 @@ impl Builder {
     }
 
     /// Reads the whole text, or as much of it as is valid YAML, and then returns the error.
-    fn read(&mut self, layout: &Layout<'_>) -> Result<Option<ScanError>, SyntaxError> {
+    fn read(&mut self, layout: &ReindentedText<'_>) -> Result<Option<ScanError>, SyntaxError> {
         for event in Parser::<StrInput<'_>>::new_from_str(layout.text()) {
             match event {
                 Ok((event, span)) => {
@@ -121,7 +121,7 @@ impl Builder {
         Ok(None)
     }
 
-    fn event(&mut self, event: Event<'_>, span: Span, layout: &Layout<'_>) -> Result<(), SyntaxError> {
+    fn event(&mut self, event: Event<'_>, span: Span, layout: &ReindentedText<'_>) -> Result<(), SyntaxError> {
         let at = mark(self.file, &span.start, layout);
         let start = span.start.index();
         match event {
@@ -133,16 +133,16 @@ impl Builder {
                     self.count(1, at)?;
                     if anchor > 0 {
                         let node = Node::new(Value::String(text.to_string()), at);
-                        self.anchors.insert(anchor, Finished { node, size: 1, text: length, height: 0 });
+                        self.anchors.insert(anchor, FinishedValue { node, size: 1, text: length, height: 0 });
                     }
                     return self.key(text.into_owned(), at, merge);
                 }
                 let node = scalar_node(text, style, tag.as_deref(), at)?;
                 self.count(1, at)?;
-                self.value(Finished { node, size: 1, text: length, height: 0 }, anchor)
+                self.value(FinishedValue { node, size: 1, text: length, height: 0 }, anchor)
             }
             Event::SequenceStart(anchor, tag) => self.begin(Value::Seq(Vec::new()), anchor, tag, at, start),
-            Event::MappingStart(anchor, tag) => self.begin(Value::Map(Entries::new()), anchor, tag, at, start),
+            Event::MappingStart(anchor, tag) => self.begin(Value::Map(NodeEntries::new()), anchor, tag, at, start),
             Event::SequenceEnd | Event::MappingEnd => self.end(at),
             Event::Alias(anchor) => {
                 let Some((size, text)) = self.anchors.get(&anchor).map(|named| (named.size, named.text)) else {
@@ -167,11 +167,11 @@ impl Builder {
         }
     }
 
-    fn error<T>(&self, mark: Mark, message: impl Into<String>) -> Result<T, SyntaxError> {
+    fn error<T>(&self, mark: SourceMark, message: impl Into<String>) -> Result<T, SyntaxError> {
         Err(SyntaxError { mark, message: message.into() })
     }
 
-    fn count(&mut self, nodes: usize, at: Mark) -> Result<(), SyntaxError> {
+    fn count(&mut self, nodes: usize, at: SourceMark) -> Result<(), SyntaxError> {
         self.nodes = self.nodes.saturating_add(nodes);
         if self.nodes > MAX_NODES {
             return self.error(at, format!("more than {MAX_NODES} values in one file, aliases included"));
@@ -180,18 +180,18 @@ impl Builder {
     }
 
     /// Counts a copied value before the copy is made.
-    fn copy(&mut self, nodes: usize, text: usize, at: Mark) -> Result<(), SyntaxError> {
-        self.copied = self.copied.saturating_add(nodes).saturating_add(text / TEXT);
-        if self.copied > MAX_COPIED {
+    fn copy(&mut self, nodes: usize, text: usize, at: SourceMark) -> Result<(), SyntaxError> {
+        self.copied = self.copied.saturating_add(nodes).saturating_add(text / TEXT_BYTES_PER_VALUE);
+        if self.copied > MAX_COPIED_VALUES {
             return self.error(at, "anchors and aliases copy too much: the file would need more than 100 MiB");
         }
         Ok(())
     }
 
     /// Rejects a value that is nested too deeply here; an alias counts with everything that it contains.
-    fn check_depth(&self, height: usize, at: Mark) -> Result<(), SyntaxError> {
-        if self.open.len() + height > MAX_DEPTH {
-            return self.error(at, format!("lists and mappings nest deeper than {MAX_DEPTH}"));
+    fn check_depth(&self, height: usize, at: SourceMark) -> Result<(), SyntaxError> {
+        if self.open.len() + height > MAX_NESTING_DEPTH {
+            return self.error(at, format!("lists and mappings nest deeper than {MAX_NESTING_DEPTH}"));
         }
         Ok(())
     }
@@ -205,7 +205,7 @@ impl Builder {
         value: Value,
         anchor: usize,
         tag: Option<Cow<'_, Tag>>,
-        at: Mark,
+        at: SourceMark,
         start: usize,
     ) -> Result<(), SyntaxError> {
         if self.wants_key() {
@@ -215,17 +215,17 @@ impl Builder {
         self.count(1, at)?;
         let mut node = Node::new(value, at);
         node.directive = match tag.as_deref().map(tag_name).as_deref() {
-            None | Some("!" | "!!map" | "!!seq") => Directive::None,
-            Some("!reset") => Directive::Reset,
-            Some("!override") => Directive::Override,
+            None | Some("!" | "!!map" | "!!seq") => MergeDirective::None,
+            Some("!reset") => MergeDirective::Reset,
+            Some("!override") => MergeDirective::Override,
             Some(other) => return self.error(at, unknown_tag(other)),
         };
         let before = (self.nodes - 1, self.text);
-        self.open.push(Open { node, anchor, key: None, merges: Vec::new(), before, height: 0, start });
+        self.open.push(OpenCollection { node, anchor, key: None, merges: Vec::new(), before, height: 0, start });
         Ok(())
     }
 
-    fn key(&mut self, text: String, at: Mark, merge: bool) -> Result<(), SyntaxError> {
+    fn key(&mut self, text: String, at: SourceMark, merge: bool) -> Result<(), SyntaxError> {
         if let Some(open) = self.open.last_mut() {
             if let Some(first) = open.node.as_map().and_then(|map| map.get(&text))
                 && !merge
@@ -238,7 +238,7 @@ impl Builder {
         Ok(())
     }
 
-    fn end(&mut self, at: Mark) -> Result<(), SyntaxError> {
+    fn end(&mut self, at: SourceMark) -> Result<(), SyntaxError> {
         let Some(mut open) = self.open.pop() else {
             return self.error(at, "unexpected end of a list or mapping");
         };
@@ -253,16 +253,16 @@ impl Builder {
             }
         }
         let (size, text) = (self.nodes - open.before.0, self.text - open.before.1);
-        self.value(Finished { node: open.node, size, text, height: open.height + 1 }, open.anchor)
+        self.value(FinishedValue { node: open.node, size, text, height: open.height + 1 }, open.anchor)
     }
 
     /// Adds a finished value to its parent.
-    fn value(&mut self, finished: Finished, anchor: usize) -> Result<(), SyntaxError> {
+    fn value(&mut self, finished: FinishedValue, anchor: usize) -> Result<(), SyntaxError> {
         if anchor > 0 {
             self.copy(finished.size, finished.text, finished.node.mark)?;
             self.anchors.insert(anchor, finished.clone());
         }
-        let Finished { mut node, height, .. } = finished;
+        let FinishedValue { mut node, height, .. } = finished;
         let Some(open) = self.open.last_mut() else {
             self.documents.push(node);
             self.anchors.clear();
@@ -296,7 +296,7 @@ impl Builder {
     }
 }
 
-fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>, at: Mark) -> Result<Node, SyntaxError> {
+fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>, at: SourceMark) -> Result<Node, SyntaxError> {
     let error = |message: String| Err(SyntaxError { mark: at, message });
     let resolved =
         |text: &str| if style == ScalarStyle::Plain { scalar::resolve(text) } else { Value::String(text.to_owned()) };
@@ -322,9 +322,9 @@ fn scalar_node(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>, at: Ma
         other => return error(unknown_tag(other)),
     };
     node.directive = match tag.as_str() {
-        "!reset" => Directive::Reset,
-        "!override" => Directive::Override,
-        _ => Directive::None,
+        "!reset" => MergeDirective::Reset,
+        "!override" => MergeDirective::Override,
+        _ => MergeDirective::None,
     };
     Ok(node)
 }

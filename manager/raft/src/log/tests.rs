@@ -1,8 +1,8 @@
 use proptest::prelude::*;
 use raft::eraftpb::{ConfState, Entry, HardState};
 
-use super::{Log, Position, Write};
-use crate::{Begin, Disk, LogError};
+use super::{LogPosition, LogWriteBatch, RaftDiskLog};
+use crate::{LogBootstrap, LogError, SimulatedDisk};
 
 fn entry(index: u64, term: u64, data: &[u8]) -> Entry {
     Entry { index, term, data: data.to_vec().into(), ..Entry::default() }
@@ -13,34 +13,39 @@ fn hard(term: u64, commit: u64) -> HardState {
 }
 
 #[test]
-fn what_was_written_is_there_again() {
+fn written_entries_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let mut log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     assert_eq!(log.conf.voters, [1]);
-    log.write(&Write { entries: &[entry(1, 1, b"a"), entry(2, 1, b"b")], hard: Some(&hard(1, 1)), ..Write::default() })
-        .unwrap();
+    log.write(&LogWriteBatch {
+        entries: &[entry(1, 1, b"a"), entry(2, 1, b"b")],
+        hard: Some(&hard(1, 1)),
+        ..LogWriteBatch::default()
+    })
+    .unwrap();
     // A new leader's entry replaces one that was not committed.
-    log.write(&Write { entries: &[entry(2, 2, b"c")], hard: Some(&hard(2, 2)), ..Write::default() }).unwrap();
+    log.write(&LogWriteBatch { entries: &[entry(2, 2, b"c")], hard: Some(&hard(2, 2)), ..LogWriteBatch::default() })
+        .unwrap();
     drop(log);
-    let log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     let data: Vec<_> = log.entries.iter().map(|e| (e.index, e.term, e.data.to_vec())).collect();
     assert_eq!(data, [(1, 1, b"a".to_vec()), (2, 2, b"c".to_vec())]);
     assert_eq!((log.hard.term, log.hard.commit), (2, 2));
 }
 
 #[test]
-fn a_compacted_log_begins_where_it_was_cut() {
+fn compacted_log_starts_at_the_compaction_point() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let mut log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     let entries: Vec<_> = (1..=10).map(|n| entry(n, 1, b"x")).collect();
-    log.write(&Write { entries: &entries, hard: Some(&hard(1, 10)), ..Write::default() }).unwrap();
+    log.write(&LogWriteBatch { entries: &entries, hard: Some(&hard(1, 10)), ..LogWriteBatch::default() }).unwrap();
     let mut snapshot = raft::eraftpb::Snapshot::default();
     snapshot.set_data(b"tables".to_vec().into());
     snapshot.mut_metadata().index = 9;
     snapshot.mut_metadata().term = 1;
-    log.compact(&snapshot, Position { index: 6, term: 1 }).unwrap();
+    log.compact(&snapshot, LogPosition { index: 6, term: 1 }).unwrap();
     drop(log);
-    let log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     assert_eq!(log.entries.iter().map(|e| e.index).collect::<Vec<_>>(), [7, 8, 9, 10]);
     assert_eq!(log.term_at(6).unwrap(), 1);
     assert!(log.term_at(5).is_err());
@@ -48,19 +53,20 @@ fn a_compacted_log_begins_where_it_was_cut() {
 }
 
 #[test]
-fn a_second_daemon_is_refused() {
+fn log_cannot_be_opened_by_a_second_daemon() {
     let dir = tempfile::tempdir().unwrap();
-    let _log = Log::open(dir.path(), Begin::Alone).unwrap();
-    let err = Log::open(dir.path(), Begin::Alone).unwrap_err();
+    let _log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
+    let err = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap_err();
     assert!(matches!(err, LogError::InUse { .. }), "{err}");
 }
 
 /// No secret from an entry is on the disk in plain text.
 #[test]
-fn records_at_rest_are_sealed() {
+fn records_are_encrypted_at_rest() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::open(dir.path(), Begin::Alone).unwrap();
-    log.write(&Write { entries: &[entry(1, 1, b"correct horse battery")], ..Write::default() }).unwrap();
+    let mut log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
+    log.write(&LogWriteBatch { entries: &[entry(1, 1, b"correct horse battery")], ..LogWriteBatch::default() })
+        .unwrap();
     drop(log);
     let bytes = fs_err::read(dir.path().join("log.redb")).unwrap();
     assert!(!bytes.windows(13).any(|w| w == b"correct horse"));
@@ -69,12 +75,16 @@ fn records_at_rest_are_sealed() {
 /// Whatever part of the file is changed or cut off, the result is a named error or an older state, never a panic and
 /// never a wrong entry.
 #[test]
-fn damage_is_found_and_named() {
+fn log_corruption_is_detected_and_reported() {
     let dir = tempfile::tempdir().unwrap();
-    let mut log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let mut log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     for n in 1..=40 {
-        log.write(&Write { entries: &[entry(n, 1, &[n as u8; 600])], hard: Some(&hard(1, n)), ..Write::default() })
-            .unwrap();
+        log.write(&LogWriteBatch {
+            entries: &[entry(n, 1, &[n as u8; 600])],
+            hard: Some(&hard(1, n)),
+            ..LogWriteBatch::default()
+        })
+        .unwrap();
     }
     drop(log);
     let path = dir.path().join("log.redb");
@@ -93,7 +103,7 @@ fn damage_is_found_and_named() {
             let copy = tempfile::tempdir().unwrap();
             fs_err::copy(dir.path().join("key"), copy.path().join("key")).unwrap();
             fs_err::write(copy.path().join("log.redb"), &bytes).unwrap();
-            match std::panic::catch_unwind(|| Log::open(copy.path(), Begin::Alone)) {
+            match std::panic::catch_unwind(|| RaftDiskLog::open(copy.path(), LogBootstrap::Alone)) {
                 Ok(Ok(log)) => {
                     for (offset, e) in log.entries.iter().enumerate() {
                         assert_eq!(e.index, offset as u64 + 1);
@@ -112,15 +122,15 @@ fn damage_is_found_and_named() {
 }
 
 #[test]
-fn a_log_whose_making_was_cut_short_is_made_anew() {
+fn partially_created_log_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
-    drop(Log::open(dir.path(), Begin::Joining(7)).unwrap());
+    drop(RaftDiskLog::open(dir.path(), LogBootstrap::Joining(7)).unwrap());
     // The power was cut before the file got its name.
     let whole = std::fs::read(dir.path().join("log.redb")).unwrap();
     std::fs::remove_file(dir.path().join("log.redb")).unwrap();
     for cut in [0, 1, 320, whole.len() / 2] {
         std::fs::write(dir.path().join("log.redb.new"), &whole[..cut]).unwrap();
-        let log = Log::open(dir.path(), Begin::Joining(8)).unwrap();
+        let log = RaftDiskLog::open(dir.path(), LogBootstrap::Joining(8)).unwrap();
         assert_eq!((log.identity.id, log.last()), (8, 0));
         assert!(!dir.path().join("log.redb.new").exists());
         drop(log);
@@ -129,14 +139,15 @@ fn a_log_whose_making_was_cut_short_is_made_anew() {
 }
 
 #[test]
-fn the_log_knows_which_entry_made_the_membership() {
+fn log_stores_the_index_of_the_last_membership_change() {
     let dir = tempfile::tempdir().unwrap();
     let conf = ConfState::from((vec![1, 2], vec![]));
-    let mut log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let mut log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     assert_eq!(log.conf_index, 0);
-    log.write(&Write { entries: &[entry(1, 1, b"")], conf: Some((&conf, 1)), ..Write::default() }).unwrap();
+    log.write(&LogWriteBatch { entries: &[entry(1, 1, b"")], conf: Some((&conf, 1)), ..LogWriteBatch::default() })
+        .unwrap();
     drop(log);
-    let log = Log::open(dir.path(), Begin::Alone).unwrap();
+    let log = RaftDiskLog::open(dir.path(), LogBootstrap::Alone).unwrap();
     assert_eq!((log.conf, log.conf_index), (conf, 1));
 }
 
@@ -150,21 +161,21 @@ proptest! {
         size in 1..3000_usize,
         chance in proptest::collection::vec(any::<bool>(), 1..64),
     ) {
-        let disk = Disk::default();
-        let mut log = Log::on(&disk, Begin::Alone).unwrap();
+        let disk = SimulatedDisk::default();
+        let mut log = RaftDiskLog::on(&disk, LogBootstrap::Alone).unwrap();
         for n in 1..=before {
             let e = [entry(n, 1, &vec![n as u8; size])];
-            log.write(&Write { entries: &e, hard: Some(&hard(1, n)), ..Write::default() }).unwrap();
+            log.write(&LogWriteBatch { entries: &e, hard: Some(&hard(1, n)), ..LogWriteBatch::default() }).unwrap();
         }
         // The power is cut when the next write has been handed to the disk but not synced.
         let txn = log.begin().unwrap();
         {
-            let mut table = txn.open_table(super::ENTRIES).unwrap();
+            let mut table = txn.open_table(super::ENTRIES_TABLE).unwrap();
             table.insert(before + 1, log.seal.seal(&super::entry_place(before + 1), b"unfinished").as_slice()).unwrap();
         }
         let broken = disk.after_power_cut(&mut chance.iter().copied().cycle());
         drop(txn);
-        let again = Log::on(&broken, Begin::Alone).unwrap();
+        let again = RaftDiskLog::on(&broken, LogBootstrap::Alone).unwrap();
         prop_assert_eq!(again.entries.len() as u64, before);
         for e in &again.entries {
             prop_assert_eq!(e.data.to_vec(), vec![e.index as u8; size]);

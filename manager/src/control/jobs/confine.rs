@@ -1,8 +1,8 @@
-//! Reduces the job of a person without root to what that person may do anyway.
+//! Restricts the job of a non-root user to what that user may do anyway.
 //!
-//! The container's definition is built again from the settings that are known to be harmless, so that a setting that is
-//! added later is not available here until somebody has thought about it. The node that runs the job opens the sources
-//! of its mounts with the person's own rights.
+//! The container's spec is rebuilt from the settings that are known to be harmless, so that a setting added later is
+//! not available here until it has been reviewed. The node that runs the job opens the sources of its mounts with the
+//! user's own permissions.
 
 use hoist_proto::spec::{
     ContainerSpec, FileContent, JobRequest, Mount, MountKind, NamespaceMode, NetworkMode, Resources, RunAs,
@@ -11,12 +11,12 @@ use hoist_proto::spec::{
 
 use crate::control::ControlError;
 
-/// The limits that a person can set. Others would let a process run before those of other people.
-const ULIMITS: [&str; 9] = ["core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "stack"];
+/// The ulimits that a user can set. Others would give a process priority over those of other users.
+const ALLOWED_ULIMITS: [&str; 9] = ["core", "cpu", "data", "fsize", "locks", "memlock", "nofile", "nproc", "stack"];
 /// Log drivers that write to the node's own disk.
-const LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
+const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 
-/// Makes a job run as the person who submits it, without any privilege.
+/// Makes a job run as the user who submits it, without any privilege.
 ///
 /// # Errors
 /// Names the first setting that needs root.
@@ -40,7 +40,7 @@ fn refused(what: &str) -> ControlError {
     ))
 }
 
-/// Returns whether a label says what Hoist itself knows about a container.
+/// Returns whether a label is reserved for Hoist's own metadata about a container.
 fn is_reserved(name: &str) -> bool {
     name.starts_with("hoist.") || name.starts_with("com.docker.")
 }
@@ -112,7 +112,8 @@ fn container(given: ContainerSpec, run_as: RunAs) -> Result<ContainerSpec, Contr
     })
 }
 
-/// Names the first setting with which a container has more rights than the person, or uses what belongs to others.
+/// Reports the first setting that gives a container more privileges than the user has, or access to other users'
+/// resources.
 fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), ControlError> {
     let security = &given.security;
     let resources = &given.resources;
@@ -122,7 +123,7 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         let (uid, gid) = user.split_once(':').unwrap_or((user, ""));
         uid == run_as.uid.to_string() && (gid.is_empty() || gid == run_as.gid.to_string())
     };
-    let is_limit = |name: &str| ULIMITS.contains(&name.to_ascii_lowercase().as_str());
+    let is_limit = |name: &str| ALLOWED_ULIMITS.contains(&name.to_ascii_lowercase().as_str());
     let has_own_networks = matches!(given.network_mode, NetworkMode::Networks | NetworkMode::None | NetworkMode::Host);
     let is_usual = given.networks.iter().all(|network| matches!(network.network.as_str(), "" | "bridge" | "default"));
     let checks = [
@@ -149,7 +150,7 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         (!given.sysctls.is_empty(), "--sysctl"),
         (given.ulimits.iter().any(|limit| !is_limit(&limit.name)), "--ulimit of this kind"),
         (given.oom_kill_disable || given.oom_score_adj.is_some_and(|score| score < 0), "--oom-kill-disable"),
-        (given.logging.driver.iter().any(|driver| !LOG_DRIVERS.contains(&driver.as_str())), "this --log-driver"),
+        (given.logging.driver.iter().any(|driver| !LOCAL_LOG_DRIVERS.contains(&driver.as_str())), "this --log-driver"),
         (given.runtime.iter().any(|name| !["", "hoist", "nvidia"].contains(&name.as_str())), "another --runtime"),
         (!given.post_start.is_empty() || !given.pre_stop.is_empty(), "post_start or pre_stop"),
     ];
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_has_the_persons_rights_and_no_more() {
+    fn confined_job_has_only_the_submitting_users_privileges() {
         let mount = |kind, source: &str| Mount { kind, source: Some(source.into()), ..Mount::default() };
         let asks = ContainerSpec {
             image: "trainer".into(),

@@ -2,15 +2,15 @@
 
 use hoist_proto::spec::{Availability, JobState, NodeState, QueueNode};
 
-use super::Control;
-use crate::jobs::View;
+use super::ControlApi;
+use crate::jobs::QueuePassView;
 
-impl Control {
+impl ControlApi {
     /// Returns all nodes, with the resources that jobs use on them.
     pub fn queue_nodes(&self) -> Vec<QueueNode> {
         let now = self.inner.store.clock().now();
         self.inner.store.view(|tables| {
-            let view = View::of(tables, now, None);
+            let view = QueuePassView::of(tables, now, None);
             let mut nodes: Vec<QueueNode> = Vec::new();
             for (place, node) in view.nodes.iter().enumerate() {
                 let description = &node.description;
@@ -18,7 +18,7 @@ impl Control {
                 let takes = node.spec.availability == Availability::Active;
                 let members = view.partitions.iter().filter(|(_, members)| members.get(place) == Some(&true));
                 let mut shown = QueueNode {
-                    name: node.called().to_owned(),
+                    name: node.display_name().to_owned(),
                     ready: is_there && takes,
                     drained: is_there && !takes,
                     nano_cpus: description.nano_cpus,

@@ -5,24 +5,26 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use hoist_convert::pre_start;
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, Lifecycle, NodeState, ProjectEvent, Service},
+    spec::{
+        ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, NodeState, ProjectEvent, Service, ServiceLifecycle,
+    },
 };
-use hoist_store::{Index, Tx};
+use hoist_store::{RecordIndex, Tx};
 use tokio::sync::mpsc;
 
 use super::lifecycle::chosen;
 use crate::control::{
-    Control, ControlError, EventStream,
-    watch::{Failure, Outcome, all_gone, out_of_reach},
+    ControlApi, ControlError, EventStream,
+    watch::{OperationFailure, OperationProgress, all_gone, out_of_reach},
 };
 use crate::tasks::unreachable_hint;
 
 /// How long agents have to confirm that networks and volumes are removed, once the records are gone.
-const ACKNOWLEDGED: Duration = Duration::from_secs(30);
+const REMOVAL_ACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The objects that a `down` is removing.
 #[derive(Debug, Default)]
-struct Going {
+struct PendingRemovals {
     services: BTreeSet<ServiceId>,
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
@@ -31,7 +33,7 @@ struct Going {
     unfinished: Vec<String>,
 }
 
-impl Control {
+impl ControlApi {
     /// Stops and removes a project's containers and networks, and whatever else the options ask for.
     pub fn down(&self, name: &str, options: DownOptions) -> EventStream {
         let name = name.to_owned();
@@ -43,15 +45,15 @@ impl Control {
         name: &str,
         options: DownOptions,
         events: &mpsc::Sender<ProjectEvent>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
         let outcome = self
             .inner
             .store
             .update(|tx| {
                 let going = mark(tx, name, &options)?;
-                watcher.know(tx, going.services.iter().cloned());
-                watcher.know_resources(tx, name);
+                watcher.record_baseline(tx, going.services.iter().cloned());
+                watcher.watch_resources(tx, name);
                 Ok(going)
             })
             .await;
@@ -63,20 +65,20 @@ impl Control {
             }
             other => other?,
         };
-        watcher.until(|tables, _| all_gone(tables, &going.services)).await?;
-        let acknowledged = watcher.until(|tables, removed| {
+        watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
+        let acknowledged = watcher.watch_until(|tables, removed| {
             let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);
             let missing = going.resources.iter().find(|resource| up && !removed.contains(*resource));
-            missing.map_or(Outcome::Done, |resource| Outcome::Pending(resource.clone()))
+            missing.map_or(OperationProgress::Done, |resource| OperationProgress::Pending(resource.clone()))
         });
-        match tokio::time::timeout(ACKNOWLEDGED, acknowledged).await {
+        match tokio::time::timeout(REMOVAL_ACK_TIMEOUT, acknowledged).await {
             Ok(outcome) => outcome?,
-            Err(_) => return Err(Failure("networks and volumes are still being removed".into())),
+            Err(_) => return Err(OperationFailure("networks and volumes are still being removed".into())),
         }
         for image in &going.images {
             self.remove_image(image, events).await;
         }
-        if going.unfinished.is_empty() { Ok(()) } else { Err(Failure(going.unfinished.join("\n"))) }
+        if going.unfinished.is_empty() { Ok(()) } else { Err(OperationFailure(going.unfinished.join("\n"))) }
     }
 
     async fn remove_image(&self, image: &str, events: &mpsc::Sender<ProjectEvent>) {
@@ -96,10 +98,10 @@ impl Control {
 }
 
 /// Marks what is to be removed, in one transaction.
-fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, ControlError> {
-    let mut going = Going::default();
-    let networks: Vec<_> = tx.networks().by(Index::Project, project).cloned().collect();
-    let volumes: Vec<_> = tx.volumes().by(Index::Project, project).cloned().collect();
+fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
+    let mut going = PendingRemovals::default();
+    let networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
+    let volumes: Vec<_> = tx.volumes().by(RecordIndex::Project, project).cloned().collect();
     let services = match chosen(tx, project, &options.services, &[]) {
         // Volumes left by an earlier `down` are still a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
@@ -118,8 +120,8 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
     // Finish an earlier `down` that was interrupted.
     let unfinished: Vec<_> = tx
         .services()
-        .by(Index::Project, project)
-        .filter(|service| service.spec.lifecycle == Lifecycle::Removed)
+        .by(RecordIndex::Project, project)
+        .filter(|service| service.spec.lifecycle == ServiceLifecycle::Removed)
         .map(|service| service.id.clone())
         .collect();
     going.services.extend(unfinished);
@@ -134,7 +136,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Going, 
             _ => {}
         }
         tx.modify::<Service>(&service.id, |service| {
-            service.spec.lifecycle = Lifecycle::Removed;
+            service.spec.lifecycle = ServiceLifecycle::Removed;
             service.spec.stop_timeout = options.timeout;
             service.spec.remove_volumes = options.volumes;
         })?;

@@ -6,16 +6,16 @@ use hoist_convert::pre_start;
 use hoist_proto::{
     id::ServiceId,
     spec::{
-        Lifecycle, ProjectEvent, RmOptions, ScaleOptions, Service, ServiceMode, StartOptions, StopOptions, Task,
+        ProjectEvent, RmOptions, ScaleOptions, Service, ServiceLifecycle, ServiceMode, StartOptions, StopOptions, Task,
         TaskState,
     },
 };
-use hoist_store::{Index, Tables, Tx};
+use hoist_store::{RecordIndex, Tables, Tx};
 use tokio::sync::mpsc;
 
 use crate::control::{
-    Control, ControlError, EventStream, limits,
-    watch::{Failure, all_gone, all_stopped},
+    ControlApi, ControlError, EventStream, limits,
+    watch::{OperationFailure, all_gone, all_stopped},
 };
 
 /// Returns the project's services of these names, with the steps that prepare them; all but the inactive ones when no name
@@ -26,7 +26,7 @@ pub(super) fn chosen(
     names: &[String],
     inactive: &[String],
 ) -> Result<Vec<Arc<Service>>, ControlError> {
-    let all: Vec<Arc<Service>> = tables.services().by(Index::Project, project).cloned().collect();
+    let all: Vec<Arc<Service>> = tables.services().by(RecordIndex::Project, project).cloned().collect();
     if all.is_empty() {
         return Err(ControlError::NoSuchProject(project.to_owned()));
     }
@@ -36,7 +36,7 @@ pub(super) fn chosen(
     }
     Ok(all
         .into_iter()
-        .filter(|service| service.spec.lifecycle != Lifecycle::Removed)
+        .filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed)
         .filter(|service| {
             let is_in =
                 |list: &[String]| key(service).iter().chain(pre_start::owner(service)).any(|name| list.contains(name));
@@ -55,7 +55,7 @@ fn is_prepared(tables: &Tables, service: &Service) -> bool {
             .all(|task| task.status.state == TaskState::Complete && task.spec_hash == service.spec_hash)
 }
 
-impl Control {
+impl ControlApi {
     /// Stops services and keeps their containers; dependents first.
     pub fn stop(&self, name: &str, options: StopOptions) -> EventStream {
         let name = name.to_owned();
@@ -85,7 +85,7 @@ impl Control {
         name: &str,
         options: StopOptions,
         events: &mpsc::Sender<ProjectEvent>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
         let services = self
             .inner
@@ -95,16 +95,16 @@ impl Control {
                 services.retain(|service| !is_prepared(tx, service));
                 for service in &services {
                     tx.modify::<Service>(&service.id, |service| {
-                        service.spec.lifecycle = Lifecycle::Stopped;
+                        service.spec.lifecycle = ServiceLifecycle::Stopped;
                         service.spec.stop_timeout = options.timeout;
                     })?;
                 }
-                watcher.know(tx, services.iter().map(|service| service.id.clone()));
+                watcher.record_baseline(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: BTreeSet<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
-        watcher.until(|tables, _| all_stopped(tables, &ids)).await
+        watcher.watch_until(|tables, _| all_stopped(tables, &ids)).await
     }
 
     async fn run_start(
@@ -112,7 +112,7 @@ impl Control {
         name: &str,
         options: StartOptions,
         events: &mpsc::Sender<ProjectEvent>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
         let services = self
             .inner
@@ -124,13 +124,13 @@ impl Control {
                 for service in &services {
                     start(tx, service)?;
                 }
-                watcher.know(tx, services.iter().map(|service| service.id.clone()));
+                watcher.record_baseline(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         self.watch_up(&mut watcher, &ids, options.wait, options.wait_timeout).await?;
-        self.tell_ready(&ids, events).await;
+        self.report_ready(&ids, events).await;
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl Control {
         name: &str,
         options: ScaleOptions,
         events: &mpsc::Sender<ProjectEvent>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
         let names: Vec<String> = options.scale.keys().cloned().collect();
         let services = self
@@ -164,24 +164,29 @@ impl Control {
                     };
                     let mut spec = service.spec.clone();
                     spec.mode = ServiceMode::Replicated { replicas: count };
-                    spec.lifecycle = Lifecycle::Running;
+                    spec.lifecycle = ServiceLifecycle::Running;
                     scaled.push((service.id.clone(), spec));
                 }
                 limits::check_tasks(tx, scaled.iter().map(|(_, spec)| spec))?;
                 for (id, spec) in scaled {
                     tx.modify::<Service>(&id, |service| service.spec = spec)?;
                 }
-                watcher.know(tx, services.iter().map(|service| service.id.clone()));
+                watcher.record_baseline(tx, services.iter().map(|service| service.id.clone()));
                 Ok::<_, ControlError>(services)
             })
             .await?;
         let ids: Vec<ServiceId> = services.iter().map(|service| service.id.clone()).collect();
         self.watch_up(&mut watcher, &ids, false, None).await?;
-        self.tell_ready(&ids, events).await;
+        self.report_ready(&ids, events).await;
         Ok(())
     }
 
-    async fn run_rm(&self, name: &str, options: RmOptions, events: &mpsc::Sender<ProjectEvent>) -> Result<(), Failure> {
+    async fn run_rm(
+        &self,
+        name: &str,
+        options: RmOptions,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
         let mut watcher = self.watcher(events);
         let (going, running) = self
             .inner
@@ -197,12 +202,12 @@ impl Control {
                     }
                     going.insert(service.id.clone());
                     tx.modify::<Service>(&service.id, |service| {
-                        service.spec.lifecycle = Lifecycle::Removed;
+                        service.spec.lifecycle = ServiceLifecycle::Removed;
                         service.spec.stop_timeout = options.timeout;
                         service.spec.remove_volumes = options.volumes;
                     })?;
                 }
-                watcher.know(tx, going.iter().cloned());
+                watcher.record_baseline(tx, going.iter().cloned());
                 Ok::<_, ControlError>((going, running))
             })
             .await?;
@@ -210,7 +215,7 @@ impl Control {
             let message = format!("service {service:?} is running, and only stopped containers are removed");
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
-        watcher.until(|tables, _| all_gone(tables, &going)).await
+        watcher.watch_until(|tables, _| all_gone(tables, &going)).await
     }
 }
 
@@ -221,7 +226,7 @@ fn add_dependencies(tables: &Tables, services: &mut Vec<Arc<Service>>) {
         next += 1;
         for dependency in &service.spec.depends_on {
             if let Some(other) = tables.services().named(&dependency.service)
-                && other.spec.lifecycle != Lifecycle::Removed
+                && other.spec.lifecycle != ServiceLifecycle::Removed
                 && !services.iter().any(|known| known.id == other.id)
             {
                 services.push(other.clone());
@@ -239,8 +244,8 @@ fn start(tx: &mut Tx<'_>, service: &Service) -> Result<(), ControlError> {
     for task in over {
         tx.modify::<Task>(&task, |task| task.desired = TaskState::Shutdown)?;
     }
-    if service.spec.lifecycle != Lifecycle::Running {
-        tx.modify::<Service>(&service.id, |service| service.spec.lifecycle = Lifecycle::Running)?;
+    if service.spec.lifecycle != ServiceLifecycle::Running {
+        tx.modify::<Service>(&service.id, |service| service.spec.lifecycle = ServiceLifecycle::Running)?;
     }
     Ok(())
 }

@@ -8,37 +8,42 @@ mod up;
 use hoist_proto::spec::ProjectEvent;
 use tokio::sync::mpsc;
 
-use super::{Control, ControlError, EventStream, watch::Failure, watch::Watcher};
+use super::{ControlApi, ControlError, EventStream, watch::OperationFailure, watch::ProgressWatcher};
 
 /// How many lines may wait for a slow client before the request has to wait as well.
-const LINES: usize = 256;
+const EVENT_BUFFER_CAPACITY: usize = 256;
 
-impl From<ControlError> for Failure {
+impl From<ControlError> for OperationFailure {
     fn from(error: ControlError) -> Self {
         Self(hoist_toolbox::chain(&error))
     }
 }
 
-impl Control {
+impl ControlApi {
     /// Runs a request independently of the client that sent it, and returns its progress.
     fn request<F, W>(&self, work: W) -> EventStream
     where
-        W: FnOnce(Control, mpsc::Sender<ProjectEvent>) -> F,
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
+        W: FnOnce(ControlApi, mpsc::Sender<ProjectEvent>) -> F,
+        F: Future<Output = Result<(), OperationFailure>> + Send + 'static,
     {
-        let (sender, receiver) = mpsc::channel(LINES);
+        let (sender, receiver) = mpsc::channel(EVENT_BUFFER_CAPACITY);
         let work = work(self.clone(), sender.clone());
         self.inner.requests.spawn(async move {
             let last = match work.await {
                 Ok(()) => ProjectEvent::Done,
-                Err(Failure(message)) => ProjectEvent::Error { message, exit_code: 1 },
+                Err(OperationFailure(message)) => ProjectEvent::Error { message, exit_code: 1 },
             };
             let _ = sender.send(last).await;
         });
         EventStream::new(receiver)
     }
 
-    fn watcher(&self, events: &mpsc::Sender<ProjectEvent>) -> Watcher {
-        Watcher::new(&self.inner.store, self.inner.progress.listen(), events.clone(), self.inner.cancel.clone())
+    fn watcher(&self, events: &mpsc::Sender<ProjectEvent>) -> ProgressWatcher {
+        ProgressWatcher::new(
+            &self.inner.store,
+            self.inner.progress.subscribe(),
+            events.clone(),
+            self.inner.cancel.clone(),
+        )
     }
 }

@@ -3,34 +3,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use hoist_compose::model::{Dependents, Project};
-use hoist_convert::{Desired, Inputs, convert, needed_files, pre_start, read_secret_file};
+use hoist_compose::model::{DependencySelection, Project};
+use hoist_convert::{ConversionInputs, DesiredProject, convert, needed_files, pre_start, read_secret_file};
 use hoist_proto::spec::{
-    GivenFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
+    ClientFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
 use hoist_toolbox::json;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::{
-    Control, ControlError, Wanted,
-    plan::{Known, Planned, plan},
+    ControlApi, ControlError, RequiredImage,
+    plan::{PlanningFacts, PreparedPlan, plan},
 };
 
 /// An `up` request after reading and checking.
-pub(super) struct Prepared {
-    pub(super) desired: Desired,
+pub(super) struct PreparedUpRequest {
+    pub(super) desired: DesiredProject,
     pub(super) options: UpOptions,
-    pub(super) known: Known,
+    pub(super) known: PlanningFacts,
     credentials: BTreeMap<String, String>,
 }
 
-impl Control {
+impl ControlApi {
     /// Reads the project and the files that it names; changes nothing.
-    pub(super) async fn prepare(&self, name: &str, request: UpRequest) -> Result<Prepared, ControlError> {
+    pub(super) async fn prepare(&self, name: &str, request: UpRequest) -> Result<PreparedUpRequest, ControlError> {
         let mut project: Project = json::from_value(&request.project).map_err(ControlError::Malformed)?;
         if !is_name(name) {
             return Err(ControlError::Conflict(format!(
-                "invalid project name {name:?}: it may hold lower-case letters, digits, - and _, and begins with a letter or digit"
+                "invalid project name {name:?}: it may contain only lower-case letters, digits, - and _, and must begin with a letter or digit"
             )));
         }
         project.name = name.to_owned();
@@ -41,7 +41,8 @@ impl Control {
         if options.always_recreate_deps && options.no_recreate {
             return Err(ControlError::Conflict("--always-recreate-deps and --no-recreate are incompatible".into()));
         }
-        let dependents = if options.no_deps { Dependents::Alone } else { Dependents::WithDependencies };
+        let dependents =
+            if options.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
         let mut project = project
             .with_services(&options.services, dependents)
             .map_err(|error| ControlError::Conflict(error.to_string()))?;
@@ -49,22 +50,22 @@ impl Control {
         let steps_of = |name: &String| steps.get(name).into_iter().flatten().cloned();
         let chosen: Vec<String> =
             options.services.iter().flat_map(|name| std::iter::once(name.clone()).chain(steps_of(name))).collect();
-        let mut inputs = Inputs { built: options.to_be_built.clone(), ..Inputs::default() };
+        let mut inputs = ConversionInputs { built: options.to_be_built.clone(), ..ConversionInputs::default() };
         let mut given = request.files;
         for path in needed_files(&project) {
             let bytes = match given.remove(&path) {
-                Some(GivenFile::Bytes(bytes)) => Ok(bytes),
-                Some(GivenFile::Unreadable(why)) => Err(why),
+                Some(ClientFile::Bytes(bytes)) => Ok(bytes),
+                Some(ClientFile::Unreadable(why)) => Err(why),
                 None => read_secret_file(&path).await,
             };
             inputs.files.insert(path, bytes);
         }
-        let mut known = Known {
+        let mut known = PlanningFacts {
             node: Some(self.inner.node.clone()),
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
             own_paths: request.own_paths,
             inputs: request.inputs,
-            ..Known::default()
+            ..PlanningFacts::default()
         };
         for service in project.services.values() {
             let image = project.image_of(service);
@@ -87,11 +88,11 @@ impl Control {
                 task.registry_auth = request.credentials.get(&task.container.image).cloned().map(RegistryAuth);
             }
         }
-        Ok(Prepared { desired, options, known, credentials: request.credentials })
+        Ok(PreparedUpRequest { desired, options, known, credentials: request.credentials })
     }
 
     /// Returns the external networks and volumes that are not on this machine; `None` when that cannot be determined.
-    async fn missing(&self, desired: &Desired) -> Option<BTreeSet<(ResourceKind, String)>> {
+    async fn missing(&self, desired: &DesiredProject) -> Option<BTreeSet<(ResourceKind, String)>> {
         let networks = desired.networks.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let volumes = desired.volumes.iter().filter(|one| one.external).map(|one| &one.spec.name);
         let all = networks.map(|name| (ResourceKind::Network, name));
@@ -105,7 +106,7 @@ impl Control {
     }
 
     /// Plans the changes without making any.
-    pub(super) fn preview(&self, prepared: &Prepared) -> Result<Planned, ControlError> {
+    pub(super) fn preview(&self, prepared: &PreparedUpRequest) -> Result<PreparedPlan, ControlError> {
         self.inner.store.view(|tables| plan(tables, &prepared.desired, &prepared.options, &prepared.known))
     }
 
@@ -113,7 +114,7 @@ impl Control {
     /// fetched.
     pub(super) async fn fetch(
         &self,
-        prepared: &mut Prepared,
+        prepared: &mut PreparedUpRequest,
         events: &mpsc::Sender<ProjectEvent>,
     ) -> Result<(), ControlError> {
         let planned = self.preview(prepared)?;
@@ -136,7 +137,7 @@ impl Control {
         let room = &Semaphore::new(at_once.clamp(1, Semaphore::MAX_PERMITS));
         let fetches = wanted.iter().map(|((image, platform), policy)| async move {
             let _turn = room.acquire().await;
-            let wanted = Wanted {
+            let wanted = RequiredImage {
                 image,
                 platform: platform.as_deref(),
                 policy: *policy,

@@ -9,12 +9,12 @@ use hoist_proto::{
 use tokio::sync::mpsc;
 
 use crate::control::{
-    Control, ControlError, EventStream, devices,
-    plan::{Planned, plan},
-    watch::{Failure, Watcher, all_gone, all_up, ready},
+    ControlApi, ControlError, EventStream, devices,
+    plan::{PreparedPlan, plan},
+    watch::{OperationFailure, ProgressWatcher, all_gone, all_up, ready},
 };
 
-impl Control {
+impl ControlApi {
     /// Returns what `up` would do, each step with its cause.
     #[hoist_toolbox::boxed]
     pub async fn plan(&self, name: &str, request: UpRequest) -> Result<Plan, ControlError> {
@@ -29,11 +29,16 @@ impl Control {
         self.request(|control, events| async move { control.run_up(&name, request, &events).await })
     }
 
-    async fn run_up(&self, name: &str, request: UpRequest, events: &mpsc::Sender<ProjectEvent>) -> Result<(), Failure> {
+    async fn run_up(
+        &self,
+        name: &str,
+        request: UpRequest,
+        events: &mpsc::Sender<ProjectEvent>,
+    ) -> Result<(), OperationFailure> {
         let mut prepared = self.prepare(name, request).await?;
         self.fetch(&mut prepared, events).await?;
         let mut watcher = self.watcher(events);
-        let planned: Planned = self
+        let planned: PreparedPlan = self
             .inner
             .store
             .update(|tx| {
@@ -44,8 +49,8 @@ impl Control {
                     devices::check(tx, &service.spec, before)?;
                 }
                 writes.write(tx)?;
-                watcher.know(tx, planned.services.iter().chain(&planned.removed).cloned());
-                watcher.know_resources(tx, name);
+                watcher.record_baseline(tx, planned.services.iter().chain(&planned.removed).cloned());
+                watcher.watch_resources(tx, name);
                 Ok::<_, ControlError>(planned)
             })
             .await?;
@@ -57,26 +62,26 @@ impl Control {
         let services = planned.services;
         let (healthy, limit) = (prepared.options.wait, prepared.options.wait_timeout);
         self.watch_up(&mut watcher, &services, healthy, limit).await?;
-        watcher.until(|tables, _| all_gone(tables, &removed)).await?;
-        self.tell_ready(&services, events).await;
+        watcher.watch_until(|tables, _| all_gone(tables, &removed)).await?;
+        self.report_ready(&services, events).await;
         Ok(())
     }
 
     /// Watches until all services are up, or the time limit has passed.
     pub(super) async fn watch_up(
         &self,
-        watcher: &mut Watcher,
+        watcher: &mut ProgressWatcher,
         services: &[ServiceId],
         healthy: bool,
         limit: Option<std::time::Duration>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), OperationFailure> {
         let mut missing = String::new();
         let mut note = |what: &str| what.clone_into(&mut missing);
         let since = watcher.began;
         let watching = async {
             match healthy {
                 true => watcher.until_steady(services, &mut note).await,
-                false => watcher.until(|tables, _| all_up(tables, services, false, since)).await,
+                false => watcher.watch_until(|tables, _| all_up(tables, services, false, since)).await,
             }
         };
         let outcome = match limit.filter(|_| healthy) {
@@ -85,7 +90,7 @@ impl Control {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     let limit = hoist_proto::unit::format_duration(limit);
-                    Err(Failure(format!("not everything is up after {limit}: {missing}")))
+                    Err(OperationFailure(format!("not everything is up after {limit}: {missing}")))
                 }
             },
         };
@@ -93,7 +98,7 @@ impl Control {
         outcome
     }
 
-    pub(super) async fn tell_ready(&self, services: &[ServiceId], events: &mpsc::Sender<ProjectEvent>) {
+    pub(super) async fn report_ready(&self, services: &[ServiceId], events: &mpsc::Sender<ProjectEvent>) {
         let services = self.inner.store.view(|tables| ready(tables, services));
         let _ = events.send(ProjectEvent::Ready { services }).await;
     }

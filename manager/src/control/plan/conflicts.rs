@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use hoist_proto::spec::{Lifecycle, PortSpec, Protocol, Service, ServiceSpec};
+use hoist_proto::spec::{PortSpec, Protocol, Service, ServiceLifecycle, ServiceSpec};
 
-use super::Planner;
+use super::ProjectPlanner;
 use crate::control::ControlError;
 
 /// Services by container name and host port, so that each is compared only with those that may conflict.
 #[derive(Default)]
-struct Holders<'a> {
+struct NameAndPortIndex<'a> {
     services: Vec<&'a ServiceSpec>,
     names: HashMap<&'a str, Vec<usize>>,
     ports: HashMap<(Protocol, u16), Vec<usize>>,
 }
 
-impl<'a> Holders<'a> {
+impl<'a> NameAndPortIndex<'a> {
     fn of(services: impl Iterator<Item = &'a ServiceSpec>) -> Self {
         let mut holders = Self::default();
         for (place, spec) in services.enumerate() {
@@ -41,21 +41,21 @@ impl<'a> Holders<'a> {
     }
 }
 
-pub(super) fn check(planner: &Planner<'_>) -> Result<(), ControlError> {
+pub(super) fn check(planner: &ProjectPlanner<'_>) -> Result<(), ControlError> {
     let mut problems = Vec::new();
     let (desired, no_start) = (planner.desired, planner.options.no_start);
     // Within the project the file's definition counts, not the stored one that it replaces.
     let replaced: HashSet<&str> = desired.services.iter().map(|service| service.spec.name.as_str()).collect();
     let others = planner.tables.services().iter().map(|service| &service.spec);
-    let others = Holders::of(
-        others.filter(|spec| spec.lifecycle != Lifecycle::Removed && !replaced.contains(spec.name.as_str())),
+    let others = NameAndPortIndex::of(
+        others.filter(|spec| spec.lifecycle != ServiceLifecycle::Removed && !replaced.contains(spec.name.as_str())),
     );
     for wanted in &desired.services {
         for rival in others.rivals(&wanted.spec) {
             clash(&wanted.key, &wanted.spec, others.services[rival], no_start, &mut problems);
         }
     }
-    let own = Holders::of(desired.services.iter().map(|service| &service.spec));
+    let own = NameAndPortIndex::of(desired.services.iter().map(|service| &service.spec));
     for (place, one) in desired.services.iter().enumerate() {
         for rival in own.rivals(&one.spec).range(place + 1..) {
             clash(&one.key, &one.spec, own.services[*rival], no_start, &mut problems);
@@ -72,10 +72,10 @@ pub(super) fn check(planner: &Planner<'_>) -> Result<(), ControlError> {
     if problems.is_empty() { Ok(()) } else { Err(ControlError::Invalid(problems)) }
 }
 
-fn removed_service<'a>(planner: &'a Planner<'_>) -> Option<&'a Service> {
+fn removed_service<'a>(planner: &'a ProjectPlanner<'_>) -> Option<&'a Service> {
     planner.desired.services.iter().find_map(|wanted| {
         let there = planner.tables.services().named(&wanted.spec.name)?;
-        (there.spec.lifecycle == Lifecycle::Removed).then_some(&**there)
+        (there.spec.lifecycle == ServiceLifecycle::Removed).then_some(&**there)
     })
 }
 
@@ -98,7 +98,7 @@ fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, no_start: bool, p
     {
         problems.push(format!("service {key:?}: container name {name:?} is used by {whose}"));
     }
-    if no_start || other.lifecycle != Lifecycle::Running {
+    if no_start || other.lifecycle != ServiceLifecycle::Running {
         return;
     }
     for port in &wanted.task.container.ports {

@@ -6,11 +6,11 @@ use hoist_proto::spec::{PlanAction, PlanStep, ResourceKind, Service};
 use crate::tasks::container_name;
 
 /// A service with more containers than this has a step for each range of them.
-const LISTED: u32 = 1_000;
+const MAX_LISTED_CONTAINERS: u32 = 1_000;
 
 /// Collects the steps, in the order of the containers' numbers.
 #[derive(Debug)]
-pub(super) struct Containers<'a> {
+pub(super) struct ContainerSteps<'a> {
     service: &'a Service,
     key: &'a str,
     in_ranges: bool,
@@ -18,9 +18,9 @@ pub(super) struct Containers<'a> {
     ranges: Vec<(u32, u32, PlanAction, String)>,
 }
 
-impl<'a> Containers<'a> {
+impl<'a> ContainerSteps<'a> {
     pub(super) fn new(service: &'a Service, key: &'a str, count: u32) -> Self {
-        Self { service, key, in_ranges: count > LISTED, ranges: Vec::new() }
+        Self { service, key, in_ranges: count > MAX_LISTED_CONTAINERS, ranges: Vec::new() }
     }
 
     /// Adds an action for the containers from `first` to `last`; does nothing if `last` is less than `first`.

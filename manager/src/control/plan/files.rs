@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use hoist_proto::{
     id::{ConfigId, SecretId},
     label::PROJECT,
-    spec::{Config, FileContent, Meta, PlanAction, ResourceKind, Secret},
+    spec::{Config, FileContent, PlanAction, RecordMeta, ResourceKind, Secret},
 };
 use hoist_toolbox::json::digest;
 
-use super::Planner;
+use super::ProjectPlanner;
 use crate::control::ControlError;
 
 /// Plans the secrets and configs; returns the record's id for each reference (`secret:KEY`, `config:KEY`).
-pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>, ControlError> {
+pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, String>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for file in &desired.files {
@@ -49,7 +49,7 @@ pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>
                 if file.secret {
                     let secret = Secret {
                         id: SecretId::random(),
-                        meta: Meta::default(),
+                        meta: RecordMeta::default(),
                         name: version,
                         labels,
                         data,
@@ -61,7 +61,7 @@ pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>
                 } else {
                     let config = Config {
                         id: ConfigId::random(),
-                        meta: Meta::default(),
+                        meta: RecordMeta::default(),
                         name: version,
                         labels,
                         data,
@@ -79,7 +79,7 @@ pub(super) fn plan(planner: &mut Planner<'_>) -> Result<BTreeMap<String, String>
 }
 
 /// Plans the removal of the project's records that no service and no task uses any longer.
-pub(super) fn unused(planner: &mut Planner<'_>) {
+pub(super) fn unused(planner: &mut ProjectPlanner<'_>) {
     let (tables, project) = (planner.tables, &planner.desired.project);
     let mut used: Vec<String> = Vec::new();
     let mut note = |files: &[hoist_proto::spec::FileMount]| {

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use hoist_proto::{
     id::{NetworkId, VolumeId},
     label::CONFIG_HASH,
-    spec::{ClusterNetwork, ClusterVolume, Meta, NetworkSpec, OVERLAY, PlanAction, ResourceKind},
+    spec::{ClusterNetwork, ClusterVolume, NetworkSpec, OVERLAY_DRIVER, PlanAction, RecordMeta, ResourceKind},
 };
 
 use hoist_store::Tables;
 
-use super::Planner;
+use super::ProjectPlanner;
 use crate::control::ControlError;
 
 /// Plans the networks; returns the record's id for each key.
-pub(super) fn networks(planner: &mut Planner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
+pub(super) fn networks(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, NetworkId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for wanted in &desired.networks {
@@ -25,7 +25,7 @@ pub(super) fn networks(planner: &mut Planner<'_>) -> Result<BTreeMap<String, Net
             there.as_ref().and_then(|there| recreate_cause(planner.tables, &there.spec, &wanted.spec, &spec));
         let new = |external: bool| ClusterNetwork {
             id: NetworkId::random(),
-            meta: Meta::default(),
+            meta: RecordMeta::default(),
             spec: spec.clone(),
             project: (!external).then(|| desired.project.clone()),
             key: (!external).then(|| wanted.key.clone()),
@@ -110,20 +110,20 @@ fn recreate_cause(
 }
 
 /// Makes a network that names no driver span nodes, once there is a cluster that others can join.
-fn fit(planner: &mut Planner<'_>, wanted: &NetworkSpec, external: bool) -> NetworkSpec {
+fn fit(planner: &mut ProjectPlanner<'_>, wanted: &NetworkSpec, external: bool) -> NetworkSpec {
     let mut spec = wanted.clone();
     if external || !spans_nodes(planner.tables) {
         return spec;
     }
     match spec.driver.as_str() {
         "" => {
-            spec.driver = OVERLAY.to_owned();
+            spec.driver = OVERLAY_DRIVER.to_owned();
             // On a single machine every container can be connected to every network, so allow that here too.
             spec.attachable = true;
         }
         "bridge" if planner.tables.nodes().len() > 1 => planner.warn(format!(
             "network {:?} has the driver bridge: its containers reach only those on the same node; leave the driver \
-             out, or say overlay, for one that spans nodes",
+             out, or use overlay, for one that spans nodes",
             spec.name
         )),
         _ => {}
@@ -142,7 +142,7 @@ fn is_template(name: &str) -> bool {
 }
 
 /// Plans the volumes. A volume whose definition changed is kept: its data is worth more.
-pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
+pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
     for wanted in &desired.volumes {
@@ -159,7 +159,7 @@ pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<BTreeMap<String, Volu
             None => {
                 let volume = ClusterVolume {
                     id: VolumeId::random(),
-                    meta: Meta::default(),
+                    meta: RecordMeta::default(),
                     spec: wanted.spec.clone(),
                     project: (!wanted.external).then(|| desired.project.clone()),
                     key: (!wanted.external).then(|| wanted.key.clone()),
@@ -203,7 +203,7 @@ pub(super) fn volumes(planner: &mut Planner<'_>) -> Result<BTreeMap<String, Volu
                 if there.spec.labels.get(CONFIG_HASH) != wanted.spec.labels.get(CONFIG_HASH) {
                     planner.warn(format!(
                         "volume {name:?} exists with another definition and is kept as it is, with its data; \
-                         remove it to have it made anew"
+                         remove it to have it recreated"
                     ));
                 }
                 if there.removing {

@@ -7,12 +7,12 @@ use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     label::CONFIG_HASH,
     spec::{
-        ContainerSpec, FileContent, Lifecycle, Meta, Mount, MountKind, PlanAction, PullPolicy, ResourceKind, Service,
-        ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        ContainerSpec, FileContent, Mount, MountKind, PlanAction, PullPolicy, RecordMeta, ResourceKind, Service,
+        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 
-use super::{Planner, containers::Containers};
+use super::{ProjectPlanner, containers::ContainerSteps};
 use crate::{
     control::{ControlError, limits},
     hash::spec_hash,
@@ -20,7 +20,7 @@ use crate::{
 
 /// Plans every service, dependencies first.
 pub(super) fn plan(
-    planner: &mut Planner<'_>,
+    planner: &mut ProjectPlanner<'_>,
     networks: &BTreeMap<String, NetworkId>,
     volumes: &BTreeMap<String, VolumeId>,
     files: &BTreeMap<String, String>,
@@ -45,8 +45,9 @@ pub(super) fn plan(
             renewed.insert(service.spec.name.clone());
         }
         // The orchestrator restarts these containers itself; the plan only shows it.
-        let with =
-            |dependency: &&hoist_proto::spec::Dependency| dependency.restart && renewed.contains(&dependency.service);
+        let with = |dependency: &&hoist_proto::spec::ServiceDependency| {
+            dependency.restart && renewed.contains(&dependency.service)
+        };
         if let Some(dependency) = service.spec.depends_on.iter().find(with) {
             let kept = mine.iter_mut().filter(|step| step.action == PlanAction::Keep);
             for step in kept {
@@ -59,7 +60,7 @@ pub(super) fn plan(
     Ok(())
 }
 
-fn scale(planner: &Planner<'_>, wanted: &DesiredService, spec: &mut ServiceSpec) -> Result<(), ControlError> {
+fn scale(planner: &ProjectPlanner<'_>, wanted: &DesiredService, spec: &mut ServiceSpec) -> Result<(), ControlError> {
     let Some(&count) = planner.options.scale.get(&wanted.key) else { return Ok(()) };
     match &mut spec.mode {
         ServiceMode::Replicated { replicas } => *replicas = count,
@@ -84,7 +85,7 @@ fn scale(planner: &Planner<'_>, wanted: &DesiredService, spec: &mut ServiceSpec)
 
 /// Adds the ids and hashes that the service depends on besides its definition: a change of these recreates it.
 fn bind(
-    planner: &Planner<'_>,
+    planner: &ProjectPlanner<'_>,
     wanted: &DesiredService,
     spec: &mut ServiceSpec,
     files: &BTreeMap<String, String>,
@@ -137,14 +138,14 @@ fn bind(
     }
 }
 
-fn one(planner: &mut Planner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {
+fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {
     let there = planner.tables.services().named(&spec.name).cloned();
     let running = !planner.options.no_start;
     let Some(there) = there else {
-        spec.lifecycle = if running { Lifecycle::Running } else { Lifecycle::Created };
+        spec.lifecycle = if running { ServiceLifecycle::Running } else { ServiceLifecycle::Created };
         let service = Service {
             id: ServiceId::random(),
-            meta: Meta::default(),
+            meta: RecordMeta::default(),
             spec_hash: spec_hash(&spec),
             spec,
             previous: None,
@@ -153,7 +154,7 @@ fn one(planner: &mut Planner<'_>, wanted: &DesiredService, mut spec: ServiceSpec
             mesh: None,
         };
         let count = slots(service.spec.mode);
-        let mut steps = Containers::new(&service, &wanted.key, count);
+        let mut steps = ContainerSteps::new(&service, &wanted.key, count);
         steps.add(1, count, PlanAction::Create, "the service is new");
         planner.planned.plan.steps.extend(steps.finish());
         planner.planned.services.push(service.id.clone());
@@ -164,8 +165,8 @@ fn one(planner: &mut Planner<'_>, wanted: &DesiredService, mut spec: ServiceSpec
     let mut service = (*there).clone();
     spec.task.force_update = there.spec.task.force_update;
     spec.lifecycle = match (running, there.spec.lifecycle) {
-        (true, _) | (false, Lifecycle::Running) => Lifecycle::Running,
-        (false, _) => Lifecycle::Created,
+        (true, _) | (false, ServiceLifecycle::Running) => ServiceLifecycle::Running,
+        (false, _) => ServiceLifecycle::Created,
     };
     let tasks = current(planner, &there);
     let cause = recreate_cause(planner, wanted, &there, &mut spec, &tasks);
@@ -221,7 +222,7 @@ fn changed_settings(before: &ContainerSpec, after: &ContainerSpec) -> Vec<String
 
 /// Returns why the service's containers are recreated, if they are. May increment `force_update`.
 fn recreate_cause(
-    planner: &Planner<'_>,
+    planner: &ProjectPlanner<'_>,
     wanted: &DesiredService,
     there: &Service,
     spec: &mut ServiceSpec,
@@ -266,7 +267,7 @@ fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
 }
 
 /// Returns the newest task of each slot, without those that are being removed.
-fn current<'a>(planner: &Planner<'a>, service: &Service) -> BTreeMap<u32, &'a Task> {
+fn current<'a>(planner: &ProjectPlanner<'a>, service: &Service) -> BTreeMap<u32, &'a Task> {
     let mut newest: BTreeMap<u32, &Task> = BTreeMap::new();
     for task in planner.tables.tasks_of(&service.id).filter(|task| task.desired != TaskState::Remove) {
         let key = |task: &Task| (task.desired <= TaskState::Running, task.meta.created, task.meta.version);
@@ -289,18 +290,18 @@ fn slots(mode: ServiceMode) -> u32 {
 
 /// Plans the steps of a service's containers.
 fn containers(
-    planner: &mut Planner<'_>,
+    planner: &mut ProjectPlanner<'_>,
     wanted: &DesiredService,
     service: &Service,
     tasks: &BTreeMap<u32, &Task>,
     recreate: Option<&str>,
 ) {
     let count = slots(service.spec.mode);
-    let running = service.spec.lifecycle == Lifecycle::Running;
+    let running = service.spec.lifecycle == ServiceLifecycle::Running;
     // A job's completed slot stays completed, unless everything is recreated.
     let job = matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob);
     let missing = if tasks.is_empty() { "it does not exist".to_owned() } else { format!("scaled to {count}") };
-    let mut steps = Containers::new(service, &wanted.key, count);
+    let mut steps = ContainerSteps::new(service, &wanted.key, count);
     let mut next = 1;
     for (&slot, task) in tasks.iter().take_while(|(slot, _)| **slot <= count) {
         steps.add(next, slot - 1, PlanAction::Create, &missing);

@@ -1,4 +1,4 @@
-use hoist_convert::Inputs;
+use hoist_convert::ConversionInputs;
 use hoist_proto::{
     clock::Clock,
     spec::{Plan, TaskState, UpOptions},
@@ -6,10 +6,10 @@ use hoist_proto::{
 
 use crate::{
     control::ControlError,
-    testing::{World, desired, exited},
+    testing::{TestControlPlane, desired, exited},
 };
 
-const FILE: &str = "
+const PROJECT_COMPOSE_FILE: &str = "
 services:
   db:
     image: db
@@ -29,14 +29,14 @@ fn options(change: impl FnOnce(&mut UpOptions)) -> UpOptions {
     options
 }
 
-async fn up(world: &World, yaml: &str, options: UpOptions) -> Plan {
+async fn up(world: &TestControlPlane, yaml: &str, options: UpOptions) -> Plan {
     world.up_with(yaml, options).await.unwrap()
 }
 
 #[tokio::test]
-async fn a_first_up_creates_everything_and_a_second_one_nothing() {
-    let world = World::new(1).await;
-    insta::assert_snapshot!(world.up(FILE).await, @r"
+async fn first_up_creates_everything_and_second_up_changes_nothing() {
+    let world = TestControlPlane::new(1).await;
+    insta::assert_snapshot!(world.up(PROJECT_COMPOSE_FILE).await, @r"
     create   network   demo_default  (it does not exist)
     create   volume    demo_data     (it does not exist)
     create   container demo-db-1     (the service is new)
@@ -44,7 +44,7 @@ async fn a_first_up_creates_everything_and_a_second_one_nothing() {
     create   container demo-web-2    (the service is new)
     ");
     world.run().await;
-    insta::assert_snapshot!(world.up(FILE).await, @r"
+    insta::assert_snapshot!(world.up(PROJECT_COMPOSE_FILE).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
@@ -52,16 +52,16 @@ async fn a_first_up_creates_everything_and_a_second_one_nothing() {
     keep     container demo-web-2    (it is up to date)
     ");
     let before = world.store.index();
-    assert!(up(&world, FILE, UpOptions::default()).await.is_empty());
+    assert!(up(&world, PROJECT_COMPOSE_FILE, UpOptions::default()).await.is_empty());
     assert_eq!(world.store.index(), before, "an up without a change writes nothing");
 }
 
 #[tokio::test]
-async fn only_what_changed_is_made_anew() {
-    let world = World::new(1).await;
-    world.up(FILE).await;
+async fn only_changed_services_are_recreated() {
+    let world = TestControlPlane::new(1).await;
+    world.up(PROJECT_COMPOSE_FILE).await;
     world.run().await;
-    insta::assert_snapshot!(world.up(&FILE.replace("image: web", "image: web2")).await, @r"
+    insta::assert_snapshot!(world.up(&PROJECT_COMPOSE_FILE.replace("image: web", "image: web2")).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
@@ -70,7 +70,7 @@ async fn only_what_changed_is_made_anew() {
     ");
     world.run().await;
     // A new number of replicas is not a reason to recreate the existing ones.
-    insta::assert_snapshot!(world.up(&FILE.replace("image: web", "image: web2").replace("replicas: 2", "replicas: 3")).await, @r"
+    insta::assert_snapshot!(world.up(&PROJECT_COMPOSE_FILE.replace("image: web", "image: web2").replace("replicas: 2", "replicas: 3")).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
@@ -79,7 +79,7 @@ async fn only_what_changed_is_made_anew() {
     create   container demo-web-3    (scaled to 3)
     ");
     world.run().await;
-    insta::assert_snapshot!(world.up(&FILE.replace("image: web", "image: web2").replace("replicas: 2", "replicas: 1")).await, @r"
+    insta::assert_snapshot!(world.up(&PROJECT_COMPOSE_FILE.replace("image: web", "image: web2").replace("replicas: 2", "replicas: 1")).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
@@ -90,11 +90,11 @@ async fn only_what_changed_is_made_anew() {
 }
 
 #[tokio::test]
-async fn flags_decide_over_recreation() {
-    let world = World::new(1).await;
-    world.up(FILE).await;
+async fn recreate_flags_override_change_detection() {
+    let world = TestControlPlane::new(1).await;
+    world.up(PROJECT_COMPOSE_FILE).await;
     world.run().await;
-    let changed = FILE.replace("image: web", "image: web2");
+    let changed = PROJECT_COMPOSE_FILE.replace("image: web", "image: web2");
     insta::assert_snapshot!(up(&world, &changed, options(|o| o.no_recreate = true)).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
@@ -102,7 +102,7 @@ async fn flags_decide_over_recreation() {
     keep     container demo-web-1    (it is up to date)
     keep     container demo-web-2    (it is up to date)
     ");
-    insta::assert_snapshot!(up(&world, FILE, options(|o| o.force_recreate = true)).await, @r"
+    insta::assert_snapshot!(up(&world, PROJECT_COMPOSE_FILE, options(|o| o.force_recreate = true)).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     recreate container demo-db-1     (recreation was asked for)
@@ -110,7 +110,7 @@ async fn flags_decide_over_recreation() {
     recreate container demo-web-2    (recreation was asked for)
     ");
     world.run().await;
-    insta::assert_snapshot!(up(&world, FILE, options(|o| { o.scale.insert("web".into(), 1); })).await, @r"
+    insta::assert_snapshot!(up(&world, PROJECT_COMPOSE_FILE, options(|o| { o.scale.insert("web".into(), 1); })).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     keep     container demo-db-1     (it is up to date)
@@ -120,8 +120,8 @@ async fn flags_decide_over_recreation() {
 }
 
 #[tokio::test]
-async fn networks_that_change_are_made_anew_with_their_containers() {
-    let world = World::new(1).await;
+async fn changed_networks_are_recreated_with_their_containers() {
+    let world = TestControlPlane::new(1).await;
     let yaml = |subnet: &str| {
         format!(
             "
@@ -145,29 +145,29 @@ networks:
 }
 
 #[tokio::test]
-async fn a_running_project_outlives_the_beginning_of_a_cluster() {
-    const FILE: &str = "services: {web: {image: web}}";
-    let world = World::new(1).await;
-    world.up(FILE).await;
+async fn running_project_survives_swarm_init() {
+    const SINGLE_SERVICE_COMPOSE_FILE: &str = "services: {web: {image: web}}";
+    let world = TestControlPlane::new(1).await;
+    world.up(SINGLE_SERVICE_COMPOSE_FILE).await;
     world.run().await;
     world.become_swarm().await;
-    insta::assert_snapshot!(world.up(FILE).await, @r"
+    insta::assert_snapshot!(world.up(SINGLE_SERVICE_COMPOSE_FILE).await, @r"
     keep     network   demo_default  (it exists)
     keep     container demo-web-1    (it is up to date)
     ");
     world.add_node(2).await;
-    insta::assert_snapshot!(world.up(FILE).await, @r"
+    insta::assert_snapshot!(world.up(SINGLE_SERVICE_COMPOSE_FILE).await, @r"
     recreate network   demo_default  (the cluster has more nodes now, which it must span)
     recreate container demo-web-1    (a network changed)
     ");
     world.run().await;
-    assert!(up(&world, FILE, UpOptions::default()).await.is_empty());
+    assert!(up(&world, SINGLE_SERVICE_COMPOSE_FILE, UpOptions::default()).await.is_empty());
 }
 
 #[tokio::test]
-async fn what_ended_is_started_and_what_the_file_forgot_is_an_orphan() {
-    let world = World::new(1).await;
-    world.up(FILE).await;
+async fn exited_containers_are_started_and_removed_services_are_orphans() {
+    let world = TestControlPlane::new(1).await;
+    world.up(PROJECT_COMPOSE_FILE).await;
     world.run().await;
     let now = world.clock.now();
     world.agent(|task| (task.name == "demo-db-1").then(|| exited(task, 1, now))).await;
@@ -195,8 +195,8 @@ async fn what_ended_is_started_and_what_the_file_forgot_is_an_orphan() {
 }
 
 #[tokio::test]
-async fn a_new_image_and_a_shared_namespace_are_causes() {
-    let mut world = World::new(1).await;
+async fn new_image_or_changed_shared_namespace_causes_recreation() {
+    let mut world = TestControlPlane::new(1).await;
     let yaml = "
 services:
   web: {image: web}
@@ -220,8 +220,8 @@ services:
 }
 
 #[tokio::test]
-async fn two_cannot_have_the_same_port_or_name() {
-    let world = World::new(1).await;
+async fn duplicate_port_or_container_name_is_refused() {
+    let world = TestControlPlane::new(1).await;
     let error = world
         .up_with(
             "
@@ -241,13 +241,13 @@ services:
 }
 
 #[tokio::test]
-async fn created_is_not_started() {
-    let world = World::new(1).await;
-    up(&world, FILE, options(|o| o.no_start = true)).await;
+async fn create_does_not_start_containers() {
+    let world = TestControlPlane::new(1).await;
+    up(&world, PROJECT_COMPOSE_FILE, options(|o| o.no_start = true)).await;
     world.run().await;
     let states: Vec<_> = world.store.view(|t| t.tasks().iter().map(|task| task.status.state).collect());
     assert_eq!(states, [TaskState::Ready; 3]);
-    insta::assert_snapshot!(world.up(FILE).await, @r"
+    insta::assert_snapshot!(world.up(PROJECT_COMPOSE_FILE).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
     start    container demo-db-1     (it is created and not started)
@@ -260,8 +260,8 @@ async fn created_is_not_started() {
 }
 
 #[tokio::test]
-async fn a_secret_that_changes_rolls_what_uses_it() {
-    let world = World::new(1).await;
+async fn changed_secret_recreates_services_that_use_it() {
+    let world = TestControlPlane::new(1).await;
     let yaml = "
 services:
   web: {image: web, secrets: [token]}
@@ -269,7 +269,7 @@ services:
 secrets: {token: {file: ./token}}
 ";
     let up = async |content: &str| {
-        let mut inputs = Inputs::default();
+        let mut inputs = ConversionInputs::default();
         inputs.files.insert("/work/token".into(), Ok(content.as_bytes().to_vec()));
         let desired = desired(yaml, &inputs).unwrap();
         world
@@ -306,8 +306,8 @@ secrets: {token: {file: ./token}}
 }
 
 #[tokio::test]
-async fn a_large_service_is_planned_in_ranges_and_one_that_is_too_large_is_refused() {
-    let world = World::new(1).await;
+async fn large_service_is_planned_in_ranges_and_oversized_one_is_refused() {
+    let world = TestControlPlane::new(1).await;
     let yaml = |replicas: u64| format!("services: {{web: {{image: web, deploy: {{replicas: {replicas}}}}}}}");
     insta::assert_snapshot!(world.up(&yaml(400_000)).await, @"
     create   network   demo_default         (it does not exist)

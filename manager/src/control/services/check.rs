@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use hoist_proto::spec::{
-    Constraint, EndpointMode, Exclusive, PublishMode, Rebalance, RestartCondition, ServiceSpec, UpdateConfig,
-    VolumePolicy,
+    Constraint, EndpointMode, ExclusiveTasks, PublishMode, RebalancePolicy, RestartCondition, ServiceSpec,
+    UpdateConfig, VolumePolicy,
 };
 
 use crate::control::ControlError;
 
 /// The longest name that is also a valid host name.
-const LONGEST: usize = 63;
+const MAX_SERVICE_NAME_LEN: usize = 63;
 
 pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
     let refuse = |why: String| Err(ControlError::Refused(why));
-    check_name(&spec.name, LONGEST, "service")?;
+    check_name(&spec.name, MAX_SERVICE_NAME_LEN, "service")?;
     if spec.task.container.image.is_empty() {
         return refuse("ContainerSpec: image reference must be provided".into());
     }
@@ -23,13 +23,13 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
             return refuse(error.to_string());
         }
     }
-    if let Err(why) = Rebalance::of_labels(&spec.labels) {
+    if let Err(why) = RebalancePolicy::of_labels(&spec.labels) {
         return refuse(why);
     }
     if let Err(why) = VolumePolicy::of_labels(&spec.labels) {
         return refuse(why);
     }
-    if let Err(why) = Exclusive::of_labels(&spec.labels) {
+    if let Err(why) = ExclusiveTasks::of_labels(&spec.labels) {
         return refuse(why);
     }
     let job = spec.mode.is_job();

@@ -9,13 +9,13 @@ use hoist_proto::{
 use hoist_store::Tx;
 
 use crate::{
-    control::{Control, ControlError, Wanted},
+    control::{ControlApi, ControlError, RequiredImage},
     hash::spec_hash,
-    marks::MANUAL_ROLLBACK,
+    marks::MANUAL_ROLLBACK_MESSAGE,
     tasks::{is_lost, missing_record},
 };
 
-impl Control {
+impl ControlApi {
     /// Finds a node with the image of a service's previous definition, and pulls the image if none has it. Returns `None` if
     /// the definition only has a name for it.
     pub(super) async fn find_previous_image(&self, id: &ServiceId) -> Result<Option<TaskImage>, ControlError> {
@@ -32,7 +32,7 @@ impl Control {
                 return Ok(task.image.as_ref().map(|_| image));
             }
         }
-        let wanted = Wanted {
+        let wanted = RequiredImage {
             image: &task.container.image,
             platform: task.container.platform.as_deref(),
             policy: PullPolicy::Always,
@@ -74,7 +74,7 @@ pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, image: Option<TaskImage>
         state: UpdateState::RollbackStarted,
         started: tx.now(),
         completed: None,
-        message: MANUAL_ROLLBACK.into(),
+        message: MANUAL_ROLLBACK_MESSAGE.into(),
     });
     Ok(service)
 }

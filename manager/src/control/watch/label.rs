@@ -1,6 +1,6 @@
 //! A task's state in the terms that Compose's users know.
 
-use hoist_proto::spec::{Health, Task, TaskState};
+use hoist_proto::spec::{HealthState, Task, TaskState};
 
 /// Returns the word for what is happening to the container.
 pub(crate) fn label(task: &Task) -> &'static str {
@@ -24,13 +24,15 @@ pub(crate) fn label(task: &Task) -> &'static str {
             TaskState::Starting => "Starting",
             TaskState::Running if task.status.exit_code.is_some() => "Restarting",
             TaskState::Running => match task.status.health {
-                Health::None => "Started",
-                Health::Starting => "Waiting",
-                Health::Healthy => "Healthy",
-                Health::Unhealthy => "Error",
+                HealthState::None => "Started",
+                HealthState::Starting => "Waiting",
+                HealthState::Healthy => "Healthy",
+                HealthState::Unhealthy => "Error",
             },
             TaskState::Complete | TaskState::Shutdown => "Exited",
-            TaskState::Failed if task.status.exit_code.is_some() && task.status.health != Health::Unhealthy => "Exited",
+            TaskState::Failed if task.status.exit_code.is_some() && task.status.health != HealthState::Unhealthy => {
+                "Exited"
+            }
             TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => "Error",
             TaskState::Remove => "Removed",
         },

@@ -6,21 +6,22 @@ use hoist_proto::{
     clock::Timestamp,
     id::ServiceId,
     spec::{
-        DependencyCondition, FailureAction, Health, Lifecycle, NodeState, Service, ServiceMode, Task, TaskState,
-        UpdateState,
+        DependencyCondition, FailureAction, HealthState, NodeState, Service, ServiceLifecycle, ServiceMode, Task,
+        TaskState, UpdateState,
     },
 };
 use hoist_store::Tables;
 
-use super::steady::MOST_ENDS;
-use crate::placement::{is_blocked_by, is_settled};
+use super::steady::MAX_STARTUP_EXITS;
+use crate::placement::{is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
-    self, Condition, Verdict, dependency_state, is_exclusive, is_lost, is_unreachable, unreachable_hint, verdict,
+    self, DependencyState, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable, unreachable_hint,
+    verdict,
 };
 
 /// The progress of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum OperationProgress {
     /// Still waiting, for this reason.
     Pending(String),
     Done,
@@ -30,35 +31,41 @@ pub(crate) enum Outcome {
 /// Checks whether all services run as they should; with `healthy`, also whether they are healthy.
 ///
 /// Fails if a service was rolled back after `since`.
-pub(crate) fn all_up(tables: &Tables, services: &[ServiceId], healthy: bool, since: Timestamp) -> Outcome {
+pub(crate) fn all_up(tables: &Tables, services: &[ServiceId], healthy: bool, since: Timestamp) -> OperationProgress {
     let waited_for = waited_for(tables, services);
     let mut pending = None;
     for id in services {
         let Some(service) = tables.services().get(id) else {
-            return Outcome::Failed("a service was removed in the meantime".into());
+            return OperationProgress::Failed("a service was removed in the meantime".into());
         };
         match service_up(tables, service, healthy || waited_for.contains(service.spec.name.as_str()), healthy, since) {
-            Outcome::Done => {}
-            failed @ Outcome::Failed(_) => return failed,
-            waiting @ Outcome::Pending(_) => pending = pending.or(Some(waiting)),
+            OperationProgress::Done => {}
+            failed @ OperationProgress::Failed(_) => return failed,
+            waiting @ OperationProgress::Pending(_) => pending = pending.or(Some(waiting)),
         }
     }
-    pending.unwrap_or(Outcome::Done)
+    pending.unwrap_or(OperationProgress::Done)
 }
 
 /// Checks one service. `must_be_healthy` is also set if only another service waits for this one's health.
-fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy: bool, since: Timestamp) -> Outcome {
+fn service_up(
+    tables: &Tables,
+    service: &Service,
+    must_be_healthy: bool,
+    healthy: bool,
+    since: Timestamp,
+) -> OperationProgress {
     let name = service.spec.compose.as_ref().map_or(&service.spec.name, |origin| &origin.service);
-    if service.spec.lifecycle == Lifecycle::Removed || service.spec.lifecycle == Lifecycle::Stopped {
-        return Outcome::Failed(format!("service {name:?} was stopped in the meantime"));
+    if service.spec.lifecycle == ServiceLifecycle::Removed || service.spec.lifecycle == ServiceLifecycle::Stopped {
+        return OperationProgress::Failed(format!("service {name:?} was stopped in the meantime"));
     }
     if let Some(update) = &service.update
         && matches!(update.state, UpdateState::Paused | UpdateState::RollbackPaused)
     {
-        return Outcome::Failed(format!("the update of service {name:?} is paused: {}", update.message));
+        return OperationProgress::Failed(format!("the update of service {name:?} is paused: {}", update.message));
     }
     if let Some(why) = rolled_back(service, since) {
-        return Outcome::Failed(format!(
+        return OperationProgress::Failed(format!(
             "service {name:?} was rolled back to image {}: {why}; see \"hoist service ps --no-trunc {}\"",
             service.spec.task.container.image, service.spec.name
         ));
@@ -78,10 +85,10 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
     let mut pending = leaving.then(|| format!("{name} is being recreated"));
     for task in &live {
         match task_up(tables, service, task, healthy, must_be_healthy) {
-            Outcome::Done => {}
-            Outcome::Failed(why) if is_rolled_back(service, task) => pending = pending.or(Some(why)),
-            failed @ Outcome::Failed(_) => return failed,
-            Outcome::Pending(what) => pending = pending.or(Some(what)),
+            OperationProgress::Done => {}
+            OperationProgress::Failed(why) if is_rolled_back(service, task) => pending = pending.or(Some(why)),
+            failed @ OperationProgress::Failed(_) => return failed,
+            OperationProgress::Pending(what) => pending = pending.or(Some(what)),
         }
     }
     let wanted = match service.spec.mode {
@@ -100,15 +107,15 @@ fn service_up(tables: &Tables, service: &Service, must_be_healthy: bool, healthy
             .tasks_of(&service.id)
             .filter(|task| service.spec.mode.is_job() && task.desired <= TaskState::Running);
         if let Some(why) = held.find_map(|task| out_of_reach(tables, task)) {
-            return Outcome::Failed(why);
+            return OperationProgress::Failed(why);
         }
-        return Outcome::Pending(format!("{name} is being created"));
+        return OperationProgress::Pending(format!("{name} is being created"));
     }
     let running = live.iter().filter(|task| !task.status.state.is_final()).count();
     if matches!(service.spec.mode, ServiceMode::Replicated { .. }) && running > wanted {
-        return Outcome::Pending(format!("{name} has more containers than requested"));
+        return OperationProgress::Pending(format!("{name} has more containers than requested"));
     }
-    pending.map_or(Outcome::Done, Outcome::Pending)
+    pending.map_or(OperationProgress::Done, OperationProgress::Pending)
 }
 
 /// Returns why an update that began after `since` was rolled back, if that happened.
@@ -124,7 +131,7 @@ fn rolled_back(service: &Service, since: Timestamp) -> Option<&str> {
 fn is_rolled_back(service: &Service, task: &Task) -> bool {
     let status = &task.status;
     let failed = matches!(status.state, TaskState::Failed | TaskState::Rejected)
-        || status.health == Health::Unhealthy
+        || status.health == HealthState::Unhealthy
         || status.is_restarting();
     failed
         && service.previous.is_some()
@@ -142,47 +149,55 @@ fn waited_for<'a>(tables: &'a Tables, services: &[ServiceId]) -> HashSet<&'a str
         .collect()
 }
 
-fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_be_healthy: bool) -> Outcome {
+fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_be_healthy: bool) -> OperationProgress {
     let (status, name) = (&task.status, &task.name);
     let cause = || status.error.clone().unwrap_or_else(|| status.message.to_string());
     match status.state {
         // The restart policy cannot start it.
         TaskState::Running if status.is_restarting() && status.error.is_some() => {
-            Outcome::Failed(format!("container {name}: {}", cause()))
+            OperationProgress::Failed(format!("container {name}: {}", cause()))
         }
-        TaskState::Running if status.is_restarting() && must_be_healthy && status.health != Health::None => {
+        TaskState::Running if status.is_restarting() && must_be_healthy && status.health != HealthState::None => {
             match status.restart_count {
-                ..MOST_ENDS => Outcome::Pending(format!("container {name} is not healthy yet")),
-                count => Outcome::Failed(format!("container {name} has exited {count} times before it became healthy")),
+                ..MAX_STARTUP_EXITS => OperationProgress::Pending(format!("container {name} is not healthy yet")),
+                count => OperationProgress::Failed(format!(
+                    "container {name} has exited {count} times before it became healthy"
+                )),
             }
         }
         TaskState::Running => match status.health {
-            Health::Unhealthy if must_be_healthy => Outcome::Failed(format!("container {name}: {}", cause())),
-            Health::Starting | Health::Unhealthy if must_be_healthy => {
-                Outcome::Pending(format!("container {name} is not healthy yet"))
+            HealthState::Unhealthy if must_be_healthy => {
+                OperationProgress::Failed(format!("container {name}: {}", cause()))
             }
-            _ => Outcome::Done,
+            HealthState::Starting | HealthState::Unhealthy if must_be_healthy => {
+                OperationProgress::Pending(format!("container {name} is not healthy yet"))
+            }
+            _ => OperationProgress::Done,
         },
-        TaskState::Complete => Outcome::Done,
-        TaskState::Failed if status.health == Health::Unhealthy => {
+        TaskState::Complete => OperationProgress::Done,
+        TaskState::Failed if status.health == HealthState::Unhealthy => {
             if must_be_healthy {
-                Outcome::Failed(format!("container {name}: {}", cause()))
+                OperationProgress::Failed(format!("container {name}: {}", cause()))
             } else {
-                Outcome::Pending(format!("container {name} is unhealthy and being replaced"))
+                OperationProgress::Pending(format!("container {name} is unhealthy and being replaced"))
             }
         }
-        TaskState::Failed if status.exit_code.is_some() && !healthy => Outcome::Done,
+        TaskState::Failed if status.exit_code.is_some() && !healthy => OperationProgress::Done,
         TaskState::Failed => match status.exit_code {
-            Some(code) => Outcome::Failed(format!("container {name} exited ({code})")),
-            None => Outcome::Failed(format!("container {name}: {}", cause())),
+            Some(code) => OperationProgress::Failed(format!("container {name} exited ({code})")),
+            None => OperationProgress::Failed(format!("container {name}: {}", cause())),
         },
-        TaskState::Rejected | TaskState::Orphaned => Outcome::Failed(format!("container {name}: {}", cause())),
+        TaskState::Rejected | TaskState::Orphaned => {
+            OperationProgress::Failed(format!("container {name}: {}", cause()))
+        }
         TaskState::Shutdown => match verdict(service, task) {
             // It was stopped by hand.
-            Verdict::Leave => Outcome::Done,
-            Verdict::Restart { .. } => Outcome::Pending(format!("container {name} is being restarted")),
+            RestartVerdict::Leave => OperationProgress::Done,
+            RestartVerdict::Restart { .. } => {
+                OperationProgress::Pending(format!("container {name} is being restarted"))
+            }
         },
-        TaskState::Ready if service.spec.lifecycle == Lifecycle::Created => Outcome::Done,
+        TaskState::Ready if service.spec.lifecycle == ServiceLifecycle::Created => OperationProgress::Done,
         state => {
             if state < TaskState::Assigned
                 && let Some(error) = &status.error
@@ -190,29 +205,31 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
 // In that case the orchestrator stops the old task first.
 && !tables.tasks_of(&service.id).any(|old| is_blocked_by(tables, task, old))
             {
-                return Outcome::Failed(format!("container {name}: {error}"));
+                return OperationProgress::Failed(format!("container {name}: {error}"));
             }
-            if task.desired < TaskState::Running && service.spec.lifecycle == Lifecycle::Running {
+            if task.desired < TaskState::Running && service.spec.lifecycle == ServiceLifecycle::Running {
                 return waits(tables, service, name);
             }
-            Outcome::Pending(format!("container {name} is {state}"))
+            OperationProgress::Pending(format!("container {name} is {state}"))
         }
     }
 }
 
-fn waits(tables: &Tables, service: &Service, name: &str) -> Outcome {
+fn waits(tables: &Tables, service: &Service, name: &str) -> OperationProgress {
     for dependency in tasks::waited_for(service) {
         match dependency_state(tables, dependency) {
-            Condition::Met => {}
-            Condition::Waiting(what) => return Outcome::Pending(what),
-            Condition::Failed(why) => return Outcome::Failed(format!("dependency failed to start: {why}")),
+            DependencyState::Met => {}
+            DependencyState::Waiting(what) => return OperationProgress::Pending(what),
+            DependencyState::Failed(why) => {
+                return OperationProgress::Failed(format!("dependency failed to start: {why}"));
+            }
         }
     }
-    Outcome::Pending(format!("container {name} is about to start"))
+    OperationProgress::Pending(format!("container {name} is about to start"))
 }
 
 /// Checks whether all tasks of the services have stopped.
-pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
+pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> OperationProgress {
     let tasks = || services.iter().flat_map(|id| tables.tasks_of(id));
     let running = tasks().find(|task| {
         !task.status.state.is_final()
@@ -221,32 +238,34 @@ pub(crate) fn all_stopped(tables: &Tables, services: &BTreeSet<ServiceId>) -> Ou
     });
     match running {
         Some(task) => match failing(task) {
-            Some(why) => Outcome::Failed(why),
-            None => Outcome::Pending(format!("container {} is being stopped", task.name)),
+            Some(why) => OperationProgress::Failed(why),
+            None => OperationProgress::Pending(format!("container {} is being stopped", task.name)),
         },
-        None => tasks().find_map(|task| out_of_reach(tables, task)).map_or(Outcome::Done, Outcome::Failed),
+        None => tasks()
+            .find_map(|task| out_of_reach(tables, task))
+            .map_or(OperationProgress::Done, OperationProgress::Failed),
     }
 }
 
 /// Explains that a container with data, or one that must not run twice, cannot be stopped now. Stateless ones on a node that
 /// is down have been replaced, and are stopped when it returns.
 pub(crate) fn out_of_reach(tables: &Tables, task: &Task) -> Option<String> {
-    let matters = is_unreachable(tables, task) && (is_exclusive(tables, task) || is_settled(tables, task));
+    let matters = is_unreachable(tables, task) && (is_exclusive(tables, task) || is_bound_to_nodes(tables, task));
     let node = task.node.as_ref().filter(|_| matters)?;
     Some(format!("container {} may still be running on {}", task.name, unreachable_hint(tables, node)))
 }
 
 /// Checks whether the services have been removed.
-pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Outcome {
+pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> OperationProgress {
     let mut tasks = services.iter().flat_map(|id| tables.tasks_of(id));
     if let Some(why) = tasks
         .find_map(|task| failing(task).or_else(|| out_of_reach(tables, task).filter(|_| is_exclusive(tables, task))))
     {
-        return Outcome::Failed(why);
+        return OperationProgress::Failed(why);
     }
     match services.iter().find_map(|id| tables.services().get(id)) {
-        Some(service) => Outcome::Pending(format!("service {} is being removed", service.spec.name)),
-        None => Outcome::Done,
+        Some(service) => OperationProgress::Pending(format!("service {} is being removed", service.spec.name)),
+        None => OperationProgress::Done,
     }
 }
 

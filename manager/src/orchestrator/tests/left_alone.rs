@@ -5,13 +5,13 @@ use std::sync::Arc;
 use hoist_proto::{
     clock::Clock,
     id::{NodeId, TaskId},
-    spec::{Availability, Health, Node, NodeState, Service, Task, TaskState, UpdateState},
+    spec::{Availability, HealthState, Node, NodeState, Service, Task, TaskState, UpdateState},
 };
 use hoist_store::StoreError;
 
-use crate::testing::{World, exited, willing};
+use crate::testing::{TestControlPlane, exited, next_successful_status};
 
-async fn set(world: &World, node: &NodeId, state: NodeState, availability: Availability) {
+async fn set(world: &TestControlPlane, node: &NodeId, state: NodeState, availability: Availability) {
     let written = world.store.update(|tx| {
         tx.modify::<Node>(node, |node| (node.status.state, node.spec.availability) = (state, availability))
     });
@@ -19,13 +19,13 @@ async fn set(world: &World, node: &NodeId, state: NodeState, availability: Avail
     world.run().await;
 }
 
-fn tasks(world: &World) -> Vec<(TaskId, TaskState)> {
+fn tasks(world: &TestControlPlane) -> Vec<(TaskId, TaskState)> {
     world.store.view(|tables| tables.tasks().iter().map(|task| (task.id.clone(), task.status.state)).collect())
 }
 
 #[tokio::test]
-async fn what_has_run_to_its_end_does_not_run_again_because_of_its_node() {
-    let world = World::new(2).await;
+async fn node_changes_do_not_rerun_completed_tasks() {
+    let world = TestControlPlane::new(2).await;
     let yaml = "
 services:
   migrate: {image: m, deploy: {restart_policy: {condition: none}}}
@@ -56,9 +56,9 @@ services:
 }
 
 #[tokio::test]
-async fn a_rollback_keeps_the_tasks_that_serve_and_a_trace_of_those_that_failed() {
+async fn rollback_keeps_serving_tasks_and_the_history_of_failed_ones() {
     for order in ["start-first", "stop-first"] {
-        let world = World::new(1).await;
+        let world = TestControlPlane::new(1).await;
         let yaml = |image: &str| {
             format!(
                 "
@@ -84,10 +84,10 @@ services:
             let step = |task: &Task| match (&*task.spec.container.image, task.status.state) {
                 ("two", TaskState::Running) => {
                     let mut status = exited(task, 1, now);
-                    status.health = Health::Unhealthy;
+                    status.health = HealthState::Unhealthy;
                     Some(status)
                 }
-                _ => willing(task, now),
+                _ => next_successful_status(task, now),
             };
             world.agent(step).await;
         }

@@ -11,13 +11,13 @@ use hoist_store::{StoreError, Tx};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Progress,
-    control::{Control, NoImages},
+    ProgressBroadcaster,
+    control::{ControlApi, NoImages},
     tasks::is_lost,
-    testing::World,
+    testing::TestControlPlane,
 };
 
-const SHOP: &str = "
+const SHOP_COMPOSE_FILE: &str = "
 services:
   db: {image: db, volumes: ['data:/data']}
   backup: {image: backup, volumes: ['data:/data:ro']}
@@ -26,7 +26,7 @@ volumes: {data: {}}
 ";
 
 /// The nodes on which the tasks of each service run.
-fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
+fn nodes(world: &TestControlPlane) -> BTreeMap<String, BTreeSet<NodeId>> {
     world.store.view(|tables| {
         let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();
         let runs = |task: &&Arc<Task>| task.status.state == TaskState::Running && task.desired == TaskState::Running;
@@ -38,7 +38,7 @@ fn nodes(world: &World) -> BTreeMap<String, BTreeSet<NodeId>> {
 }
 
 /// The node of each slot of a service that runs.
-fn slots(world: &World, service: &str) -> BTreeMap<u32, NodeId> {
+fn slots(world: &TestControlPlane, service: &str) -> BTreeMap<u32, NodeId> {
     world.store.view(|tables| {
         let service = tables.services().named(service).expect("the service is there");
         let tasks = tables.tasks_of(&service.id).filter(|task| task.status.state == TaskState::Running);
@@ -46,25 +46,25 @@ fn slots(world: &World, service: &str) -> BTreeMap<u32, NodeId> {
     })
 }
 
-async fn set(world: &World, node: &NodeId, change: impl Fn(&mut Node) + Send + Sync) {
+async fn set(world: &TestControlPlane, node: &NodeId, change: impl Fn(&mut Node) + Send + Sync) {
     let write = |tx: &mut Tx<'_>| tx.modify::<Node>(node, |node| change(node));
     world.store.update(write).await.map_err(|error: StoreError| error).unwrap();
 }
 
 /// Returns the reasons why the tasks of a service wait.
-fn waits(world: &World, service: &str) -> BTreeSet<String> {
+fn waits(world: &TestControlPlane, service: &str) -> BTreeSet<String> {
     world.store.view(|tables| {
         let tasks = tables.tasks().iter().filter(|task| task.service_name == *service && task.node.is_none());
         tasks.filter_map(|task| task.status.error.clone()).collect()
     })
 }
 
-fn control(world: &World) -> Control {
+fn control(world: &TestControlPlane) -> ControlApi {
     let cancel = CancellationToken::new();
-    Control::new(world.store.clone(), Progress::default(), NodeId::random(), Arc::new(NoImages), cancel)
+    ControlApi::new(world.store.clone(), ProgressBroadcaster::default(), NodeId::random(), Arc::new(NoImages), cancel)
 }
 
-async fn scale(world: &World, service: &str, replicas: u32) {
+async fn scale(world: &TestControlPlane, service: &str, replicas: u32) {
     let id = world.store.view(|tables| tables.services().named(service).unwrap().id.clone());
     let mode = ServiceMode::Replicated { replicas };
     let write = |tx: &mut Tx<'_>| tx.modify::<Service>(&id, |service| service.spec.mode = mode);
@@ -74,13 +74,13 @@ async fn scale(world: &World, service: &str, replicas: u32) {
 
 #[tokio::test]
 async fn a_task_waits_for_the_node_that_has_its_volume() {
-    let world = World::new(3).await;
-    world.up(SHOP).await;
+    let world = TestControlPlane::new(3).await;
+    world.up(SHOP_COMPOSE_FILE).await;
     world.run().await;
     let home = nodes(&world)["demo_db"].first().unwrap().clone();
     assert_eq!(nodes(&world)["demo_backup"], BTreeSet::from([home.clone()]), "{}", world.describe());
     // Other nodes have fewer tasks now, and the data stays where it is.
-    world.up(&SHOP.replace("image: db", "image: db2")).await;
+    world.up(&SHOP_COMPOSE_FILE.replace("image: db", "image: db2")).await;
     world.run().await;
     assert_eq!(nodes(&world)["demo_db"], BTreeSet::from([home.clone()]), "{}", world.describe());
 
@@ -105,8 +105,8 @@ async fn a_task_waits_for_the_node_that_has_its_volume() {
 }
 
 #[tokio::test]
-async fn data_is_left_behind_only_when_somebody_says_so() {
-    let world = World::new(3).await;
+async fn task_leaves_its_volume_behind_only_on_request() {
+    let world = TestControlPlane::new(3).await;
     let yaml = "
 services:
   db: {image: db, volumes: ['data:/data']}
@@ -130,7 +130,7 @@ volumes: {data: {}, cache: {}}
 #[tokio::test]
 async fn replicas_keep_the_volumes_that_they_have_on_their_nodes() {
     for source in ["data", "data-{{.Task.Slot}}"] {
-        let world = World::new(4).await;
+        let world = TestControlPlane::new(4).await;
         let mut spec =
             ServiceSpec { name: "db".into(), mode: ServiceMode::Replicated { replicas: 3 }, ..Default::default() };
         spec.task.container.image = "db".into();
@@ -160,8 +160,8 @@ async fn replicas_keep_the_volumes_that_they_have_on_their_nodes() {
 }
 
 #[tokio::test]
-async fn volumes_that_one_service_mounts_together_are_made_on_one_node() {
-    let world = World::new(4).await;
+async fn volumes_mounted_together_are_created_on_one_node() {
+    let world = TestControlPlane::new(4).await;
     let yaml = "
 services:
   a: {image: a, volumes: ['one:/one']}
@@ -176,8 +176,8 @@ volumes: {one: {}, two: {}}
 }
 
 #[tokio::test]
-async fn shared_volumes_bind_nobody_but_their_only_writer_waits_for_its_node() {
-    let world = World::new(3).await;
+async fn shared_volumes_do_not_pin_tasks_but_a_sole_writer_waits_for_its_node() {
+    let world = TestControlPlane::new(3).await;
     let yaml = "
 services: {web: {image: w, volumes: ['shared:/data:ro']}, db: {image: d, volumes: ['shared:/data']}}
 volumes: {shared: {driver_opts: {type: nfs, o: 'addr=10.0.0.9', device: ':/srv'}}}

@@ -4,17 +4,20 @@ use hoist_proto::{
     clock::{Clock, ManualClock},
     id::{ClusterId, NodeId, ServiceId, TaskId},
     protocol::Protocol,
-    spec::{Cluster, ClusterSpec, Meta, Service, ServiceSpec, Task, TaskState, TaskStatus},
+    spec::{Cluster, ClusterSpec, RecordMeta, Service, ServiceSpec, Task, TaskState, TaskStatus},
     text::Text,
 };
 use proptest::prelude::*;
 
-use crate::{Change, Index, Local, Proposal, ProposeError, Proposer, Store, StoreError, Tx, Wake, encode_snapshot};
+use crate::{
+    InMemoryProposer, Proposal, ProposeError, Proposer, RecordChange, RecordIndex, Store, StoreError, Tx, WatchWakeup,
+    encode_snapshot,
+};
 
 pub(crate) fn service(name: &str) -> Service {
     Service {
         id: ServiceId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         spec: ServiceSpec { name: name.into(), ..ServiceSpec::default() },
         previous: None,
         spec_hash: String::new(),
@@ -27,7 +30,7 @@ pub(crate) fn service(name: &str) -> Service {
 pub(crate) fn task(service: &Service) -> Task {
     Task {
         id: TaskId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         service: service.id.clone(),
         service_name: (&service.spec.name).into(),
         project: Some("demo".into()),
@@ -52,11 +55,11 @@ pub(crate) fn task(service: &Service) -> Task {
 
 fn store() -> (Store, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::at_millis(1_000));
-    (Local::store(clock.clone()), clock)
+    (InMemoryProposer::store(clock.clone()), clock)
 }
 
 #[tokio::test]
-async fn a_transaction_sees_its_own_writes_and_the_world_sees_them_after() {
+async fn transaction_sees_its_own_writes_and_readers_see_them_after_commit() {
     let (store, clock) = store();
     let web = service("demo_web");
     let id = web.id.clone();
@@ -104,7 +107,7 @@ async fn a_write_based_on_an_old_version_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn names_are_unique_where_they_must_be() {
+async fn duplicate_names_are_refused_for_kinds_with_unique_names() {
     let (store, _) = store();
     store.update(|tx| tx.put(service("web"))).await.unwrap();
     let err = store.update(|tx| tx.put(service("web"))).await.unwrap_err();
@@ -120,7 +123,7 @@ async fn a_watch_follows_its_snapshot_without_a_gap() {
     assert_eq!(count, 1);
     store.update(|tx| tx.put(task(&web))).await.unwrap();
     store.update(|tx| tx.remove::<Service>(&web.id)).await.unwrap();
-    let Wake::Commits(commits) = watch.next().await else { panic!("not the commits") };
+    let WatchWakeup::Commits(commits) = watch.next().await else { panic!("not the commits") };
     assert_eq!(commits.len(), 2);
     let (before, after) = commits[0].events[0].of::<Task>().unwrap();
     assert!(before.is_none() && after.is_some());
@@ -130,7 +133,7 @@ async fn a_watch_follows_its_snapshot_without_a_gap() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_falls_behind_is_told_to_look_again() {
+async fn lagging_watcher_is_asked_to_resync() {
     let (store, _) = store();
     let web = service("web");
     store.update(|tx| tx.put(web.clone())).await.unwrap();
@@ -138,9 +141,9 @@ async fn a_watcher_that_falls_behind_is_told_to_look_again() {
     for _ in 0..2000 {
         store.update(|tx| tx.modify::<Service>(&web.id, |_| ())).await.unwrap();
     }
-    assert!(matches!(watch.next().await, Wake::Resync));
+    assert!(matches!(watch.next().await, WatchWakeup::Resync));
     store.update(|tx| tx.modify::<Service>(&web.id, |_| ())).await.unwrap();
-    assert!(matches!(watch.next().await, Wake::Commits(commits) if commits.len() == 1));
+    assert!(matches!(watch.next().await, WatchWakeup::Commits(commits) if commits.len() == 1));
 }
 
 #[tokio::test]
@@ -158,7 +161,7 @@ async fn a_snapshot_restores_everything() {
     let bytes_again = restored.view(|tables| encode_snapshot(tables, 1));
     assert_eq!(bytes, bytes_again);
     assert_eq!(restored.view(|tables| tables.tasks_on(&node).count()), 1);
-    assert_eq!(restored.view(|tables| tables.tasks().by(Index::Project, "demo").count()), 1);
+    assert_eq!(restored.view(|tables| tables.tasks().by(RecordIndex::Project, "demo").count()), 1);
 
     assert_eq!(restored.restore(&[]).unwrap_err().to_string(), "the snapshot is empty");
     assert_eq!(
@@ -169,7 +172,7 @@ async fn a_snapshot_restores_everything() {
 }
 
 #[test]
-fn what_an_earlier_program_wrote_is_read() {
+fn data_from_older_versions_is_readable() {
     let web = service("web");
     let mut old = serde_json::to_value(task(&web)).unwrap();
     old["spec"] = serde_json::json!({ "container": { "name": "web.1", "image": "busybox" } });
@@ -184,7 +187,8 @@ fn what_an_earlier_program_wrote_is_read() {
         Protocol::NEWEST,
     )
     .unwrap();
-    let [Change::Put { object: crate::Object::Task(task) }, Change::Remove { .. }] = changes.as_slice() else {
+    let [RecordChange::Put { object: crate::AnyRecord::Task(task) }, RecordChange::Remove { .. }] = changes.as_slice()
+    else {
         panic!("{changes:?}");
     };
     assert_eq!((task.name.as_str(), task.spec.container.name.as_str()), ("web.1", ""));
@@ -197,13 +201,13 @@ fn what_an_earlier_program_wrote_is_read() {
 }
 
 /// Keeps the proposed changes as they are stored in the log.
-struct Written {
+struct RecordingProposer {
     store: Store,
     entries: std::sync::Mutex<Vec<Vec<u8>>>,
 }
 
-impl Proposer for Written {
-    fn propose(&self, _: u64, changes: Vec<Change>) -> Proposal<'_> {
+impl Proposer for RecordingProposer {
+    fn propose(&self, _: u64, changes: Vec<RecordChange>) -> Proposal<'_> {
         let mut entries = self.entries.lock().unwrap();
         entries.push(crate::encode_changes(&changes));
         let index = entries.len() as u64;
@@ -219,7 +223,7 @@ fn must(outcome: Result<(), StoreError>) {
 fn cluster(protocol: Protocol) -> Cluster {
     Cluster {
         id: ClusterId::random(),
-        meta: Meta::default(),
+        meta: RecordMeta::default(),
         name: "default".into(),
         task_history_limit: 5,
         spec: ClusterSpec::default(),
@@ -230,9 +234,9 @@ fn cluster(protocol: Protocol) -> Cluster {
 }
 
 #[tokio::test]
-async fn what_came_later_is_not_written_before_all_managers_speak_it() {
+async fn newer_change_formats_wait_until_all_managers_support_them() {
     let store = Store::new(Arc::new(ManualClock::at_millis(1_000)));
-    let written = Arc::new(Written { store: store.clone(), entries: Default::default() });
+    let written = Arc::new(RecordingProposer { store: store.clone(), entries: Default::default() });
     store.serve(written.clone());
     let (record, web) = (cluster(Protocol::FIRST), service("web"));
     let (id, task) = (record.id.clone(), task(&web));
@@ -243,12 +247,13 @@ async fn what_came_later_is_not_written_before_all_managers_speak_it() {
         must(store.update(|tx| tx.modify::<Task>(&name, |task| task.status.message = message.into())).await);
     };
     say("is pulled").await;
-    let raised = |tx: &mut Tx<'_>| tx.modify::<Cluster>(&id, |cluster| cluster.protocol = Protocol::STATUS_ALONE);
+    let raised =
+        |tx: &mut Tx<'_>| tx.modify::<Cluster>(&id, |cluster| cluster.protocol = Protocol::STATUS_ONLY_UPDATES);
     must(store.update(raised).await);
     say("runs").await;
     must(store.update(|tx| tx.modify::<Task>(&name, |task| task.slot = 7)).await);
 
-    // An older program can read everything in the log up to the agreement, and refuses what came after it.
+    // An older version can read everything in the log up to the agreement, and refuses what came after it.
     let entries = written.entries.lock().unwrap().clone();
     let read = |bytes: &Vec<u8>, spoken| crate::decode_changes(bytes, spoken).map_err(|error| error.to_string());
     let refusal = "the log entry uses version 2 of the cluster's protocol, and this program supports versions up to 1: install a newer hoist here";
@@ -256,7 +261,7 @@ async fn what_came_later_is_not_written_before_all_managers_speak_it() {
     let refused = || Some(refusal.to_owned());
     assert_eq!(seen, [None, None, None, refused(), refused(), None]);
 
-    // This program reads the same tables from it.
+    // This version reads the same tables from it.
     let other = Store::new(Arc::new(ManualClock::default()));
     for (at, bytes) in entries.iter().enumerate() {
         other.apply(at as u64 + 1, read(bytes, Protocol::NEWEST).unwrap());
@@ -267,13 +272,13 @@ async fn what_came_later_is_not_written_before_all_managers_speak_it() {
         assert_eq!((task.status.message.as_str(), task.slot, task.service == of), ("runs", 7, true));
     });
     let snapshot = store.view(|tables| encode_snapshot(tables, 6));
-    let older = Store::speaking(Arc::new(ManualClock::default()), Protocol::FIRST);
+    let older = Store::with_protocol(Arc::new(ManualClock::default()), Protocol::FIRST);
     let error = older.restore(&snapshot).unwrap_err().to_string();
     assert!(error.starts_with("the snapshot uses version 2"), "{error}");
 }
 
 #[test]
-fn what_only_a_later_program_can_read_is_known_by_the_version_it_names() {
+fn data_from_a_newer_binary_is_detected_by_its_protocol_version() {
     let later = serde_json::json!([
         { "put": { "object": { "kind": "cluster", "record": { "protocol": 9 } } } },
         { "teleport": { "task": "x" } },
@@ -289,7 +294,7 @@ fn what_only_a_later_program_can_read_is_known_by_the_version_it_names() {
 }
 
 /// Commits only when it is told to.
-struct Slow {
+struct GatedProposer {
     store: Store,
     commits: std::sync::Mutex<Vec<usize>>,
     go: tokio::sync::Semaphore,
@@ -297,7 +302,7 @@ struct Slow {
     limit: usize,
 }
 
-impl Slow {
+impl GatedProposer {
     fn store(limit: usize) -> (Store, Arc<Self>) {
         let store = Store::new(Arc::new(ManualClock::at_millis(1_000)));
         let go = tokio::sync::Semaphore::new(0);
@@ -311,8 +316,8 @@ impl Slow {
     }
 }
 
-impl Proposer for Slow {
-    fn propose(&self, base: u64, changes: Vec<Change>) -> Proposal<'_> {
+impl Proposer for GatedProposer {
+    fn propose(&self, base: u64, changes: Vec<RecordChange>) -> Proposal<'_> {
         Box::pin(async move {
             if changes.len() > self.limit {
                 return Err(ProposeError::TooLarge { size: changes.len(), limit: self.limit });
@@ -336,8 +341,8 @@ async fn begin(store: &Store, web: &Service) -> tokio::task::JoinHandle<Result<(
 }
 
 #[tokio::test]
-async fn transactions_that_come_during_a_commit_are_committed_together() {
-    let (store, slow) = Slow::store(100);
+async fn transactions_during_a_commit_are_batched() {
+    let (store, slow) = GatedProposer::store(100);
     let web = service("web");
     let first = begin(&store, &web).await;
     let others: Vec<_> = (0..10)
@@ -349,7 +354,8 @@ async fn transactions_that_come_during_a_commit_are_committed_together() {
             })
         })
         .collect();
-    let wrong = store.update(|tx| tx.put(Service { meta: Meta { version: 1, ..Meta::default() }, ..web.clone() }));
+    let wrong =
+        store.update(|tx| tx.put(Service { meta: RecordMeta { version: 1, ..RecordMeta::default() }, ..web.clone() }));
     let wrong = tokio::time::timeout(Duration::from_secs(5), wrong).await.unwrap().unwrap_err();
     assert!(matches!(wrong, StoreError::Conflict { read: 1, .. }), "{wrong}");
     assert_eq!(store.view(|tables| tables.services().len()), 0);
@@ -366,8 +372,8 @@ async fn transactions_that_come_during_a_commit_are_committed_together() {
 }
 
 #[tokio::test]
-async fn who_writes_nothing_waits_for_what_it_saw() {
-    let (store, slow) = Slow::store(100);
+async fn read_only_transaction_waits_for_the_writes_it_saw() {
+    let (store, slow) = GatedProposer::store(100);
     let web = service("web");
     let first = begin(&store, &web).await;
     let look = || store.update(|tx| Ok::<_, StoreError>(tx.services().len()));
@@ -381,8 +387,8 @@ async fn who_writes_nothing_waits_for_what_it_saw() {
 }
 
 #[tokio::test]
-async fn what_saw_a_write_that_failed_fails_too() {
-    let (store, slow) = Slow::store(100);
+async fn transaction_that_saw_a_failed_write_fails_too() {
+    let (store, slow) = GatedProposer::store(100);
     let web = service("web");
     let first = begin(&store, &web).await;
     let second = tokio::spawn({
@@ -404,8 +410,8 @@ async fn what_saw_a_write_that_failed_fails_too() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_together_is_committed_apart() {
-    let (store, slow) = Slow::store(2);
+async fn oversized_batch_is_committed_in_parts() {
+    let (store, slow) = GatedProposer::store(2);
     let writers: Vec<_> = (0..5)
         .map(|number| {
             let store = store.clone();
@@ -427,8 +433,8 @@ async fn what_is_too_large_together_is_committed_apart() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_fails_leaves_what_others_wrote_before_it() {
-    let (store, slow) = Slow::store(100);
+async fn failed_transaction_keeps_earlier_transactions_writes() {
+    let (store, slow) = GatedProposer::store(100);
     let web = service("web");
     let first = begin(&store, &web).await;
     let failed: Result<(), StoreError> = store
@@ -446,20 +452,20 @@ async fn a_transaction_that_fails_leaves_what_others_wrote_before_it() {
     assert_eq!(hashes, ["x"]);
 }
 
-struct Refuses;
+struct RefusingProposer;
 
-impl Proposer for Refuses {
-    fn propose(&self, _: u64, _: Vec<Change>) -> Proposal<'_> {
+impl Proposer for RefusingProposer {
+    fn propose(&self, _: u64, _: Vec<RecordChange>) -> Proposal<'_> {
         Box::pin(std::future::ready(Err(ProposeError::NotLeader { leader: Some(7) })))
     }
 }
 
 #[tokio::test]
-async fn what_is_not_committed_is_not_there() {
+async fn uncommitted_writes_are_not_visible() {
     let store = Store::new(Arc::new(ManualClock::default()));
     let err = store.update(|tx| tx.put(service("web"))).await.unwrap_err();
     assert!(matches!(err, StoreError::Propose(ProposeError::Stopped)));
-    store.serve(Arc::new(Refuses));
+    store.serve(Arc::new(RefusingProposer));
     let err = store.update(|tx| tx.put(service("web"))).await.unwrap_err();
     assert!(matches!(err, StoreError::Propose(ProposeError::NotLeader { leader: Some(7) })));
     store
@@ -470,7 +476,7 @@ async fn what_is_not_committed_is_not_there() {
         .await
         .unwrap();
     // Writes of others still come in, and the next transaction sees them.
-    store.apply(9, vec![Change::Put { object: crate::Object::Service(Arc::new(service("web"))) }]);
+    store.apply(9, vec![RecordChange::Put { object: crate::AnyRecord::Service(Arc::new(service("web"))) }]);
     store
         .update(|tx| {
             assert_eq!(tx.services().named("web").map(|s| s.meta.version), Some(9));

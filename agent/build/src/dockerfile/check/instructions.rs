@@ -1,8 +1,8 @@
 //! Checks that examine one instruction after the other.
 
-use super::{super::*, CheckContext, Findings};
+use super::{super::*, CheckContext, CheckFindings};
 
-pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, findings: &mut Findings) {
+pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &StagePlan, findings: &mut CheckFindings) {
     casing(file, findings);
     for (index, span) in &file.empty_continuations {
         if let Some(instruction) = file.instructions.get(*index) {
@@ -12,7 +12,7 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
     }
     for instruction in &file.instructions {
         one(instruction, context, findings);
-        if let Kind::Onbuild(trigger) = &instruction.kind {
+        if let InstructionKind::Onbuild(trigger) = &instruction.kind {
             one(trigger, context, findings);
         }
     }
@@ -34,10 +34,10 @@ pub(super) fn check(file: &Dockerfile, context: &CheckContext<'_>, plan: &Plan, 
     }
 }
 
-fn casing(file: &Dockerfile, findings: &mut Findings) {
-    let is_upper = |word: &Word| !word.text.contains(|c: char| c.is_ascii_lowercase());
-    let is_lower = |word: &Word| !word.text.contains(|c: char| c.is_ascii_uppercase());
-    let keywords: Vec<&Word> = file.instructions.iter().map(|instruction| &instruction.keyword).collect();
+fn casing(file: &Dockerfile, findings: &mut CheckFindings) {
+    let is_upper = |word: &SpannedWord| !word.text.contains(|c: char| c.is_ascii_lowercase());
+    let is_lower = |word: &SpannedWord| !word.text.contains(|c: char| c.is_ascii_uppercase());
+    let keywords: Vec<&SpannedWord> = file.instructions.iter().map(|instruction| &instruction.keyword).collect();
     let upper = keywords.iter().filter(|word| is_upper(word)).count();
     let lower = keywords.iter().filter(|word| is_lower(word)).count();
     for word in keywords {
@@ -49,31 +49,31 @@ fn casing(file: &Dockerfile, findings: &mut Findings) {
     }
 }
 
-fn one(instruction: &Instruction, context: &CheckContext<'_>, findings: &mut Findings) {
+fn one(instruction: &Instruction, context: &CheckContext<'_>, findings: &mut CheckFindings) {
     let span = instruction.span;
     match &instruction.kind {
-        Kind::Maintainer(_) => {
+        InstructionKind::Maintainer(_) => {
             let message = "MAINTAINER instruction is deprecated in favor of using label";
             findings.add("MaintainerDeprecated", span, message);
         }
-        Kind::Env(pairs) | Kind::Label(pairs) => {
+        InstructionKind::Env(pairs) | InstructionKind::Label(pairs) => {
             if pairs.iter().any(|pair| pair.legacy) {
                 let name = instruction.name();
                 let message =
                     format!("\"{name} key=value\" should be used instead of legacy \"{name} key value\" format");
                 findings.add("LegacyKeyValueFormat", span, message);
             }
-            if matches!(instruction.kind, Kind::Env(_)) {
+            if matches!(instruction.kind, InstructionKind::Env(_)) {
                 pairs.iter().for_each(|pair| secret("ENV", &pair.name, findings));
             }
         }
-        Kind::Arg(args) => args.iter().for_each(|arg| secret("ARG", &arg.name, findings)),
-        Kind::Expose(ports) => ports.iter().for_each(|port| expose(port, findings)),
-        Kind::Copy(copy) if copy.from.is_none() => ignored(&copy.transfer, context, findings),
-        Kind::Add(add) => ignored(&add.transfer, context, findings),
-        Kind::From(from) => {
+        InstructionKind::Arg(args) => args.iter().for_each(|arg| secret("ARG", &arg.name, findings)),
+        InstructionKind::Expose(ports) => ports.iter().for_each(|port| expose(port, findings)),
+        InstructionKind::Copy(copy) if copy.from.is_none() => ignored(&copy.transfer, context, findings),
+        InstructionKind::Add(add) => ignored(&add.transfer, context, findings),
+        InstructionKind::From(from) => {
             if let Some((keyword, _)) = &from.alias {
-                let upper = |word: &Word| word.text.starts_with(|c: char| c.is_ascii_uppercase());
+                let upper = |word: &SpannedWord| word.text.starts_with(|c: char| c.is_ascii_uppercase());
                 let same = upper(keyword) == upper(&instruction.keyword);
                 let mixed = keyword.text != keyword.text.to_uppercase() && keyword.text != keyword.text.to_lowercase();
                 if !same || mixed {
@@ -87,12 +87,12 @@ fn one(instruction: &Instruction, context: &CheckContext<'_>, findings: &mut Fin
     }
 }
 
-fn secret(of: &str, name: &Word, findings: &mut Findings) {
-    const TELLING: [&str; 9] =
+fn secret(of: &str, name: &SpannedWord, findings: &mut CheckFindings) {
+    const SENSITIVE_NAME_PARTS: [&str; 9] =
         ["apikey", "auth", "credential", "credentials", "key", "password", "pword", "passwd", "token"];
     let lower = name.text.to_lowercase();
     let mut parts = lower.split('_');
-    let tells = parts.clone().any(|part| TELLING.contains(&part) || part == "secret");
+    let tells = parts.clone().any(|part| SENSITIVE_NAME_PARTS.contains(&part) || part == "secret");
     if tells && !parts.any(|part| part == "public") {
         findings.add(
             "SecretsUsedInArgOrEnv",
@@ -105,7 +105,7 @@ fn secret(of: &str, name: &Word, findings: &mut Findings) {
     }
 }
 
-fn expose(port: &Word, findings: &mut Findings) {
+fn expose(port: &SpannedWord, findings: &mut CheckFindings) {
     if port.text.contains('$') {
         return;
     }
@@ -121,10 +121,10 @@ fn expose(port: &Word, findings: &mut Findings) {
     }
 }
 
-fn ignored(transfer: &Transfer, context: &CheckContext<'_>, findings: &mut Findings) {
+fn ignored(transfer: &CopyArguments, context: &CheckContext<'_>, findings: &mut CheckFindings) {
     let Some(ignore) = context.ignore else { return };
     for source in &transfer.sources {
-        let Source::Path(word) = source else { continue };
+        let CopySource::Path(word) = source else { continue };
         let remote = word.text.contains("://") || word.text.starts_with("git@");
         if remote || word.text.contains(['$', '*', '?', '[']) {
             continue;

@@ -8,10 +8,10 @@ mod variables;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Dockerfile, GlobalScope, IgnoreFile, Plan, Span};
+use super::{Dockerfile, GlobalScope, IgnoreFile, Span, StagePlan};
 
 /// The names of all checks, as used in `# check=skip=…`.
-pub const CHECKS: [&str; 21] = [
+pub const CHECK_NAMES: [&str; 21] = [
     "ConsistentInstructionCasing",
     "CopyIgnoredFile",
     "DuplicateStageName",
@@ -36,18 +36,18 @@ pub const CHECKS: [&str; 21] = [
 ];
 
 /// Checks that run only if `# check=experimental=…` names them.
-const EXPERIMENTAL: [&str; 1] = ["InvalidDefinitionDescription"];
+const EXPERIMENTAL_CHECKS: [&str; 1] = ["InvalidDefinitionDescription"];
 
 /// One finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Warning {
+pub struct CheckWarning {
     /// The check's name.
     pub rule: String,
     pub message: String,
     pub span: Span,
 }
 
-impl Warning {
+impl CheckWarning {
     /// Returns the page of Docker's reference that explains the check.
     pub fn url(&self) -> String {
         let mut name = String::new();
@@ -84,16 +84,23 @@ pub struct CheckContext<'a> {
 /// Returns all findings in the order of the file, without those of skipped checks.
 ///
 /// `global` should be based on the build's arguments, and `plan` on the same file.
-pub fn check(file: &Dockerfile, global: &GlobalScope, plan: &Plan, context: &CheckContext<'_>) -> Vec<Warning> {
-    let mut findings = Findings { warnings: Vec::new() };
+pub fn check(
+    file: &Dockerfile,
+    global: &GlobalScope,
+    plan: &StagePlan,
+    context: &CheckContext<'_>,
+) -> Vec<CheckWarning> {
+    let mut findings = CheckFindings { warnings: Vec::new() };
     instructions::check(file, context, plan, &mut findings);
     stages::check(file, plan, &mut findings);
     variables::check(file, global, plan, context, &mut findings);
     let mut warnings = findings.warnings;
     let directive = file.directives.check.clone().unwrap_or_default();
-    let named = |words: &[super::Word], rule: &str| words.iter().any(|word| word.text == rule || word.text == "all");
+    let named =
+        |words: &[super::SpannedWord], rule: &str| words.iter().any(|word| word.text == rule || word.text == "all");
     warnings.retain(|warning| {
-        let wanted = !EXPERIMENTAL.contains(&warning.rule.as_str()) || named(&directive.experimental, &warning.rule);
+        let wanted =
+            !EXPERIMENTAL_CHECKS.contains(&warning.rule.as_str()) || named(&directive.experimental, &warning.rule);
         wanted && !named(&directive.skip, &warning.rule)
     });
     warnings.sort_by(|a, b| (a.span, &a.rule).cmp(&(b.span, &b.rule)));
@@ -106,12 +113,12 @@ pub fn fails(file: &Dockerfile) -> bool {
     file.directives.check.as_ref().is_some_and(|check| check.error)
 }
 
-struct Findings {
-    warnings: Vec<Warning>,
+struct CheckFindings {
+    warnings: Vec<CheckWarning>,
 }
 
-impl Findings {
+impl CheckFindings {
     fn add(&mut self, rule: &'static str, span: Span, message: impl Into<String>) {
-        self.warnings.push(Warning { rule: rule.to_owned(), message: message.into(), span });
+        self.warnings.push(CheckWarning { rule: rule.to_owned(), message: message.into(), span });
     }
 }

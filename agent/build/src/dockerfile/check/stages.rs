@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::*, Findings};
+use super::{super::*, CheckFindings};
 
-pub(super) fn check(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
+pub(super) fn check(file: &Dockerfile, plan: &StagePlan, findings: &mut CheckFindings) {
     let mut names: Vec<String> = Vec::new();
     // What each stage passes to stages based on it: whether a shell was set, and whether the working directory is
     // absolute.
     let mut inherited: Vec<(bool, bool)> = Vec::new();
     for stage in &plan.stages {
-        let Some(Instruction { kind: Kind::From(from), .. }) = file.instructions.get(stage.from) else { continue };
+        let Some(Instruction { kind: InstructionKind::From(from), .. }) = file.instructions.get(stage.from) else {
+            continue;
+        };
         if let Some((_, name)) = &from.alias {
             stage_name(name, &names, findings);
             names.push(name.text.to_lowercase());
@@ -19,7 +21,7 @@ pub(super) fn check(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
             check_platform(platform, stage, findings);
         }
         let base = match stage.base {
-            Origin::Stage(base) => inherited.get(base).copied().unwrap_or_default(),
+            StageOrigin::Stage(base) => inherited.get(base).copied().unwrap_or_default(),
             _ => (false, false),
         };
         let body = file.instructions.get(stage.body.clone()).unwrap_or_default();
@@ -27,14 +29,14 @@ pub(super) fn check(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
         describe(file, stage.from, from.alias.as_ref().map(|(_, name)| name.text.as_str()), findings);
     }
     for (index, instruction) in file.instructions.iter().enumerate() {
-        if let Kind::Arg(args) = &instruction.kind {
+        if let InstructionKind::Arg(args) = &instruction.kind {
             describe(file, index, args.first().map(|arg| arg.name.text.as_str()), findings);
         }
     }
     default_images(file, plan, findings);
 }
 
-fn stage_name(name: &Word, before: &[String], findings: &mut Findings) {
+fn stage_name(name: &SpannedWord, before: &[String], findings: &mut CheckFindings) {
     let lower = name.text.to_lowercase();
     if name.text != lower {
         findings.add("StageNameCasing", name.span, format!("Stage name '{}' should be lowercase", name.text));
@@ -49,7 +51,7 @@ fn stage_name(name: &Word, before: &[String], findings: &mut Findings) {
     }
 }
 
-fn check_platform(platform: &Word, stage: &Stage, findings: &mut Findings) {
+fn check_platform(platform: &SpannedWord, stage: &PlannedStage, findings: &mut CheckFindings) {
     let text = platform.text.as_str();
     if ["$TARGETPLATFORM", "${TARGETPLATFORM}"].contains(&text) {
         findings.add(
@@ -68,19 +70,21 @@ fn check_platform(platform: &Word, stage: &Stage, findings: &mut Findings) {
     }
 }
 
-fn walk(body: &[Instruction], (mut shell, mut absolute): (bool, bool), findings: &mut Findings) -> (bool, bool) {
+fn walk(body: &[Instruction], (mut shell, mut absolute): (bool, bool), findings: &mut CheckFindings) -> (bool, bool) {
     let mut warned = false;
     for instruction in body {
         match &instruction.kind {
-            Kind::Shell(_) => shell = true,
-            Kind::Cmd(Command::Shell(_)) | Kind::Entrypoint(Command::Shell(_)) if !shell => {
+            InstructionKind::Shell(_) => shell = true,
+            InstructionKind::Cmd(CommandForm::Shell(_)) | InstructionKind::Entrypoint(CommandForm::Shell(_))
+                if !shell =>
+            {
                 let message = format!(
                     "JSON arguments recommended for {} to prevent unintended behavior related to OS signals",
                     instruction.name()
                 );
                 findings.add("JSONArgsRecommended", instruction.span, message);
             }
-            Kind::Workdir(path) => {
+            InstructionKind::Workdir(path) => {
                 // A variable may contain an absolute path, so assume that it does.
                 let path = path.text.trim_matches(['"', '\'']);
                 absolute |= path.starts_with(['/', '$']);
@@ -98,7 +102,7 @@ fn walk(body: &[Instruction], (mut shell, mut absolute): (bool, bool), findings:
 }
 
 /// Reports a comment directly above a stage or an argument that does not begin with its name.
-fn describe(file: &Dockerfile, index: usize, name: Option<&str>, findings: &mut Findings) {
+fn describe(file: &Dockerfile, index: usize, name: Option<&str>, findings: &mut CheckFindings) {
     let Some(instruction) = file.instructions.get(index) else { return };
     let Some(comment) = instruction.doc.last() else { return };
     let described = name.is_some_and(|name| {
@@ -120,11 +124,13 @@ fn describe(file: &Dockerfile, index: usize, name: Option<&str>, findings: &mut 
 }
 
 /// Checks that each `FROM` names an image if all arguments keep their defaults.
-fn default_images(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
+fn default_images(file: &Dockerfile, plan: &StagePlan, findings: &mut CheckFindings) {
     let local = Platform::host();
     let Ok(defaults) = GlobalScope::new(file, &BTreeMap::new(), &local, &local) else { return };
     for stage in &plan.stages {
-        let Some(Instruction { kind: Kind::From(from), .. }) = file.instructions.get(stage.from) else { continue };
+        let Some(Instruction { kind: InstructionKind::From(from), .. }) = file.instructions.get(stage.from) else {
+            continue;
+        };
         if !from.image.text.contains('$') {
             continue;
         }
@@ -141,9 +147,9 @@ fn default_images(file: &Dockerfile, plan: &Plan, findings: &mut Findings) {
 
 /// Returns whether a text has the form `[registry/]name[:tag][@digest]`.
 fn is_reference(text: &str) -> bool {
-    const FORM: &str = r"(?x)^
+    const IMAGE_REFERENCE_PATTERN: &str = r"(?x)^
         ([A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:[0-9]+)?/)?
         [a-z0-9]+([._-]+[a-z0-9]+)*(/[a-z0-9]+([._-]+[a-z0-9]+)*)*
         (:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?(@[a-z0-9]+:[0-9a-f]{32,})?$";
-    regex::Regex::new(FORM).is_ok_and(|form| form.is_match(text))
+    regex::Regex::new(IMAGE_REFERENCE_PATTERN).is_ok_and(|form| form.is_match(text))
 }

@@ -8,7 +8,7 @@ fn findings(source: &str, ignore: &str) -> Vec<String> {
     let file = parse("Dockerfile", source.as_bytes()).unwrap();
     let local = Platform::host();
     let global = GlobalScope::new(&file, &BTreeMap::from([("TAG".into(), "1".into())]), &local, &local).unwrap();
-    let plan = Plan::new(&file, &global, [], None).unwrap();
+    let plan = StagePlan::new(&file, &global, [], None).unwrap();
     let ignore = IgnoreFile::parse(".dockerignore", ignore).unwrap();
     let image_env = |image: &str| match image {
         "alpine" => Some(Vec::new()),
@@ -23,7 +23,7 @@ fn findings(source: &str, ignore: &str) -> Vec<String> {
 }
 
 #[test]
-fn bad_examples_warn() {
+fn bad_reference_examples_produce_warnings() {
     for (source, expected) in [
         (
             "From alpine\nRUN a\nRUN b\nEntRYpOiNT [\"a\"]",
@@ -146,7 +146,7 @@ fn bad_examples_warn() {
 }
 
 #[test]
-fn good_examples_do_not() {
+fn good_reference_examples_produce_no_warnings() {
     for source in [
         "from alpine as b\nrun echo\nentrypoint [\"cat\"]",
         "FROM scratch\nCOPY ./forever/a /a\nCOPY --from=x a/tmp/b /\nADD https://x/tmp/b /\nEXPOSE 80 53/udp $PATH",
@@ -164,7 +164,7 @@ fn good_examples_do_not() {
 }
 
 #[test]
-fn descriptions_are_checked_when_asked() {
+fn descriptions_are_checked_when_experimental_is_enabled() {
     let source = "# check=experimental=all\n\n# about\nFROM a AS base\n# VERSION is it\nARG VERSION\n\n# x\n\nARG d";
     let found = findings(source, "");
     assert_eq!(found.len(), 1, "{found:?}");
@@ -172,8 +172,8 @@ fn descriptions_are_checked_when_asked() {
 }
 
 #[test]
-fn pages_have_dashes() {
-    let url = |rule: &str| Warning { rule: rule.into(), message: String::new(), span: Span::default() }.url();
+fn check_urls_use_kebab_case() {
+    let url = |rule: &str| CheckWarning { rule: rule.into(), message: String::new(), span: Span::default() }.url();
     assert!(url("JSONArgsRecommended").ends_with("/json-args-recommended/"));
     assert!(url("FromAsCasing").ends_with("/from-as-casing/"));
     assert!(url("SecretsUsedInArgOrEnv").ends_with("/secrets-used-in-arg-or-env/"));

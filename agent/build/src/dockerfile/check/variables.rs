@@ -1,26 +1,26 @@
 //! Checks for variables that are used but not declared.
 
-use super::{super::words::near, super::*, CheckContext, Findings};
+use super::{super::words::closest_match, super::*, CheckContext, CheckFindings};
 
 pub(super) fn check(
     file: &Dockerfile,
     global: &GlobalScope,
-    plan: &Plan,
+    plan: &StagePlan,
     context: &CheckContext<'_>,
-    findings: &mut Findings,
+    findings: &mut CheckFindings,
 ) {
     from(file, global, findings);
     // For each stage, the scope with which stages based on it start; `None` if the base image is not known.
     let mut scopes: Vec<Option<StageScope>> = Vec::new();
     for stage in &plan.stages {
         let base = match &stage.base {
-            Origin::Scratch => Some(StageScope::on_image(&[default_path()])),
-            Origin::Stage(base) => scopes.get(*base).cloned().flatten(),
-            Origin::Image { reference, .. } => context
+            StageOrigin::Scratch => Some(StageScope::on_image(&[default_path()])),
+            StageOrigin::Stage(base) => scopes.get(*base).cloned().flatten(),
+            StageOrigin::Image { reference, .. } => context
                 .image_env
                 .and_then(|image_env| image_env(reference))
                 .map(|env| StageScope::on_image(&[env, vec![default_path()]].concat())),
-            Origin::Context(_) => None,
+            StageOrigin::Context(_) => None,
         };
         let known = base.is_some();
         let mut scope = base.unwrap_or_else(|| StageScope::on_image(&[default_path()]));
@@ -29,7 +29,7 @@ pub(super) fn check(
                 undefined(word, global, &scope, known, findings);
             }
             match &instruction.kind {
-                Kind::Arg(args) => {
+                InstructionKind::Arg(args) => {
                     for arg in args {
                         if let Some(default) = &arg.default {
                             undefined(default, global, &scope, known, findings);
@@ -37,7 +37,7 @@ pub(super) fn check(
                         let _ = scope.declare(arg, global);
                     }
                 }
-                Kind::Env(pairs) => drop(scope.set_env(pairs, global)),
+                InstructionKind::Env(pairs) => drop(scope.set_env(pairs, global)),
                 _ => {}
             }
         }
@@ -50,14 +50,14 @@ fn default_path() -> String {
 }
 
 /// Checks that `FROM` and its platform use only variables that are declared before the first `FROM`.
-fn from(file: &Dockerfile, global: &GlobalScope, findings: &mut Findings) {
+fn from(file: &Dockerfile, global: &GlobalScope, findings: &mut CheckFindings) {
     for instruction in &file.instructions {
-        let Kind::From(from) = &instruction.kind else { continue };
+        let InstructionKind::From(from) = &instruction.kind else { continue };
         for word in from.platform.iter().chain([&from.image]) {
-            let lookup = |name: &str| global.lookup(name).or_else(|| global.knows(name).then(String::new));
-            let Ok(expanded) = global.lexer().expand_noting(&word.text, &lookup) else { continue };
+            let lookup = |name: &str| global.lookup(name).or_else(|| global.is_declared(name).then(String::new));
+            let Ok(expanded) = global.lexer().expand_tracking_unset(&word.text, &lookup) else { continue };
             for name in expanded.unset {
-                let hint = hint(near(&name, global.names()), "");
+                let hint = hint(closest_match(&name, global.names()), "");
                 findings.add("UndefinedArgInFrom", word.span, format!("FROM argument '{name}' is not declared{hint}"));
             }
         }
@@ -68,11 +68,11 @@ fn hint(near: Option<String>, sign: &str) -> String {
     near.map(|near| format!(" (did you mean {sign}{near}?)")).unwrap_or_default()
 }
 
-fn undefined(word: &Word, global: &GlobalScope, scope: &StageScope, known: bool, findings: &mut Findings) {
-    let lookup = |name: &str| scope.lookup(name).or_else(|| scope.knows(name).then(String::new));
-    let Ok(expanded) = global.lexer().expand_noting(&word.text, &lookup) else { return };
+fn undefined(word: &SpannedWord, global: &GlobalScope, scope: &StageScope, known: bool, findings: &mut CheckFindings) {
+    let lookup = |name: &str| scope.lookup(name).or_else(|| scope.is_declared(name).then(String::new));
+    let Ok(expanded) = global.lexer().expand_tracking_unset(&word.text, &lookup) else { return };
     for name in expanded.unset {
-        let near = near(&name, scope.names());
+        let near = closest_match(&name, scope.names());
         // An unknown base image may define any variable, but probably not one that looks like a typing error.
         if known || near.is_some() {
             let message = format!("Usage of undefined variable '${name}'{}", hint(near, "$"));
@@ -82,20 +82,22 @@ fn undefined(word: &Word, global: &GlobalScope, scope: &StageScope, known: bool,
 }
 
 /// Returns the words of an instruction that the builder itself expands.
-fn words(kind: &Kind) -> Vec<&Word> {
-    fn transfer(transfer: &Transfer) -> Vec<&Word> {
+fn words(kind: &InstructionKind) -> Vec<&SpannedWord> {
+    fn transfer(transfer: &CopyArguments) -> Vec<&SpannedWord> {
         let sources = transfer.sources.iter().filter_map(|source| match source {
-            Source::Path(word) => Some(word),
-            Source::Heredoc(_) => None,
+            CopySource::Path(word) => Some(word),
+            CopySource::Heredoc(_) => None,
         });
         sources.chain([&transfer.destination]).chain(&transfer.chown).chain(&transfer.chmod).collect()
     }
     match kind {
-        Kind::Env(pairs) | Kind::Label(pairs) => pairs.iter().flat_map(|pair| [&pair.name, &pair.value]).collect(),
-        Kind::Copy(copy) => transfer(&copy.transfer),
-        Kind::Add(add) => transfer(&add.transfer),
-        Kind::Expose(words) | Kind::Volume(words) => words.iter().collect(),
-        Kind::User(word) | Kind::Workdir(word) | Kind::Stopsignal(word) => vec![word],
+        InstructionKind::Env(pairs) | InstructionKind::Label(pairs) => {
+            pairs.iter().flat_map(|pair| [&pair.name, &pair.value]).collect()
+        }
+        InstructionKind::Copy(copy) => transfer(&copy.transfer),
+        InstructionKind::Add(add) => transfer(&add.transfer),
+        InstructionKind::Expose(words) | InstructionKind::Volume(words) => words.iter().collect(),
+        InstructionKind::User(word) | InstructionKind::Workdir(word) | InstructionKind::Stopsignal(word) => vec![word],
         _ => Vec::new(),
     }
 }

@@ -10,12 +10,12 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use hoist_image::tarball::{Entry, EntryKind, TarWriter};
-use hoist_image::{Digest, Image, Images, ImportOptions, Options, Platform, PushOptions, Reference};
+use hoist_image::tarball::{TarEntry, TarEntryKind, TarWriter};
+use hoist_image::{Digest, Image, ImageStore, ImageStoreOptions, ImportOptions, Platform, PushOptions, Reference};
 
 /// The settings of a registry.
 #[derive(Default)]
-pub struct Wishes {
+pub struct TestRegistryOptions {
     /// User and password.
     pub htpasswd: Option<(&'static str, &'static str)>,
     /// Uses a certificate from a test authority, whose own certificate is in `ca.crt`.
@@ -25,7 +25,7 @@ pub struct Wishes {
 }
 
 /// Debian's registry on a free port, with a temporary directory. It is stopped when it is dropped.
-pub struct Registry {
+pub struct LocalRegistry {
     pub dir: tempfile::TempDir,
     pub port: u16,
     child: Child,
@@ -41,22 +41,22 @@ pub fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-impl Registry {
-    pub fn start() -> Registry {
-        Registry::with(Wishes::default())
+impl LocalRegistry {
+    pub fn start() -> LocalRegistry {
+        LocalRegistry::with(TestRegistryOptions::default())
     }
 
-    pub fn with(wishes: Wishes) -> Registry {
+    pub fn with(wishes: TestRegistryOptions) -> LocalRegistry {
         // Another process may take the port before the registry starts.
         for _ in 0..5 {
-            if let Some(registry) = Registry::try_start(&wishes) {
+            if let Some(registry) = LocalRegistry::try_start(&wishes) {
                 return registry;
             }
         }
         panic!("the registry does not start");
     }
 
-    fn try_start(wishes: &Wishes) -> Option<Registry> {
+    fn try_start(wishes: &TestRegistryOptions) -> Option<LocalRegistry> {
         let dir = tempfile::tempdir().unwrap();
         let port = free_port();
         let root = dir.path().display();
@@ -64,7 +64,7 @@ impl Registry {
             "version: 0.1\nlog: {{level: error}}\nstorage:\n  delete: {{enabled: true}}\n  filesystem: {{rootdirectory: {root}/data}}\nhttp:\n  addr: 127.0.0.1:{port}\n"
         );
         if wishes.tls {
-            sh(CERTIFICATES, dir.path());
+            sh(CERTIFICATE_SCRIPT, dir.path());
             config += &format!("  tls: {{certificate: {root}/server.crt, key: {root}/server.key}}\n");
         }
         config += &wishes.config.replace("$DIR", &root.to_string());
@@ -80,7 +80,7 @@ impl Registry {
             .stderr(log)
             .spawn()
             .expect("docker-registry is installed");
-        let mut registry = Registry { dir, port, child };
+        let mut registry = LocalRegistry { dir, port, child };
         let deadline = Instant::now() + Duration::from_secs(30);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             if registry.child.try_wait().unwrap().is_some() || Instant::now() > deadline {
@@ -96,7 +96,7 @@ impl Registry {
         let mut entries = Vec::new();
         for platform in platforms {
             let name = self.name(&format!("{path}:{}", platform.replace('/', "-")));
-            let store = Store::new().await;
+            let store = TempImageStore::new().await;
             let offered: Platform = platform.parse().unwrap();
             let options =
                 ImportOptions { reference: Some(name.clone()), platform: Some(offered.clone()), ..Default::default() };
@@ -128,7 +128,7 @@ pub fn at(port: u16, path: &str) -> Reference {
     Reference::parse(&format!("127.0.0.1:{port}/{path}")).unwrap()
 }
 
-impl Drop for Registry {
+impl Drop for LocalRegistry {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -136,7 +136,7 @@ impl Drop for Registry {
 }
 
 /// Creates a certificate authority, and a server certificate for this machine.
-pub const CERTIFICATES: &str = r#"
+pub const CERTIFICATE_SCRIPT: &str = r#"
     openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.crt -days 2 -subj /CN=test-authority 2>/dev/null
     openssl req -newkey rsa:2048 -nodes -keyout server.key -out server.csr -subj /CN=registry 2>/dev/null
     printf 'subjectAltName=IP:127.0.0.1,IP:0.0.0.0,DNS:localhost' > ext
@@ -144,20 +144,20 @@ pub const CERTIFICATES: &str = r#"
 "#;
 
 /// An image store in a temporary directory.
-pub struct Store {
+pub struct TempImageStore {
     pub dir: tempfile::TempDir,
-    pub images: Images,
+    pub images: ImageStore,
 }
 
-impl Store {
-    pub async fn new() -> Store {
-        Store::with(Options::default()).await
+impl TempImageStore {
+    pub async fn new() -> TempImageStore {
+        TempImageStore::with(ImageStoreOptions::default()).await
     }
 
-    pub async fn with(options: Options) -> Store {
+    pub async fn with(options: ImageStoreOptions) -> TempImageStore {
         let dir = tempfile::tempdir().unwrap();
-        let images = Images::open(dir.path(), options).await.unwrap();
-        Store { dir, images }
+        let images = ImageStore::open(dir.path(), options).await.unwrap();
+        TempImageStore { dir, images }
     }
 
     /// Returns the size of all incomplete blobs in bytes.
@@ -178,7 +178,7 @@ impl Store {
 pub fn tree(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut writer = TarWriter::new(Vec::new());
     for (name, data) in files {
-        let entry = Entry { size: data.len() as u64, ..Entry::new(*name, EntryKind::File, 0o644) };
+        let entry = TarEntry { size: data.len() as u64, ..TarEntry::new(*name, TarEntryKind::File, 0o644) };
         writer.append(&entry, &mut &data[..]).unwrap();
     }
     writer.finish().unwrap()
@@ -199,16 +199,16 @@ pub fn noise(seed: u64, length: usize) -> Vec<u8> {
 
 /// Creates an image of these files in a temporary store, and pushes it.
 pub async fn publish(reference: &Reference, files: &[(&str, &[u8])]) -> Image {
-    publish_with(reference, files, PushOptions::default(), Options::default()).await
+    publish_with(reference, files, PushOptions::default(), ImageStoreOptions::default()).await
 }
 
 pub async fn publish_with(
     reference: &Reference,
     files: &[(&str, &[u8])],
     push: PushOptions,
-    options: Options,
+    options: ImageStoreOptions,
 ) -> Image {
-    let store = Store::with(options).await;
+    let store = TempImageStore::with(options).await;
     let bytes = tree(files);
     let import = ImportOptions {
         reference: Some(reference.clone()),
@@ -222,7 +222,7 @@ pub async fn publish_with(
 
 /// The damage that a proxy does to a response.
 #[derive(Clone, Copy, Debug)]
-pub enum Harm {
+pub enum ResponseFault {
     None,
     /// Closes the connection after this many bytes of the body.
     CutAfter(usize),
@@ -231,21 +231,21 @@ pub enum Harm {
 }
 
 /// Chooses the damage from the first line of a request and its `Range` header.
-pub type Judge = dyn FnMut(&str) -> Harm + Send;
+pub type FaultSelector = dyn FnMut(&str) -> ResponseFault + Send;
 
 /// A TCP proxy in front of a registry. Each connection carries one request, as the registry is asked to close it.
-pub struct Proxy {
+pub struct FaultProxy {
     pub port: u16,
     pub requests: Arc<Mutex<Vec<String>>>,
 }
 
-impl Proxy {
-    pub fn before(target: u16, judge: impl FnMut(&str) -> Harm + Send + 'static) -> Proxy {
+impl FaultProxy {
+    pub fn before(target: u16, judge: impl FnMut(&str) -> ResponseFault + Send + 'static) -> FaultProxy {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let requests: Arc<Mutex<Vec<String>>> = Arc::default();
         let seen = Arc::clone(&requests);
-        let judge: Arc<Mutex<Box<Judge>>> = Arc::new(Mutex::new(Box::new(judge)));
+        let judge: Arc<Mutex<Box<FaultSelector>>> = Arc::new(Mutex::new(Box::new(judge)));
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -253,7 +253,7 @@ impl Proxy {
                 std::thread::spawn(move || drop(carry(client, target, &seen, &judge)));
             }
         });
-        Proxy { port, requests }
+        FaultProxy { port, requests }
     }
 
     /// Returns the number of requests whose first line or `Range` header contains this text.
@@ -266,7 +266,7 @@ fn carry(
     mut client: TcpStream,
     target: u16,
     seen: &Mutex<Vec<String>>,
-    judge: &Mutex<Box<Judge>>,
+    judge: &Mutex<Box<FaultSelector>>,
 ) -> std::io::Result<()> {
     let mut head = Vec::new();
     let mut byte = [0u8; 1];
@@ -292,8 +292,8 @@ fn carry(
     server.read_to_end(&mut answer)?;
     let body = answer.windows(4).position(|w| w == b"\r\n\r\n").map_or(0, |at| at + 4);
     match harm {
-        Harm::CutAfter(n) => answer.truncate(body + n),
-        Harm::FlipAt(n) if body + n < answer.len() => answer[body + n] ^= 1,
+        ResponseFault::CutAfter(n) => answer.truncate(body + n),
+        ResponseFault::FlipAt(n) if body + n < answer.len() => answer[body + n] ^= 1,
         _ => {}
     }
     client.write_all(&answer)?;

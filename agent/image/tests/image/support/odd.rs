@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 /// A request as it was received.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct MockRequest {
     pub method: String,
     pub path: String,
     pub query: Vec<(String, String)>,
@@ -25,7 +25,7 @@ pub struct Request {
 
 /// A response, and how it is sent.
 #[derive(Clone, Debug, Default)]
-pub struct Answer {
+pub struct MockResponse {
     pub status: u16,
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
@@ -36,10 +36,10 @@ pub struct Answer {
 }
 
 /// Sees every request first; a response that it returns replaces the usual one.
-pub type Mischief = dyn FnMut(&Request) -> Option<Answer> + Send;
+pub type RequestInterceptor = dyn FnMut(&MockRequest) -> Option<MockResponse> + Send;
 
 #[derive(Default)]
-struct Content {
+struct MockRegistryContent {
     blobs: HashMap<(String, String), Vec<u8>>,
     manifests: HashMap<(String, String), (String, Vec<u8>)>,
     /// The parts of blobs that have arrived, by the upload's number.
@@ -48,11 +48,11 @@ struct Content {
     least_part: Option<usize>,
 }
 
-struct Shared {
+struct MockRegistryState {
     port: u16,
-    content: Mutex<Content>,
-    requests: Mutex<Vec<Request>>,
-    mischief: Mutex<Box<Mischief>>,
+    content: Mutex<MockRegistryContent>,
+    requests: Mutex<Vec<MockRequest>>,
+    mischief: Mutex<Box<RequestInterceptor>>,
     tokens: AtomicBool,
     /// Repositories for which no tokens are issued.
     closed: Mutex<Vec<String>>,
@@ -60,9 +60,9 @@ struct Shared {
 
 /// The registry. Its threads end with the test's process.
 #[derive(Clone)]
-pub struct Odd(Arc<Shared>);
+pub struct MockRegistry(Arc<MockRegistryState>);
 
-impl Request {
+impl MockRequest {
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }
@@ -76,26 +76,26 @@ impl Request {
     }
 }
 
-impl Answer {
-    pub fn new(status: u16) -> Answer {
-        Answer { status, ..Answer::default() }
+impl MockResponse {
+    pub fn new(status: u16) -> MockResponse {
+        MockResponse { status, ..MockResponse::default() }
     }
 
-    pub fn error(status: u16, code: &str) -> Answer {
+    pub fn error(status: u16, code: &str) -> MockResponse {
         let body = json!({"errors": [{"code": code, "message": code.to_lowercase()}]}).to_string();
-        Answer { body: body.into(), ..Answer::new(status) }
+        MockResponse { body: body.into(), ..MockResponse::new(status) }
     }
 
-    pub fn with(mut self, name: &str, value: impl Into<String>) -> Answer {
+    pub fn with(mut self, name: &str, value: impl Into<String>) -> MockResponse {
         self.headers.push((name.into(), value.into()));
         self
     }
 }
 
-impl Odd {
-    pub fn start() -> Odd {
+impl MockRegistry {
+    pub fn start() -> MockRegistry {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let odd = Odd(Arc::new(Shared {
+        let odd = MockRegistry(Arc::new(MockRegistryState {
             port: listener.local_addr().unwrap().port(),
             content: Mutex::default(),
             requests: Mutex::default(),
@@ -114,7 +114,7 @@ impl Odd {
     }
 
     /// Requires a token with the scopes that a request needs, like distribution's registry.
-    pub fn with_tokens(self) -> Odd {
+    pub fn with_tokens(self) -> MockRegistry {
         self.0.tokens.store(true, Ordering::SeqCst);
         self
     }
@@ -128,7 +128,7 @@ impl Odd {
         self.0.content.lock().unwrap().least_part = Some(bytes);
     }
 
-    pub fn misbehave(&self, mischief: impl FnMut(&Request) -> Option<Answer> + Send + 'static) {
+    pub fn misbehave(&self, mischief: impl FnMut(&MockRequest) -> Option<MockResponse> + Send + 'static) {
         *self.0.mischief.lock().unwrap() = Box::new(mischief);
     }
 
@@ -145,7 +145,7 @@ impl Odd {
     }
 
     /// Returns the requests since the last call.
-    pub fn requests(&self) -> Vec<Request> {
+    pub fn requests(&self) -> Vec<MockRequest> {
         std::mem::take(&mut self.0.requests.lock().unwrap())
     }
 
@@ -192,7 +192,7 @@ pub fn gzip(data: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-impl Content {
+impl MockRegistryContent {
     fn manifest(&mut self, repository: &str, tag: &str, kind: &str, bytes: Vec<u8>) -> Value {
         let digest = Digest::of(&bytes).to_string();
         let described = json!({"mediaType": kind, "digest": digest, "size": bytes.len()});
@@ -203,7 +203,7 @@ impl Content {
     }
 }
 
-impl Shared {
+impl MockRegistryState {
     fn serve(&self, mut client: TcpStream) -> std::io::Result<()> {
         let Some(request) = read(&mut client)? else { return Ok(()) };
         let told = self.mischief.lock().unwrap()(&request);
@@ -230,7 +230,7 @@ impl Shared {
     }
 
     /// Acts as the token server, and refuses requests whose token does not allow them.
-    fn unauthorized(&self, request: &Request) -> Option<Answer> {
+    fn unauthorized(&self, request: &MockRequest) -> Option<MockResponse> {
         if !self.tokens.load(Ordering::SeqCst) {
             return None;
         }
@@ -246,7 +246,7 @@ impl Shared {
             if request.asked("offline_token") == ["true"] {
                 answer["refresh_token"] = "to be kept".into();
             }
-            return Some(Answer { body: answer.to_string().into(), ..Answer::new(200) });
+            return Some(MockResponse { body: answer.to_string().into(), ..MockResponse::new(200) });
         }
         let mut needs = Vec::new();
         if let Some((repository, _, _)) = parts(&request.path) {
@@ -274,39 +274,39 @@ impl Shared {
             self.port,
             scope.join(" ")
         );
-        Some(Answer::error(401, "UNAUTHORIZED").with("WWW-Authenticate", challenge))
+        Some(MockResponse::error(401, "UNAUTHORIZED").with("WWW-Authenticate", challenge))
     }
 
-    fn answer(&self, request: &Request) -> Answer {
+    fn answer(&self, request: &MockRequest) -> MockResponse {
         if request.path == "/v2/" {
-            return Answer::new(200);
+            return MockResponse::new(200);
         }
-        let Some((repository, what, key)) = parts(&request.path) else { return Answer::error(404, "NOT_FOUND") };
+        let Some((repository, what, key)) = parts(&request.path) else { return MockResponse::error(404, "NOT_FOUND") };
         let place = (repository.to_owned(), key.to_owned());
         let mut content = self.content.lock().unwrap();
         match (request.method.as_str(), what) {
             ("PUT", "manifests") => {
                 let kind = request.header("content-type");
                 let made = content.manifest(repository, key, kind, request.body.clone());
-                Answer::new(201).with("Docker-Content-Digest", made["digest"].as_str().unwrap())
+                MockResponse::new(201).with("Docker-Content-Digest", made["digest"].as_str().unwrap())
             }
             (_, "manifests") => match content.manifests.get(&place) {
-                Some((kind, bytes)) => Answer { body: bytes.clone(), ..Answer::new(200) }
+                Some((kind, bytes)) => MockResponse { body: bytes.clone(), ..MockResponse::new(200) }
                     .with("Content-Type", kind)
                     .with("Docker-Content-Digest", Digest::of(bytes).to_string()),
-                None => Answer::error(404, "MANIFEST_UNKNOWN"),
+                None => MockResponse::error(404, "MANIFEST_UNKNOWN"),
             },
             ("POST", "uploads") => {
                 if let (Some(mount), Some(from)) = (request.asked("mount").first(), request.asked("from").first())
                     && let Some(blob) = content.blobs.get(&((*from).to_owned(), (*mount).to_owned())).cloned()
                 {
                     content.blobs.insert((repository.to_owned(), (*mount).to_owned()), blob);
-                    return Answer::new(201);
+                    return MockResponse::new(201);
                 }
                 content.uploads.push(Vec::new());
                 let number = content.uploads.len() - 1;
-                let answer =
-                    Answer::new(202).with("Location", format!("/v2/{repository}/blobs/uploads/{number}?state=a%2Bb"));
+                let answer = MockResponse::new(202)
+                    .with("Location", format!("/v2/{repository}/blobs/uploads/{number}?state=a%2Bb"));
                 match content.least_part {
                     Some(least) => answer.with("OCI-Chunk-Min-Length", least.to_string()),
                     None => answer,
@@ -320,35 +320,35 @@ impl Shared {
                 let upload = &mut content.uploads[number];
                 let start = request.header("content-range").split('-').next().and_then(|start| start.parse().ok());
                 if start.is_some_and(|start: usize| start != upload.len()) {
-                    return Answer::error(416, "BLOB_UPLOAD_INVALID");
+                    return MockResponse::error(416, "BLOB_UPLOAD_INVALID");
                 }
                 upload.extend(&request.body);
                 if method != "PUT" {
                     let status = if method == "GET" { 204 } else { 202 };
-                    return Answer::new(status)
+                    return MockResponse::new(status)
                         .with("Location", format!("{}?state=a%2Bb", request.path))
                         .with("Range", format!("0-{}", upload.len().saturating_sub(1)));
                 }
                 let whole = std::mem::take(upload);
                 let digest = Digest::of(&whole).to_string();
                 if request.asked("digest") != [digest.as_str()] {
-                    return Answer::error(400, "DIGEST_INVALID");
+                    return MockResponse::error(400, "DIGEST_INVALID");
                 }
                 content.blobs.insert((repository.to_owned(), digest), whole);
-                Answer::new(201)
+                MockResponse::new(201)
             }
             (_, "blobs") => match content.blobs.get(&place) {
                 Some(blob) => {
                     let range = request.header("range").strip_prefix("bytes=").and_then(|r| r.strip_suffix('-'));
                     match range.and_then(|start| start.parse::<usize>().ok()) {
-                        Some(start) => Answer { body: blob[start..].to_vec(), ..Answer::new(206) }
+                        Some(start) => MockResponse { body: blob[start..].to_vec(), ..MockResponse::new(206) }
                             .with("Content-Range", format!("bytes {start}-{}/{}", blob.len() - 1, blob.len())),
-                        None => Answer { body: blob.clone(), ..Answer::new(200) },
+                        None => MockResponse { body: blob.clone(), ..MockResponse::new(200) },
                     }
                 }
-                None => Answer::error(404, "BLOB_UNKNOWN"),
+                None => MockResponse::error(404, "BLOB_UNKNOWN"),
             },
-            _ => Answer::error(404, "NOT_FOUND"),
+            _ => MockResponse::error(404, "NOT_FOUND"),
         }
     }
 }
@@ -364,7 +364,7 @@ fn parts(path: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Reads one request; `None` if the client uses TLS or sends nothing.
-fn read(client: &mut TcpStream) -> std::io::Result<Option<Request>> {
+fn read(client: &mut TcpStream) -> std::io::Result<Option<MockRequest>> {
     let mut head = Vec::new();
     let mut byte = [0u8; 1];
     while !head.ends_with(b"\r\n\r\n") {
@@ -385,20 +385,20 @@ fn read(client: &mut TcpStream) -> std::io::Result<Option<Request>> {
     client.read_exact(&mut body)?;
     let url = reqwest::Url::parse(&format!("http://odd{target}")).unwrap();
     let query = url.query_pairs().into_owned().collect();
-    Ok(Some(Request { method: method.to_owned(), path: url.path().to_owned(), query, headers, body }))
+    Ok(Some(MockRequest { method: method.to_owned(), path: url.path().to_owned(), query, headers, body }))
 }
 
 /// Forwards connections to a port that can be changed.
-pub struct Switch {
+pub struct PortSwitch {
     pub port: u16,
     target: Arc<AtomicU16>,
 }
 
-impl Switch {
-    pub fn to(port: u16) -> Switch {
+impl PortSwitch {
+    pub fn to(port: u16) -> PortSwitch {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = Arc::new(AtomicU16::new(port));
-        let switch = Switch { port: listener.local_addr().unwrap().port(), target: Arc::clone(&target) };
+        let switch = PortSwitch { port: listener.local_addr().unwrap().port(), target: Arc::clone(&target) };
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let Ok(server) = TcpStream::connect(("127.0.0.1", target.load(Ordering::SeqCst))) else { continue };

@@ -11,25 +11,29 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::PAUSE;
-use crate::place::Place;
+use super::ERROR_BACKOFF;
+use crate::place::NetworkNamespaces;
 
 /// Maximum size of a datagram.
-const LARGEST: usize = 65535;
+const MAX_DATAGRAM_BYTES: usize = 65535;
 /// Maximum number of concurrent clients of one port; datagrams of further ones are dropped.
-const CALLERS: usize = 1024;
+const MAX_CLIENTS_PER_PORT: usize = 1024;
 /// A client that has not sent anything for this long is forgotten, as with connection tracking.
-const IDLE: Duration = Duration::from_secs(120);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The socket between a client and the container, and whether the client has sent something recently.
-struct Conversation {
+struct RootlessUdpFlow {
     socket: Arc<UdpSocket>,
     used: Arc<AtomicBool>,
 }
 
-pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<SocketAddr>, place: Place) {
-    let mut buffer = vec![0; LARGEST];
-    let mut known: HashMap<SocketAddr, Conversation> = HashMap::new();
+pub(super) async fn relay_datagrams(
+    port: Arc<UdpSocket>,
+    mut target: watch::Receiver<SocketAddr>,
+    place: NetworkNamespaces,
+) {
+    let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
+    let mut known: HashMap<SocketAddr, RootlessUdpFlow> = HashMap::new();
     let mut answers: JoinSet<SocketAddr> = JoinSet::new();
     loop {
         let received = tokio::select! {
@@ -51,7 +55,7 @@ pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<Sock
         };
         let Ok((length, caller)) = received else {
             // The error belongs to an earlier response whose client is gone.
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(ERROR_BACKOFF).await;
             continue;
         };
         let datagram = &buffer[..length];
@@ -60,7 +64,7 @@ pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<Sock
             let _ = there.socket.try_send(datagram);
             continue;
         }
-        if known.len() >= CALLERS {
+        if known.len() >= MAX_CLIENTS_PER_PORT {
             continue;
         }
         let to = *target.borrow_and_update();
@@ -69,7 +73,7 @@ pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<Sock
                 let _ = socket.send(datagram).await;
                 let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
                 answers.spawn(answer(port.clone(), caller, socket.clone(), used.clone()));
-                known.insert(caller, Conversation { socket, used });
+                known.insert(caller, RootlessUdpFlow { socket, used });
             }
             Err(error) => tracing::debug!(%error, %to, "cannot forward a datagram"),
         }
@@ -80,13 +84,13 @@ pub(super) async fn carry(port: Arc<UdpSocket>, mut target: watch::Receiver<Sock
 async fn answer(port: Arc<UdpSocket>, caller: SocketAddr, socket: Arc<UdpSocket>, used: Arc<AtomicBool>) -> SocketAddr {
     let mut buffer = Vec::new();
     loop {
-        match tokio::time::timeout(IDLE, socket.readable()).await {
+        match tokio::time::timeout(UDP_IDLE_TIMEOUT, socket.readable()).await {
             Err(_) if used.swap(false, Ordering::Relaxed) => {}
             Err(_) | Ok(Err(_)) => return caller,
             Ok(Ok(())) => {
                 // An error means that nothing listens in the container; reading it clears it.
                 buffer.clear();
-                buffer.reserve(LARGEST);
+                buffer.reserve(MAX_DATAGRAM_BYTES);
                 if socket.try_recv_buf(&mut buffer).is_ok() {
                     let _ = port.send_to(&buffer, caller).await;
                 }

@@ -16,18 +16,18 @@ use tokio::net::UdpSocket;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::PAUSE;
+use super::ERROR_BACKOFF;
 
 /// Maximum size of a datagram.
-const LARGEST: usize = 65535;
+const MAX_DATAGRAM_BYTES: usize = 65535;
 /// Maximum number of concurrent clients of one port; datagrams of further ones are dropped.
-const CALLERS: usize = 1024;
+const MAX_CLIENTS_PER_PORT: usize = 1024;
 /// A client with no datagrams in either direction for this long is forgotten, as with connection tracking.
-const IDLE: Duration = Duration::from_secs(120);
+const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A client, and the host's address to which it has sent: the response must come from that address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Caller {
+struct UdpClient {
     from: SocketAddrV6,
     at: Ipv6Addr,
     interface: u32,
@@ -35,21 +35,21 @@ struct Caller {
 
 /// The socket that reserves the port.
 #[derive(Debug)]
-pub(super) struct Incoming {
+pub(super) struct PublishedUdpSocket {
     socket: UdpSocket,
     /// A buffer for one datagram at a time, in either direction.
     buffer: Mutex<Vec<u8>>,
 }
 
-impl Incoming {
+impl PublishedUdpSocket {
     pub(super) fn new(socket: OwnedFd) -> io::Result<Self> {
         setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
         let socket = UdpSocket::from_std(socket.into())?;
-        Ok(Self { socket, buffer: Mutex::new(vec![0; LARGEST]) })
+        Ok(Self { socket, buffer: Mutex::new(vec![0; MAX_DATAGRAM_BYTES]) })
     }
 
     /// Receives a datagram, and passes it on with its client.
-    async fn receive<T>(&self, mut hand_over: impl FnMut(Caller, &[u8]) -> T) -> io::Result<T> {
+    async fn receive<T>(&self, mut hand_over: impl FnMut(UdpClient, &[u8]) -> T) -> io::Result<T> {
         self.socket
             .async_io(Interest::READABLE, || {
                 let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,7 +71,7 @@ impl Incoming {
                     };
                     let from = SocketAddrV6::new(from.ip(), from.port(), from.flowinfo(), from.scope_id());
                     let at = Ipv6Addr::from(info.ipi6_addr.s6_addr);
-                    (received.bytes, Caller { from, at, interface: info.ipi6_ifindex })
+                    (received.bytes, UdpClient { from, at, interface: info.ipi6_ifindex })
                 };
                 Ok(hand_over(caller, &buffer[..length]))
             })
@@ -79,7 +79,7 @@ impl Incoming {
     }
 
     /// Sends a response that has arrived. If it cannot be sent immediately, it is dropped, as datagrams may be.
-    fn answer(&self, caller: &Caller, from: &UdpSocket) -> io::Result<()> {
+    fn answer(&self, caller: &UdpClient, from: &UdpSocket) -> io::Result<()> {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         let length = from.try_recv(&mut buffer)?;
         let info = libc::in6_pktinfo {
@@ -95,23 +95,23 @@ impl Incoming {
     }
 }
 
-impl AsRawFd for Incoming {
+impl AsRawFd for PublishedUdpSocket {
     fn as_raw_fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
 }
 
 /// The socket between one client and the container, and whether the client has used it recently.
-struct Conversation {
+struct RelayedUdpFlow {
     socket: Arc<UdpSocket>,
     used: Arc<AtomicBool>,
 }
 
-pub(super) async fn carry(incoming: Arc<Incoming>, mut target: watch::Receiver<SocketAddr>) {
-    let mut conversations: HashMap<Caller, Conversation> = HashMap::new();
-    let mut answers: JoinSet<Caller> = JoinSet::new();
+pub(super) async fn relay_datagrams(incoming: Arc<PublishedUdpSocket>, mut target: watch::Receiver<SocketAddr>) {
+    let mut conversations: HashMap<UdpClient, RelayedUdpFlow> = HashMap::new();
+    let mut answers: JoinSet<UdpClient> = JoinSet::new();
     loop {
-        let send = |caller: Caller, datagram: &[u8]| match conversations.get(&caller) {
+        let send = |caller: UdpClient, datagram: &[u8]| match conversations.get(&caller) {
             Some(there) => {
                 there.used.store(true, Ordering::Relaxed);
                 // If the socket's buffer is full or the port is closed, the datagram is dropped, as datagrams may be.
@@ -139,14 +139,14 @@ pub(super) async fn carry(incoming: Arc<Incoming>, mut target: watch::Receiver<S
             }
         };
         match new {
-            Ok(Some((caller, datagram))) if conversations.len() < CALLERS => {
+            Ok(Some((caller, datagram))) if conversations.len() < MAX_CLIENTS_PER_PORT => {
                 let to = *target.borrow_and_update();
                 match begin(to).await {
                     Ok(socket) => {
                         let _ = socket.send(&datagram).await;
                         let (socket, used) = (Arc::new(socket), Arc::new(AtomicBool::new(false)));
                         answers.spawn(answer(incoming.clone(), caller, socket.clone(), used.clone()));
-                        conversations.insert(caller, Conversation { socket, used });
+                        conversations.insert(caller, RelayedUdpFlow { socket, used });
                     }
                     Err(error) => tracing::debug!(%error, %to, "cannot forward a datagram"),
                 }
@@ -154,7 +154,7 @@ pub(super) async fn carry(incoming: Arc<Incoming>, mut target: watch::Receiver<S
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "cannot receive a datagram");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(ERROR_BACKOFF).await;
             }
         }
     }
@@ -169,9 +169,14 @@ async fn begin(to: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Forwards responses until both sides are silent.
-async fn answer(incoming: Arc<Incoming>, caller: Caller, socket: Arc<UdpSocket>, used: Arc<AtomicBool>) -> Caller {
+async fn answer(
+    incoming: Arc<PublishedUdpSocket>,
+    caller: UdpClient,
+    socket: Arc<UdpSocket>,
+    used: Arc<AtomicBool>,
+) -> UdpClient {
     loop {
-        match tokio::time::timeout(IDLE, socket.readable()).await {
+        match tokio::time::timeout(UDP_IDLE_TIMEOUT, socket.readable()).await {
             Err(_) if used.swap(false, Ordering::Relaxed) => {}
             Err(_) | Ok(Err(_)) => return caller,
             // An error means that nothing in the container listens on the port; reading it clears it.

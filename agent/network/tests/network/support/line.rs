@@ -11,17 +11,17 @@ use nix::sys::socket::{
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
-use super::Inside;
+use super::TestNamespace;
 
 /// Records all frames of a machine's link, in both directions.
-pub struct Line {
+pub struct PacketCapture {
     frames: Arc<Mutex<Vec<Vec<u8>>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Line {
-    pub fn listen(machine: &Inside, link: &str) -> Self {
+impl PacketCapture {
+    pub fn listen(machine: &TestNamespace, link: &str) -> Self {
         let (socket, index) = machine.run(|| {
             let flags = SockFlag::SOCK_CLOEXEC;
             let socket = socket(AddressFamily::Packet, SockType::Raw, flags, SockProtocol::EthAll).unwrap();
@@ -90,7 +90,7 @@ fn within(so: impl Fn() -> bool) -> bool {
     true
 }
 
-impl Drop for Line {
+impl Drop for PacketCapture {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let _ = self.thread.take().unwrap().join();

@@ -16,11 +16,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hoist_network::{AttachRequest, ConnectRequest, Networks, Options, PortSpec, Protocol};
+use hoist_network::{AttachRequest, ConnectRequest, Networks, NetworksConfig, PortSpec, Protocol};
 use nix::sched::{CloneFlags, setns, unshare};
 
 /// Runs a test on a separate machine, which is removed with the thread.
-pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(Machine) -> F + Send + 'static) {
+pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(TestMachine) -> F + Send + 'static) {
     let thread = std::thread::spawn(move || {
         unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
             .expect("the test needs root; run it with tests/run");
@@ -36,7 +36,7 @@ pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(Machine) -> F + Send + 
         let directory = tempfile::tempdir().unwrap();
         // The runtime's threads start in this thread's namespaces.
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let machine = Machine { root: directory.path().to_owned() };
+        let machine = TestMachine { root: directory.path().to_owned() };
         std::fs::write(directory.path().join("resolv.conf"), "nameserver 127.0.0.1\n").unwrap();
         runtime.block_on(test(machine));
         drop(runtime);
@@ -49,13 +49,13 @@ pub fn machine<F: Future<Output = ()>>(test: impl FnOnce(Machine) -> F + Send + 
     }
 }
 
-pub struct Machine {
+pub struct TestMachine {
     pub root: PathBuf,
 }
 
-impl Machine {
-    pub fn options(&self) -> Options {
-        let mut options = Options::new(self.root.join("data"), self.root.join("run"));
+impl TestMachine {
+    pub fn options(&self) -> NetworksConfig {
+        let mut options = NetworksConfig::new(self.root.join("data"), self.root.join("run"));
         options.dns.resolv_conf = self.root.join("resolv.conf");
         options
     }
@@ -99,12 +99,12 @@ pub fn run(program: &str, arguments: &str) -> String {
 }
 
 /// Both ends of a connection.
-pub struct Echo {
+pub struct EchoConnection {
     near: TcpStream,
     far: TcpStream,
 }
 
-impl Echo {
+impl EchoConnection {
     /// Sends a text to the other end; returns the response.
     pub fn echo(&mut self, text: &str) -> String {
         let mut buffer = vec![0; text.len()];
@@ -119,11 +119,11 @@ impl Echo {
     }
 }
 
-/// The inside of a sandbox.
+/// A handle for running code inside a network namespace.
 #[derive(Clone)]
-pub struct Inside(Arc<File>);
+pub struct TestNamespace(Arc<File>);
 
-impl Inside {
+impl TestNamespace {
     pub fn new(path: &Path) -> Self {
         Self(Arc::new(File::open(path).unwrap()))
     }
@@ -182,7 +182,7 @@ impl Inside {
 
     /// Connects to `virtual_address` until the connection reaches `server`, which has the address `own` and returns
     /// everything that it receives.
-    pub fn connect(&self, own: &str, virtual_address: &str, server: &Inside) -> Echo {
+    pub fn connect(&self, own: &str, virtual_address: &str, server: &TestNamespace) -> EchoConnection {
         let port = own.rsplit_once(':').unwrap().1;
         let listener = server.run(|| TcpListener::bind(format!("[::]:{port}")).unwrap());
         listener.set_nonblocking(true).unwrap();
@@ -193,7 +193,7 @@ impl Inside {
             for _ in 0..100 {
                 if let Ok((far, _)) = listener.accept() {
                     far.set_nonblocking(false).unwrap();
-                    return Echo { near, far };
+                    return EchoConnection { near, far };
                 }
                 std::thread::sleep(Duration::from_millis(10));
             }

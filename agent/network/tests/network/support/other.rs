@@ -3,39 +3,39 @@
 use std::future::Future;
 use std::path::PathBuf;
 
-use hoist_network::{Networks, Options};
+use hoist_network::{Networks, NetworksConfig};
 
-use super::Inside;
+use super::TestNamespace;
 
-pub const NEAR: &str = "198.51.100.1";
-pub const FAR: &str = "198.51.100.2";
+pub const LOCAL_NODE_IP: &str = "198.51.100.1";
+pub const REMOTE_NODE_IP: &str = "198.51.100.2";
 
 /// The machine at the other end of the wire.
-pub struct Other {
-    pub inside: Inside,
+pub struct RemoteTestMachine {
+    pub inside: TestNamespace,
     /// Its threads start in the machine's namespace.
     runtime: Option<tokio::runtime::Runtime>,
     pub networks: Networks,
 }
 
-impl Drop for Other {
+impl Drop for RemoteTestMachine {
     fn drop(&mut self) {
         // A failing test drops it where blocking is not allowed.
         self.runtime.take().unwrap().shutdown_background();
     }
 }
 
-impl Other {
+impl RemoteTestMachine {
     pub fn new(root: PathBuf) -> Self {
         Self::with(root, |_| {})
     }
 
     /// Returns a machine whose daemon has other settings.
-    pub fn with(root: PathBuf, change: impl FnOnce(&mut Options) + Send) -> Self {
-        let inside = Inside::neighbour(&format!("{NEAR}/24"), &format!("{FAR}/24"));
+    pub fn with(root: PathBuf, change: impl FnOnce(&mut NetworksConfig) + Send) -> Self {
+        let inside = TestNamespace::neighbour(&format!("{LOCAL_NODE_IP}/24"), &format!("{REMOTE_NODE_IP}/24"));
         let (runtime, networks) = inside.run(|| {
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-            let mut options = Options::new(root.join("data"), root.join("run"));
+            let mut options = NetworksConfig::new(root.join("data"), root.join("run"));
             options.dns.servers = vec!["127.0.0.1".parse().unwrap()];
             change(&mut options);
             let networks = runtime.block_on(Networks::open(options)).unwrap();

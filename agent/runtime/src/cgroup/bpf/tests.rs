@@ -1,10 +1,10 @@
 //! Device programs are tested by running them in an interpreter of the instructions that they use.
 
-use super::super::devices::{MKNOD, READ, WRITE};
+use super::super::devices::{ACCESS_MKNOD, ACCESS_READ, ACCESS_WRITE};
 use super::*;
 
 /// Returns the program's answer to a request: type (1 block, 2 char), access, major, minor.
-fn ask(program: &[Insn], kind: u32, access: u32, major: u32, minor: u32) -> bool {
+fn ask(program: &[BpfInstruction], kind: u32, access: u32, major: u32, minor: u32) -> bool {
     let request = [access << 16 | kind, major, minor];
     let mut registers = [0u64; 11];
     let mut pc = 0usize;
@@ -33,39 +33,51 @@ fn ask(program: &[Insn], kind: u32, access: u32, major: u32, minor: u32) -> bool
     }
 }
 
-fn rule(allow: bool, kind: Option<Kind>, major: Option<u32>, minor: Option<u32>, access: u32) -> Rule {
-    Rule { allow, kind, major, minor, access }
+fn rule(
+    allow: bool,
+    kind: Option<DeviceNodeKind>,
+    major: Option<u32>,
+    minor: Option<u32>,
+    access: u32,
+) -> DeviceAccessRule {
+    DeviceAccessRule { allow, kind, major, minor, access }
 }
 
 #[test]
-fn nothing_is_allowed_that_no_rule_allows() {
-    assert!(!ask(&device_program(&[]), 2, READ, 1, 3));
+fn device_access_is_denied_by_default() {
+    assert!(!ask(&device_program(&[]), 2, ACCESS_READ, 1, 3));
 }
 
 #[test]
-fn the_last_rule_decides() {
+fn last_matching_device_rule_wins() {
     let program = device_program(&[
-        rule(false, None, None, None, ALL),
-        rule(true, Some(Kind::Char), Some(1), Some(3), ALL),
-        rule(true, Some(Kind::Block), Some(8), None, READ),
-        rule(false, Some(Kind::Block), Some(8), Some(1), READ),
+        rule(false, None, None, None, ACCESS_ALL),
+        rule(true, Some(DeviceNodeKind::Char), Some(1), Some(3), ACCESS_ALL),
+        rule(true, Some(DeviceNodeKind::Block), Some(8), None, ACCESS_READ),
+        rule(false, Some(DeviceNodeKind::Block), Some(8), Some(1), ACCESS_READ),
     ]);
-    assert!(ask(&program, 2, READ | WRITE, 1, 3));
-    assert!(!ask(&program, 2, READ, 1, 5));
-    assert!(!ask(&program, 1, READ, 1, 3));
-    assert!(ask(&program, 1, READ, 8, 0));
-    assert!(!ask(&program, 1, READ | WRITE, 8, 0));
-    assert!(!ask(&program, 1, READ, 8, 1));
+    assert!(ask(&program, 2, ACCESS_READ | ACCESS_WRITE, 1, 3));
+    assert!(!ask(&program, 2, ACCESS_READ, 1, 5));
+    assert!(!ask(&program, 1, ACCESS_READ, 1, 3));
+    assert!(ask(&program, 1, ACCESS_READ, 8, 0));
+    assert!(!ask(&program, 1, ACCESS_READ | ACCESS_WRITE, 8, 0));
+    assert!(!ask(&program, 1, ACCESS_READ, 8, 1));
 }
 
 #[test]
 #[ignore = "needs root; tests/run runs it"]
-fn the_kernel_accepts_the_programs() {
+fn kernel_accepts_device_programs() {
     let lists = [
         vec![],
-        vec![rule(false, None, None, None, ALL)],
-        vec![rule(true, None, None, None, ALL), rule(false, Some(Kind::Char), Some(7), None, WRITE)],
-        vec![rule(false, None, None, None, ALL), rule(true, Some(Kind::Block), Some(8), Some(1), READ | MKNOD)],
+        vec![rule(false, None, None, None, ACCESS_ALL)],
+        vec![
+            rule(true, None, None, None, ACCESS_ALL),
+            rule(false, Some(DeviceNodeKind::Char), Some(7), None, ACCESS_WRITE),
+        ],
+        vec![
+            rule(false, None, None, None, ACCESS_ALL),
+            rule(true, Some(DeviceNodeKind::Block), Some(8), Some(1), ACCESS_READ | ACCESS_MKNOD),
+        ],
     ];
     for rules in lists {
         load(&device_program(&rules)).unwrap();
@@ -73,10 +85,12 @@ fn the_kernel_accepts_the_programs() {
 }
 
 #[test]
-fn a_denied_part_denies_the_whole() {
-    let program =
-        device_program(&[rule(true, None, None, None, ALL), rule(false, Some(Kind::Char), Some(7), None, WRITE)]);
-    assert!(ask(&program, 2, READ | MKNOD, 7, 0));
-    assert!(!ask(&program, 2, READ | WRITE, 7, 0));
-    assert!(ask(&program, 2, WRITE, 8, 0));
+fn request_is_denied_if_any_access_kind_is_denied() {
+    let program = device_program(&[
+        rule(true, None, None, None, ACCESS_ALL),
+        rule(false, Some(DeviceNodeKind::Char), Some(7), None, ACCESS_WRITE),
+    ]);
+    assert!(ask(&program, 2, ACCESS_READ | ACCESS_MKNOD, 7, 0));
+    assert!(!ask(&program, 2, ACCESS_READ | ACCESS_WRITE, 7, 0));
+    assert!(ask(&program, 2, ACCESS_WRITE, 8, 0));
 }

@@ -4,16 +4,16 @@ use oci_spec::runtime::{LinuxSeccompArgBuilder, LinuxSyscall, LinuxSyscallBuilde
 
 use super::*;
 
-const ALLOW: u32 = 0x7fff_0000;
-const EPERM: u32 = 0x0005_0001;
+const RET_ALLOW: u32 = 0x7fff_0000;
+const RET_EPERM: u32 = 0x0005_0001;
 
 fn run(filter: &[sock_filter], arch: u32, nr: u32, args: [u64; 6]) -> u32 {
     let word = |offset: u32| match offset {
-        NR => nr,
-        ARCH => arch,
+        SYSCALL_NR_OFFSET => nr,
+        ARCH_OFFSET => arch,
         _ => {
-            let arg = args[((offset - ARGS) / 8) as usize];
-            if (offset - ARGS).is_multiple_of(8) { arg as u32 } else { (arg >> 32) as u32 }
+            let arg = args[((offset - ARGS_OFFSET) / 8) as usize];
+            if (offset - ARGS_OFFSET).is_multiple_of(8) { arg as u32 } else { (arg >> 32) as u32 }
         }
     };
     let (mut pc, mut a) = (0, 0);
@@ -47,10 +47,10 @@ fn profile(default: LinuxSeccompAction, rules: Vec<LinuxSyscall>) -> LinuxSeccom
     profile
 }
 
-const NATIVE: u32 = if cfg!(target_arch = "aarch64") { 0xc000_00b7 } else { 0xc000_003e };
+const NATIVE_AUDIT_ARCH: u32 = if cfg!(target_arch = "aarch64") { 0xc000_00b7 } else { 0xc000_003e };
 
 fn nr(name: &str) -> u32 {
-    number(name, Abi::HOST[0]).unwrap()
+    number(name, SyscallAbi::HOST[0]).unwrap()
 }
 
 #[test]
@@ -77,16 +77,20 @@ fn every_operator_compares_all_64_bits() {
             rule.set_args(Some(vec![arg]));
             let filter = compile_new(&profile(LinuxSeccompAction::ScmpActErrno, vec![rule])).unwrap();
             for sample in samples {
-                let expected = if holds(op, sample, value, second) { ALLOW } else { EPERM };
+                let expected = if holds(op, sample, value, second) { RET_ALLOW } else { RET_EPERM };
                 let args = [9, 9, sample, 9, 9, 9];
-                assert_eq!(run(&filter.program, NATIVE, nr("socket"), args), expected, "{op:?} {sample:x} {value:x}");
+                assert_eq!(
+                    run(&filter.program, NATIVE_AUDIT_ARCH, nr("socket"), args),
+                    expected,
+                    "{op:?} {sample:x} {value:x}"
+                );
             }
         }
     }
 }
 
 #[test]
-fn conditions_of_one_rule_all_hold_and_those_on_one_argument_are_alternatives() {
+fn conditions_are_anded_across_arguments_and_ored_within_one() {
     let arg = |index: usize, value: u64| {
         LinuxSeccompArgBuilder::default().index(index).value(value).op(LinuxSeccompOperator::ScmpCmpEq).build().unwrap()
     };
@@ -96,23 +100,23 @@ fn conditions_of_one_rule_all_hold_and_those_on_one_argument_are_alternatives() 
         compile_new(&profile(LinuxSeccompAction::ScmpActErrno, vec![rule])).unwrap().program
     };
     let both = filter(vec![arg(0, 1), arg(1, 2)]);
-    assert_eq!(run(&both, NATIVE, nr("socket"), [1, 2, 0, 0, 0, 0]), ALLOW);
-    assert_eq!(run(&both, NATIVE, nr("socket"), [1, 3, 0, 0, 0, 0]), EPERM);
+    assert_eq!(run(&both, NATIVE_AUDIT_ARCH, nr("socket"), [1, 2, 0, 0, 0, 0]), RET_ALLOW);
+    assert_eq!(run(&both, NATIVE_AUDIT_ARCH, nr("socket"), [1, 3, 0, 0, 0, 0]), RET_EPERM);
     let either = filter(vec![arg(0, 1), arg(0, 2)]);
-    assert_eq!(run(&either, NATIVE, nr("socket"), [2, 0, 0, 0, 0, 0]), ALLOW);
-    assert_eq!(run(&either, NATIVE, nr("socket"), [3, 0, 0, 0, 0, 0]), EPERM);
+    assert_eq!(run(&either, NATIVE_AUDIT_ARCH, nr("socket"), [2, 0, 0, 0, 0, 0]), RET_ALLOW);
+    assert_eq!(run(&either, NATIVE_AUDIT_ARCH, nr("socket"), [3, 0, 0, 0, 0, 0]), RET_EPERM);
 }
 
 #[test]
-fn newer_calls_than_the_profile_knows_do_not_exist() {
+fn syscalls_newer_than_the_profile_return_enosys() {
     let filter = compile_new(&profile(
         LinuxSeccompAction::ScmpActErrno,
         vec![rule(&["read", "openat"], LinuxSeccompAction::ScmpActAllow)],
     ))
     .unwrap();
-    assert_eq!(run(&filter.program, NATIVE, nr("read"), [0; 6]), ALLOW);
-    assert_eq!(run(&filter.program, NATIVE, nr("chroot").min(nr("openat") - 1), [0; 6]), EPERM);
-    assert_eq!(run(&filter.program, NATIVE, 4000, [0; 6]), RET_ENOSYS);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, nr("read"), [0; 6]), RET_ALLOW);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, nr("chroot").min(nr("openat") - 1), [0; 6]), RET_EPERM);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, 4000, [0; 6]), RET_ENOSYS);
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -123,37 +127,37 @@ fn other_architectures_have_their_own_numbers_or_are_killed() {
         vec![rule(&["mount"], LinuxSeccompAction::ScmpActErrno)],
     ))
     .unwrap();
-    let x86 = Abi::X86.audit_arch();
-    assert_eq!(run(&filter.program, x86, number("mount", Abi::X86).unwrap(), [0; 6]), EPERM);
-    assert_eq!(run(&filter.program, x86, nr("mount"), [0; 6]), ALLOW);
-    assert_eq!(run(&filter.program, NATIVE, X32_BIT | 1, [0; 6]), RET_KILL_PROCESS);
+    let x86 = SyscallAbi::X86.audit_arch();
+    assert_eq!(run(&filter.program, x86, number("mount", SyscallAbi::X86).unwrap(), [0; 6]), RET_EPERM);
+    assert_eq!(run(&filter.program, x86, nr("mount"), [0; 6]), RET_ALLOW);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, X32_BIT | 1, [0; 6]), RET_KILL_PROCESS);
     assert_eq!(run(&filter.program, 0xdead, 0, [0; 6]), RET_KILL_PROCESS);
 }
 
 #[test]
-fn the_default_profile_does_what_it_says() {
+fn default_profile_allows_and_denies_expected_syscalls() {
     let arch = crate::seccomp::native_arch().unwrap();
     let filter = compile_new(&crate::seccomp::docker_default(&[], arch)).unwrap();
-    let ask = |name: &str, args| run(&filter.program, NATIVE, nr(name), args);
+    let ask = |name: &str, args| run(&filter.program, NATIVE_AUDIT_ARCH, nr(name), args);
     for allowed in ["read", "openat", "execve", "futex", "clone", "wait4"] {
-        assert_eq!(ask(allowed, [0; 6]), ALLOW, "{allowed}");
+        assert_eq!(ask(allowed, [0; 6]), RET_ALLOW, "{allowed}");
     }
     for forbidden in ["mount", "reboot", "init_module", "kexec_load", "setns", "bpf"] {
-        assert_eq!(ask(forbidden, [0; 6]), EPERM, "{forbidden}");
+        assert_eq!(ask(forbidden, [0; 6]), RET_EPERM, "{forbidden}");
     }
     assert_eq!(ask("clone3", [0; 6]), RET_ENOSYS);
     let namespaces = libc::CLONE_NEWUSER as u64;
-    assert_eq!(ask("clone", [namespaces, 0, 0, 0, 0, 0]), EPERM);
-    assert_eq!(ask("socket", [1, 0, 0, 0, 0, 0]), ALLOW);
-    assert_eq!(ask("socket", [38, 0, 0, 0, 0, 0]), EPERM);
+    assert_eq!(ask("clone", [namespaces, 0, 0, 0, 0, 0]), RET_EPERM);
+    assert_eq!(ask("socket", [1, 0, 0, 0, 0, 0]), RET_ALLOW);
+    assert_eq!(ask("socket", [38, 0, 0, 0, 0, 0]), RET_EPERM);
     let admin = crate::seccomp::docker_default(&[oci_spec::runtime::Capability::SysAdmin], arch);
     let filter = compile_new(&admin).unwrap();
-    assert_eq!(run(&filter.program, NATIVE, nr("mount"), [0; 6]), ALLOW);
-    assert_eq!(run(&filter.program, NATIVE, nr("clone3"), [0; 6]), ALLOW);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, nr("mount"), [0; 6]), RET_ALLOW);
+    assert_eq!(run(&filter.program, NATIVE_AUDIT_ARCH, nr("clone3"), [0; 6]), RET_ALLOW);
 }
 
 #[test]
-fn mistakes_are_refused() {
+fn invalid_seccomp_profiles_are_rejected() {
     let mut bad = rule(&["read"], LinuxSeccompAction::ScmpActAllow);
     bad.set_errno_ret(Some(3));
     let error = compile_new(&profile(LinuxSeccompAction::ScmpActErrno, vec![bad])).unwrap_err();

@@ -6,10 +6,10 @@ use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
 use super::super::protocol::JournaldSettings;
-use super::Line;
+use super::ForwardedLine;
 
 /// A connection to the journal.
-pub(super) struct Journald {
+pub(super) struct JournaldSender {
     socket: UnixDatagram,
     path: PathBuf,
     /// The fields that are the same for all lines, already encoded.
@@ -20,7 +20,7 @@ pub(super) struct Journald {
     message: Vec<u8>,
 }
 
-impl Journald {
+impl JournaldSender {
     pub(super) fn open(settings: JournaldSettings) -> io::Result<Self> {
         let JournaldSettings { socket: path, fields } = settings;
         let failed = |error: io::Error| {
@@ -44,7 +44,7 @@ impl Journald {
         self.socket.as_raw_fd()
     }
 
-    pub(super) fn send(&mut self, line: &Line<'_>) -> io::Result<()> {
+    pub(super) fn send(&mut self, line: &ForwardedLine<'_>) -> io::Result<()> {
         self.ordinal += 1;
         let message = &mut self.message;
         message.clear();
@@ -91,16 +91,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_become_fields() {
+    fn log_lines_are_sent_as_journal_fields() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("socket");
         let fields = vec![("CONTAINER_NAME".to_owned(), "web".to_owned()), ("NOTE".to_owned(), "a\nb".to_owned())];
-        let open = |fields| Journald::open(JournaldSettings { socket: path.clone(), fields });
+        let open = |fields| JournaldSender::open(JournaldSettings { socket: path.clone(), fields });
         assert!(open(Vec::new()).err().unwrap().to_string().contains("journald is not enabled"));
         let journal = UnixDatagram::bind(&path).unwrap();
         let mut sender = open(fields).unwrap();
         let time = "2026-01-01T00:00:00Z".parse().unwrap();
-        sender.send(&Line { error: true, time, text: b"hi = there", part: None }).unwrap();
+        sender.send(&ForwardedLine { error: true, time, text: b"hi = there", part: None }).unwrap();
         let mut buffer = [0; 4096];
         let count = journal.recv(&mut buffer).unwrap();
         let text = String::from_utf8_lossy(&buffer[..count]).into_owned();
@@ -110,9 +110,9 @@ mod tests {
         // The connection recovers once the journal is back.
         drop(journal);
         std::fs::remove_file(&path).unwrap();
-        assert!(sender.send(&Line { error: false, time, text: b"lost", part: None }).is_err());
+        assert!(sender.send(&ForwardedLine { error: false, time, text: b"lost", part: None }).is_err());
         let journal = UnixDatagram::bind(&path).unwrap();
-        sender.send(&Line { error: false, time, text: b"again", part: None }).unwrap();
+        sender.send(&ForwardedLine { error: false, time, text: b"again", part: None }).unwrap();
         let count = journal.recv(&mut buffer).unwrap();
         assert!(buffer[..count].ends_with(b"\nMESSAGE=again\n"));
     }

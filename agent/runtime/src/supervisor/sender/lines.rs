@@ -2,26 +2,26 @@
 
 use jiff::Timestamp;
 
-use super::{Line, Part};
+use super::{ForwardedLine, LineFragment};
 
 /// Longer lines are sent in parts, as Docker does.
-const LINE_MAX: usize = 16 << 10;
+const MAX_LOG_LINE_BYTES: usize = 16 << 10;
 
 /// The state of one stream.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LogLineSplitter {
     /// The beginning of an unfinished line.
     partial: Vec<u8>,
     /// The last part sent of a long line.
-    part: Option<Part>,
+    part: Option<LineFragment>,
     count: u64,
 }
 
-impl Lines {
-    pub(super) fn take(&mut self, error: bool, mut data: &[u8], mut send: impl FnMut(&Line<'_>)) {
+impl LogLineSplitter {
+    pub(super) fn take(&mut self, error: bool, mut data: &[u8], mut send: impl FnMut(&ForwardedLine<'_>)) {
         let time = Timestamp::now();
         while !data.is_empty() {
-            let room = LINE_MAX - self.partial.len();
+            let room = MAX_LOG_LINE_BYTES - self.partial.len();
             let end = data.iter().take(room).position(|&byte| byte == b'\n');
             match end {
                 Some(end) => {
@@ -43,22 +43,22 @@ impl Lines {
     }
 
     /// Sends the rest once the stream has ended, perhaps in the middle of a line.
-    pub(super) fn finish(&mut self, error: bool, mut send: impl FnMut(&Line<'_>)) {
+    pub(super) fn finish(&mut self, error: bool, mut send: impl FnMut(&ForwardedLine<'_>)) {
         if !self.partial.is_empty() {
             self.send(error, Timestamp::now(), true, &mut send);
         }
     }
 
-    fn send(&mut self, error: bool, time: Timestamp, last: bool, send: &mut impl FnMut(&Line<'_>)) {
+    fn send(&mut self, error: bool, time: Timestamp, last: bool, send: &mut impl FnMut(&ForwardedLine<'_>)) {
         let part = match (self.part.take(), last) {
             (None, true) => None,
             (None, false) => {
                 self.count += 1;
-                Some(Part { id: self.count, ordinal: 1, last })
+                Some(LineFragment { id: self.count, ordinal: 1, last })
             }
-            (Some(before), last) => Some(Part { id: before.id, ordinal: before.ordinal + 1, last }),
+            (Some(before), last) => Some(LineFragment { id: before.id, ordinal: before.ordinal + 1, last }),
         };
-        send(&Line { error, time, text: &self.partial, part: part.clone() });
+        send(&ForwardedLine { error, time, text: &self.partial, part: part.clone() });
         self.partial.clear();
         self.part = part.filter(|part| !part.last);
     }
@@ -69,18 +69,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_and_parts_of_long_ones() {
-        let mut lines = Lines::default();
+    fn output_is_split_into_lines_and_long_lines_into_parts() {
+        let mut lines = LogLineSplitter::default();
         let mut seen = Vec::new();
-        let mut note = |line: &Line<'_>| {
+        let mut note = |line: &ForwardedLine<'_>| {
             seen.push((line.text.len(), line.part.as_ref().map(|part| (part.id, part.ordinal, part.last))));
         };
         lines.take(false, b"one\ntw", &mut note);
         lines.take(false, b"o!\n\n", &mut note);
-        lines.take(false, &vec![b'x'; 2 * LINE_MAX + 5], &mut note);
+        lines.take(false, &vec![b'x'; 2 * MAX_LOG_LINE_BYTES + 5], &mut note);
         lines.take(false, b"\nend", &mut note);
         lines.finish(false, &mut note);
-        let long = LINE_MAX;
+        let long = MAX_LOG_LINE_BYTES;
         assert_eq!(
             seen,
             [

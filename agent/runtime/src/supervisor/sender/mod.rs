@@ -15,25 +15,25 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use jiff::Timestamp;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
-use self::lines::Lines;
+use self::lines::LogLineSplitter;
 use super::frame;
-use super::protocol::SendTarget;
+use super::protocol::LogForwardTarget;
 use crate::sys;
 
 /// A line, or a part of one that is too long.
-struct Line<'a> {
+struct ForwardedLine<'a> {
     /// Whether it was written to stderr.
     error: bool,
     time: Timestamp,
     /// The text without the line end.
     text: &'a [u8],
     /// Set if the line is longer than this part.
-    part: Option<Part>,
+    part: Option<LineFragment>,
 }
 
 /// The position of a part in a long line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Part {
+struct LineFragment {
     /// The same for all parts of a line.
     id: u64,
     /// Starts at 1.
@@ -42,21 +42,21 @@ struct Part {
 }
 
 /// The destination of the lines.
-enum Connection {
-    Journald(journald::Journald),
-    Syslog(Box<syslog::Syslog>),
+enum LogDestination {
+    Journald(journald::JournaldSender),
+    Syslog(Box<syslog::SyslogSender>),
 }
 
-impl Connection {
-    fn open(target: SendTarget) -> io::Result<Self> {
+impl LogDestination {
+    fn open(target: LogForwardTarget) -> io::Result<Self> {
         Ok(match target {
-            SendTarget::Journald(settings) => Self::Journald(journald::Journald::open(settings)?),
-            SendTarget::Syslog(settings) => Self::Syslog(Box::new(syslog::Syslog::open(settings)?)),
+            LogForwardTarget::Journald(settings) => Self::Journald(journald::JournaldSender::open(settings)?),
+            LogForwardTarget::Syslog(settings) => Self::Syslog(Box::new(syslog::SyslogSender::open(settings)?)),
         })
     }
 
     /// Sends a line. Drops it on failure, as there is nobody to report that to.
-    fn send(&mut self, line: &Line<'_>) {
+    fn send(&mut self, line: &ForwardedLine<'_>) {
         let _ = match self {
             Self::Journald(journald) => journald.send(line),
             Self::Syslog(syslog) => syslog.send(line),
@@ -66,8 +66,8 @@ impl Connection {
 
 /// Connects, starts the process and returns the socket that accepts frames. Fails if the destination does not accept
 /// the connection.
-pub(super) fn start(target: SendTarget) -> io::Result<OwnedFd> {
-    let connection = Connection::open(target)?;
+pub(super) fn start(target: LogForwardTarget) -> io::Result<OwnedFd> {
+    let connection = LogDestination::open(target)?;
     let (ours, theirs) = rustix::net::socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     // SAFETY: this process has a single thread, so the child may do everything that the parent could.
     match unsafe { libc::fork() } {
@@ -84,10 +84,10 @@ pub(super) fn start(target: SendTarget) -> io::Result<OwnedFd> {
 }
 
 /// Closes everything else that the supervisor has open: attached clients, for example, must notice when it ends.
-fn keep_only(frames: &OwnedFd, connection: &Connection) {
+fn keep_only(frames: &OwnedFd, connection: &LogDestination) {
     let used = match connection {
-        Connection::Journald(journald) => journald.descriptor(),
-        Connection::Syslog(syslog) => syslog.descriptor(),
+        LogDestination::Journald(journald) => journald.descriptor(),
+        LogDestination::Syslog(syslog) => syslog.descriptor(),
     };
     let (low, high) = (frames.as_raw_fd().min(used), frames.as_raw_fd().max(used));
     close_between(3, low);
@@ -116,17 +116,17 @@ fn close_between(first: i32, end: i32) {
     }
 }
 
-fn serve(frames: OwnedFd, mut connection: Connection) {
-    let mut frames = io::BufReader::with_capacity(frame::MAX, std::fs::File::from(frames));
-    let mut lines = [Lines::default(), Lines::default()];
+fn serve(frames: OwnedFd, mut connection: LogDestination) {
+    let mut frames = io::BufReader::with_capacity(frame::MAX_FRAME_BYTES, std::fs::File::from(frames));
+    let mut lines = [LogLineSplitter::default(), LogLineSplitter::default()];
     let mut data = Vec::new();
     loop {
-        let mut header = [0; frame::HEADER];
+        let mut header = [0; frame::FRAME_HEADER_LEN];
         if frames.read_exact(&mut header).is_err() {
             break;
         }
         let Some((kind, length)) = frame::parse(&header) else { break };
-        data.resize(length.min(frame::MAX), 0);
+        data.resize(length.min(frame::MAX_FRAME_BYTES), 0);
         if frames.read_exact(&mut data).is_err() {
             break;
         }

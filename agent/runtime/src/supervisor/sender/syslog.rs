@@ -11,26 +11,26 @@ use std::time::Duration;
 use jiff::tz::TimeZone;
 
 use super::super::protocol::{SyslogAddress, SyslogFormat, SyslogSettings};
-use super::Line;
+use super::ForwardedLine;
 use super::tls::{self, TlsStream};
 
 /// How long a server may take to accept a connection.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where a machine's own syslog usually listens.
-const LOCAL: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
-const ERROR: u8 = 3;
-const INFORMATION: u8 = 6;
+const LOCAL_SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+const SEVERITY_ERROR: u8 = 3;
+const SEVERITY_INFO: u8 = 6;
 
 /// A connection to a server.
-pub(super) struct Syslog {
+pub(super) struct SyslogSender {
     settings: SyslogSettings,
     zone: TimeZone,
     tls: Option<Arc<rustls::ClientConfig>>,
-    stream: Stream,
+    stream: SyslogTransport,
     message: Vec<u8>,
 }
 
-enum Stream {
+enum SyslogTransport {
     Datagram(UnixDatagram),
     Local(UnixStream),
     Udp(UdpSocket),
@@ -38,7 +38,7 @@ enum Stream {
     Tls(Box<TlsStream>),
 }
 
-impl Syslog {
+impl SyslogSender {
     pub(super) fn open(settings: SyslogSettings) -> io::Result<Self> {
         // Read the files now, while they are known to exist.
         let tls = match &settings.address {
@@ -53,7 +53,7 @@ impl Syslog {
         self.stream.descriptor()
     }
 
-    pub(super) fn send(&mut self, line: &Line<'_>) -> io::Result<()> {
+    pub(super) fn send(&mut self, line: &ForwardedLine<'_>) -> io::Result<()> {
         self.message.clear();
         format(&mut self.message, &self.settings, &self.zone, line)?;
         if self.stream.write(&self.message).is_ok() {
@@ -65,7 +65,7 @@ impl Syslog {
     }
 }
 
-impl Stream {
+impl SyslogTransport {
     fn descriptor(&self) -> RawFd {
         match self {
             Self::Datagram(socket) => socket.as_raw_fd(),
@@ -87,41 +87,44 @@ impl Stream {
     }
 }
 
-fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> io::Result<Stream> {
+fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> io::Result<SyslogTransport> {
     let failed = |what: String| move |error: io::Error| io::Error::new(error.kind(), format!("{what}: {error}"));
     match address {
         SyslogAddress::Local => {
-            let found = LOCAL.iter().find_map(|path| {
+            let found = LOCAL_SYSLOG_PATHS.iter().find_map(|path| {
                 let path = Path::new(path);
-                datagram(path).map(Stream::Datagram).or_else(|_| UnixStream::connect(path).map(Stream::Local)).ok()
+                datagram(path)
+                    .map(SyslogTransport::Datagram)
+                    .or_else(|_| UnixStream::connect(path).map(SyslogTransport::Local))
+                    .ok()
             });
             found.ok_or_else(|| {
                 io::Error::new(
                     io::ErrorKind::NotFound,
-                    format!("no syslog listens on this machine at {}", LOCAL.join(", ")),
+                    format!("no syslog listens on this machine at {}", LOCAL_SYSLOG_PATHS.join(", ")),
                 )
             })
         }
-        SyslogAddress::Datagram(path) => {
-            datagram(path).map(Stream::Datagram).map_err(failed(format!("cannot reach syslog at {}", path.display())))
-        }
+        SyslogAddress::Datagram(path) => datagram(path)
+            .map(SyslogTransport::Datagram)
+            .map_err(failed(format!("cannot reach syslog at {}", path.display()))),
         SyslogAddress::Stream(path) => UnixStream::connect(path)
-            .map(Stream::Local)
+            .map(SyslogTransport::Local)
             .map_err(failed(format!("cannot reach syslog at {}", path.display()))),
         SyslogAddress::Udp(host) => {
-            udp(host).map(Stream::Udp).map_err(failed(format!("cannot reach syslog at {host}")))
+            udp(host).map(SyslogTransport::Udp).map_err(failed(format!("cannot reach syslog at {host}")))
         }
         SyslogAddress::Tcp(host) => {
-            tcp(host).map(Stream::Tcp).map_err(failed(format!("cannot reach syslog at {host}")))
+            tcp(host).map(SyslogTransport::Tcp).map_err(failed(format!("cannot reach syslog at {host}")))
         }
         SyslogAddress::Tls(host, _) => tcp(host)
             .and_then(|stream| {
                 let config = tls.ok_or_else(|| io::Error::other("its certificates were not read"))?;
                 // A server that does not speak TLS might wait for us while we wait for it.
-                stream.set_read_timeout(Some(PATIENCE))?;
+                stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
                 tls::connect(config, host, stream)
             })
-            .map(|stream| Stream::Tls(Box::new(stream)))
+            .map(|stream| SyslogTransport::Tls(Box::new(stream)))
             .map_err(failed(format!("cannot reach syslog at {host} over TLS"))),
     }
 }
@@ -143,7 +146,7 @@ fn udp(host: &str) -> io::Result<UdpSocket> {
 fn tcp(host: &str) -> io::Result<TcpStream> {
     let mut last = None;
     for address in host.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, PATIENCE) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = Some(error),
         }
@@ -156,8 +159,8 @@ fn first(host: &str) -> io::Result<std::net::SocketAddr> {
 }
 
 /// Formats one message as the server expects it.
-fn format(out: &mut Vec<u8>, settings: &SyslogSettings, zone: &TimeZone, line: &Line<'_>) -> io::Result<()> {
-    let priority = settings.facility * 8 + if line.error { ERROR } else { INFORMATION };
+fn format(out: &mut Vec<u8>, settings: &SyslogSettings, zone: &TimeZone, line: &ForwardedLine<'_>) -> io::Result<()> {
+    let priority = settings.facility * 8 + if line.error { SEVERITY_ERROR } else { SEVERITY_INFO };
     let (host, tag, pid) = (&settings.host_name, &settings.tag, std::process::id());
     let now = line.time.to_zoned(zone.clone());
     let plain = || now.strftime("%b %e %H:%M:%S");
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_have_the_form_that_was_asked_for() {
+    fn syslog_messages_use_the_configured_format() {
         let pid = std::process::id();
         let time: Timestamp = "2026-03-04T05:06:07.123456789Z".parse().unwrap();
         for (form, error, expected) in [
@@ -212,22 +215,27 @@ mod tests {
             ),
         ] {
             let mut out = Vec::new();
-            super::format(&mut out, &settings(form), &TimeZone::UTC, &Line { error, time, text: b"hi", part: None })
-                .unwrap();
+            super::format(
+                &mut out,
+                &settings(form),
+                &TimeZone::UTC,
+                &ForwardedLine { error, time, text: b"hi", part: None },
+            )
+            .unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), expected);
         }
     }
 
     #[test]
-    fn a_server_that_comes_back_is_found_again() {
+    fn sender_reconnects_after_server_restart() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let mut wanted = settings(SyslogFormat::Unix);
         wanted.address = SyslogAddress::Datagram(path.clone());
-        assert!(Syslog::open(wanted.clone()).err().unwrap().to_string().contains("cannot reach syslog"));
+        assert!(SyslogSender::open(wanted.clone()).err().unwrap().to_string().contains("cannot reach syslog"));
         let server = UnixDatagram::bind(&path).unwrap();
-        let mut sender = Syslog::open(wanted).unwrap();
-        let line = Line { error: false, time: Timestamp::now(), text: b"one", part: None };
+        let mut sender = SyslogSender::open(wanted).unwrap();
+        let line = ForwardedLine { error: false, time: Timestamp::now(), text: b"one", part: None };
         sender.send(&line).unwrap();
         let mut buffer = [0; 100];
         let count = server.recv(&mut buffer).unwrap();

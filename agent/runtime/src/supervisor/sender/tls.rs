@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
-use hoist_toolbox::tls::{AUTHORITIES, AnyCertificate};
+use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -22,7 +22,7 @@ pub(super) fn config(settings: &SyslogTls) -> io::Result<Arc<ClientConfig>> {
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
     let builder = if settings.skip_verify {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyCertificate(provider)))
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
     } else {
         builder.with_root_certificates(authorities(settings.ca.as_deref())?)
     };
@@ -62,7 +62,7 @@ fn authorities(own: Option<&Path>) -> io::Result<RootCertStore> {
         }
         return Ok(store);
     }
-    let bundle = AUTHORITIES.iter().map(Path::new).find(|path| path.exists()).ok_or_else(|| {
+    let bundle = CA_BUNDLE_PATHS.iter().map(Path::new).find(|path| path.exists()).ok_or_else(|| {
         io::Error::new(io::ErrorKind::NotFound, "this machine has no trusted authorities: set syslog-tls-ca-cert")
     })?;
     store.add_parsable_certificates(certificates(bundle)?);

@@ -1,16 +1,20 @@
 //! Converts the flags of `service create`.
 
 use hoist_args::service::CreateArgs;
-use hoist_docker::dto::{Empty, service as dto};
+use hoist_docker::dto::{EmptyObject, service as dto};
 
-use super::{super::resources::ulimit, Files, parse, shared};
-use crate::spec::{SpecError, Surroundings, env, key_values, mount};
+use super::{super::resources::ulimit, SecretAndConfigIds, parse, shared};
+use crate::spec::{CallerEnvironment, SpecError, env, key_values, mount};
 
 /// Returns the service's definition.
 ///
 /// # Errors
 /// [`SpecError`], naming the flag and its value.
-pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result<dto::ServiceSpec, SpecError> {
+pub fn create(
+    args: &CreateArgs,
+    files: &SecretAndConfigIds,
+    around: &CallerEnvironment,
+) -> Result<dto::ServiceSpec, SpecError> {
     let mut spec = dto::ServiceSpec {
         name: args.name.clone().unwrap_or_default(),
         labels: key_values("label", &args.labels, '=')?,
@@ -65,15 +69,15 @@ pub fn create(args: &CreateArgs, files: &Files, around: &Surroundings) -> Result
     Ok(spec)
 }
 
-fn mode(text: &str) -> Result<dto::Mode, SpecError> {
-    let mut mode = dto::Mode::default();
+fn mode(text: &str) -> Result<dto::ServiceModeConfig, SpecError> {
+    let mut mode = dto::ServiceModeConfig::default();
     match text {
-        "replicated" => mode.replicated = Some(dto::Replicated { replicas: Some(1) }),
-        "global" => mode.global = Some(Empty {}),
+        "replicated" => mode.replicated = Some(dto::ReplicatedMode { replicas: Some(1) }),
+        "global" => mode.global = Some(EmptyObject {}),
         "replicated-job" => {
             mode.replicated_job = Some(dto::ReplicatedJob { max_concurrent: None, total_completions: Some(1) });
         }
-        "global-job" => mode.global_job = Some(Empty {}),
+        "global-job" => mode.global_job = Some(EmptyObject {}),
         other => {
             return Err(SpecError::value("mode", other, "expected replicated, global, replicated-job or global-job"));
         }

@@ -9,12 +9,12 @@ use crate::spec::SpecError;
 
 /// The existing secrets and configs, with the ids by name.
 #[derive(Debug, Clone, Default)]
-pub struct Files {
+pub struct SecretAndConfigIds {
     pub secrets: BTreeMap<String, String>,
     pub configs: BTreeMap<String, String>,
 }
 
-impl Files {
+impl SecretAndConfigIds {
     pub fn secret(&self, flag: &'static str, text: &str) -> Result<SecretReference, SpecError> {
         let (name, file) = parse::file(flag, text)?;
         let found = find(&self.secrets, &name);
@@ -31,13 +31,13 @@ impl Files {
 }
 
 /// The minimum length of an abbreviated id.
-const SHORT_ID: usize = 12;
+const MIN_ID_PREFIX_LEN: usize = 12;
 
 /// Returns whether a flag refers to this secret or config, by name or by id, which can be abbreviated as in `ls`.
-pub(super) fn is_called(name: &str, id: &str, given: &str) -> bool {
-    name == given || id == given || (given.len() >= SHORT_ID && id.starts_with(given))
+pub(super) fn matches_name_or_id(name: &str, id: &str, given: &str) -> bool {
+    name == given || id == given || (given.len() >= MIN_ID_PREFIX_LEN && id.starts_with(given))
 }
 
 fn find<'a>(files: &'a BTreeMap<String, String>, given: &str) -> Option<(&'a String, &'a String)> {
-    files.get_key_value(given).or_else(|| files.iter().find(|(name, id)| is_called(name, id, given)))
+    files.get_key_value(given).or_else(|| files.iter().find(|(name, id)| matches_name_or_id(name, id, given)))
 }

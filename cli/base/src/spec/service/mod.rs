@@ -8,7 +8,7 @@ mod update;
 mod words;
 
 pub use create::create;
-pub use files::Files;
+pub use files::SecretAndConfigIds;
 pub use update::update;
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use hoist_docker::dto::service::{
-    DiscreteResource, FileTarget, GenericResource, NetworkTarget, PortConfig, Preference, Spread,
+    DiscreteResource, FileTarget, GenericResource, NetworkTarget, PlacementPreferenceEntry, PortConfig,
+    SpreadPreference,
 };
 use hoist_proto::unit;
 
@@ -119,10 +120,10 @@ pub fn network(flag: &'static str, text: &str) -> Result<NetworkTarget, SpecErro
 }
 
 /// Parses a placement preference, such as `spread=node.labels.zone`.
-pub fn preference(flag: &'static str, text: &str) -> Result<Preference, SpecError> {
+pub fn preference(flag: &'static str, text: &str) -> Result<PlacementPreferenceEntry, SpecError> {
     match text.split_once('=') {
         Some(("spread", key)) if !key.is_empty() => {
-            Ok(Preference { spread: Some(Spread { spread_descriptor: key.to_owned() }) })
+            Ok(PlacementPreferenceEntry { spread: Some(SpreadPreference { spread_descriptor: key.to_owned() }) })
         }
         _ => Err(SpecError::value(flag, text, "expected spread=ATTRIBUTE, such as spread=node.labels.zone")),
     }

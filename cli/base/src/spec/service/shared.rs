@@ -1,6 +1,6 @@
 //! Applies the flags that `service create` and `service update` share.
 
-use hoist_args::service::SharedFlags;
+use hoist_args::service::CommonServiceFlags;
 use hoist_docker::dto::{
     config::HealthConfig,
     service::{self as dto, ContainerSpec, ServiceSpec, TaskSpec},
@@ -9,7 +9,7 @@ use hoist_docker::dto::{
 use super::{parse, words};
 use crate::spec::{SpecError, key_values, resources::bytes};
 
-pub fn apply(spec: &mut ServiceSpec, flags: &SharedFlags) -> Result<(), SpecError> {
+pub fn apply(spec: &mut ServiceSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     refuse_windows(flags)?;
     container(spec.task_template.container_spec.get_or_insert_default(), flags)?;
     resources(&mut spec.task_template, flags)?;
@@ -34,7 +34,7 @@ pub fn apply(spec: &mut ServiceSpec, flags: &SharedFlags) -> Result<(), SpecErro
     counts(&mut spec.mode, flags)
 }
 
-fn refuse_windows(flags: &SharedFlags) -> Result<(), SpecError> {
+fn refuse_windows(flags: &CommonServiceFlags) -> Result<(), SpecError> {
     if flags.credential_spec.is_some() {
         return Err(SpecError::unsupported("credential-spec", "it applies only to Windows"));
     }
@@ -50,7 +50,7 @@ fn set<T: Clone>(place: &mut T, value: Option<&T>) {
     }
 }
 
-fn container(spec: &mut ContainerSpec, flags: &SharedFlags) -> Result<(), SpecError> {
+fn container(spec: &mut ContainerSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     set(&mut spec.dir, flags.workdir.as_ref());
     set(&mut spec.user, flags.user.as_ref());
     set(&mut spec.hostname, flags.hostname.as_ref());
@@ -72,7 +72,7 @@ fn container(spec: &mut ContainerSpec, flags: &SharedFlags) -> Result<(), SpecEr
 }
 
 /// Applies the flags for capabilities. One that is added is no longer dropped, and vice versa.
-fn capabilities(spec: &mut ContainerSpec, flags: &SharedFlags) {
+fn capabilities(spec: &mut ContainerSpec, flags: &CommonServiceFlags) {
     let whole = |name: &String| {
         let upper = name.to_uppercase();
         if upper == "ALL" || upper.starts_with("CAP_") { upper } else { format!("CAP_{upper}") }
@@ -91,7 +91,7 @@ fn capabilities(spec: &mut ContainerSpec, flags: &SharedFlags) {
     }
 }
 
-fn health(spec: &mut ContainerSpec, flags: &SharedFlags) -> Result<(), SpecError> {
+fn health(spec: &mut ContainerSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     let times = [
         ("health-interval", &flags.health_interval),
         ("health-timeout", &flags.health_timeout),
@@ -125,7 +125,7 @@ fn health(spec: &mut ContainerSpec, flags: &SharedFlags) -> Result<(), SpecError
     Ok(())
 }
 
-fn resources(task: &mut TaskSpec, flags: &SharedFlags) -> Result<(), SpecError> {
+fn resources(task: &mut TaskSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     let resources = task.resources.get_or_insert_default();
     let limits = resources.limits.get_or_insert_default();
     if let Some(text) = &flags.limit_cpu {
@@ -155,7 +155,7 @@ fn resources(task: &mut TaskSpec, flags: &SharedFlags) -> Result<(), SpecError> 
     Ok(())
 }
 
-fn restart(task: &mut TaskSpec, flags: &SharedFlags) -> Result<(), SpecError> {
+fn restart(task: &mut TaskSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     let policy = task.restart_policy.get_or_insert_default();
     set(&mut policy.condition, flags.restart_condition.as_ref());
     if let Some(text) = &flags.restart_delay {
@@ -171,7 +171,7 @@ fn restart(task: &mut TaskSpec, flags: &SharedFlags) -> Result<(), SpecError> {
 }
 
 /// The flags for updates, or those for rollbacks.
-struct Rolling<'a> {
+struct RollingUpdateFlags<'a> {
     parallelism: Option<&'a u64>,
     delay: (&'static str, Option<&'a String>),
     monitor: (&'static str, Option<&'a String>),
@@ -180,8 +180,8 @@ struct Rolling<'a> {
     order: Option<&'a String>,
 }
 
-fn updates(spec: &mut ServiceSpec, flags: &SharedFlags) -> Result<(), SpecError> {
-    let update = Rolling {
+fn updates(spec: &mut ServiceSpec, flags: &CommonServiceFlags) -> Result<(), SpecError> {
+    let update = RollingUpdateFlags {
         parallelism: flags.update_parallelism.as_ref(),
         delay: ("update-delay", flags.update_delay.as_ref()),
         monitor: ("update-monitor", flags.update_monitor.as_ref()),
@@ -189,7 +189,7 @@ fn updates(spec: &mut ServiceSpec, flags: &SharedFlags) -> Result<(), SpecError>
         max_failure_ratio: flags.update_max_failure_ratio.as_ref(),
         order: flags.update_order.as_ref(),
     };
-    let rollback = Rolling {
+    let rollback = RollingUpdateFlags {
         parallelism: flags.rollback_parallelism.as_ref(),
         delay: ("rollback-delay", flags.rollback_delay.as_ref()),
         monitor: ("rollback-monitor", flags.rollback_monitor.as_ref()),
@@ -201,7 +201,7 @@ fn updates(spec: &mut ServiceSpec, flags: &SharedFlags) -> Result<(), SpecError>
     rolling(&mut spec.rollback_config, &rollback)
 }
 
-fn rolling(config: &mut Option<dto::UpdateConfig>, flags: &Rolling<'_>) -> Result<(), SpecError> {
+fn rolling(config: &mut Option<dto::UpdateConfig>, flags: &RollingUpdateFlags<'_>) -> Result<(), SpecError> {
     let given = flags.parallelism.is_some()
         || flags.delay.1.is_some()
         || flags.monitor.1.is_some()
@@ -226,7 +226,7 @@ fn rolling(config: &mut Option<dto::UpdateConfig>, flags: &Rolling<'_>) -> Resul
     Ok(())
 }
 
-fn counts(mode: &mut dto::Mode, flags: &SharedFlags) -> Result<(), SpecError> {
+fn counts(mode: &mut dto::ServiceModeConfig, flags: &CommonServiceFlags) -> Result<(), SpecError> {
     if let Some(replicas) = flags.replicas {
         match (&mut mode.replicated, &mut mode.replicated_job) {
             (Some(replicated), _) => replicated.replicas = Some(replicas),

@@ -4,35 +4,35 @@ use clap::Parser;
 use hoist_args::service::{CreateArgs, UpdateArgs};
 
 use super::*;
-use crate::spec::Surroundings;
+use crate::spec::CallerEnvironment;
 
 #[derive(Debug, Parser)]
-struct Create {
+struct CreateCommandLine {
     #[command(flatten)]
     args: CreateArgs,
 }
 
 #[derive(Debug, Parser)]
-struct Update {
+struct UpdateCommandLine {
     #[command(flatten)]
     args: UpdateArgs,
 }
 
-fn files() -> Files {
-    Files {
+fn files() -> SecretAndConfigIds {
+    SecretAndConfigIds {
         secrets: [("key".to_owned(), "s1".to_owned())].into(),
         configs: [("conf".to_owned(), "c1".to_owned())].into(),
     }
 }
 
 #[test]
-fn a_service_of_flags_and_its_change() {
+fn create_and_update_flags_produce_the_service_spec() {
     let words = "create --name web --replicas 3 -p 8080:80 -p published=53,target=53,protocol=udp,mode=host --secret \
                  key --config source=conf,target=/etc/conf,mode=0400 -e A=b --constraint node.role==worker --limit-cpu \
                  .5 --update-delay 3s --cap-drop kill --mount type=volume,src=data,dst=/data --host a:1.2.3.4 busybox \
                  sh -c true";
-    let args = Create::parse_from(words.split_whitespace()).args;
-    let around = Surroundings::of(&[], "/");
+    let args = CreateCommandLine::parse_from(words.split_whitespace()).args;
+    let around = CallerEnvironment::for_test(&[], "/");
     let mut spec = create(&args, &files(), &around).unwrap();
     let container = spec.task_template.container_spec.clone().unwrap();
     assert_eq!(container.args, ["sh", "-c", "true"]);
@@ -68,7 +68,7 @@ fn a_service_of_flags_and_its_change() {
         "a",
         "web",
     ];
-    let args = Update::parse_from(words).args;
+    let args = UpdateCommandLine::parse_from(words).args;
     update(&mut spec, &args, &files(), &around).unwrap();
     let container = spec.task_template.container_spec.clone().unwrap();
     assert_eq!(container.args, ["echo", "a b"]);
@@ -80,7 +80,7 @@ fn a_service_of_flags_and_its_change() {
 }
 
 #[test]
-fn nonsense_is_refused_by_flag() {
+fn invalid_values_are_rejected_with_the_flag_name() {
     for (words, flag) in [
         ("create --mode x busybox", "--mode"),
         ("create --secret none busybox", "--secret"),
@@ -92,8 +92,8 @@ fn nonsense_is_refused_by_flag() {
         ("create --entrypoint 'x busybox", "--entrypoint"),
         ("create --update-delay x busybox", "--update-delay"),
     ] {
-        let args = Create::parse_from(words.split_whitespace()).args;
-        let err = create(&args, &files(), &Surroundings::of(&[], "/")).unwrap_err().to_string();
+        let args = CreateCommandLine::parse_from(words.split_whitespace()).args;
+        let err = create(&args, &files(), &CallerEnvironment::for_test(&[], "/")).unwrap_err().to_string();
         assert!(err.contains(flag), "{words}: {err}");
     }
 }

@@ -3,8 +3,8 @@
 use hoist_args::service::UpdateArgs;
 use hoist_docker::dto::service::{self as dto, ContainerSpec, ServiceSpec};
 
-use super::{super::resources::ulimit, Files, files::is_called, parse, shared, words};
-use crate::spec::{SpecError, Surroundings, env, key_values, mount};
+use super::{super::resources::ulimit, SecretAndConfigIds, files::matches_name_or_id, parse, shared, words};
+use crate::spec::{CallerEnvironment, SpecError, env, key_values, mount};
 
 /// Applies the flags to a definition.
 ///
@@ -13,8 +13,8 @@ use crate::spec::{SpecError, Surroundings, env, key_values, mount};
 pub fn update(
     spec: &mut ServiceSpec,
     args: &UpdateArgs,
-    files: &Files,
-    around: &Surroundings,
+    files: &SecretAndConfigIds,
+    around: &CallerEnvironment,
 ) -> Result<(), SpecError> {
     shared::apply(spec, &args.shared)?;
     spec.labels.retain(|key, _| !args.label_rm.contains(key));
@@ -65,8 +65,8 @@ where
 fn container(
     spec: &mut ContainerSpec,
     args: &UpdateArgs,
-    files: &Files,
-    around: &Surroundings,
+    files: &SecretAndConfigIds,
+    around: &CallerEnvironment,
 ) -> Result<(), SpecError> {
     if let Some(image) = &args.image {
         spec.image.clone_from(image);
@@ -86,11 +86,11 @@ fn container(
     spec.mounts.extend(mounts);
     let secrets = parsed(&args.secret_add, |text| files.secret("secret-add", text))?;
     change(&mut spec.secrets, &args.secret_rm, secrets, |have, name| {
-        is_called(&have.secret_name, &have.secret_id, name)
+        matches_name_or_id(&have.secret_name, &have.secret_id, name)
     });
     let configs = parsed(&args.config_add, |text| files.config("config-add", text))?;
     change(&mut spec.configs, &args.config_rm, configs, |have, name| {
-        is_called(&have.config_name, &have.config_id, name)
+        matches_name_or_id(&have.config_name, &have.config_id, name)
     });
     change(&mut spec.groups, &args.group_rm, args.group_add.clone(), |have, name| have == name);
     let dns = spec.dns_config.get_or_insert_default();

@@ -19,14 +19,14 @@ use serde_json::{Map, Value};
 use super::functions;
 
 /// A value, or the reason why an expression cannot be evaluated.
-pub type Answer<T = Value> = Result<T, String>;
+pub type EvalResult<T = Value> = Result<T, String>;
 
 /// Maximum depth of function calls, which stops endless recursion.
-const DEEPEST: u32 = 100;
+const MAX_CALL_DEPTH: u32 = 100;
 
 /// A function defined in the file.
 #[derive(Debug, Clone)]
-pub struct Function {
+pub struct BakeFunction {
     pub params: Vec<String>,
     /// The parameter that receives all remaining arguments as a list.
     pub variadic: Option<String>,
@@ -35,7 +35,7 @@ pub struct Function {
 
 /// A variable of the file.
 #[derive(Debug, Clone)]
-pub enum Variable {
+pub enum BakeVariable {
     /// Not evaluated yet.
     Written(Expression),
     /// Already evaluated.
@@ -44,9 +44,9 @@ pub enum Variable {
 
 /// The variables and functions that expressions can refer to.
 #[derive(Debug, Default)]
-pub struct Scope {
-    pub variables: IndexMap<String, Variable>,
-    pub functions: IndexMap<String, Function>,
+pub struct EvalScope {
+    pub variables: IndexMap<String, BakeVariable>,
+    pub functions: IndexMap<String, BakeFunction>,
     known: RefCell<BTreeMap<String, Value>>,
     /// Variables that are being evaluated.
     open: RefCell<Vec<String>>,
@@ -54,25 +54,25 @@ pub struct Scope {
 }
 
 /// Names that are defined only in a part of an expression.
-pub type Locals = BTreeMap<String, Value>;
+pub type LocalBindings = BTreeMap<String, Value>;
 
-impl Scope {
-    pub fn new(variables: IndexMap<String, Variable>, functions: IndexMap<String, Function>) -> Self {
+impl EvalScope {
+    pub fn new(variables: IndexMap<String, BakeVariable>, functions: IndexMap<String, BakeFunction>) -> Self {
         Self { variables, functions, ..Self::default() }
     }
 
-    pub fn variable(&self, name: &str) -> Answer {
+    pub fn variable(&self, name: &str) -> EvalResult {
         if let Some(value) = self.known.borrow().get(name) {
             return Ok(value.clone());
         }
         let value = match self.variables.get(name) {
-            Some(Variable::Known(value)) => value.clone(),
-            Some(Variable::Written(expression)) => {
+            Some(BakeVariable::Known(value)) => value.clone(),
+            Some(BakeVariable::Written(expression)) => {
                 if self.open.borrow().iter().any(|open| open == name) {
                     return Err(format!("the variable {name} depends on itself: {}", self.open.borrow().join(" → ")));
                 }
                 self.open.borrow_mut().push(name.to_owned());
-                let value = self.value(expression, &Locals::new());
+                let value = self.value(expression, &LocalBindings::new());
                 self.open.borrow_mut().pop();
                 value?
             }
@@ -87,14 +87,14 @@ impl Scope {
     }
 
     /// Evaluates an expression.
-    pub fn value(&self, expression: &Expression, locals: &Locals) -> Answer {
+    pub fn value(&self, expression: &Expression, locals: &LocalBindings) -> EvalResult {
         Ok(match expression {
             Expression::Null => Value::Null,
             Expression::Bool(value) => Value::Bool(*value),
             Expression::Number(number) => functions::number(number.as_f64().unwrap_or_default()),
             Expression::String(text) => Value::String(text.clone()),
             Expression::Array(items) => {
-                Value::Array(items.iter().map(|item| self.value(item, locals)).collect::<Answer<_>>()?)
+                Value::Array(items.iter().map(|item| self.value(item, locals)).collect::<EvalResult<_>>()?)
             }
             Expression::Object(object) => {
                 let mut map = Map::new();
@@ -120,7 +120,7 @@ impl Scope {
             Expression::FuncCall(call) => self.call(call, locals)?,
             Expression::Parenthesis(inner) => self.value(inner, locals)?,
             Expression::Conditional(conditional) => {
-                let chosen = match truth(&self.value(&conditional.cond_expr, locals)?)? {
+                let chosen = match to_bool(&self.value(&conditional.cond_expr, locals)?)? {
                     true => &conditional.true_expr,
                     false => &conditional.false_expr,
                 };
@@ -133,7 +133,7 @@ impl Scope {
     }
 
     /// Evaluates a template: to the value of its expression if it consists of just one, otherwise to a string.
-    pub fn template(&self, template: &Template, locals: &Locals) -> Answer {
+    pub fn template(&self, template: &Template, locals: &LocalBindings) -> EvalResult {
         if let [Element::Interpolation(alone)] = template.elements() {
             return self.value(&alone.expr, locals);
         }
@@ -142,7 +142,13 @@ impl Scope {
         Ok(Value::String(out))
     }
 
-    fn fill(&self, out: &mut String, template: &Template, locals: &Locals, around: (Strip, Strip)) -> Answer<()> {
+    fn fill(
+        &self,
+        out: &mut String,
+        template: &Template,
+        locals: &LocalBindings,
+        around: (Strip, Strip),
+    ) -> EvalResult<()> {
         let elements = template.elements();
         for (at, element) in elements.iter().enumerate() {
             match element {
@@ -163,7 +169,7 @@ impl Scope {
                 Element::Interpolation(part) => out.push_str(&text(&self.value(&part.expr, locals)?)?),
                 Element::Directive(directive) => match directive.as_ref() {
                     Directive::If(part) => {
-                        if truth(&self.value(&part.cond_expr, locals)?)? {
+                        if to_bool(&self.value(&part.cond_expr, locals)?)? {
                             let end = if part.false_template.is_some() { part.else_strip } else { part.endif_strip };
                             self.fill(out, &part.true_template, locals, (part.if_strip, end))?;
                         } else if let Some(template) = &part.false_template {
@@ -185,12 +191,12 @@ impl Scope {
         Ok(())
     }
 
-    fn traversal(&self, traversal: &Traversal, locals: &Locals) -> Answer {
+    fn traversal(&self, traversal: &Traversal, locals: &LocalBindings) -> EvalResult {
         let start = self.value(&traversal.expr, locals)?;
         self.follow(start, &traversal.operators, locals)
     }
 
-    fn follow(&self, value: Value, operators: &[TraversalOperator], locals: &Locals) -> Answer {
+    fn follow(&self, value: Value, operators: &[TraversalOperator], locals: &LocalBindings) -> EvalResult {
         let Some((operator, rest)) = operators.split_first() else { return Ok(value) };
         match operator {
             TraversalOperator::AttrSplat | TraversalOperator::FullSplat => {
@@ -200,7 +206,7 @@ impl Scope {
                     one => vec![one],
                 };
                 let each = all.into_iter().map(|item| self.follow(item, rest, locals));
-                Ok(Value::Array(each.collect::<Answer<_>>()?))
+                Ok(Value::Array(each.collect::<EvalResult<_>>()?))
             }
             TraversalOperator::GetAttr(name) => self.follow(index(&value, &Value::from(name.as_str()))?, rest, locals),
             TraversalOperator::Index(key) => {
@@ -211,7 +217,7 @@ impl Scope {
         }
     }
 
-    fn call(&self, call: &FuncCall, locals: &Locals) -> Answer {
+    fn call(&self, call: &FuncCall, locals: &LocalBindings) -> EvalResult {
         let name = call.name.name.as_str();
         if call.name.is_namespaced() {
             return Err(format!("functions with a namespace ({}) are not supported", call.name));
@@ -232,7 +238,7 @@ impl Scope {
             return Ok(Value::Bool(works));
         }
         let mut arguments =
-            call.args.iter().map(|argument| self.value(argument, locals)).collect::<Answer<Vec<_>>>()?;
+            call.args.iter().map(|argument| self.value(argument, locals)).collect::<EvalResult<Vec<_>>>()?;
         if call.expand_final {
             match arguments.pop() {
                 Some(Value::Array(items)) => arguments.extend(items),
@@ -247,9 +253,9 @@ impl Scope {
             return Err(format!("{name} takes {} arguments, but got {given}", function.params.len()));
         }
         let rest = arguments.split_off(function.params.len());
-        let mut inside: Locals = function.params.iter().cloned().zip(arguments).collect();
+        let mut inside: LocalBindings = function.params.iter().cloned().zip(arguments).collect();
         inside.extend(function.variadic.clone().map(|name| (name, Value::Array(rest))));
-        if self.depth.get() >= DEEPEST {
+        if self.depth.get() >= MAX_CALL_DEPTH {
             return Err(format!("{name} calls itself endlessly"));
         }
         self.depth.set(self.depth.get() + 1);
@@ -259,12 +265,12 @@ impl Scope {
         value.map_err(|error| if error.starts_with(name) { error } else { format!("{name}: {error}") })
     }
 
-    fn operation(&self, operation: &Operation, locals: &Locals) -> Answer {
+    fn operation(&self, operation: &Operation, locals: &LocalBindings) -> EvalResult {
         let BinaryOp { lhs_expr, operator, rhs_expr } = match operation {
             Operation::Unary(unary) => {
                 let value = self.value(&unary.expr, locals)?;
                 return Ok(match unary.operator {
-                    UnaryOperator::Not => Value::Bool(!truth(&value)?),
+                    UnaryOperator::Not => Value::Bool(!to_bool(&value)?),
                     UnaryOperator::Neg => functions::number(-functions::float(&value)?),
                 });
             }
@@ -277,8 +283,8 @@ impl Scope {
         Ok(match operator {
             BinaryOperator::Eq => Value::Bool(functions::equal(&left, &right)),
             BinaryOperator::NotEq => Value::Bool(!functions::equal(&left, &right)),
-            BinaryOperator::And => Value::Bool(truth(&left)? && truth(&right)?),
-            BinaryOperator::Or => Value::Bool(truth(&left)? || truth(&right)?),
+            BinaryOperator::And => Value::Bool(to_bool(&left)? && to_bool(&right)?),
+            BinaryOperator::Or => Value::Bool(to_bool(&left)? || to_bool(&right)?),
             BinaryOperator::LessEq => numbers().map(|(a, b)| Value::Bool(a <= b))?,
             BinaryOperator::GreaterEq => numbers().map(|(a, b)| Value::Bool(a >= b))?,
             BinaryOperator::Less => numbers().map(|(a, b)| Value::Bool(a < b))?,
@@ -296,7 +302,7 @@ impl Scope {
         })
     }
 
-    fn each(&self, each: &ForExpr, locals: &Locals) -> Answer {
+    fn each(&self, each: &ForExpr, locals: &LocalBindings) -> EvalResult {
         let collection = self.value(&each.collection_expr, locals)?;
         let (mut list, mut map) = (Vec::new(), Map::new());
         for (key, value) in items(&collection)? {
@@ -304,7 +310,7 @@ impl Scope {
             locals.extend(each.key_var.as_ref().map(|name| (name.to_string(), key)));
             locals.insert(each.value_var.to_string(), value);
             if let Some(condition) = &each.cond_expr
-                && !truth(&self.value(condition, &locals)?)?
+                && !to_bool(&self.value(condition, &locals)?)?
             {
                 continue;
             }
@@ -341,49 +347,49 @@ fn strip(element: &Element) -> Strip {
 }
 
 /// Returns the keys and values of a list or an object.
-pub fn items(collection: &Value) -> Answer<Vec<(Value, Value)>> {
+pub fn items(collection: &Value) -> EvalResult<Vec<(Value, Value)>> {
     match collection {
         Value::Array(items) => Ok(items.iter().enumerate().map(|(at, item)| (Value::from(at), item.clone())).collect()),
         Value::Object(map) => Ok(map.iter().map(|(key, value)| (Value::from(key.as_str()), value.clone())).collect()),
-        other => Err(format!("{} is neither a list nor an object", shown(other))),
+        other => Err(format!("{} is neither a list nor an object", describe_value(other))),
     }
 }
 
 /// Returns an item by its key or index.
-pub fn index(value: &Value, key: &Value) -> Answer {
+pub fn index(value: &Value, key: &Value) -> EvalResult {
     let found = match value {
         Value::Array(items) => {
             let at = functions::float(key)?;
             if at.fract() == 0.0 && at >= 0.0 { items.get(at as usize) } else { None }
         }
         Value::Object(map) => map.get(&text(key)?),
-        other => return Err(format!("{} has no elements", shown(other))),
+        other => return Err(format!("{} has no elements", describe_value(other))),
     };
-    found.cloned().ok_or_else(|| format!("{} has no element {}", shown(value), shown(key)))
+    found.cloned().ok_or_else(|| format!("{} has no element {}", describe_value(value), describe_value(key)))
 }
 
 /// Converts a value to a string.
-pub fn text(value: &Value) -> Answer<String> {
+pub fn text(value: &Value) -> EvalResult<String> {
     match value {
         Value::String(text) => Ok(text.clone()),
         Value::Number(number) => Ok(number.to_string()),
         Value::Bool(value) => Ok(value.to_string()),
-        other => Err(format!("{} is not a string", shown(other))),
+        other => Err(format!("{} is not a string", describe_value(other))),
     }
 }
 
 /// Converts a value to a boolean.
-pub fn truth(value: &Value) -> Answer<bool> {
+pub fn to_bool(value: &Value) -> EvalResult<bool> {
     match value {
         Value::Bool(value) => Ok(*value),
         Value::String(text) if text == "true" => Ok(true),
         Value::String(text) if text == "false" => Ok(false),
-        other => Err(format!("{} is neither true nor false", shown(other))),
+        other => Err(format!("{} is neither true nor false", describe_value(other))),
     }
 }
 
 /// Formats a value for a message, truncated if it is long.
-pub fn shown(value: &Value) -> String {
+pub fn describe_value(value: &Value) -> String {
     let whole = value.to_string();
     match whole.char_indices().nth(60) {
         Some((end, _)) => format!("{}…", &whole[..end]),

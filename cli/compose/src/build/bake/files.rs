@@ -12,13 +12,13 @@ use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
 use super::{
-    read::{Definitions, Written},
-    target::Target,
+    read::{BakeDefinitions, RawDefinitions},
+    target::BakeTarget,
 };
 use crate::compose::{args::ProjectArgs, project::load_project};
 
 /// The default file names. All files that exist are read, in this order.
-const USUAL: [&str; 8] = [
+const DEFAULT_BAKE_FILES: [&str; 8] = [
     "compose.yaml",
     "compose.yml",
     "docker-compose.yml",
@@ -33,17 +33,17 @@ const USUAL: [&str; 8] = [
 ///
 /// # Errors
 /// Returns an error if a file does not exist or is invalid.
-pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Definitions, Failure> {
-    let usual = || USUAL.iter().map(PathBuf::from).filter(|path| path.is_file()).collect::<Vec<_>>();
+pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<BakeDefinitions, Failure> {
+    let usual = || DEFAULT_BAKE_FILES.iter().map(PathBuf::from).filter(|path| path.is_file()).collect::<Vec<_>>();
     let files = if named.is_empty() { usual() } else { named.to_vec() };
     if files.is_empty() {
         return Err(Failure::usage("no bake file found in this directory")
-            .hint(format!("use -f FILE, or one of the default names: {}", USUAL.join(", "))));
+            .hint(format!("use -f FILE, or one of the default names: {}", DEFAULT_BAKE_FILES.join(", "))));
     }
     let (mut texts, mut compose) = (Vec::new(), Vec::new());
     for path in files {
         match kind(&path)? {
-            Kind::Compose => compose.push(path),
+            BakeFileFormat::Compose => compose.push(path),
             text => texts.push((path, text)),
         }
     }
@@ -54,36 +54,36 @@ pub fn load(cx: &Context, named: &[PathBuf], variables: &[String]) -> Result<Def
     }
     std::thread::scope(|scope| {
         let work = || evaluate(&texts, ready, variables);
-        let thread = std::thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work)?;
+        let thread = std::thread::Builder::new().stack_size(EVAL_STACK_BYTES).spawn_scoped(scope, work)?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
 /// Stack size for the evaluation, which recurses as deep as expressions are nested and variables refer to each other.
-const STACK: usize = 512 << 20;
+const EVAL_STACK_BYTES: usize = 512 << 20;
 
 /// Maximum nesting depth of brackets in a file.
-const DEEPEST: usize = 1000;
+const MAX_BRACKET_DEPTH: usize = 1000;
 
 fn evaluate(
-    texts: &[(PathBuf, Kind)],
-    ready: Option<IndexMap<String, Target>>,
+    texts: &[(PathBuf, BakeFileFormat)],
+    ready: Option<IndexMap<String, BakeTarget>>,
     variables: &[String],
-) -> Result<Definitions, Failure> {
-    let mut written = Written::default();
+) -> Result<BakeDefinitions, Failure> {
+    let mut written = RawDefinitions::default();
     for (path, kind) in texts {
         match kind {
-            Kind::Compose => {}
-            Kind::Hcl(text) if depth(text) > DEEPEST => {
-                let message = format!("{}: brackets are nested more than {DEEPEST} deep", path.display());
+            BakeFileFormat::Compose => {}
+            BakeFileFormat::Hcl(text) if depth(text) > MAX_BRACKET_DEPTH => {
+                let message = format!("{}: brackets are nested more than {MAX_BRACKET_DEPTH} deep", path.display());
                 return Err(Failure::new(message));
             }
-            Kind::Hcl(text) => written.hcl(path, text)?,
-            Kind::Json(text) => written.json(path, text)?,
+            BakeFileFormat::Hcl(text) => written.hcl(path, text)?,
+            BakeFileFormat::Json(text) => written.json(path, text)?,
         }
     }
     if let Some(ready) = ready {
-        written.ready(ready);
+        written.add_evaluated_targets(ready);
     }
     let mut given = BTreeMap::new();
     for entry in variables {
@@ -112,25 +112,25 @@ fn depth(text: &str) -> usize {
     most
 }
 
-enum Kind {
+enum BakeFileFormat {
     Compose,
     Hcl(String),
     Json(String),
 }
 
-fn kind(path: &Path) -> Result<Kind, Failure> {
+fn kind(path: &Path) -> Result<BakeFileFormat, Failure> {
     let ending = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
     if ["yaml", "yml"].contains(&ending.as_str()) {
-        return Ok(Kind::Compose);
+        return Ok(BakeFileFormat::Compose);
     }
     let text = hoist_toolbox::text_file::read(path)?;
     // Without a known extension, guess the format from the contents.
     let json = ending == "json" || (ending != "hcl" && text.trim_start().starts_with('{'));
-    Ok(if json { Kind::Json(text) } else { Kind::Hcl(text) })
+    Ok(if json { BakeFileFormat::Json(text) } else { BakeFileFormat::Hcl(text) })
 }
 
 /// Converts the services with a `build` section to targets.
-pub(super) fn targets(project: &Project) -> Result<IndexMap<String, Target>, Failure> {
+pub(super) fn targets(project: &Project) -> Result<IndexMap<String, BakeTarget>, Failure> {
     let mut found = IndexMap::new();
     for service in project.services.values() {
         if let Some(build) = &service.build {
@@ -145,8 +145,8 @@ pub(super) fn targets(project: &Project) -> Result<IndexMap<String, Target>, Fai
     Ok(found)
 }
 
-fn target(project: &Project, service: &Service, build: &Build) -> Result<Target, Failure> {
-    let mut target = Target::default();
+fn target(project: &Project, service: &Service, build: &Build) -> Result<BakeTarget, Failure> {
+    let mut target = BakeTarget::default();
     let mut set = |name: &str, value: Value| match &value {
         Value::Array(items) if items.is_empty() => Ok(()),
         Value::Object(map) if map.is_empty() => Ok(()),
@@ -230,7 +230,7 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<Target,
                 Value::String(_)
                     if matches!(
                         super::target::attribute(name)?.1,
-                        super::target::Kind::List | super::target::Kind::Growing
+                        super::target::AttributeKind::List | super::target::AttributeKind::Growing
                     ) =>
                 {
                     json!([value])

@@ -5,7 +5,7 @@ use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 use sha2::Digest as _;
 
-use super::eval::{Answer, index, items, shown, text, truth};
+use super::eval::{EvalResult, describe_value, index, items, text, to_bool};
 
 /// Converts a number to JSON, as an integer if possible.
 pub fn number(value: f64) -> Value {
@@ -14,13 +14,13 @@ pub fn number(value: f64) -> Value {
 }
 
 /// Converts a value to a number.
-pub fn float(value: &Value) -> Answer<f64> {
+pub fn float(value: &Value) -> EvalResult<f64> {
     let parsed = match value {
         Value::Number(number) => number.as_f64(),
         Value::String(text) => text.parse().ok(),
         _ => None,
     };
-    parsed.ok_or_else(|| format!("{} is not a number", shown(value)))
+    parsed.ok_or_else(|| format!("{} is not a number", describe_value(value)))
 }
 
 /// Compares two values; numbers are compared by value, not by representation.
@@ -35,25 +35,25 @@ pub fn equal(left: &Value, right: &Value) -> bool {
     }
 }
 
-fn list(value: &Value) -> Answer<&Vec<Value>> {
-    value.as_array().ok_or_else(|| format!("{} is not a list", shown(value)))
+fn list(value: &Value) -> EvalResult<&Vec<Value>> {
+    value.as_array().ok_or_else(|| format!("{} is not a list", describe_value(value)))
 }
 
-fn object(value: &Value) -> Answer<&Map<String, Value>> {
-    value.as_object().ok_or_else(|| format!("{} is not an object", shown(value)))
+fn object(value: &Value) -> EvalResult<&Map<String, Value>> {
+    value.as_object().ok_or_else(|| format!("{} is not an object", describe_value(value)))
 }
 
-fn texts(values: &[Value]) -> Answer<Vec<String>> {
+fn texts(values: &[Value]) -> EvalResult<Vec<String>> {
     values.iter().map(text).collect()
 }
 
 /// Converts a value to an integer.
-fn whole(value: &Value) -> Answer<i64> {
+fn whole(value: &Value) -> EvalResult<i64> {
     let number = float(value)?;
     if number.fract() == 0.0 { Ok(number as i64) } else { Err(format!("{number} is not an integer")) }
 }
 
-fn regex(pattern: &str) -> Answer<regex::Regex> {
+fn regex(pattern: &str) -> EvalResult<regex::Regex> {
     regex::Regex::new(pattern).map_err(|error| format!("invalid pattern {pattern:?}: {error}"))
 }
 
@@ -71,7 +71,7 @@ fn unique(values: impl IntoIterator<Item = Value>) -> Vec<Value> {
 ///
 /// # Errors
 /// Returns an error if the function does not exist or the arguments are invalid.
-pub fn call(name: &str, arguments: &[Value]) -> Answer {
+pub fn call(name: &str, arguments: &[Value]) -> EvalResult {
     let count = |least: usize, most: usize| {
         let given = arguments.len();
         let wanted = match (least, most) {
@@ -110,7 +110,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "signum" => number(math1()?.partial_cmp(&0.0).map_or(0.0, |order| f64::from(order as i8))),
         "max" | "min" => {
             count(1, usize::MAX)?;
-            let mut values = arguments.iter().map(float).collect::<Answer<Vec<_>>>()?;
+            let mut values = arguments.iter().map(float).collect::<EvalResult<Vec<_>>>()?;
             values.sort_by(f64::total_cmp);
             number(if name == "max" { values[values.len() - 1] } else { values[0] })
         }
@@ -124,9 +124,9 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             json!(i64::from_str_radix(&digits, base).map_err(|_| format!("{digits:?} is not a number in base {base}"))?)
         }
         // Booleans.
-        "not" => exactly(1).and_then(|()| truth(at(0)).map(|value| Value::Bool(!value)))?,
-        "and" => exactly(2).and_then(|()| Ok(Value::Bool(truth(at(0))? && truth(at(1))?)))?,
-        "or" => exactly(2).and_then(|()| Ok(Value::Bool(truth(at(0))? || truth(at(1))?)))?,
+        "not" => exactly(1).and_then(|()| to_bool(at(0)).map(|value| Value::Bool(!value)))?,
+        "and" => exactly(2).and_then(|()| Ok(Value::Bool(to_bool(at(0))? && to_bool(at(1))?)))?,
+        "or" => exactly(2).and_then(|()| Ok(Value::Bool(to_bool(at(0))? || to_bool(at(1))?)))?,
         "equal" => exactly(2).map(|()| Value::Bool(equal(at(0), at(1))))?,
         "notequal" => exactly(2).map(|()| Value::Bool(!equal(at(0), at(1))))?,
         "greaterthan" => math().map(|(a, b)| Value::Bool(a > b))?,
@@ -219,10 +219,10 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
                 one => Ok(one.clone()),
             };
             let line = |at: usize| {
-                let picked = arguments[1..].iter().map(|value| pick(value, at)).collect::<Answer<Vec<_>>>()?;
+                let picked = arguments[1..].iter().map(|value| pick(value, at)).collect::<EvalResult<Vec<_>>>()?;
                 formatted(&pattern, &picked).map(Value::from)
             };
-            Value::Array((0..length).map(line).collect::<Answer<_>>()?)
+            Value::Array((0..length).map(line).collect::<EvalResult<_>>()?)
         }
         // Lists and objects.
         "length" => exactly(1).and_then(|()| match at(0) {
@@ -230,7 +230,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             other => items(other).map(|items| items.len().into()),
         })?,
         "concat" => {
-            let all = arguments.iter().map(list).collect::<Answer<Vec<_>>>()?;
+            let all = arguments.iter().map(list).collect::<EvalResult<Vec<_>>>()?;
             all.into_iter().flatten().cloned().collect::<Vec<_>>().into()
         }
         "contains" => exactly(2).and_then(|()| Ok(list(at(0))?.iter().any(|item| equal(item, at(1))).into()))?,
@@ -268,7 +268,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "indexof" => {
             exactly(2)?;
             let found = list(at(0))?.iter().position(|item| equal(item, at(1)));
-            found.ok_or_else(|| format!("{} is not in the list", shown(at(1))))?.into()
+            found.ok_or_else(|| format!("{} is not in the list", describe_value(at(1))))?.into()
         }
         "hasindex" => exactly(2).map(|()| index(at(0), at(1)).is_ok().into())?,
         "flatten" => {
@@ -290,7 +290,9 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         "lookup" => {
             count(2, 3)?;
             let found = object(at(0))?.get(&text(at(1))?).cloned();
-            found.or(arguments.get(2).cloned()).ok_or_else(|| format!("the object has no key {}", shown(at(1))))?
+            found
+                .or(arguments.get(2).cloned())
+                .ok_or_else(|| format!("the object has no key {}", describe_value(at(1))))?
         }
         "merge" => {
             let mut all = Map::new();
@@ -309,7 +311,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         }
         "range" => {
             count(1, 3)?;
-            let numbers = arguments.iter().map(float).collect::<Answer<Vec<_>>>()?;
+            let numbers = arguments.iter().map(float).collect::<EvalResult<Vec<_>>>()?;
             let (start, end, step) = match numbers.as_slice() {
                 [end] => (0.0, *end, if *end < 0.0 { -1.0 } else { 1.0 }),
                 [start, end] => (*start, *end, if end < start { -1.0 } else { 1.0 }),
@@ -340,7 +342,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
             all.into()
         }
         "setunion" => {
-            let all = arguments.iter().map(list).collect::<Answer<Vec<_>>>()?;
+            let all = arguments.iter().map(list).collect::<EvalResult<Vec<_>>>()?;
             unique(all.into_iter().flatten().cloned()).into()
         }
         "setintersection" | "setsubtract" => {
@@ -359,7 +361,7 @@ pub fn call(name: &str, arguments: &[Value]) -> Answer {
         }
         "urlencode" => {
             let text = one()?;
-            hoist_toolbox::percent(&text, b"-._~ ").replace(' ', "+").into()
+            hoist_toolbox::percent_encode(&text, b"-._~ ").replace(' ', "+").into()
         }
         "sha256" => hex(&sha2::Sha256::digest(one()?)),
         "sha512" => hex(&sha2::Sha512::digest(one()?)),
@@ -389,7 +391,7 @@ fn captured(pattern: &regex::Regex, found: &regex::Captures<'_>) -> Value {
 }
 
 /// Formats like `printf`, with HCL's verbs `%s`, `%v`, `%d`, `%q`, `%t`, `%x` and `%f`, and width, zeros and precision.
-fn formatted(pattern: &str, arguments: &[Value]) -> Answer<String> {
+fn formatted(pattern: &str, arguments: &[Value]) -> EvalResult<String> {
     let (mut out, mut arguments) = (String::new(), arguments.iter());
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
@@ -424,7 +426,7 @@ fn formatted(pattern: &str, arguments: &[Value]) -> Answer<String> {
             'q' => Value::String(text(value)?).to_string(),
             'd' => whole(value)?.to_string(),
             'x' => format!("{:x}", whole(value)?),
-            't' => truth(value)?.to_string(),
+            't' => to_bool(value)?.to_string(),
             'f' => format!("{:.*}", precision.unwrap_or(6), float(value)?),
             other => return Err(format!("%{other} is not supported")),
         };

@@ -8,8 +8,8 @@ use hoist_build::BuildResult;
 use hoist_cli_base::failure::Failure;
 
 use super::{
-    super::{Job, options},
-    target::Target,
+    super::{BuildJob, options},
+    target::BakeTarget,
 };
 
 /// Returns the build that `hoist build` would run for a target.
@@ -18,11 +18,11 @@ use super::{
 /// Returns an error if the target has a value that `hoist build` rejects.
 pub fn job(
     name: &str,
-    target: &Target,
+    target: &BakeTarget,
     built: &BTreeMap<String, BuildResult>,
     flags: &BakeArgs,
     wanted: bool,
-) -> Result<Job, Failure> {
+) -> Result<BuildJob, Failure> {
     let context = target.text("context").unwrap_or_else(|| ".".into());
     let context = context
         .strip_prefix("cwd://")
@@ -119,7 +119,7 @@ pub fn job(
     let mut job = options::job(args)?;
     job.inline = target.text("dockerfile-inline");
     job.file = target.text("dockerfile").map(|file| match &job.source {
-        super::super::Source::Directory(dir) => dir.join(file).to_string_lossy().into_owned(),
+        super::super::ContextLocation::Directory(dir) => dir.join(file).to_string_lossy().into_owned(),
         _ => file,
     });
     Ok(job)

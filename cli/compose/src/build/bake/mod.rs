@@ -14,18 +14,18 @@ mod target;
 
 use std::path::PathBuf;
 
-use hoist_args::build::{BakeArgs, BakeList, Progress};
-use hoist_cli_base::{Context, Exit, Outcome, client::path_segment, failure::Failure};
+use hoist_args::build::{BakeArgs, BakeList, BuildProgressMode};
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
 use hoist_compose::model::Project;
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
-use super::{How, Part, several};
+use super::{MultiBuildOptions, ScheduledBuild, build_all};
 use crate::build::builders;
 
 /// `hoist bake`
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
+pub async fn run(cx: &Context, args: BakeArgs) -> CommandResult {
     builders::check(&args.builder)?;
     let check = match args.call.as_str() {
         "build" => args.check,
@@ -43,8 +43,9 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
         Some(BakeList::Variables) => return list_variables(cx, &definitions),
         None => {}
     }
-    let mut overrides = args.set.iter().map(|entry| plan::Override::parse(entry)).collect::<Result<Vec<_>, _>>()?;
-    let mut add = |key: &str, value: &str| overrides.push(plan::Override::all(key, value));
+    let mut overrides =
+        args.set.iter().map(|entry| plan::TargetOverride::parse(entry)).collect::<Result<Vec<_>, _>>()?;
+    let mut add = |key: &str, value: &str| overrides.push(plan::TargetOverride::all(key, value));
     if args.no_cache {
         add("no-cache", "true");
     }
@@ -56,18 +57,22 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
             add("attest+", &format!("type={key},{value}"));
         }
     }
-    let plan = plan::Plan::new(&definitions, &args.targets, &overrides)?;
+    let plan = plan::BakePlan::new(&definitions, &args.targets, &overrides)?;
     if args.print {
-        cx.printer.line(json::to_string_pretty(&plan.shown())?)?;
+        cx.printer.line(json::to_string_pretty(&plan.to_bake_json())?)?;
         return Ok(Exit::OK);
     }
-    let progress = if args.quiet { Progress::Quiet } else { args.progress };
-    let parts: Vec<Part> =
-        plan.order.iter().map(|name| Part { name: name.clone(), needs: plan.targets[name].bases() }).collect();
-    let done = several(cx, ("Target", &parts), How { progress, check, at_once: usize::MAX }, |name, built| {
-        job::job(name, &plan.targets[name], built, &args, plan.wanted.contains(name))
-    })
-    .await?;
+    let progress = if args.quiet { BuildProgressMode::Quiet } else { args.progress };
+    let parts: Vec<ScheduledBuild> = plan
+        .order
+        .iter()
+        .map(|name| ScheduledBuild { name: name.clone(), needs: plan.targets[name].bases() })
+        .collect();
+    let done =
+        build_all(cx, ("Target", &parts), MultiBuildOptions { progress, check, at_once: usize::MAX }, |name, built| {
+            job::job(name, &plan.targets[name], built, &args, plan.wanted.contains(name))
+        })
+        .await?;
     let mut metadata = Map::new();
     let mut extra = Vec::new();
     for (name, result) in &done.results {
@@ -91,12 +96,12 @@ pub async fn run(cx: &Context, args: BakeArgs) -> Outcome {
 ///
 /// # Errors
 /// Returns an error if a service's build cannot be expressed in such a file.
-pub fn file_of(project: &Project, services: &[String]) -> Result<String, Failure> {
-    let mut written = read::Written::default();
-    written.ready(files::targets(project)?);
+pub fn bake_file_for(project: &Project, services: &[String]) -> Result<String, Failure> {
+    let mut written = read::RawDefinitions::default();
+    written.add_evaluated_targets(files::targets(project)?);
     let definitions = written.evaluate(&|_| None)?;
     let targets: Vec<String> = services.iter().map(|service| service.replace('.', "_")).collect();
-    Ok(json::to_string_pretty(&plan::Plan::new(&definitions, &targets, &[])?.shown())?)
+    Ok(json::to_string_pretty(&plan::BakePlan::new(&definitions, &targets, &[])?.to_bake_json())?)
 }
 
 fn write(path: &PathBuf, value: &Value) -> Result<(), Failure> {
@@ -104,7 +109,7 @@ fn write(path: &PathBuf, value: &Value) -> Result<(), Failure> {
     Ok(())
 }
 
-fn list_targets(cx: &Context, definitions: &read::Definitions) -> Outcome {
+fn list_targets(cx: &Context, definitions: &read::BakeDefinitions) -> CommandResult {
     for (name, members) in &definitions.groups {
         cx.printer.line(format!("{name}\tgroup: {}", members.join(", ")))?;
     }
@@ -115,7 +120,7 @@ fn list_targets(cx: &Context, definitions: &read::Definitions) -> Outcome {
     Ok(Exit::OK)
 }
 
-fn list_variables(cx: &Context, definitions: &read::Definitions) -> Outcome {
+fn list_variables(cx: &Context, definitions: &read::BakeDefinitions) -> CommandResult {
     for (name, value) in &definitions.variables {
         cx.printer.line(format!("{name}\t{value}"))?;
     }

@@ -9,13 +9,13 @@ use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
 use super::{
-    read::Definitions,
-    target::{Kind, Target, attribute},
+    read::BakeDefinitions,
+    target::{AttributeKind, BakeTarget, attribute},
 };
 
 /// `--set TARGET.KEY=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Override {
+pub struct TargetOverride {
     /// A target's name, or a pattern.
     pattern: String,
     key: String,
@@ -26,7 +26,7 @@ pub struct Override {
     append: bool,
 }
 
-impl Override {
+impl TargetOverride {
     /// Parses the value of a `--set` flag.
     ///
     /// # Errors
@@ -47,11 +47,11 @@ impl Override {
         };
         let (key, kind) = match key {
             // What to do with the result.
-            "push" | "load" => (key, Kind::Flag),
+            "push" | "load" => (key, AttributeKind::Flag),
             other => attribute(other)?,
         };
-        if sub.is_some() != (kind == Kind::Map) {
-            return Err(wrong().hint(if kind == Kind::Map {
+        if sub.is_some() != (kind == AttributeKind::Map) {
+            return Err(wrong().hint(if kind == AttributeKind::Map {
                 format!("{key} needs a name: {key}.NAME")
             } else {
                 format!("{key} does not take a name")
@@ -75,9 +75,9 @@ impl Override {
 
 /// The targets to build.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct BakePlan {
     /// The targets by name, with inheritance resolved.
-    pub targets: IndexMap<String, Target>,
+    pub targets: IndexMap<String, BakeTarget>,
     /// The requested targets. Others are only built as bases for these.
     pub wanted: BTreeSet<String>,
     /// The build order: each target comes after those that it builds on.
@@ -87,12 +87,12 @@ pub struct Plan {
     groups: IndexMap<String, Vec<String>>,
 }
 
-impl Plan {
+impl BakePlan {
     /// Creates a plan for the requested targets and groups.
     ///
     /// # Errors
     /// Returns an error for unknown names and for cycles.
-    pub fn new(definitions: &Definitions, names: &[String], overrides: &[Override]) -> Result<Self, Failure> {
+    pub fn new(definitions: &BakeDefinitions, names: &[String], overrides: &[TargetOverride]) -> Result<Self, Failure> {
         let asked: Vec<String> = if names.is_empty() { vec!["default".into()] } else { names.to_vec() };
         let mut plan = Self::default();
         let mut listed = Vec::new();
@@ -131,7 +131,7 @@ impl Plan {
     }
 
     /// Returns the plan as `--print` shows it: an equivalent file without inheritance, variables and matrices.
-    pub fn shown(&self) -> Value {
+    pub fn to_bake_json(&self) -> Value {
         let groups: Map<String, Value> =
             self.groups.iter().map(|(name, members)| (name.clone(), json!({ "targets": members }))).collect();
         let mut targets = Map::new();
@@ -156,7 +156,7 @@ impl Plan {
     }
 }
 
-fn unknown(definitions: &Definitions, name: &str) -> Failure {
+fn unknown(definitions: &BakeDefinitions, name: &str) -> Failure {
     let names = definitions.groups.keys().chain(definitions.targets.keys()).map(String::as_str);
     let near = suggest::nearest(name, names.clone());
     let hint = match near.first() {
@@ -199,7 +199,7 @@ fn follow(
 }
 
 /// Adds the targets of a group, or a single target.
-fn members(definitions: &Definitions, name: &str, out: &mut Vec<String>) -> Result<(), Failure> {
+fn members(definitions: &BakeDefinitions, name: &str, out: &mut Vec<String>) -> Result<(), Failure> {
     let mut known: HashSet<String> = out.iter().cloned().collect();
     let mut done = HashSet::new();
     // The groups on the current path, each with its remaining members.
@@ -234,7 +234,11 @@ fn members(definitions: &Definitions, name: &str, out: &mut Vec<String>) -> Resu
 }
 
 /// Merges a target with everything that it inherits. `wholes` caches targets that were already resolved.
-fn whole(definitions: &Definitions, name: &str, wholes: &mut HashMap<String, Target>) -> Result<Target, Failure> {
+fn whole(
+    definitions: &BakeDefinitions,
+    name: &str,
+    wholes: &mut HashMap<String, BakeTarget>,
+) -> Result<BakeTarget, Failure> {
     let own = |name: &str| definitions.targets.get(name).ok_or_else(|| unknown(definitions, name));
     let circle = "targets inherit from each other in a cycle";
     let order = follow(name, circle, &mut |name| match wholes.contains_key(name) {
@@ -248,7 +252,7 @@ fn whole(definitions: &Definitions, name: &str, wholes: &mut HashMap<String, Tar
         let own = own(&name)?;
         let parents = own.list("inherits");
         let below = parents.iter().filter_map(|parent| wholes.get(parent));
-        let mut whole = below.fold(Target::default(), |below, parent| below.under(parent)).under(own);
+        let mut whole = below.fold(BakeTarget::default(), |below, parent| below.merged_with(parent)).merged_with(own);
         whole.attributes.shift_remove("inherits");
         if let (Some(own), None) = (own.attributes.get("description"), whole.attributes.get("description")) {
             whole.attributes.insert("description".into(), own.clone());
@@ -259,13 +263,13 @@ fn whole(definitions: &Definitions, name: &str, wholes: &mut HashMap<String, Tar
 }
 
 /// Applies the overrides from the command line.
-fn change(target: &mut Target, name: &str, overrides: &[Override]) -> Result<(), Failure> {
+fn change(target: &mut BakeTarget, name: &str, overrides: &[TargetOverride]) -> Result<(), Failure> {
     let mut replaced: BTreeSet<&str> = BTreeSet::new();
     for entry in overrides.iter().filter(|entry| entry.fits(name)) {
-        let Override { key, sub, value, append, .. } = entry;
+        let TargetOverride { key, sub, value, append, .. } = entry;
         if key == "push" || key == "load" {
             let output = if key == "push" { "type=registry" } else { "type=docker" };
-            if super::eval::truth(&Value::from(value.as_str())).map_err(Failure::usage)? {
+            if super::eval::to_bool(&Value::from(value.as_str())).map_err(Failure::usage)? {
                 target.attributes.insert("output".into(), json!([output]));
             }
             continue;
@@ -273,19 +277,19 @@ fn change(target: &mut Target, name: &str, overrides: &[Override]) -> Result<(),
         let (key, kind) = attribute(key)?;
         let new = Value::from(value.as_str());
         match kind {
-            Kind::Text => drop(target.attributes.insert(key.into(), new)),
-            Kind::Flag => {
-                let on =
-                    super::eval::truth(&new).map_err(|error| Failure::usage(format!("--set {name}.{key}: {error}")))?;
+            AttributeKind::Text => drop(target.attributes.insert(key.into(), new)),
+            AttributeKind::Flag => {
+                let on = super::eval::to_bool(&new)
+                    .map_err(|error| Failure::usage(format!("--set {name}.{key}: {error}")))?;
                 target.attributes.insert(key.into(), Value::Bool(on));
             }
-            Kind::Map => {
+            AttributeKind::Map => {
                 let map = target.attributes.entry(key.into()).or_insert_with(|| Value::Object(Map::new()));
                 if let (Value::Object(map), Some(sub)) = (map, sub) {
                     map.insert(sub.clone(), new);
                 }
             }
-            Kind::List | Kind::Growing => {
+            AttributeKind::List | AttributeKind::Growing => {
                 // The first value replaces those of the file unless it is to be appended.
                 let keep = *append || !replaced.insert(key);
                 let list = target.attributes.entry(key.into()).or_insert_with(|| Value::Array(Vec::new()));
@@ -309,8 +313,8 @@ fn change(target: &mut Target, name: &str, overrides: &[Override]) -> Result<(),
 mod tests {
     use super::*;
 
-    fn definitions() -> Definitions {
-        let mut written = super::super::read::Written::default();
+    fn definitions() -> BakeDefinitions {
+        let mut written = super::super::read::RawDefinitions::default();
         let source = r#"
             group "default" { targets = ["all"] }
             group "all" { targets = ["app", "docs"] }
@@ -340,14 +344,14 @@ mod tests {
         written.evaluate(&|_| None).unwrap()
     }
 
-    fn plan(names: &[&str], set: &[&str]) -> Result<Plan, String> {
+    fn plan(names: &[&str], set: &[&str]) -> Result<BakePlan, String> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
-        let set = set.iter().map(|entry| Override::parse(entry)).collect::<Result<Vec<_>, _>>();
-        set.and_then(|set| Plan::new(&definitions(), &names, &set)).map_err(|failure| failure.message)
+        let set = set.iter().map(|entry| TargetOverride::parse(entry)).collect::<Result<Vec<_>, _>>();
+        set.and_then(|set| BakePlan::new(&definitions(), &names, &set)).map_err(|failure| failure.message)
     }
 
     #[test]
-    fn what_is_inherited_is_laid_under() {
+    fn target_attributes_are_merged_over_inherited_ones() {
         let plan = plan(&[], &[]).unwrap();
         assert_eq!(plan.order, ["base", "app", "docs"]);
         assert_eq!(plan.wanted.iter().collect::<Vec<_>>(), ["app", "docs"]);
@@ -357,14 +361,14 @@ mod tests {
             (app.list("cache-from"), app.list("platforms")),
             (vec!["x".into(), "y".into()], vec!["linux/amd64".into()])
         );
-        let shown = plan.shown();
+        let shown = plan.to_bake_json();
         assert_eq!(shown["target"]["base"]["dockerfile"], "base.Dockerfile");
         assert_eq!(shown["target"]["docs"], json!({ "context": ".", "dockerfile": "Dockerfile", "tags": ["docs"] }));
         assert_eq!(shown["group"]["default"]["targets"], json!(["app", "docs"]));
     }
 
     #[test]
-    fn the_command_line_changes_targets() {
+    fn set_flags_override_target_attributes() {
         let set = [
             "*.args.A=9",
             "app.tags=a",
@@ -384,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn chains_and_ladders_may_be_long() {
+    fn long_inheritance_and_group_chains_are_resolved() {
         let mut source = String::from("target \"t0\" { args = { N = \"0\" } }\ngroup \"g0\" { targets = [\"t0\"] }\n");
         for at in 1..1000 {
             let before = at - 1;
@@ -393,16 +397,16 @@ mod tests {
                  group \"g{at}\" {{ targets = [\"g{before}\", \"g{before}\", \"t{at}\"] }}\n"
             ));
         }
-        let mut written = super::super::read::Written::default();
+        let mut written = super::super::read::RawDefinitions::default();
         written.hcl(std::path::Path::new("f"), &source).unwrap();
         let definitions = written.evaluate(&|_| None).unwrap();
-        let plan = Plan::new(&definitions, &["g999".into()], &[]).unwrap();
+        let plan = BakePlan::new(&definitions, &["g999".into()], &[]).unwrap();
         assert_eq!((plan.order.len(), plan.order[999].as_str()), (1000, "t999"));
         assert_eq!(plan.targets["t999"].pairs("args"), [("N".into(), Some("0".into()))]);
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn plan_errors_name_the_target_cycle_or_attribute() {
         let wrong = |names: &[&str], set: &[&str]| plan(names, set).unwrap_err();
         assert!(wrong(&["ap"], &[]).contains("no target or group \"ap\""));
         assert!(wrong(&["one"], &[]).contains("inherit from each other in a cycle: one → two → one"));

@@ -9,40 +9,40 @@ use indexmap::IndexMap;
 use serde_json::Value;
 
 use super::{
-    eval::{Function, Locals, Scope, Variable, items, shown, text, truth},
-    target::Target,
+    eval::{BakeFunction, BakeVariable, EvalScope, LocalBindings, describe_value, items, text, to_bool},
+    target::BakeTarget,
 };
 
 /// A block with its attributes and nested blocks.
 #[derive(Debug, Clone, Default)]
-pub struct Block {
+pub struct BakeBlock {
     attributes: IndexMap<String, Expression>,
-    inner: Vec<(String, Block)>,
+    inner: Vec<(String, BakeBlock)>,
 }
 
 /// The contents of the files before evaluation. Blocks in later files override earlier ones of the same name.
 #[derive(Debug, Default)]
-pub struct Written {
-    variables: IndexMap<String, Block>,
-    functions: IndexMap<String, Block>,
-    groups: IndexMap<String, Vec<Block>>,
-    targets: IndexMap<String, Vec<Block>>,
+pub struct RawDefinitions {
+    variables: IndexMap<String, BakeBlock>,
+    functions: IndexMap<String, BakeBlock>,
+    groups: IndexMap<String, Vec<BakeBlock>>,
+    targets: IndexMap<String, Vec<BakeBlock>>,
     /// Attributes outside blocks, which expressions can refer to.
     locals: IndexMap<String, Expression>,
     /// Targets that need no evaluation, from compose files, and their groups.
-    ready: IndexMap<String, Target>,
+    ready: IndexMap<String, BakeTarget>,
     ready_groups: IndexMap<String, Vec<String>>,
 }
 
 /// The evaluated contents of the files.
 #[derive(Debug, Default)]
-pub struct Definitions {
+pub struct BakeDefinitions {
     pub groups: IndexMap<String, Vec<String>>,
-    pub targets: IndexMap<String, Target>,
+    pub targets: IndexMap<String, BakeTarget>,
     pub variables: IndexMap<String, Value>,
 }
 
-impl Block {
+impl BakeBlock {
     fn of(body: Body) -> Self {
         let mut block = Self::default();
         for structure in body {
@@ -58,7 +58,7 @@ impl Block {
 
     /// Reads a block in JSON format, in which strings are templates.
     fn of_json(value: Value) -> Result<Self, String> {
-        let Value::Object(map) = value else { return Err(format!("{} is not an object", shown(&value))) };
+        let Value::Object(map) = value else { return Err(format!("{} is not an object", describe_value(&value))) };
         let attributes = map.into_iter().map(|(name, value)| (name, expression(value))).collect();
         Ok(Self { attributes, inner: Vec::new() })
     }
@@ -83,7 +83,7 @@ fn expression(value: Value) -> Expression {
     }
 }
 
-impl Written {
+impl RawDefinitions {
     /// Reads a file in HCL.
     ///
     /// # Errors
@@ -101,7 +101,7 @@ impl Written {
                     let [label] = block.labels.as_slice() else {
                         return Err(wrong(format!("a {kind} block needs exactly one name: {kind} \"name\" {{ … }}")));
                     };
-                    self.add(&kind, label.as_str(), Block::of(block.body)).map_err(wrong)?;
+                    self.add(&kind, label.as_str(), BakeBlock::of(block.body)).map_err(wrong)?;
                 }
             }
         }
@@ -124,7 +124,7 @@ impl Written {
                 return Err(wrong(format!("{kind} must be an object with a key for each name")));
             };
             for (name, value) in named {
-                let block = Block::of_json(value).map_err(|error| wrong(format!("{kind} {name:?}: {error}")))?;
+                let block = BakeBlock::of_json(value).map_err(|error| wrong(format!("{kind} {name:?}: {error}")))?;
                 self.add(&kind, &name, block).map_err(wrong)?;
             }
         }
@@ -132,18 +132,18 @@ impl Written {
     }
 
     /// Adds targets that need no evaluation.
-    pub fn ready(&mut self, targets: IndexMap<String, Target>) {
+    pub fn add_evaluated_targets(&mut self, targets: IndexMap<String, BakeTarget>) {
         self.ready_groups.insert("default".into(), targets.keys().cloned().collect());
         for (name, target) in targets {
             let whole = match self.ready.get(&name) {
-                Some(below) => below.under(&target),
+                Some(below) => below.merged_with(&target),
                 None => target,
             };
             self.ready.insert(name, whole);
         }
     }
 
-    fn add(&mut self, kind: &str, name: &str, block: Block) -> Result<(), String> {
+    fn add(&mut self, kind: &str, name: &str, block: BakeBlock) -> Result<(), String> {
         let good = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c));
         match kind {
             "variable" => drop(self.variables.insert(name.to_owned(), block)),
@@ -168,18 +168,18 @@ impl Written {
     ///
     /// # Errors
     /// Returns the first error, with the name of its block.
-    pub fn evaluate(self, environment: &dyn Fn(&str) -> Option<String>) -> Result<Definitions, Failure> {
+    pub fn evaluate(self, environment: &dyn Fn(&str) -> Option<String>) -> Result<BakeDefinitions, Failure> {
         let wrong = |place: String| move |what: String| Failure::new(format!("{place}: {what}"));
-        let mut scope = Scope::default();
+        let mut scope = EvalScope::default();
         let platform = hoist_build::Platform::host().to_string();
-        scope.variables.insert("BAKE_LOCAL_PLATFORM".into(), Variable::Known(platform.into()));
-        scope.variables.insert("BAKE_CMD_CONTEXT".into(), Variable::Known("cwd://".into()));
+        scope.variables.insert("BAKE_LOCAL_PLATFORM".into(), BakeVariable::Known(platform.into()));
+        scope.variables.insert("BAKE_CMD_CONTEXT".into(), BakeVariable::Known("cwd://".into()));
         for (name, expression) in &self.locals {
-            scope.variables.insert(name.clone(), Variable::Written(expression.clone()));
+            scope.variables.insert(name.clone(), BakeVariable::Written(expression.clone()));
         }
         for (name, block) in &self.variables {
             let default = block.attributes.get("default").cloned().unwrap_or(Expression::Null);
-            scope.variables.insert(name.clone(), Variable::Written(default));
+            scope.variables.insert(name.clone(), BakeVariable::Written(default));
         }
         for (name, block) in &self.functions {
             let function = function(block).map_err(wrong(format!("function {name:?}")))?;
@@ -193,12 +193,13 @@ impl Written {
             let value = typed(&default, value).map_err(wrong(format!("variable {name:?}")))?;
             given.push((name.clone(), value));
         }
-        let mut evaluated = Scope::new(scope.variables, scope.functions);
+        let mut evaluated = EvalScope::new(scope.variables, scope.functions);
         for (name, value) in given {
-            evaluated.variables.insert(name, Variable::Known(value));
+            evaluated.variables.insert(name, BakeVariable::Known(value));
         }
         let scope = evaluated;
-        let mut found = Definitions { targets: self.ready, groups: self.ready_groups, ..Definitions::default() };
+        let mut found =
+            BakeDefinitions { targets: self.ready, groups: self.ready_groups, ..BakeDefinitions::default() };
         for (name, block) in &self.variables {
             let value = scope.variable(name).map_err(wrong(format!("variable {name:?}")))?;
             check(&scope, block).map_err(wrong(format!("variable {name:?}")))?;
@@ -217,7 +218,7 @@ impl Written {
                     return Err(wrong(format!("group {name:?}"))(format!("unknown attribute {other:?} in a group")));
                 }
                 let Some(expression) = block.attributes.get("targets") else { continue };
-                let value = scope.value(expression, &Locals::new()).map_err(wrong(format!("group {name:?}")))?;
+                let value = scope.value(expression, &LocalBindings::new()).map_err(wrong(format!("group {name:?}")))?;
                 let listed = items(&value)
                     .and_then(|items| items.iter().map(|(_, item)| text(item)).collect::<Result<Vec<_>, _>>());
                 members.extend(listed.map_err(wrong(format!("group {name:?}")))?);
@@ -250,14 +251,15 @@ fn typed(default: &Value, value: String) -> Result<Value, String> {
 }
 
 /// Checks the `validation` blocks of a variable.
-fn check(scope: &Scope, block: &Block) -> Result<(), String> {
+fn check(scope: &EvalScope, block: &BakeBlock) -> Result<(), String> {
     for (kind, inner) in &block.inner {
         if kind != "validation" {
             return Err(format!("unknown block {kind:?} in a variable"));
         }
         let Some(condition) = inner.attributes.get("condition") else { continue };
-        if !truth(&scope.value(condition, &Locals::new())?)? {
-            let message = inner.attributes.get("error_message").map(|message| scope.value(message, &Locals::new()));
+        if !to_bool(&scope.value(condition, &LocalBindings::new())?)? {
+            let message =
+                inner.attributes.get("error_message").map(|message| scope.value(message, &LocalBindings::new()));
             return Err(match message {
                 Some(message) => text(&message?)?,
                 None => "the value does not meet the variable's validation condition".to_owned(),
@@ -267,7 +269,7 @@ fn check(scope: &Scope, block: &Block) -> Result<(), String> {
     Ok(())
 }
 
-fn function(block: &Block) -> Result<Function, String> {
+fn function(block: &BakeBlock) -> Result<BakeFunction, String> {
     let name = |expression: &Expression| match expression {
         Expression::Variable(name) => Ok(name.as_str().to_owned()),
         Expression::String(name) => Ok(name.clone()),
@@ -289,20 +291,20 @@ fn function(block: &Block) -> Result<Function, String> {
         },
         other => other,
     };
-    Ok(Function { params, variadic, result })
+    Ok(BakeFunction { params, variadic, result })
 }
 
 /// Creates the targets of a block: one, or one for each combination of its matrix.
-fn targets(scope: &Scope, name: &str, blocks: &[Block], found: &mut Definitions) -> Result<(), Failure> {
+fn targets(scope: &EvalScope, name: &str, blocks: &[BakeBlock], found: &mut BakeDefinitions) -> Result<(), Failure> {
     let (mut matrix, mut pattern) = (None, None);
     for block in blocks {
         matrix = block.attributes.get("matrix").or(matrix);
         pattern = block.attributes.get("name").or(pattern);
     }
     let combinations = match matrix {
-        None => vec![Locals::new()],
+        None => vec![LocalBindings::new()],
         Some(matrix) => {
-            combinations(&scope.value(matrix, &Locals::new()).map_err(Failure::new)?).map_err(Failure::new)?
+            combinations(&scope.value(matrix, &LocalBindings::new()).map_err(Failure::new)?).map_err(Failure::new)?
         }
     };
     if matrix.is_some() != pattern.is_some() {
@@ -319,9 +321,9 @@ fn targets(scope: &Scope, name: &str, blocks: &[Block], found: &mut Definitions)
             None => name.to_owned(),
             Some(pattern) => text(&scope.value(pattern, &locals).map_err(Failure::new)?).map_err(Failure::new)?,
         };
-        let mut target = Target::default();
+        let mut target = BakeTarget::default();
         for block in blocks {
-            let mut over = Target::default();
+            let mut over = BakeTarget::default();
             for (attribute, expression) in &block.attributes {
                 if ["matrix", "name"].contains(&attribute.as_str()) {
                     continue;
@@ -329,10 +331,10 @@ fn targets(scope: &Scope, name: &str, blocks: &[Block], found: &mut Definitions)
                 let value = scope.value(expression, &locals);
                 over.set(attribute, value.map_err(|error| Failure::new(format!("{attribute}: {error}")))?)?;
             }
-            target = target.under(&over);
+            target = target.merged_with(&over);
         }
         let whole = match found.targets.get(&own) {
-            Some(below) if pattern.is_none() => below.under(&target),
+            Some(below) if pattern.is_none() => below.merged_with(&target),
             Some(_) => return Err(Failure::new(format!("two targets of the matrix have the same name {own:?}"))),
             None => target,
         };
@@ -346,12 +348,12 @@ fn targets(scope: &Scope, name: &str, blocks: &[Block], found: &mut Definitions)
 }
 
 /// Returns all combinations of the values in a matrix.
-fn combinations(matrix: &Value) -> Result<Vec<Locals>, String> {
+fn combinations(matrix: &Value) -> Result<Vec<LocalBindings>, String> {
     let Value::Object(matrix) = matrix else { return Err("a matrix must be an object of lists".into()) };
-    let mut all = vec![Locals::new()];
+    let mut all = vec![LocalBindings::new()];
     for (name, values) in matrix {
         let Value::Array(values) = values else { return Err(format!("{name} in the matrix is not a list")) };
-        let with = |locals: &Locals| {
+        let with = |locals: &LocalBindings| {
             let add = |value: &Value| {
                 let mut locals = locals.clone();
                 locals.insert(name.clone(), value.clone());
@@ -371,15 +373,15 @@ fn combinations(matrix: &Value) -> Result<Vec<Locals>, String> {
 mod tests {
     use super::*;
 
-    fn read(source: &str, environment: &[(&str, &str)]) -> Result<Definitions, String> {
-        let mut written = Written::default();
+    fn read(source: &str, environment: &[(&str, &str)]) -> Result<BakeDefinitions, String> {
+        let mut written = RawDefinitions::default();
         written.hcl(Path::new("bake.hcl"), source).map_err(|failure| failure.message)?;
         let get = |name: &str| environment.iter().find(|(known, _)| *known == name).map(|(_, v)| (*v).to_owned());
         written.evaluate(&get).map_err(|failure| failure.message)
     }
 
     #[test]
-    fn variables_functions_and_matrices() {
+    fn variables_functions_and_matrices_are_evaluated() {
         let source = r#"
             variable "TAG" { default = "dev" }
             variable "RELEASE" { default = false }
@@ -420,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_say_where_they_are() {
+    fn bake_file_errors_include_their_location() {
         let wrong = |source: &str| read(source, &[("N", "many")]).unwrap_err();
         assert!(wrong("target \"a\" {").contains("bake.hcl"));
         assert!(
@@ -443,8 +445,8 @@ mod tests {
     }
 
     #[test]
-    fn json_says_the_same() {
-        let mut written = Written::default();
+    fn json_bake_files_are_evaluated_like_hcl() {
+        let mut written = RawDefinitions::default();
         let source = r#"{"variable":{"TAG":{"default":"x"}},"group":{"default":{"targets":["a"]}},
             "target":{"a":{"tags":["app:${TAG}"],"args":{"N":3,"P":"plain"},"no-cache":true}}}"#;
         written.json(Path::new("bake.json"), source).unwrap();

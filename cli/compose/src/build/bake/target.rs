@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// The type of an attribute, which determines how it is merged with an inherited value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum AttributeKind {
     Text,
     Flag,
     /// Replaces the inherited value.
@@ -19,39 +19,39 @@ pub enum Kind {
 }
 
 /// The known attributes.
-const ATTRIBUTES: [(&str, Kind); 28] = [
-    ("description", Kind::Text),
-    ("inherits", Kind::List),
-    ("context", Kind::Text),
-    ("contexts", Kind::Map),
-    ("dockerfile", Kind::Text),
-    ("dockerfile-inline", Kind::Text),
-    ("args", Kind::Map),
-    ("labels", Kind::Map),
-    ("annotations", Kind::Growing),
-    ("tags", Kind::List),
-    ("target", Kind::Text),
-    ("platforms", Kind::List),
-    ("cache-from", Kind::Growing),
-    ("cache-to", Kind::List),
-    ("output", Kind::List),
-    ("secret", Kind::Growing),
-    ("ssh", Kind::Growing),
-    ("attest", Kind::Growing),
-    ("entitlements", Kind::Growing),
-    ("no-cache", Kind::Flag),
-    ("no-cache-filter", Kind::List),
-    ("pull", Kind::Flag),
-    ("network", Kind::Text),
-    ("shm-size", Kind::Text),
-    ("ulimits", Kind::List),
-    ("extra-hosts", Kind::Map),
-    ("call", Kind::Text),
-    ("cgroup-parent", Kind::Text),
+const TARGET_ATTRIBUTES: [(&str, AttributeKind); 28] = [
+    ("description", AttributeKind::Text),
+    ("inherits", AttributeKind::List),
+    ("context", AttributeKind::Text),
+    ("contexts", AttributeKind::Map),
+    ("dockerfile", AttributeKind::Text),
+    ("dockerfile-inline", AttributeKind::Text),
+    ("args", AttributeKind::Map),
+    ("labels", AttributeKind::Map),
+    ("annotations", AttributeKind::Growing),
+    ("tags", AttributeKind::List),
+    ("target", AttributeKind::Text),
+    ("platforms", AttributeKind::List),
+    ("cache-from", AttributeKind::Growing),
+    ("cache-to", AttributeKind::List),
+    ("output", AttributeKind::List),
+    ("secret", AttributeKind::Growing),
+    ("ssh", AttributeKind::Growing),
+    ("attest", AttributeKind::Growing),
+    ("entitlements", AttributeKind::Growing),
+    ("no-cache", AttributeKind::Flag),
+    ("no-cache-filter", AttributeKind::List),
+    ("pull", AttributeKind::Flag),
+    ("network", AttributeKind::Text),
+    ("shm-size", AttributeKind::Text),
+    ("ulimits", AttributeKind::List),
+    ("extra-hosts", AttributeKind::Map),
+    ("call", AttributeKind::Text),
+    ("cgroup-parent", AttributeKind::Text),
 ];
 
 /// Alternative spellings of attributes.
-const ALIASES: [(&str, &str); 9] = [
+const ATTRIBUTE_ALIASES: [(&str, &str); 9] = [
     ("platform", "platforms"),
     ("tag", "tags"),
     ("outputs", "output"),
@@ -65,7 +65,7 @@ const ALIASES: [(&str, &str); 9] = [
 
 /// A target's attributes.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Target {
+pub struct BakeTarget {
     pub attributes: IndexMap<String, Value>,
 }
 
@@ -73,16 +73,16 @@ pub struct Target {
 ///
 /// # Errors
 /// Returns an error if the attribute is unknown.
-pub fn attribute(name: &str) -> Result<(&'static str, Kind), Failure> {
-    let plain = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, plain)| plain);
-    ATTRIBUTES.iter().find(|(known, _)| *known == plain).copied().ok_or_else(|| {
-        let near = suggest::nearest(name, ATTRIBUTES.iter().map(|(known, _)| *known));
+pub fn attribute(name: &str) -> Result<(&'static str, AttributeKind), Failure> {
+    let plain = ATTRIBUTE_ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, plain)| plain);
+    TARGET_ATTRIBUTES.iter().find(|(known, _)| *known == plain).copied().ok_or_else(|| {
+        let near = suggest::nearest(name, TARGET_ATTRIBUTES.iter().map(|(known, _)| *known));
         let hint = near.first().map(|near| format!("; did you mean {near}?")).unwrap_or_default();
         Failure::usage(format!("unknown attribute {name:?} in a target{hint}"))
     })
 }
 
-impl Target {
+impl BakeTarget {
     /// Sets an attribute from a file.
     ///
     /// # Errors
@@ -94,32 +94,35 @@ impl Target {
         }
         let fits = matches!(
             (kind, &value),
-            (Kind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_))
-                | (Kind::Flag, Value::Bool(_))
-                | (Kind::List | Kind::Growing, Value::Array(_))
-                | (Kind::Map, Value::Object(_))
+            (AttributeKind::Text, Value::String(_) | Value::Number(_) | Value::Bool(_))
+                | (AttributeKind::Flag, Value::Bool(_))
+                | (AttributeKind::List | AttributeKind::Growing, Value::Array(_))
+                | (AttributeKind::Map, Value::Object(_))
         );
         if !fits {
             let wanted = match kind {
-                Kind::Text => "a string",
-                Kind::Flag => "true or false",
-                Kind::List | Kind::Growing => "a list",
-                Kind::Map => "an object",
+                AttributeKind::Text => "a string",
+                AttributeKind::Flag => "true or false",
+                AttributeKind::List | AttributeKind::Growing => "a list",
+                AttributeKind::Map => "an object",
             };
-            return Err(Failure::usage(format!("{name} must be {wanted}, not {}", super::eval::shown(&value))));
+            return Err(Failure::usage(format!(
+                "{name} must be {wanted}, not {}",
+                super::eval::describe_value(&value)
+            )));
         }
         self.attributes.insert(name.to_owned(), value);
         Ok(())
     }
 
     /// Returns this target merged with another one, which takes precedence.
-    pub fn under(&self, over: &Target) -> Target {
+    pub fn merged_with(&self, over: &BakeTarget) -> BakeTarget {
         let mut whole = self.clone();
         for (name, value) in &over.attributes {
-            let kind = attribute(name).map_or(Kind::List, |(_, kind)| kind);
+            let kind = attribute(name).map_or(AttributeKind::List, |(_, kind)| kind);
             match (kind, whole.attributes.get_mut(name), value) {
-                (Kind::Map, Some(Value::Object(below)), Value::Object(above)) => below.extend(above.clone()),
-                (Kind::Growing, Some(Value::Array(below)), Value::Array(above)) => {
+                (AttributeKind::Map, Some(Value::Object(below)), Value::Object(above)) => below.extend(above.clone()),
+                (AttributeKind::Growing, Some(Value::Array(below)), Value::Array(above)) => {
                     let new: Vec<Value> = above.iter().filter(|item| !below.contains(item)).cloned().collect();
                     below.extend(new);
                 }

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use hoist_args::build::ImagetoolsCreateArgs;
-use hoist_cli_base::{Context, Exit, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
 use hoist_cli_engine::manifest::{failed, indented};
 use hoist_image::{AnyManifest, Descriptor, Digest, Index, Platform, Reference, RemoteManifest, media_type};
 use hoist_toolbox::json;
 use serde_json::json;
 
-use super::{Registries, inspect::is_note, name, parts};
+use super::{RegistryAccess, inspect::is_attestation_entry, name, parts};
 use crate::build::builders;
 
 /// The manifest to push, and the location of its parts.
 #[derive(Debug)]
-pub struct Plan {
+pub struct ManifestPushPlan {
     pub media_type: String,
     pub bytes: Vec<u8>,
     /// The parts, each with the repository that has it.
@@ -23,7 +23,7 @@ pub struct Plan {
 
 /// Combines images under new names.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> CommandResult {
     builders::check(&args.builder)?;
     let tags = args.tags.iter().map(|tag| name(tag)).collect::<Result<Vec<_>, _>>()?;
     if tags.is_empty() && (!args.dry_run || args.append) {
@@ -39,7 +39,7 @@ pub async fn run(cx: &Context, args: ImagetoolsCreateArgs) -> Outcome {
             .map_err(|error| Failure::new(format!("{} is not a valid descriptor: {error}", file.display())))?;
         wanted.push(named(&descriptor.digest.to_string(), tags.first())?);
     }
-    let registries = Registries::of(cx, tags.iter().chain(&wanted), args.insecure)?;
+    let registries = RegistryAccess::for_images(cx, tags.iter().chain(&wanted), args.insecure)?;
     let mut found = Vec::new();
     if let (true, Some(first)) = (args.append, tags.first()) {
         match registries.remote.manifest(first, registries.auth(first)).await {
@@ -113,14 +113,14 @@ fn combine(
     platforms: &[Platform],
     annotations: BTreeMap<String, String>,
     prefer_index: bool,
-) -> Result<Plan, Failure> {
+) -> Result<ManifestPushPlan, Failure> {
     if let [(repository, one)] = found.as_slice()
         && platforms.is_empty()
         && annotations.is_empty()
         && (!prefer_index || matches!(one.content, AnyManifest::Index(_)))
     {
         let parts = parts(one).into_iter().map(|part| (part, repository.clone())).collect();
-        return Ok(Plan { media_type: one.descriptor.media_type.clone(), bytes: one.bytes.clone(), parts });
+        return Ok(ManifestPushPlan { media_type: one.descriptor.media_type.clone(), bytes: one.bytes.clone(), parts });
     }
     let mut all: Vec<(Descriptor, Reference)> = Vec::new();
     for (repository, one) in &found {
@@ -132,8 +132,11 @@ fn combine(
     }
     if !platforms.is_empty() {
         let fits = |part: &Descriptor| {
-            !is_note(part)
-                && part.platform.as_ref().is_some_and(|one| platforms.iter().any(|wanted| wanted.suits(one).is_some()))
+            !is_attestation_entry(part)
+                && part
+                    .platform
+                    .as_ref()
+                    .is_some_and(|one| platforms.iter().any(|wanted| wanted.match_score(one).is_some()))
         };
         let kept: Vec<String> =
             all.iter().filter(|(part, _)| fits(part)).map(|(part, _)| part.digest.to_string()).collect();
@@ -154,11 +157,11 @@ fn combine(
         manifests: all.iter().map(|(part, _)| part.clone()).collect(),
         annotations,
     };
-    Ok(Plan { media_type: kind.to_owned(), bytes: indented(&index, "  ")?.into_bytes(), parts: all })
+    Ok(ManifestPushPlan { media_type: kind.to_owned(), bytes: indented(&index, "  ")?.into_bytes(), parts: all })
 }
 
 /// Copies all parts to the repository, then pushes the manifest under its tag.
-pub async fn send(registries: &Registries, plan: &Plan, tag: &Reference) -> Result<Digest, Failure> {
+pub async fn send(registries: &RegistryAccess, plan: &ManifestPushPlan, tag: &Reference) -> Result<Digest, Failure> {
     let own = Digest::of(&plan.bytes);
     for (part, repository) in &plan.parts {
         if (repository.domain(), repository.path()) == (tag.domain(), tag.path()) {
@@ -172,7 +175,7 @@ pub async fn send(registries: &Registries, plan: &Plan, tag: &Reference) -> Resu
         let auth = (registries.auth(&from), registries.auth(tag));
         // Foreign layers, which have their own URLs, must not be pushed.
         for blob in manifest.layers.iter().chain([&manifest.config]).filter(|blob| blob.urls.is_empty()) {
-            let carried = registries.remote.carry_blob(&from, tag, auth.clone(), blob).await;
+            let carried = registries.remote.copy_blob(&from, tag, auth.clone(), blob).await;
             carried.map_err(|error| failed(&error))?;
         }
         if part.digest != own {

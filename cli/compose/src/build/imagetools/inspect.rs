@@ -2,24 +2,24 @@
 
 use hoist_args::build::ImagetoolsInspectArgs;
 use hoist_cli_base::{
-    Context, Exit, Outcome,
+    CommandResult, Context, Exit,
     failure::Failure,
-    format::{Kind, inspect::one},
+    format::{ApiObjectKind, inspect::render_one},
 };
 use hoist_cli_engine::manifest::{failed, indented};
 use hoist_image::{AnyManifest, Descriptor, Reference, RemoteManifest};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
-use super::{Registries, name, parts};
+use super::{RegistryAccess, name, parts};
 use crate::build::builders;
 
 /// Shows an image or index in a registry.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> Outcome {
+pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> CommandResult {
     builders::check(&args.builder)?;
     let name = name(&args.name)?;
-    let registries = Registries::of(cx, [&name].into_iter(), args.insecure)?;
+    let registries = RegistryAccess::for_images(cx, [&name].into_iter(), args.insecure)?;
     let found = registries.manifest(&name).await?;
     if args.raw {
         use std::io::Write;
@@ -44,13 +44,13 @@ pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> Outcome {
     }
     match format.as_str() {
         "json" => cx.printer.line(indented(&object, "  ")?)?,
-        format => cx.printer.text(one(format, (Kind::Other, object))?)?,
+        format => cx.printer.text(render_one(format, (ApiObjectKind::Other, object))?)?,
     }
     Ok(Exit::OK)
 }
 
 /// Returns the configuration of an image, or those of an index by platform.
-async fn images(registries: &Registries, name: &Reference, found: &RemoteManifest) -> Result<Value, Failure> {
+async fn images(registries: &RegistryAccess, name: &Reference, found: &RemoteManifest) -> Result<Value, Failure> {
     let config = async |image: &RemoteManifest| -> Result<Value, Failure> {
         let AnyManifest::Image(manifest) = &image.content else { return Ok(Value::Null) };
         let bytes = registries.remote.blob(name, registries.auth(name), &manifest.config).await;
@@ -60,7 +60,7 @@ async fn images(registries: &Registries, name: &Reference, found: &RemoteManifes
         return config(found).await;
     }
     let mut all = Map::new();
-    for part in parts(found).iter().filter(|part| !is_note(part)) {
+    for part in parts(found).iter().filter(|part| !is_attestation_entry(part)) {
         let image = registries.manifest(&name.repository().with_digest(part.digest.clone())).await?;
         let platform = part.platform.as_ref().or(image.descriptor.platform.as_ref()).map(ToString::to_string);
         all.insert(platform.unwrap_or_else(|| part.digest.to_string()), config(&image).await?);
@@ -69,7 +69,7 @@ async fn images(registries: &Registries, name: &Reference, found: &RemoteManifes
 }
 
 /// Returns whether an entry of an index is an attestation, not an image.
-pub(super) fn is_note(part: &Descriptor) -> bool {
+pub(super) fn is_attestation_entry(part: &Descriptor) -> bool {
     part.annotations.contains_key("vnd.docker.reference.type")
 }
 

@@ -3,18 +3,20 @@
 mod create;
 mod inspect;
 
-pub use create::{Plan, send};
+pub use create::{ManifestPushPlan, send};
 
 use std::collections::BTreeMap;
 
 use hoist_args::build::ImagetoolsCommand;
-use hoist_cli_base::{Context, Outcome, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, failure::Failure};
 use hoist_cli_engine::manifest::{credentials, failed, name};
-use hoist_image::{AnyManifest, Credentials, Descriptor, Options, Reference, Remote, RemoteManifest};
+use hoist_image::{
+    AnyManifest, Descriptor, ImageStoreOptions, Reference, RegistryCredentials, RemoteManifest, RemoteRegistryClient,
+};
 
 /// Runs an `imagetools` command.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, command: ImagetoolsCommand) -> Outcome {
+pub async fn run(cx: &Context, command: ImagetoolsCommand) -> CommandResult {
     match command {
         ImagetoolsCommand::Create(args) => create::run(cx, args).await,
         ImagetoolsCommand::Inspect(args) => inspect::run(cx, args).await,
@@ -22,14 +24,18 @@ pub async fn run(cx: &Context, command: ImagetoolsCommand) -> Outcome {
 }
 
 /// A client for registries, with the user's credentials.
-pub struct Registries {
-    pub remote: Remote,
-    auth: BTreeMap<String, Option<Credentials>>,
+pub struct RegistryAccess {
+    pub remote: RemoteRegistryClient,
+    auth: BTreeMap<String, Option<RegistryCredentials>>,
 }
 
-impl Registries {
-    pub fn of<'r>(cx: &Context, names: impl Iterator<Item = &'r Reference>, insecure: bool) -> Result<Self, Failure> {
-        let mut options = Options::default();
+impl RegistryAccess {
+    pub fn for_images<'r>(
+        cx: &Context,
+        names: impl Iterator<Item = &'r Reference>,
+        insecure: bool,
+    ) -> Result<Self, Failure> {
+        let mut options = ImageStoreOptions::default();
         let mut auth = BTreeMap::new();
         for name in names {
             if insecure {
@@ -37,10 +43,10 @@ impl Registries {
             }
             auth.insert(name.domain().to_owned(), credentials(cx, name)?);
         }
-        Ok(Self { remote: Remote::new(options), auth })
+        Ok(Self { remote: RemoteRegistryClient::new(options), auth })
     }
 
-    pub fn auth(&self, name: &Reference) -> Option<Credentials> {
+    pub fn auth(&self, name: &Reference) -> Option<RegistryCredentials> {
         self.auth.get(name.domain()).cloned().flatten()
     }
 

@@ -2,10 +2,10 @@
 
 use hoist_proto::spec::QueueSpec;
 
-use crate::{Context, Exit, Outcome, failure::Failure};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
 /// `sacctmgr show user|account|association`: lists all accounts.
-pub async fn sacctmgr(cx: &Context, words: &[String]) -> Outcome {
+pub async fn sacctmgr(cx: &Context, words: &[String]) -> CommandResult {
     let plain: Vec<&str> = words.iter().map(String::as_str).filter(|word| !word.starts_with('-')).collect();
     match plain.as_slice() {
         ["show" | "list", what, ..] if ["user", "account", "assoc"].iter().any(|known| what.starts_with(known)) => {
@@ -18,7 +18,7 @@ pub async fn sacctmgr(cx: &Context, words: &[String]) -> Outcome {
 
 /// `sshare`: lists all accounts as well. Programs interpret an empty list as permission to use any name, so the reason
 /// for it is printed only to standard error.
-pub async fn sshare(cx: &Context) -> Outcome {
+pub async fn sshare(cx: &Context) -> CommandResult {
     list(
         cx,
         "there are no accounts, so any name can be used; define them as projects with \"hoist queue rules\", and \
@@ -28,7 +28,7 @@ pub async fn sshare(cx: &Context) -> Outcome {
 }
 
 /// Prints one account per line. There are none if the rules do not name any projects, as all names are allowed then.
-async fn list(cx: &Context, without: &str) -> Outcome {
+async fn list(cx: &Context, without: &str) -> CommandResult {
     let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     if rules.projects.is_empty() {
         cx.printer.say(without);

@@ -8,7 +8,7 @@ use hoist_proto::{
 use super::super::{ls::whole_seconds, when::local};
 
 /// Fields of Slurm that have no equivalent, and are shown as empty.
-const UNKNOWN: &[&str] = &[
+const UNSUPPORTED_FIELDS: &[&str] = &[
     "admincomment",
     "allocsid",
     "associd",
@@ -65,13 +65,13 @@ const UNKNOWN: &[&str] = &[
     "totalcpu",
     "usercpu",
 ];
-/// Beginnings of the names of more such fields.
-const FAMILIES: &[&str] =
+/// Name prefixes of other Slurm fields that have no equivalent.
+const UNSUPPORTED_FIELD_PREFIXES: &[&str] =
     &["ave", "max", "min", "plannedcpu", "reqcpufreq", "resvcpu", "tresusage", "tres-per", "wckey", "mem-per"];
 
 /// A job, or all waiting jobs of an array, which share a line.
 #[derive(Debug, Clone, Copy)]
-pub struct Entry<'a> {
+pub struct SlurmJobRow<'a> {
     pub job: &'a Job,
     /// The indices of the array's waiting jobs, as a list.
     pub waiting: Option<&'a str>,
@@ -99,7 +99,7 @@ pub fn is_in_state(job: &Job, word: &str) -> bool {
 }
 
 /// Formats a duration as `1-02:03:04`. With `long`, hours are shown even if they are zero.
-pub fn clock(seconds: u64, long: bool) -> String {
+pub fn format_slurm_duration(seconds: u64, long: bool) -> String {
     let (days, hours, minutes, seconds) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
     match (days, hours) {
         (0, 0) if !long => format!("{minutes}:{seconds:02}"),
@@ -109,7 +109,7 @@ pub fn clock(seconds: u64, long: bool) -> String {
     }
 }
 
-impl Entry<'_> {
+impl SlurmJobRow<'_> {
     pub fn id(&self) -> String {
         match self.waiting {
             Some(indices) => format!("{}_[{indices}]", self.job.number),
@@ -182,13 +182,15 @@ impl Entry<'_> {
             "partition" => spec.partition.clone().unwrap_or_else(|| "default".to_owned()),
             "state" => state(job).0.to_owned(),
             "statecompact" => state(job).1.to_owned(),
-            "elapsed" | "timeused" => clock(self.seconds(), long),
+            "elapsed" | "timeused" => format_slurm_duration(self.seconds(), long),
             "elapsedraw" => self.seconds().to_string(),
-            "cputime" => clock(self.seconds() * self.cpus(), long),
+            "cputime" => format_slurm_duration(self.seconds() * self.cpus(), long),
             "cputimeraw" => (self.seconds() * self.cpus()).to_string(),
-            "timelimit" => limit.map_or_else(unlimited, |limit| clock(limit, long)),
+            "timelimit" => limit.map_or_else(unlimited, |limit| format_slurm_duration(limit, long)),
             "timelimitraw" => limit.map_or_else(unlimited, |limit| (limit / 60).to_string()),
-            "timeleft" => limit.map_or_else(unlimited, |limit| clock(limit.saturating_sub(self.seconds()), long)),
+            "timeleft" => {
+                limit.map_or_else(unlimited, |limit| format_slurm_duration(limit.saturating_sub(self.seconds()), long))
+            }
             "submit" | "submittime" => local(job.meta.created),
             "eligible" | "eligibletime" => at(spec.begin.or(Some(job.meta.created))),
             "start" | "starttime" => at(status.started.or(status.expected)),
@@ -237,10 +239,15 @@ impl Entry<'_> {
             }
             "planned" | "reserved" => {
                 let waited = status.started.or(status.ended).unwrap_or(self.now).duration_since(job.meta.created);
-                clock(whole_seconds(waited).as_secs(), long)
+                format_slurm_duration(whole_seconds(waited).as_secs(), long)
             }
             // These are not known, but scripts request them together with others.
-            other if UNKNOWN.contains(&other) || FAMILIES.iter().any(|begin| other.starts_with(begin)) => String::new(),
+            other
+                if UNSUPPORTED_FIELDS.contains(&other)
+                    || UNSUPPORTED_FIELD_PREFIXES.iter().any(|begin| other.starts_with(begin)) =>
+            {
+                String::new()
+            }
             _ => return None,
         };
         Some(text)
@@ -252,8 +259,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_written_as_slurm_does() {
-        assert_eq!([5, 3723, 90_061].map(|seconds| clock(seconds, false)), ["0:05", "1:02:03", "1-01:01:01"]);
-        assert_eq!(clock(5, true), "00:00:05");
+    fn durations_are_formatted_like_slurm() {
+        assert_eq!(
+            [5, 3723, 90_061].map(|seconds| format_slurm_duration(seconds, false)),
+            ["0:05", "1:02:03", "1-01:01:01"]
+        );
+        assert_eq!(format_slurm_duration(5, true), "00:00:05");
     }
 }

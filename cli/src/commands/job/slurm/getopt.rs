@@ -3,21 +3,21 @@
 use crate::failure::Failure;
 
 /// An option: its letter, which may be empty, its name, and whether it has a value.
-pub type Known = (&'static str, &'static str, bool);
+pub type OptionSpec = (&'static str, &'static str, bool);
 
 /// The given options by name, and the other arguments.
 #[derive(Debug, Default)]
-pub struct Options {
+pub struct ParsedOptions {
     given: Vec<(&'static str, String)>,
     pub rest: Vec<String>,
 }
 
-impl Options {
+impl ParsedOptions {
     /// Parses a command line.
     ///
     /// # Errors
     /// For an option that is unknown or lacks its value.
-    pub fn read(program: &str, words: &[String], known: &'static [Known]) -> Result<Self, Failure> {
+    pub fn read(program: &str, words: &[String], known: &'static [OptionSpec]) -> Result<Self, Failure> {
         let mut options = Self::default();
         let mut words = words.iter();
         while let Some(word) = words.next() {
@@ -97,9 +97,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn letters_and_names_are_read() {
-        const KNOWN: &[Known] = &[("h", "noheader", false), ("o", "format", true), ("j", "jobs", true)];
-        let read = |line: &str| Options::read("squeue", &line.split(' ').map(str::to_owned).collect::<Vec<_>>(), KNOWN);
+    fn short_and_long_options_are_parsed() {
+        const TEST_OPTIONS: &[OptionSpec] = &[("h", "noheader", false), ("o", "format", true), ("j", "jobs", true)];
+        let read = |line: &str| {
+            ParsedOptions::read("squeue", &line.split(' ').map(str::to_owned).collect::<Vec<_>>(), TEST_OPTIONS)
+        };
         let options = read("-ho%i|%T --jobs 1,2_[3,4] -j=5 rest").unwrap();
         assert!(options.has("noheader") && options.rest == ["rest"]);
         assert_eq!(options.value("format"), Some("%i|%T"));

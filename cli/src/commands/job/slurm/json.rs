@@ -4,7 +4,7 @@ use hoist_proto::clock::Timestamp;
 use hoist_toolbox::json;
 use serde_json::{Value, json};
 
-use super::fields::{Entry, state};
+use super::fields::{SlurmJobRow, state};
 
 /// Returns a number in Slurm's form for values that may be missing.
 fn number(value: Option<i64>) -> Value {
@@ -18,8 +18,8 @@ fn time(at: Option<Timestamp>) -> Value {
 /// Returns one entry of `jobs`.
 ///
 /// # Errors
-/// Never for jobs that the daemon has sent.
-pub fn job(entry: Entry<'_>) -> Result<Value, serde_json::Error> {
+/// Does not fail for jobs received from the daemon.
+pub fn job(entry: SlurmJobRow<'_>) -> Result<Value, serde_json::Error> {
     let (job, status, spec) = (entry.job, &entry.job.status, &entry.job.spec);
     let get = |field: &str| entry.get(field, false).unwrap_or_default();
     let count = |field: &str| number(get(field).parse().ok());

@@ -12,25 +12,25 @@ mod squeue;
 mod submit;
 mod table;
 
-use hoist_docker::OF_JOB;
+use hoist_docker::JOB_CONTAINER_HEADER;
 pub use scontrol::command;
 
-use crate::{Context, Exit, Outcome, args::job::SlurmArgs};
+use crate::{CommandResult, Context, Exit, args::job::SlurmArgs};
 
-/// The names under which the program acts as one of Slurm's commands.
-pub const NAMES: [&str; 10] =
+/// The names under which the binary acts as a Slurm command.
+pub const SLURM_COMMAND_NAMES: [&str; 10] =
     ["sbatch", "srun", "salloc", "squeue", "sinfo", "scancel", "sacct", "scontrol", "sacctmgr", "sshare"];
 
 /// The version of Slurm that is reported to programs, and whose options are supported.
-const VERSION: &str = "slurm 24.11.0";
+const SLURM_VERSION: &str = "slurm 24.11.0";
 
 /// Runs one of Slurm's commands.
 #[hoist_toolbox::boxed(local)]
-pub async fn run(cx: &Context, name: &str, args: SlurmArgs) -> Outcome {
-    let cx = &Context { client: cx.client.clone().with_header(OF_JOB), ..cx.clone() };
+pub async fn run(cx: &Context, name: &str, args: SlurmArgs) -> CommandResult {
+    let cx = &Context { client: cx.client.clone().with_header(JOB_CONTAINER_HEADER), ..cx.clone() };
     let words = args.words;
     if ["--version", "-V"].iter().any(|word| words.first().is_some_and(|first| first == word)) {
-        cx.printer.line(VERSION)?;
+        cx.printer.line(SLURM_VERSION)?;
         return Ok(Exit::OK);
     }
     match name {

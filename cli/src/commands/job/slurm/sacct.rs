@@ -3,15 +3,15 @@
 use hoist_proto::{clock::Timestamp, spec::Job};
 
 use super::{
-    super::when::moment,
-    fields::{Entry, is_in_state, state},
-    getopt::{Known, Options},
-    squeue::{check, is_called, retain},
-    table::{self, Column},
+    super::when::parse_time_flag,
+    fields::{SlurmJobRow, is_in_state, state},
+    getopt::{OptionSpec, ParsedOptions},
+    squeue::{check, matches_job_id, retain},
+    table::{self, SlurmColumn},
 };
-use crate::{Context, Exit, Outcome, failure::Failure};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
-const OPTIONS: &[Known] = &[
+const SACCT_OPTIONS: &[OptionSpec] = &[
     ("j", "jobs", true),
     ("o", "format", true),
     ("P", "parsable2", false),
@@ -42,14 +42,14 @@ const OPTIONS: &[Known] = &[
     ("v", "verbose", false),
 ];
 
-const USUAL: &str = "JobID%-12,JobName,Partition,Account,AllocCPUS,State,ExitCode%8";
-const BRIEF: &str = "JobID%-12,State,ExitCode%8";
-const LONG: &str =
+const DEFAULT_FORMAT: &str = "JobID%-12,JobName,Partition,Account,AllocCPUS,State,ExitCode%8";
+const BRIEF_FORMAT: &str = "JobID%-12,State,ExitCode%8";
+const LONG_FORMAT: &str =
     "JobID%-12,JobName,Partition,User,AllocCPUS,ReqMem,Submit%19,Start%19,End%19,Elapsed,State,ExitCode%8,NodeList";
 
 /// Lists current and past jobs.
-pub async fn run(cx: &Context, words: &[String]) -> Outcome {
-    let options = Options::read("sacct", words, OPTIONS)?;
+pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
+    let options = ParsedOptions::read("sacct", words, SACCT_OPTIONS)?;
     if let Some(word) = options.rest.first() {
         return Err(Failure::usage(format!("sacct: unexpected argument {word:?}")));
     }
@@ -58,7 +58,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         return Ok(Exit::OK);
     }
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").read().await?;
-    let at = |name: &str| options.value(name).map(|text| moment(name, text)).transpose();
+    let at = |name: &str| options.value(name).map(|text| parse_time_flag(name, text)).transpose();
     let (mut since, until) = (at("starttime")?, at("endtime")?);
     if since.is_none() && !options.has("jobs") {
         // Slurm also shows only today's jobs by default.
@@ -73,19 +73,19 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     retain(&mut jobs, &options)?;
     let format = match options.value("format") {
         Some(format) => format,
-        None if options.has("brief") => BRIEF,
-        None if options.has("long") => LONG,
-        None => USUAL,
+        None if options.has("brief") => BRIEF_FORMAT,
+        None if options.has("long") => LONG_FORMAT,
+        None => DEFAULT_FORMAT,
     };
-    let columns = table::names(format, '%', 10);
+    let columns = table::parse_field_list(format, '%', 10);
     let now = Timestamp::now();
     if let Some(first) = jobs.first() {
-        check(&columns, Entry { job: first, waiting: None, now }, true)?;
+        check(&columns, SlurmJobRow { job: first, waiting: None, now }, true)?;
     }
     let mut text = String::new();
     let parsable = options.has("parsable") || options.has("parsable2");
     let between = options.value("delimiter").unwrap_or("|");
-    let line = |value: &dyn Fn(&Column) -> String| {
+    let line = |value: &dyn Fn(&SlurmColumn) -> String| {
         if parsable {
             let cells: Vec<String> = columns.iter().map(value).collect();
             let end = if options.has("parsable") { between } else { "" };
@@ -105,10 +105,10 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     let ids = options.list("jobs").unwrap_or_default();
     let named = |job: &Job, part: fn(&str) -> bool| {
         ids.is_empty()
-            || ids.iter().any(|id| is_called(job, id) && part(id.split_once('.').map_or("", |(_, part)| part)))
+            || ids.iter().any(|id| matches_job_id(job, id) && part(id.split_once('.').map_or("", |(_, part)| part)))
     };
     for job in &jobs {
-        let entry = Entry { job, waiting: None, now };
+        let entry = SlurmJobRow { job, waiting: None, now };
         if named(job, str::is_empty) {
             text.push_str(&line(&|column| entry.get(&column.field, true).unwrap_or_default()));
         }

@@ -5,12 +5,12 @@ use hoist_proto::spec::{Job, Task};
 use super::{
     super::path,
     fields::is_in_state,
-    getopt::{Known, Options},
-    squeue::{is_called, retain},
+    getopt::{OptionSpec, ParsedOptions},
+    squeue::{matches_job_id, retain},
 };
-use crate::{Context, Exit, Outcome, client::path_segment, failure::Failure};
+use crate::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
 
-const OPTIONS: &[Known] = &[
+const SCANCEL_OPTIONS: &[OptionSpec] = &[
     ("u", "user", true),
     ("", "me", false),
     ("n", "name", true),
@@ -30,8 +30,8 @@ const OPTIONS: &[Known] = &[
 ];
 
 /// Cancels jobs, or sends them a signal.
-pub async fn run(cx: &Context, words: &[String]) -> Outcome {
-    let options = Options::read("scancel", words, OPTIONS)?;
+pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
+    let options = ParsedOptions::read("scancel", words, SCANCEL_OPTIONS)?;
     if options.has("batch") {
         return Err(Failure::usage("scancel: --batch is not supported: signals are sent to all processes of the job"));
     }
@@ -44,11 +44,11 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).read().await?;
     let ids: Vec<String> = options.rest.iter().flat_map(|word| super::getopt::split(word)).collect();
     let mut exit = Exit::OK;
-    for id in ids.iter().filter(|id| !jobs.iter().any(|job| is_called(job, id))) {
+    for id in ids.iter().filter(|id| !jobs.iter().any(|job| matches_job_id(job, id))) {
         cx.printer.failure(&Failure::new(format!("there is no job {id}")));
         exit = Exit::FAILED;
     }
-    jobs.retain(|job| !job.status.state.is_final() && (ids.is_empty() || ids.iter().any(|id| is_called(job, id))));
+    jobs.retain(|job| !job.status.state.is_final() && (ids.is_empty() || ids.iter().any(|id| matches_job_id(job, id))));
     retain(&mut jobs, &options)?;
     if let Some(name) = options.value("jobname") {
         jobs.retain(|job| job.spec.name == name);

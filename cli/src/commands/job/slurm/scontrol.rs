@@ -2,18 +2,18 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobChange, MOST_IN_ARRAY, QueueNode, QueueSpec},
+    spec::{Job, JobChange, MAX_ARRAY_JOBS, QueueNode, QueueSpec},
 };
 
 use super::{
-    super::{called, path, request::time_limit, sbatch, when::moment},
-    fields::{Entry, clock, state},
+    super::{jobs_named, path, request::time_limit, sbatch, when::parse_time_flag},
+    fields::{SlurmJobRow, format_slurm_duration, state},
     getopt::split,
 };
-use crate::{Context, Exit, Outcome, failure::Failure};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
 /// Runs a subcommand.
-pub async fn run(cx: &Context, words: &[String]) -> Outcome {
+pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
     let is_flag = |word: &&String| word.starts_with('-');
     let one_line = words.iter().filter(is_flag).any(|word| ["-o", "--oneliner", "-do", "-od"].contains(&word.as_str()));
     let known = ["-o", "--oneliner", "-d", "--details", "-dd", "-do", "-od", "-Q", "--quiet", "-a", "--all", "-v"];
@@ -45,9 +45,9 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
                 ("ClusterName", "hoist".to_owned()),
                 ("KillWait", "30 sec".to_owned()),
                 // Slurm's value is one more than the highest index.
-                ("MaxArraySize", (rules.max_array.unwrap_or(MOST_IN_ARRAY) + 1).to_string()),
+                ("MaxArraySize", (rules.max_array.unwrap_or(MAX_ARRAY_JOBS) + 1).to_string()),
                 ("MinJobAge", format!("{age} sec")),
-                ("SLURM_VERSION", super::VERSION.trim_start_matches("slurm ").to_owned()),
+                ("SLURM_VERSION", super::SLURM_VERSION.trim_start_matches("slurm ").to_owned()),
             ];
             cx.printer.text(lines.map(|(name, value)| format!("{name:<23} = {value}\n")).concat())?;
             Ok(Exit::OK)
@@ -68,7 +68,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     }
 }
 
-async fn each(cx: &Context, ids: &[&str], verb: &str) -> Outcome {
+async fn each(cx: &Context, ids: &[&str], verb: &str) -> CommandResult {
     for id in ids.iter().flat_map(|ids| split(ids)) {
         cx.client.post(format!("{}/{verb}", path(&id))).done().await?;
     }
@@ -76,7 +76,7 @@ async fn each(cx: &Context, ids: &[&str], verb: &str) -> Outcome {
 }
 
 /// Changes a job, with arguments such as `JobId=12 TimeLimit=8:00:00 Priority=5`.
-async fn update(cx: &Context, changes: &[&str]) -> Outcome {
+async fn update(cx: &Context, changes: &[&str]) -> CommandResult {
     let mut job = None;
     let mut change = JobChange::default();
     for word in changes {
@@ -93,8 +93,8 @@ async fn update(cx: &Context, changes: &[&str]) -> Outcome {
             }
             "partition" => change.partition = Some(value.to_owned()),
             "account" => change.project = Some(value.to_owned()),
-            "starttime" | "eligibletime" => change.begin = Some(moment("StartTime", value)?),
-            "deadline" => change.deadline = Some(moment("Deadline", value)?),
+            "starttime" | "eligibletime" => change.begin = Some(parse_time_flag("StartTime", value)?),
+            "deadline" => change.deadline = Some(parse_time_flag("Deadline", value)?),
             _ => {
                 return Err(Failure::usage(format!("scontrol: {key} cannot be changed")).hint(
                     "for a JobId, you can change TimeLimit, Priority, Partition, Account, StartTime and Deadline",
@@ -141,10 +141,10 @@ fn record(lines: &[Vec<(&str, String)>], one_line: bool) -> String {
     if one_line { lines.join(" ") + "\n" } else { lines.join("\n   ") + "\n\n" }
 }
 
-async fn show_jobs(cx: &Context, ids: &[&str], one_line: bool) -> Outcome {
+async fn show_jobs(cx: &Context, ids: &[&str], one_line: bool) -> CommandResult {
     let mut jobs: Vec<Job> = Vec::new();
     for id in ids.iter().flat_map(|ids| split(ids)) {
-        jobs.extend(called(cx, id.trim_start_matches("JobId=")).await?);
+        jobs.extend(jobs_named(cx, id.trim_start_matches("JobId=")).await?);
     }
     if ids.is_empty() {
         jobs = cx.client.get("/hoist/v1/jobs").read().await?;
@@ -156,7 +156,7 @@ async fn show_jobs(cx: &Context, ids: &[&str], one_line: bool) -> Outcome {
 }
 
 fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
-    let entry = Entry { job, waiting: None, now };
+    let entry = SlurmJobRow { job, waiting: None, now };
     let get = |field: &str| entry.get(field, true).unwrap_or_default();
     let files = |flag: &str| {
         let words = job.spec.container.command.as_deref().unwrap_or_default();
@@ -202,7 +202,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
     ]
 }
 
-async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> Outcome {
+async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> CommandResult {
     let mut nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     if !names.is_empty() {
         let wanted = sbatch::hosts(&names.join(",")).unwrap_or_default();
@@ -238,7 +238,7 @@ async fn show_nodes(cx: &Context, names: &[&str], one_line: bool) -> Outcome {
     Ok(Exit::OK)
 }
 
-async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Outcome {
+async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> CommandResult {
     let nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     let mut partitions: Vec<(String, Option<u32>, Option<u32>)> =
@@ -249,8 +249,9 @@ async fn show_partitions(cx: &Context, names: &[&str], one_line: bool) -> Outcom
     if let Some(missing) = names.iter().find(|name| !partitions.iter().any(|(known, ..)| known == *name)) {
         return Err(Failure::new(format!("there is no partition {missing}")));
     }
-    let hours =
-        |hours: Option<u32>, none: &str| hours.map_or(none.into(), |hours| clock(u64::from(hours) * 3600, true));
+    let hours = |hours: Option<u32>, none: &str| {
+        hours.map_or(none.into(), |hours| format_slurm_duration(u64::from(hours) * 3600, true))
+    };
     let shown =
         partitions.iter().enumerate().filter(|(_, (name, ..))| names.is_empty() || names.contains(&name.as_str()));
     let text = shown.map(|(place, (name, usual, most))| {

@@ -4,13 +4,13 @@ use hoist_proto::spec::{PartitionSpec, QueueNode, QueueSpec};
 
 use super::{
     super::{ls::ranges, sbatch::hosts},
-    fields::clock,
-    getopt::{Known, Options},
-    table::{self, Letters},
+    fields::format_slurm_duration,
+    getopt::{OptionSpec, ParsedOptions},
+    table::{self, FormatSpecifiers},
 };
-use crate::{Context, Exit, Outcome};
+use crate::{CommandResult, Context, Exit};
 
-const OPTIONS: &[Known] = &[
+const SINFO_OPTIONS: &[OptionSpec] = &[
     ("h", "noheader", false),
     ("o", "format", true),
     ("O", "Format", true),
@@ -30,7 +30,7 @@ const OPTIONS: &[Known] = &[
     ("d", "dead", false),
 ];
 
-const LETTERS: Letters = &[
+const SINFO_SPECIFIERS: FormatSpecifiers = &[
     ('P', "partition", "PARTITION"),
     ('R', "partitionname", "PARTITION"),
     ('a', "available", "AVAIL"),
@@ -58,12 +58,12 @@ const LETTERS: Letters = &[
     ('A', "nodeai", "NODES(A/I)"),
 ];
 
-const USUAL: &str = "%9P %.5a %.10l %.6D %.6t %N";
-const NODES: &str = "%N %.6D %.9P %.6t";
-const LONG: &str = "%9P %.5a %.10l %.6D %.11T %.14C %.10m %.12G %N";
-const EACH: &str = "%20N %.6D %.9P %.11T %4c %.8z %.6m %.8d %.6w %.8f %E";
-const REASONS: &str = "%20E %9u %19H %N";
-const SUMMARY: &str = "%9P %.5a %.10l %.15F %N";
+const DEFAULT_FORMAT: &str = "%9P %.5a %.10l %.6D %.6t %N";
+const NODE_FORMAT: &str = "%N %.6D %.9P %.6t";
+const LONG_FORMAT: &str = "%9P %.5a %.10l %.6D %.11T %.14C %.10m %.12G %N";
+const LONG_NODE_FORMAT: &str = "%20N %.6D %.9P %.11T %4c %.8z %.6m %.8d %.6w %.8f %E";
+const REASONS_FORMAT: &str = "%20E %9u %19H %N";
+const SUMMARY_FORMAT: &str = "%9P %.5a %.10l %.15F %N";
 
 /// Returns the state in Slurm's terms: the long and the short form.
 fn state(node: &QueueNode) -> (&'static str, &'static str) {
@@ -78,15 +78,15 @@ fn state(node: &QueueNode) -> (&'static str, &'static str) {
 }
 
 /// Nodes of a partition that share a line.
-struct Group<'a> {
+struct PartitionRow<'a> {
     partition: &'a PartitionSpec,
     is_first: bool,
     nodes: Vec<&'a QueueNode>,
 }
 
 /// Lists partitions and nodes.
-pub async fn run(cx: &Context, words: &[String]) -> Outcome {
-    let options = Options::read("sinfo", words, OPTIONS)?;
+pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
+    let options = ParsedOptions::read("sinfo", words, SINFO_OPTIONS)?;
     let mut nodes: Vec<QueueNode> = cx.client.get("/hoist/v1/queue/nodes").read().await?;
     let mut rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;
     if rules.partitions.is_empty() {
@@ -108,14 +108,18 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
         nodes.retain(|node| names.contains(&node.name));
     }
     let columns = match (options.value("Format"), options.value("format")) {
-        (Some(names), _) => table::names(names, ':', 20),
-        (None, Some(format)) => table::letters("sinfo", format, LETTERS)?,
-        (None, None) if options.has("list-reasons") => table::letters("sinfo", REASONS, LETTERS)?,
-        (None, None) if options.has("summarize") => table::letters("sinfo", SUMMARY, LETTERS)?,
-        (None, None) if options.has("Node") && options.has("long") => table::letters("sinfo", EACH, LETTERS)?,
-        (None, None) if options.has("long") => table::letters("sinfo", LONG, LETTERS)?,
-        (None, None) if options.has("Node") => table::letters("sinfo", NODES, LETTERS)?,
-        (None, None) => table::letters("sinfo", USUAL, LETTERS)?,
+        (Some(names), _) => table::parse_field_list(names, ':', 20),
+        (None, Some(format)) => table::parse_specifiers("sinfo", format, SINFO_SPECIFIERS)?,
+        (None, None) if options.has("list-reasons") => {
+            table::parse_specifiers("sinfo", REASONS_FORMAT, SINFO_SPECIFIERS)?
+        }
+        (None, None) if options.has("summarize") => table::parse_specifiers("sinfo", SUMMARY_FORMAT, SINFO_SPECIFIERS)?,
+        (None, None) if options.has("Node") && options.has("long") => {
+            table::parse_specifiers("sinfo", LONG_NODE_FORMAT, SINFO_SPECIFIERS)?
+        }
+        (None, None) if options.has("long") => table::parse_specifiers("sinfo", LONG_FORMAT, SINFO_SPECIFIERS)?,
+        (None, None) if options.has("Node") => table::parse_specifiers("sinfo", NODE_FORMAT, SINFO_SPECIFIERS)?,
+        (None, None) => table::parse_specifiers("sinfo", DEFAULT_FORMAT, SINFO_SPECIFIERS)?,
     };
     // Nodes are listed separately only if one of the columns can differ between them.
     let has = |fields: &[&str]| columns.iter().any(|column| fields.contains(&column.field.to_lowercase().as_str()));
@@ -130,9 +134,9 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
             continue;
         }
         let members: Vec<&QueueNode> = nodes.iter().filter(|node| node.partitions.contains(&partition.name)).collect();
-        let mut groups: Vec<Group<'_>> = Vec::new();
+        let mut groups: Vec<PartitionRow<'_>> = Vec::new();
         for node in members {
-            let same = |group: &&mut Group<'_>| {
+            let same = |group: &&mut PartitionRow<'_>| {
                 let first = group.nodes[0];
                 !by_node
                     && (!by_state || state(first) == state(node))
@@ -142,7 +146,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
             };
             match groups.iter_mut().find(same) {
                 Some(group) => group.nodes.push(node),
-                None => groups.push(Group { partition, is_first: place == 0, nodes: vec![node] }),
+                None => groups.push(PartitionRow { partition, is_first: place == 0, nodes: vec![node] }),
             }
         }
         for group in groups {
@@ -153,7 +157,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     Ok(Exit::OK)
 }
 
-fn value(group: &Group<'_>, field: &str) -> String {
+fn value(group: &PartitionRow<'_>, field: &str) -> String {
     let Some(node) = group.nodes.first() else { return String::new() };
     let name = &group.partition.name;
     let cpus = |nano: u64| nano / 1_000_000_000;
@@ -161,13 +165,16 @@ fn value(group: &Group<'_>, field: &str) -> String {
         "partition" if group.is_first => format!("{name}*"),
         "partition" | "partitionname" => name.clone(),
         "available" => "up".to_owned(),
-        "time" => {
-            group.partition.max_time_hours.map_or("infinite".into(), |hours| clock(u64::from(hours) * 3600, false))
-        }
+        "time" => group
+            .partition
+            .max_time_hours
+            .map_or("infinite".into(), |hours| format_slurm_duration(u64::from(hours) * 3600, false)),
         "nodes" => group.nodes.len().to_string(),
         "statecompact" => state(node).1.to_owned(),
         "statelong" => state(node).0.to_owned(),
-        "nodelist" | "nodehost" => folded(&group.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>()),
+        "nodelist" | "nodehost" => {
+            compress_hostlist(&group.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>())
+        }
         "cpus" => cpus(node.nano_cpus).to_string(),
         "cpusstate" => {
             let (taken, all) = (cpus(node.taken_nano_cpus), cpus(node.nano_cpus));
@@ -199,7 +206,7 @@ fn value(group: &Group<'_>, field: &str) -> String {
 }
 
 /// Combines names, such as `gpu[1-3],login`.
-fn folded(names: &[&str]) -> String {
+fn compress_hostlist(names: &[&str]) -> String {
     let split = |name: &str| {
         let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
         let number = &name[stem.len()..];
@@ -232,8 +239,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_nodes_are_folded() {
-        assert_eq!(folded(&["gpu1", "gpu2", "gpu3", "login", "n07"]), "gpu[1-3],login,n07");
-        assert_eq!(folded(&["a1"]), "a1");
+    fn node_names_are_compressed_to_a_hostlist() {
+        assert_eq!(compress_hostlist(&["gpu1", "gpu2", "gpu3", "login", "n07"]), "gpu[1-3],login,n07");
+        assert_eq!(compress_hostlist(&["a1"]), "a1");
     }
 }

@@ -7,14 +7,14 @@ use hoist_proto::{
 
 use super::{
     super::{ls::ranges, sbatch::hosts, when::local},
-    fields::{Entry, is_in_state},
-    getopt::{Known, Options},
+    fields::{SlurmJobRow, is_in_state},
+    getopt::{OptionSpec, ParsedOptions},
     json,
-    table::{self, Column, Letters},
+    table::{self, FormatSpecifiers, SlurmColumn},
 };
-use crate::{Context, Exit, Outcome, failure::Failure};
+use crate::{CommandResult, Context, Exit, failure::Failure};
 
-const OPTIONS: &[Known] = &[
+const SQUEUE_OPTIONS: &[OptionSpec] = &[
     ("h", "noheader", false),
     ("o", "format", true),
     ("O", "Format", true),
@@ -40,7 +40,7 @@ const OPTIONS: &[Known] = &[
     ("i", "iterate", true),
 ];
 
-const LETTERS: Letters = &[
+const SQUEUE_SPECIFIERS: FormatSpecifiers = &[
     ('i', "jobid", "JOBID"),
     ('A', "jobid", "JOBID"),
     ('F', "arrayjobid", "ARRAY_JOB_ID"),
@@ -94,13 +94,13 @@ const LETTERS: Letters = &[
     ('z', "sct", "S:C:T"),
 ];
 
-const USUAL: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
-const LONG: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
-const START: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %R";
+const DEFAULT_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
+const LONG_FORMAT: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
+const START_TIME_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %R";
 
 /// Lists jobs: once, or every few seconds until interrupted.
-pub async fn run(cx: &Context, words: &[String]) -> Outcome {
-    let options = Options::read("squeue", words, OPTIONS)?;
+pub async fn run(cx: &Context, words: &[String]) -> CommandResult {
+    let options = ParsedOptions::read("squeue", words, SQUEUE_OPTIONS)?;
     let Some(every) = options.value("iterate") else { return list(cx, &options).await };
     let seconds = every.parse().ok().filter(|seconds| *seconds > 0);
     let seconds = seconds.ok_or_else(|| Failure::usage(format!("invalid --iterate {every:?}: expected seconds")))?;
@@ -111,7 +111,7 @@ pub async fn run(cx: &Context, words: &[String]) -> Outcome {
     }
 }
 
-async fn list(cx: &Context, options: &Options) -> Outcome {
+async fn list(cx: &Context, options: &ParsedOptions) -> CommandResult {
     let mut jobs: Vec<Job> = cx.client.get("/hoist/v1/jobs").flag("me", options.has("me")).read().await?;
     let states = options.list("states").or(options.list("state"));
     jobs.retain(|job| match &states {
@@ -122,30 +122,32 @@ async fn list(cx: &Context, options: &Options) -> Outcome {
     let now = Timestamp::now();
     if options.has("json") {
         let jobs =
-            jobs.iter().map(|job| json::job(Entry { job, waiting: None, now })).collect::<Result<Vec<_>, _>>()?;
+            jobs.iter().map(|job| json::job(SlurmJobRow { job, waiting: None, now })).collect::<Result<Vec<_>, _>>()?;
         cx.printer.line(hoist_toolbox::json::to_string_pretty(&serde_json::json!({ "jobs": jobs }))?)?;
         return Ok(Exit::OK);
     }
     let columns = match (options.value("Format"), options.value("format")) {
         (Some(names), _) => {
-            let mut columns = table::names(names, ':', 20);
+            let mut columns = table::parse_field_list(names, ':', 20);
             columns.iter_mut().for_each(|column| column.heading = column.heading.to_uppercase());
             columns
         }
-        (None, Some(format)) => table::letters("squeue", format, LETTERS)?,
-        (None, None) if options.has("long") => table::letters("squeue", LONG, LETTERS)?,
-        (None, None) if options.has("start") => table::letters("squeue", START, LETTERS)?,
-        (None, None) => table::letters("squeue", USUAL, LETTERS)?,
+        (None, Some(format)) => table::parse_specifiers("squeue", format, SQUEUE_SPECIFIERS)?,
+        (None, None) if options.has("long") => table::parse_specifiers("squeue", LONG_FORMAT, SQUEUE_SPECIFIERS)?,
+        (None, None) if options.has("start") => {
+            table::parse_specifiers("squeue", START_TIME_FORMAT, SQUEUE_SPECIFIERS)?
+        }
+        (None, None) => table::parse_specifiers("squeue", DEFAULT_FORMAT, SQUEUE_SPECIFIERS)?,
     };
     if let Some(first) = jobs.first() {
-        check(&columns, Entry { job: first, waiting: None, now }, false)?;
+        check(&columns, SlurmJobRow { job: first, waiting: None, now }, false)?;
     }
     let mut text = String::new();
     if !options.has("noheader") {
         text.push_str(&format!("{}\n", table::line(&columns, |column| column.heading.clone()).trim_end()));
     }
     for (job, waiting) in grouped(&jobs, options.has("array")) {
-        let entry = Entry { job, waiting: waiting.as_deref(), now };
+        let entry = SlurmJobRow { job, waiting: waiting.as_deref(), now };
         let line = table::line(&columns, |column| entry.get(&column.field, false).unwrap_or_default());
         text.push_str(&format!("{}\n", line.trim_end_matches(' ')));
     }
@@ -154,7 +156,7 @@ async fn list(cx: &Context, options: &Options) -> Outcome {
 }
 
 /// Reports an unknown column before anything is printed.
-pub fn check(columns: &[Column], entry: Entry<'_>, long: bool) -> Result<(), Failure> {
+pub fn check(columns: &[SlurmColumn], entry: SlurmJobRow<'_>, long: bool) -> Result<(), Failure> {
     let unknown = columns.iter().find(|column| !column.field.is_empty() && entry.get(&column.field, long).is_none());
     match unknown {
         Some(column) => Err(Failure::usage(format!("unknown field {:?}", column.field))),
@@ -163,9 +165,9 @@ pub fn check(columns: &[Column], entry: Entry<'_>, long: bool) -> Result<(), Fai
 }
 
 /// Keeps only the jobs that the options select.
-pub fn retain(jobs: &mut Vec<Job>, options: &Options) -> Result<(), Failure> {
+pub fn retain(jobs: &mut Vec<Job>, options: &ParsedOptions) -> Result<(), Failure> {
     if let Some(ids) = options.list("jobs") {
-        jobs.retain(|job| ids.iter().any(|id| is_called(job, id)));
+        jobs.retain(|job| ids.iter().any(|id| matches_job_id(job, id)));
     }
     let any =
         |list: &Option<Vec<String>>, value: &str| list.as_ref().is_none_or(|list| list.iter().any(|one| one == value));
@@ -188,7 +190,7 @@ pub fn retain(jobs: &mut Vec<Job>, options: &Options) -> Result<(), Failure> {
 
 /// Returns whether an ID refers to a job: `12` is a whole array, `12_3` one of its jobs, `12_[1-3]` several, and
 /// `12.batch` a step of a job.
-pub fn is_called(job: &Job, id: &str) -> bool {
+pub fn matches_job_id(job: &Job, id: &str) -> bool {
     let id = id.split('.').next().unwrap_or(id);
     if id == job.number.to_string() || id == job.label() {
         return true;

@@ -1,36 +1,36 @@
 //! `sbatch` and, outside of jobs, `srun`.
 
-use hoist_proto::spec::{Job, Submitted};
+use hoist_proto::spec::{Job, SubmittedJob};
 
 use super::super::{
-    change::ended,
-    flags::of_script,
+    change::job_exit_code,
+    flags::resolve_script,
     follow, path,
-    sbatch::Sbatch,
+    sbatch::SbatchOptions,
     script,
     submit::{follow_new, send},
 };
 use crate::{
-    Context, Exit, Outcome,
-    args::job::{ExecArgs, SubmitFlags},
+    CommandResult, Context, Exit,
+    args::job::{JobExecArgs, SubmitFlags},
     failure::Failure,
 };
 
-const SBATCH: &str = "usage: sbatch [OPTIONS] SCRIPT [ARG...]\n\
+const SBATCH_USAGE: &str = "usage: sbatch [OPTIONS] SCRIPT [ARG...]\n\
     Submits a batch script. Without SCRIPT, reads it from standard input. The options are Slurm's; see docs/jobs.md.\n\
     Set the image with --container-image, with a line #HOIST --image IMAGE in the script, or with HOIST_IMAGE.\n";
-const SRUN: &str = "usage: srun [OPTIONS] COMMAND [ARG...]\n\
+const SRUN_USAGE: &str = "usage: srun [OPTIONS] COMMAND [ARG...]\n\
     Runs a command as a job and shows its output. With --jobid, runs it in a running job. Inside a job, runs a step.\n";
 
-const SALLOC: &str = "usage: salloc [OPTIONS] [COMMAND [ARG...]]\n\
+const SALLOC_USAGE: &str = "usage: salloc [OPTIONS] [COMMAND [ARG...]]\n\
     Runs a shell as a job, or a command. In it, srun runs steps on the job's tasks.\n";
 
 /// Submits a script.
-pub async fn sbatch(cx: &Context, words: Vec<String>) -> Outcome {
-    let mut typed = Sbatch::default();
+pub async fn sbatch(cx: &Context, words: Vec<String>) -> CommandResult {
+    let mut typed = SbatchOptions::default();
     let at = typed.take(&words).map_err(Failure::usage)?;
     if typed.help {
-        cx.printer.text(SBATCH)?;
+        cx.printer.text(SBATCH_USAGE)?;
         return Ok(Exit::OK);
     }
     let (options, rest) = words.split_at(at);
@@ -53,9 +53,9 @@ pub async fn sbatch(cx: &Context, words: Vec<String>) -> Outcome {
             .hint("add a line such as #!/bin/bash; for a single command, use sbatch --wrap 'COMMAND'"));
     }
     let (wait, parsable, quiet) = (script.slurm.wait, script.slurm.parsable, script.slurm.quiet);
-    let resolved = of_script(cx, script, SubmitFlags::default(), arguments, true)?;
+    let resolved = resolve_script(cx, script, SubmitFlags::default(), arguments, true)?;
     let request = resolved.request(cx).await?;
-    let Submitted { number, .. } = send(cx, &request).await?;
+    let SubmittedJob { number, .. } = send(cx, &request).await?;
     match (parsable, quiet) {
         (true, _) => cx.printer.line(number.to_string())?,
         (false, true) => {}
@@ -66,21 +66,21 @@ pub async fn sbatch(cx: &Context, words: Vec<String>) -> Outcome {
     }
     let jobs: Vec<Job> = cx.client.post(format!("{}/wait", path(&number.to_string()))).read().await?;
     // For an array, the highest exit code.
-    Ok(jobs.iter().map(ended).max_by_key(|exit| exit.0).unwrap_or(Exit::OK))
+    Ok(jobs.iter().map(job_exit_code).max_by_key(|exit| exit.0).unwrap_or(Exit::OK))
 }
 
 /// Runs a command as a new job, or inside a running one.
-pub async fn srun(cx: &Context, words: Vec<String>) -> Outcome {
-    let mut typed = Sbatch::default();
+pub async fn srun(cx: &Context, words: Vec<String>) -> CommandResult {
+    let mut typed = SbatchOptions::default();
     let at = typed.take(&words).map_err(Failure::usage)?;
     let (options, command) = words.split_at(at);
     if typed.help || command.is_empty() {
-        cx.printer.text(SRUN)?;
+        cx.printer.text(SRUN_USAGE)?;
         return Ok(if typed.help { Exit::OK } else { Exit(Failure::USAGE) });
     }
     let pty = typed.pty;
     if let Some(job) = typed.job {
-        let exec = ExecArgs {
+        let exec = JobExecArgs {
             rank: 0,
             env: Vec::new(),
             interactive: pty,
@@ -93,38 +93,38 @@ pub async fn srun(cx: &Context, words: Vec<String>) -> Outcome {
     }
     // With a terminal, the command replaces the script; otherwise it is a step with all tasks.
     if pty {
-        return start(cx, ONCE, options, command, true).await;
+        return start(cx, EXEC_SCRIPT, options, command, true).await;
     }
     let text = format!("#!/bin/sh\nexec srun {} -- \"$@\"\n", typed.of_steps.join(" "));
     start(cx, &text, options, command, false).await
 }
 
 /// Runs a shell as a new job, or a command whose steps use all of the job's tasks.
-pub async fn salloc(cx: &Context, words: Vec<String>) -> Outcome {
-    let mut typed = Sbatch::default();
+pub async fn salloc(cx: &Context, words: Vec<String>) -> CommandResult {
+    let mut typed = SbatchOptions::default();
     let at = typed.take(&words).map_err(Failure::usage)?;
     let (options, command) = words.split_at(at);
     if typed.help {
-        cx.printer.text(SALLOC)?;
+        cx.printer.text(SALLOC_USAGE)?;
         return Ok(Exit::OK);
     }
     if !command.is_empty() {
-        return start(cx, ONCE, options, command, false).await;
+        return start(cx, EXEC_SCRIPT, options, command, false).await;
     }
     let shell = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"].map(str::to_owned);
-    start(cx, ONCE, &[&["--job-name=interactive".to_owned()][..], options].concat(), &shell, true).await
+    start(cx, EXEC_SCRIPT, &[&["--job-name=interactive".to_owned()][..], options].concat(), &shell, true).await
 }
 
-/// A script that is replaced by its arguments.
-const ONCE: &str = "#!/bin/sh\nexec \"$@\"\n";
+/// A script that execs its arguments.
+const EXEC_SCRIPT: &str = "#!/bin/sh\nexec \"$@\"\n";
 
 /// Submits a script with a command as its arguments, and follows it.
-async fn start(cx: &Context, text: &str, options: &[String], command: &[String], pty: bool) -> Outcome {
+async fn start(cx: &Context, text: &str, options: &[String], command: &[String], pty: bool) -> CommandResult {
     let mut script = script::read("srun", text.as_bytes().to_vec(), options)?;
     script.name = command[0].rsplit('/').next().unwrap_or("srun").to_owned();
     let mut flags = SubmitFlags::default();
     (flags.process.interactive, flags.process.tty) = (pty, pty);
     // Without an output file, the output is shown here.
-    let resolved = of_script(cx, script, flags, command.to_vec(), false)?;
+    let resolved = resolve_script(cx, script, flags, command.to_vec(), false)?;
     follow_new(cx, resolved).await
 }

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 
 /// A column, or the text between two columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Column {
+pub struct SlurmColumn {
     /// Empty for text.
     pub field: String,
     /// The column's heading, or the text itself.
@@ -14,14 +14,14 @@ pub struct Column {
     pub right: bool,
 }
 
-/// The letters of a format, each with its field and heading.
-pub type Letters = &'static [(char, &'static str, &'static str)];
+/// The format specifiers, each with its field and heading.
+pub type FormatSpecifiers = &'static [(char, &'static str, &'static str)];
 
 /// Parses `%.18i|%j`.
 ///
 /// # Errors
-/// For an unknown letter.
-pub fn letters(program: &str, format: &str, known: Letters) -> Result<Vec<Column>, Failure> {
+/// Returns an error for an unknown specifier.
+pub fn parse_specifiers(program: &str, format: &str, known: FormatSpecifiers) -> Result<Vec<SlurmColumn>, Failure> {
     let mut columns = Vec::new();
     let mut rest = format;
     while let Some((before, after)) = rest.split_once('%') {
@@ -44,7 +44,7 @@ pub fn letters(program: &str, format: &str, known: Letters) -> Result<Vec<Column
             ))
         })?;
         let width = after[..digits].parse().unwrap_or(0);
-        columns.push(Column { field: (*field).to_owned(), heading: (*heading).to_owned(), width, right });
+        columns.push(SlurmColumn { field: (*field).to_owned(), heading: (*heading).to_owned(), width, right });
         rest = &after[digits + letter.len_utf8()..];
     }
     columns.push(text(rest));
@@ -52,26 +52,26 @@ pub fn letters(program: &str, format: &str, known: Letters) -> Result<Vec<Column
     Ok(columns)
 }
 
-fn text(text: &str) -> Column {
-    Column { field: String::new(), heading: text.to_owned(), width: 0, right: false }
+fn text(text: &str) -> SlurmColumn {
+    SlurmColumn { field: String::new(), heading: text.to_owned(), width: 0, right: false }
 }
 
 /// Parses `JobID%20,State` or `JobID:20,State`.
-pub fn names(format: &str, mark: char, usual: usize) -> Vec<Column> {
+pub fn parse_field_list(format: &str, mark: char, usual: usize) -> Vec<SlurmColumn> {
     let names = format.split(',').map(str::trim).filter(|name| !name.is_empty());
     let column = |name: &str| {
         let (field, width) = name.split_once(mark).unwrap_or((name, ""));
         // `%-20` is aligned to the left, `:.20` to the right.
         let right = if mark == '%' { !width.starts_with('-') } else { width.starts_with('.') };
         let width = width.trim_start_matches(['-', '.']).parse().unwrap_or(usual);
-        Column { field: field.to_owned(), heading: field.to_owned(), width, right }
+        SlurmColumn { field: field.to_owned(), heading: field.to_owned(), width, right }
     };
     names.map(column).collect()
 }
 
 /// Formats a line, with each value truncated or padded to the width of its column.
-pub fn line(columns: &[Column], value: impl Fn(&Column) -> String) -> String {
-    let cell = |column: &Column| {
+pub fn line(columns: &[SlurmColumn], value: impl Fn(&SlurmColumn) -> String) -> String {
+    let cell = |column: &SlurmColumn| {
         if column.field.is_empty() {
             return column.heading.clone();
         }
@@ -88,13 +88,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_kinds_of_formats_are_read() {
-        const KNOWN: Letters = &[('i', "jobid", "JOBID"), ('j', "name", "NAME")];
-        let columns = letters("squeue", "%.6i|%3j%%", KNOWN).unwrap();
-        let value = |column: &Column| if column.field == "jobid" { "12".into() } else { "trainer".into() };
+    fn specifier_and_field_list_formats_are_parsed() {
+        const TEST_SPECIFIERS: FormatSpecifiers = &[('i', "jobid", "JOBID"), ('j', "name", "NAME")];
+        let columns = parse_specifiers("squeue", "%.6i|%3j%%", TEST_SPECIFIERS).unwrap();
+        let value = |column: &SlurmColumn| if column.field == "jobid" { "12".into() } else { "trainer".into() };
         assert_eq!(line(&columns, value), "    12|tra%");
-        assert!(letters("squeue", "%Q", KNOWN).unwrap_err().message.contains("%Q"));
-        let columns = names("JobID%5,name%-9", '%', 10);
+        assert!(parse_specifiers("squeue", "%Q", TEST_SPECIFIERS).unwrap_err().message.contains("%Q"));
+        let columns = parse_field_list("JobID%5,name%-9", '%', 10);
         assert_eq!(line(&columns, |column| column.field.chars().take(4).collect()), " JobIname     ");
     }
 }

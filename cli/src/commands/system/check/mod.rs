@@ -5,12 +5,12 @@ mod storage;
 
 use std::{net::TcpListener, path::Path};
 
-use hoist_docker::dto::system::Info;
-use host::Machine;
+use hoist_docker::dto::system::SystemInfoResponse;
+use host::HostChecker;
 
 use crate::{
-    Exit, Outcome,
-    client::{Client, Host},
+    CommandResult, Exit,
+    client::{Client, DaemonHost},
     failure::Failure,
     printer::Printer,
 };
@@ -20,7 +20,7 @@ const CLUSTER_PORT: u16 = 2377;
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum FindingSeverity {
     Good,
     /// Useful to know, but not a problem.
     Note,
@@ -29,37 +29,37 @@ enum State {
 
 /// The result of checking one part of the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Finding {
+struct CheckFinding {
     part: &'static str,
-    state: State,
+    state: FindingSeverity,
     /// Describes the state and its effects.
     told: String,
     /// A command, or another solution.
     remedy: Option<String>,
 }
 
-impl Finding {
+impl CheckFinding {
     fn good(part: &'static str, told: impl Into<String>) -> Self {
-        Self { part, state: State::Good, told: told.into(), remedy: None }
+        Self { part, state: FindingSeverity::Good, told: told.into(), remedy: None }
     }
 
     fn note(part: &'static str, told: impl Into<String>) -> Self {
-        Self { state: State::Note, ..Self::good(part, told) }
+        Self { state: FindingSeverity::Note, ..Self::good(part, told) }
     }
 
     fn problem(part: &'static str, told: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { state: State::Problem, remedy: Some(remedy.into()), ..Self::good(part, told) }
+        Self { state: FindingSeverity::Problem, remedy: Some(remedy.into()), ..Self::good(part, told) }
     }
 }
 
 /// Checks the machine, with the help of the daemon if it runs; does not start it. Fails if there is a problem.
-pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Outcome {
-    if let Some(host) = daemon.as_ref().map(Client::host).filter(|host| !matches!(host, Host::Unix(_))) {
+pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> CommandResult {
+    if let Some(host) = daemon.as_ref().map(Client::host).filter(|host| !matches!(host, DaemonHost::Unix(_))) {
         return Err(Failure::usage(format!("this command checks the local machine, but {host} may be on another one")));
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (info, warnings) = runtime.block_on(ask(daemon.as_ref()));
-    let machine = Machine::here();
+    let machine = HostChecker::here();
     let root = info.as_ref().map(|info| info.docker_root_dir.clone()).filter(|root| !root.is_empty());
     let mut findings = vec![machine.kernel(), machine.cgroups()];
     findings.extend(firewall(info.is_some(), warnings));
@@ -70,15 +70,15 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Outcom
     findings.extend(machine.gpus());
     findings.extend(machine.engines());
     findings.push(match info {
-        Some(_) => Finding::good("daemon", "running"),
-        None => Finding::note("daemon", "not running; root's next command starts it"),
+        Some(_) => CheckFinding::good("daemon", "running"),
+        None => CheckFinding::note("daemon", "not running; root's next command starts it"),
     });
-    let problems = findings.iter().filter(|finding| finding.state == State::Problem).count();
+    let problems = findings.iter().filter(|finding| finding.state == FindingSeverity::Problem).count();
     for finding in &findings {
         let (word, colour) = match finding.state {
-            State::Good => ("ok", "32"),
-            State::Note => ("note", "36"),
-            State::Problem => ("problem", "1;31"),
+            FindingSeverity::Good => ("ok", "32"),
+            FindingSeverity::Note => ("note", "36"),
+            FindingSeverity::Problem => ("problem", "1;31"),
         };
         // Coloured after padding, as the width must not include the colour codes.
         let word = format!("{word:<8}");
@@ -91,35 +91,35 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Outcom
     Ok(if problems == 0 { Exit::OK } else { Exit::FAILED })
 }
 
-async fn ask(daemon: Option<&Client>) -> (Option<Info>, Vec<String>) {
+async fn ask(daemon: Option<&Client>) -> (Option<SystemInfoResponse>, Vec<String>) {
     let Some(client) = daemon else { return (None, Vec::new()) };
-    let Ok(info) = client.get("/info").answer::<Info>().await else { return (None, Vec::new()) };
+    let Ok(info) = client.get("/info").answer::<SystemInfoResponse>().await else { return (None, Vec::new()) };
     (Some(info), client.get("/hoist/v1/network/warnings").read().await.unwrap_or_default())
 }
 
-fn firewall(runs: bool, warnings: Vec<String>) -> Vec<Finding> {
+fn firewall(runs: bool, warnings: Vec<String>) -> Vec<CheckFinding> {
     if !runs {
-        return vec![Finding::note("firewall", "can only be checked while the daemon is running")];
+        return vec![CheckFinding::note("firewall", "can only be checked while the daemon is running")];
     }
     if warnings.is_empty() {
-        return vec![Finding::good(
+        return vec![CheckFinding::good(
             "firewall",
             "containers can reach other machines, and published ports can be reached",
         )];
     }
     let split = |warning: String| match warning.split_once("; to allow both, run: ") {
-        Some((told, remedy)) => Finding::problem("firewall", told, remedy),
-        None => Finding { state: State::Problem, ..Finding::good("firewall", warning) },
+        Some((told, remedy)) => CheckFinding::problem("firewall", told, remedy),
+        None => CheckFinding { state: FindingSeverity::Problem, ..CheckFinding::good("firewall", warning) },
     };
     warnings.into_iter().map(split).collect()
 }
 
-fn cluster_port(info: Option<&Info>) -> Finding {
+fn cluster_port(info: Option<&SystemInfoResponse>) -> CheckFinding {
     if info.is_some_and(|info| info.swarm.local_node_state == "active") {
-        return Finding::good("ports", "this machine is in a cluster");
+        return CheckFinding::good("ports", "this machine is in a cluster");
     }
     match TcpListener::bind(("0.0.0.0", CLUSTER_PORT)) {
-        Err(err) if err.kind() == std::io::ErrorKind::AddrInUse => Finding::problem(
+        Err(err) if err.kind() == std::io::ErrorKind::AddrInUse => CheckFinding::problem(
             "ports",
             format!("another program uses port {CLUSTER_PORT}, which clusters need by default"),
             format!(
@@ -127,6 +127,6 @@ fn cluster_port(info: Option<&Info>) -> Finding {
                 -ltnp sport = :{CLUSTER_PORT}\""
             ),
         ),
-        _ => Finding::good("ports", format!("port {CLUSTER_PORT} is free for a cluster")),
+        _ => CheckFinding::good("ports", format!("port {CLUSTER_PORT} is free for a cluster")),
     }
 }

@@ -4,32 +4,32 @@ use std::path::Path;
 
 use rustix::fs::{Dir, FileType, Mode, OFlags, StatVfs};
 
-use super::Finding;
+use super::CheckFinding;
 
-const PART: &str = "storage";
+const STORAGE_CHECK_NAME: &str = "storage";
 /// `f_type` in statfs(2) of file systems that cannot be the upper layer of an overlay.
-const UNFIT: [(i64, &str); 5] =
+const UNSUPPORTED_FILE_SYSTEMS: [(i64, &str); 5] =
     [(0x6969, "NFS"), (0xfe53_4d42, "SMB"), (0xff53_4d42, "CIFS"), (0x6573_5546, "FUSE"), (0x794c_7630, "overlay")];
 /// The number of free bytes below which pulls and builds are expected to fail.
-const LITTLE: u64 = 2 << 30;
+const MIN_FREE_BYTES: u64 = 2 << 30;
 
 /// Checks the data root, or the directory in which it will be created.
-pub(super) fn check(data_root: &Path) -> Vec<Finding> {
+pub(super) fn check(data_root: &Path) -> Vec<CheckFinding> {
     let place = data_root.ancestors().find(|dir| dir.is_dir()).unwrap_or(Path::new("/"));
     let shown = data_root.display();
     let mut found = Vec::new();
     if let Ok(system) = rustix::fs::statfs(place)
-        && let Some((_, name)) = UNFIT.iter().find(|(kind, _)| *kind == system.f_type)
+        && let Some((_, name)) = UNSUPPORTED_FILE_SYSTEMS.iter().find(|(kind, _)| *kind == system.f_type)
     {
-        found.push(Finding::problem(
-            PART,
+        found.push(CheckFinding::problem(
+            STORAGE_CHECK_NAME,
             format!("{shown} is on {name}, which does not support unpacked images"),
             "use a directory on a local disk: hoist daemon --data-root DIRECTORY",
         ));
     }
     if !stores_types(place) {
-        found.push(Finding::problem(
-            PART,
+        found.push(CheckFinding::problem(
+            STORAGE_CHECK_NAME,
             format!("the file system of {shown} does not store file types, so removed files would reappear"),
             "recreate the XFS with: mkfs.xfs -n ftype=1",
         ));
@@ -38,22 +38,25 @@ pub(super) fn check(data_root: &Path) -> Vec<Finding> {
         found.extend(fullness(&shown.to_string(), &room));
     }
     if found.is_empty() {
-        found.push(Finding::good(PART, format!("{shown} has enough free space on a suitable file system")));
+        found.push(CheckFinding::good(
+            STORAGE_CHECK_NAME,
+            format!("{shown} has enough free space on a suitable file system"),
+        ));
     }
     found
 }
 
-fn fullness(place: &str, room: &StatVfs) -> Option<Finding> {
+fn fullness(place: &str, room: &StatVfs) -> Option<CheckFinding> {
     let free = room.f_bavail * room.f_frsize;
     let remedy = "hoist system prune -a, or a larger disk";
-    if free < LITTLE {
+    if free < MIN_FREE_BYTES {
         let told = format!("{place} has only {} MB of free space, so pulls and builds will fail", free >> 20);
-        return Some(Finding::problem(PART, told, remedy));
+        return Some(CheckFinding::problem(STORAGE_CHECK_NAME, told, remedy));
     }
     // File systems without a fixed number of files report 0.
     if room.f_files > 0 && room.f_favail < room.f_files / 50 {
         let told = format!("{place} has room for only {} more files, so pulls and builds will fail", room.f_favail);
-        return Some(Finding::problem(PART, told, remedy));
+        return Some(CheckFinding::problem(STORAGE_CHECK_NAME, told, remedy));
     }
     None
 }
@@ -71,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told() {
+    fn full_disk_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("file"), "").unwrap();
         assert!(stores_types(dir.path()));
