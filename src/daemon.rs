@@ -18,9 +18,9 @@ mod machine;
 mod metrics;
 pub mod names;
 mod network;
-mod own;
 mod ready;
 mod reload;
+mod rootless_daemon;
 mod roots;
 mod service;
 mod settings;
@@ -40,7 +40,7 @@ use ready::ReadyPipe;
 /// # Errors
 /// [`DaemonError`] if it cannot start; the process that waits on `--ready-fd` receives the same error.
 pub fn run(flags: DaemonFlags) -> Result<(), DaemonError> {
-    let entered = own::enter(&flags);
+    let entered = rootless_daemon::enter(&flags);
     hoist_runtime::memory::limit_arenas();
     let mut ready = ReadyPipe::take(flags.ready_fd)?;
     let result = entered.and_then(|()| start(flags, &mut ready));
@@ -69,7 +69,7 @@ fn start(flags: DaemonFlags, ready: &mut ReadyPipe) -> Result<(), DaemonError> {
         fs_err::write("/proc/self/oom_score_adj", score.to_string()).map_err(DaemonError::Files)?;
     }
     machine::check_kernel()?;
-    own::prepare()?;
+    rootless_daemon::prepare()?;
     let roots = match roots::DaemonRoots::claim(&settings) {
         Err(DaemonError::Running { .. }) if ready.is_awaited() => {
             ready.already_running();

@@ -13,7 +13,7 @@ use axum::{
 };
 use hoist_proto::clock::Timestamp;
 
-use crate::{ApiState, peer::ClientIdentity};
+use crate::{ApiState, client_identity::ClientIdentity};
 
 /// The number of changes kept, in memory only; older ones are dropped.
 const MAX_HISTORY_ENTRIES: usize = 1000;

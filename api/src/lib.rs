@@ -17,6 +17,7 @@
 pub mod body;
 pub mod build;
 mod buildkit;
+pub mod client_identity;
 mod docker;
 pub mod error;
 pub mod history;
@@ -25,7 +26,6 @@ mod link_names;
 pub mod metrics;
 pub mod pages;
 pub mod params;
-pub mod peer;
 pub mod peers;
 mod proxy;
 mod routes;

@@ -20,7 +20,7 @@ use super::{
     history, hoist,
     proxy::{
         ContainerLocator::{ByExec, InBody, InPath},
-        RouteTarget, people, workers,
+        RouteTarget, unprivileged, workers,
     },
 };
 
@@ -255,7 +255,7 @@ pub fn router(state: ApiState) -> Router {
         .method_not_allowed_fallback(not_found)
         .layer(middleware::from_fn_with_state(state.clone(), workers::to_manager))
         .layer(middleware::from_fn_with_state(state.clone(), history::record_change))
-        .layer(middleware::from_fn_with_state(state.clone(), people::admit))
+        .layer(middleware::from_fn_with_state(state.clone(), unprivileged::admit))
         // Archives have no size limit; handlers that read JSON have their own.
         .layer(DefaultBodyLimit::disable())
         .with_state(state)

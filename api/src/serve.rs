@@ -21,13 +21,13 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use super::{
+    client_identity::{self, ClientIdentity},
     error::ApiError,
     link_names,
-    peer::{self, ClientIdentity},
     stream::{
         connection::{ClientConnection, ClientSocket},
         disconnect::DisconnectWatcher,
-        rest,
+        unread_body,
     },
     version,
 };
@@ -146,7 +146,7 @@ async fn connection(arrival: AcceptedConnection, router: Router, stop: Cancellat
         request.extensions_mut().insert(peer.clone());
         let (router, client) = (router.clone(), client.clone());
         async move {
-            let response = answer(router, rest::read_to_end(request)).await?;
+            let response = answer(router, unread_body::read_to_end(request)).await?;
             Ok::<_, Infallible>(match client {
                 Some(client) => response.map(|body| client.until_disconnect(body)),
                 None => response,
@@ -172,7 +172,7 @@ async fn connection(arrival: AcceptedConnection, router: Router, stop: Cancellat
 }
 
 async fn answer(router: Router, mut request: Request<Body>) -> Result<Response, Infallible> {
-    peer::strip_unprivileged(&mut request);
+    client_identity::strip_unprivileged(&mut request);
     let mut response = match version::strip(&mut request) {
         Ok(()) => {
             link_names::escape(&mut request);

@@ -8,7 +8,7 @@ use axum::{
     response::Response,
 };
 use bytes::Bytes;
-use hoist_api::{ApiState, error::ApiError, peer::ClientIdentity};
+use hoist_api::{ApiState, client_identity::ClientIdentity, error::ApiError};
 use hoist_cluster::NodeApiAccess;
 use hoist_docker::parse_response;
 use hoist_toolbox::json;

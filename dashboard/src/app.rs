@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     api::InProcessApi,
     changes::ChangeNotifier,
-    data::{disk::DiskUsageCache, listed::ContainerListCache, newer::ImageUpdateCache},
+    data::{disk::DiskUsageCache, image_updates::ImageUpdateCache, listed::ContainerListCache},
     samples::MetricsSampler,
     session::BrowserSessions,
     terminal::OpenTerminals,

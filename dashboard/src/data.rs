@@ -4,7 +4,7 @@ pub mod attention;
 pub mod containers;
 pub mod disk;
 pub mod gpu_day;
+pub mod image_updates;
 pub mod listed;
-pub mod newer;
 pub mod project_files;
 pub mod services;

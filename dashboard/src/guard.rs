@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::{door::DashboardEndpoint, frame, pages::enter, session::BrowserSession};
+use crate::{frame, listeners::DashboardEndpoint, pages::enter, session::BrowserSession};
 
 /// The name in links. Browsers send cookies to all ports of a name; only the dashboard uses this one, so that other
 /// servers on the loopback address do not get its cookies. All names under `localhost` mean the machine itself.

@@ -4,7 +4,7 @@
 //! about a single object go through the API's own handlers ([`api`]), which find its node. Pages work without scripts;
 //! one small script keeps them up to date and runs terminals.
 //!
-//! - [`server`]: opens and closes the ports, which are [`door`]s. [`session`]: who is signed in; [`users`]: who may do so
+//! - [`server`]: opens and closes the ports, which are [`listeners`]s. [`session`]: who is signed in; [`users`]: who may do so
 //!   with a password. [`guard`]: what every request must meet.
 //! - [`pages`]: one file per page. [`data`]: what several pages need to know. [`table`], [`chart`], [`frame`]: the parts
 //!   that pages consist of; their HTML is in `templates/`.
@@ -17,9 +17,10 @@ mod app;
 mod changes;
 mod chart;
 mod data;
-mod door;
 mod frame;
 mod guard;
+mod list_query;
+mod listeners;
 mod live;
 mod log_lines;
 mod pages;
@@ -31,7 +32,6 @@ mod table;
 mod terminal;
 mod text;
 mod users;
-mod wish;
 mod work;
 
 pub use server::DashboardServer;

@@ -19,10 +19,10 @@ use serde_json::{Value, json};
 use crate::{
     api::url_encode,
     app::DashboardApp,
+    list_query::PageQuery,
     log_lines::{DisplayLogLine, api_timestamp, lines},
     session::BrowserSession,
     text::short_time,
-    wish::PageQuery,
 };
 
 /// The minimum interval between two refreshes of a page.

@@ -7,7 +7,7 @@ use axum::{
     routing::{get, post},
 };
 
-use crate::{door::DashboardEndpoint, frame::file, guard::guard, live, pages::*, terminal as terminals};
+use crate::{frame::file, guard::guard, listeners::DashboardEndpoint, live, pages::*, terminal as terminals};
 
 /// The maximum size of a request body; forms are small.
 const MAX_FORM_BYTES: usize = 32 << 10;

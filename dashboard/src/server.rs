@@ -6,9 +6,9 @@ use axum::Router;
 use hoist_api::pages::IncomingConnections;
 use hoist_api::{
     ApiState, DashboardControl,
+    client_identity::ClientIdentity,
     dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser},
     error::ApiError,
-    peer::ClientIdentity,
 };
 use tokio::{net::TcpListener, sync::Mutex, task::JoinSet};
 
@@ -16,9 +16,9 @@ use crate::{
     api::InProcessApi,
     app::{DashboardApp, DashboardState},
     changes::{self, ChangeNotifier},
-    data::{disk::DiskUsageCache, listed::ContainerListCache, newer::ImageUpdateCache},
-    door::{DashboardEndpoint, acceptor, with_tls},
+    data::{disk::DiskUsageCache, image_updates::ImageUpdateCache, listed::ContainerListCache},
     guard,
+    listeners::{DashboardEndpoint, acceptor, with_tls},
     routes::routes,
     samples::{self, MetricsSampler},
     session::BrowserSessions,

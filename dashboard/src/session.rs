@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_api::peer::ClientIdentity;
+use hoist_api::client_identity::ClientIdentity;
 use hoist_toolbox::{hex, random};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use askama::Template;
 
-use crate::{frame::render, text::count, wish::PageQuery};
+use crate::{frame::render, list_query::PageQuery, text::count};
 
 /// Rows on a page.
 const ROWS_PER_PAGE: usize = 100;

@@ -15,7 +15,8 @@ use hoist_volume::VolumeStore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    DaemonError, DaemonSettings, facts, images::LocalImages, job::HostBatchJob, names, own, roots::DaemonRoots, service,
+    DaemonError, DaemonSettings, facts, images::LocalImages, job::HostBatchJob, names, rootless_daemon,
+    roots::DaemonRoots, service,
 };
 
 /// All running components of the daemon.
@@ -47,7 +48,7 @@ pub async fn build(
     };
     let mut networks_options = hoist_network::NetworksConfig::new(&roots.data, &roots.run);
     networks_options.instance.clone_from(&roots.instance);
-    networks_options.own_namespace = own::mapping().is_some();
+    networks_options.own_namespace = rootless_daemon::mapping().is_some();
     super::network::apply(settings, &mut networks_options)?;
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
@@ -69,8 +70,8 @@ pub async fn build(
         options.cgroup_parent.clone_from(parent);
     }
     options.defaults = settings.defaults()?;
-    if own::mapping().is_some() && options.defaults.host_gateway.is_empty() {
-        options.defaults.host_gateway.extend(own::host_address());
+    if rootless_daemon::mapping().is_some() && options.defaults.host_gateway.is_empty() {
+        options.defaults.host_gateway.extend(rootless_daemon::host_address());
     }
     options.runtimes = settings.runtimes();
     options.devices = settings.devices()?;

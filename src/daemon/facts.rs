@@ -13,7 +13,7 @@ pub fn gather(
 ) -> Result<DaemonFacts, DaemonError> {
     Ok(DaemonFacts {
         data_root: roots.data.clone(),
-        rootless: super::own::mapping(),
+        rootless: super::rootless_daemon::mapping(),
         id: identity(roots).map_err(DaemonError::Files)?,
         host_name: hoist_toolbox::host_name(),
         labels: settings.labels.clone(),

@@ -9,7 +9,7 @@ use hoist_cli::DaemonFlags;
 use hoist_toolbox::json;
 use serde_json::{Map, Value};
 
-use super::{DaemonError, DaemonSettings, keys, own};
+use super::{DaemonError, DaemonSettings, keys, rootless_daemon};
 
 /// The default settings file, which need not exist.
 const DEFAULT_SETTINGS_FILE: &str = "/etc/hoist/daemon.json";
@@ -22,7 +22,11 @@ const DEFAULT_SETTINGS_FILE: &str = "/etc/hoist/daemon.json";
 pub fn settings(flags: &DaemonFlags) -> Result<DaemonSettings, DaemonError> {
     let given = flags.explicit_settings()?;
     let usual = || {
-        if own::is_rootless() { hoist_toolbox::user_roots::config_file() } else { PathBuf::from(DEFAULT_SETTINGS_FILE) }
+        if rootless_daemon::is_rootless() {
+            hoist_toolbox::user_roots::config_file()
+        } else {
+            PathBuf::from(DEFAULT_SETTINGS_FILE)
+        }
     };
     let path = flags.config_file.clone().unwrap_or_else(usual);
     let file = read(&path, flags.config_file.is_some())?;

@@ -14,7 +14,7 @@ use rustix::{
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio_util::sync::CancellationToken;
 
-use super::own;
+use super::rootless_daemon;
 
 /// Names the job's process for a daemon that is no longer its descendant.
 const JOB_PROCESS_VARIABLE: &str = "HOIST_JOB_PROCESS";
@@ -30,7 +30,7 @@ impl HostBatchJob {
     /// If the job for which the daemon was started has ended meanwhile.
     pub fn find() -> std::io::Result<Option<Self>> {
         let open = |pid| pidfd_open(pid, PidfdFlags::empty()).map(Self);
-        if !own::is_rootless() || !hoist_toolbox::user_roots::is_in_job() {
+        if !rootless_daemon::is_rootless() || !hoist_toolbox::user_roots::is_in_job() {
             return Ok(None);
         }
         let Ok(told) = std::env::var(JOB_PROCESS_VARIABLE) else {

@@ -173,7 +173,7 @@ fn group_id(asked: Option<&str>) -> Result<Option<u32>, DaemonError> {
             None => Err(DaemonError::Group(name.to_owned())),
         },
         // A rootless daemon is only accessible to its user.
-        None if super::own::is_rootless() => Ok(None),
+        None if super::rootless_daemon::is_rootless() => Ok(None),
         None => Ok(SOCKET_GROUPS.iter().find_map(|name| find(name))),
     }
 }

@@ -13,7 +13,7 @@ use hoist_toolbox::instance::instance;
 
 use hoist_runtime::rootless::IDS_FILE;
 
-use super::{DaemonError, DaemonSettings, machine, own};
+use super::{DaemonError, DaemonSettings, machine, rootless_daemon};
 
 /// The default directory for sockets and namespaces (`--run-root`).
 pub const RUN_ROOT: &str = "/run/hoist";
@@ -56,7 +56,7 @@ impl DaemonRoots {
     pub fn claim(settings: &DaemonSettings) -> Result<Self, DaemonError> {
         refuse_foreign(&settings.data_root)?;
         let data = make(&settings.data_root, 0o710)?;
-        let run = make(&settings.run_root, if own::is_rootless() { 0o700 } else { 0o755 })?;
+        let run = make(&settings.run_root, if rootless_daemon::is_rootless() { 0o700 } else { 0o755 })?;
         let locks = [lock(&data)?, lock(&run)?];
         // Other directories are cleaned by the code that reads them, or removed with their container or volume.
         for directory in [data.clone(), data.join("agent"), data.join("cluster")] {

@@ -190,7 +190,7 @@ impl DaemonSettings {
                 *path = default.into();
             }
         };
-        if super::own::is_rootless() {
+        if super::rootless_daemon::is_rootless() {
             or_default(&mut settings.data_root, &user_roots::data_root().path);
             or_default(&mut settings.run_root, &user_roots::run_root());
         }

@@ -35,5 +35,5 @@ fn generated_cluster_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
 #[test]
 fn generated_buildkit_messages_are_up_to_date() -> Result<(), Box<dyn Error>> {
     let files = ["control.proto", "gateway.proto", "session.proto"];
-    check(configure().build_client(false), "api/src/buildkit/words", &files, "api/src/buildkit/words/generated")
+    check(configure().build_client(false), "api/src/buildkit/proto", &files, "api/src/buildkit/proto/generated")
 }

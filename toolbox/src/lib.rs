@@ -17,8 +17,10 @@
 
 pub mod batch_job;
 mod blocking;
+mod boolean;
 mod bytes;
 mod causes;
+mod disk_reservation;
 pub mod ids;
 pub mod instance;
 pub mod json;
@@ -26,18 +28,18 @@ pub mod kernel;
 mod path_match;
 mod percent;
 mod replace;
-mod room;
 pub mod suggest;
 mod system_dirs;
 pub mod text_file;
 pub mod tls;
-mod truth;
 pub mod unit;
 pub mod user_roots;
 
 pub use blocking::blocking;
+pub use boolean::parse_bool;
 pub use bytes::{hex, random};
 pub use causes::{chain, with_causes};
+pub use disk_reservation::DiskReservation;
 /// Makes an async function return its future on the heap. On a trait or its implementation it does so for every async
 /// function, which allows `dyn` for the trait.
 ///
@@ -50,9 +52,7 @@ pub use hoist_macros::boxed;
 pub use path_match::path_match;
 pub use percent::{URL_UNRESERVED, percent_encode};
 pub use replace::{AtomicWrite, remove_temporaries};
-pub use room::DiskReservation;
 pub use system_dirs::SYSTEM_DIRS;
-pub use truth::parse_bool;
 
 /// Returns the machine's name.
 pub fn host_name() -> String {

@@ -1,6 +1,6 @@
 //! The builder's public API. A request is parsed, planned, lowered, solved and exported, in this order.
 
-mod upkeep;
+mod maintenance;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use std::time::Instant;
 use hoist_oci::Platform;
 use tokio_util::sync::CancellationToken;
 
-use self::upkeep::CacheMaintenance;
+use self::maintenance::CacheMaintenance;
 use crate::bases::BaseImageResolver;
 use crate::cache::{BuildCacheStore, now};
 use crate::dockerfile::{self, GlobalScope, StagePlan};

@@ -20,6 +20,7 @@ use hoist_volume::VolumeStore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::cluster_networks::ClusterNetworkProvider;
 use crate::container::{ContainerRegistry, ExecRegistry};
 use crate::events::EventBus;
 use crate::inner::{EngineInner, EngineOptions};
@@ -31,7 +32,6 @@ use crate::runtimes::OciRuntimes;
 use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
 use crate::streams::{AttachedStreams, LogStream};
-use crate::wide::ClusterNetworkProvider;
 use crate::{EngineError, Result};
 
 /// The containers of one machine. Clones share one engine.

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::cluster::ClusterData;
+use crate::cluster_networks::ClusterNetworkProvider;
 use crate::container::{ContainerHandle, ContainerRegistry, ExecRegistry};
 use crate::defaults::ContainerDefaults;
 use crate::events::{EventActor, EventBus};
@@ -23,7 +24,6 @@ use crate::metrics::EngineMetrics;
 use crate::runtimes::OciRuntimes;
 use crate::secrets::SecretDirs;
 use crate::selinux::Selinux;
-use crate::wide::ClusterNetworkProvider;
 
 /// How often to retry writing container states after the disk was full.
 const STATE_WRITE_RETRY_INTERVAL: Duration = Duration::from_secs(5);

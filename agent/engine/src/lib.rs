@@ -13,8 +13,8 @@
 mod apparmor;
 mod attach;
 mod build;
-mod care;
 mod cluster;
+mod cluster_networks;
 mod commit;
 mod container;
 mod copy;
@@ -32,6 +32,7 @@ mod logging;
 mod logs;
 mod metrics;
 mod model;
+mod monitor;
 mod observe;
 mod query;
 mod record;
@@ -41,9 +42,9 @@ mod secrets;
 mod selinux;
 mod spec;
 mod streams;
-mod wide;
 
 pub use cluster::ClusterData;
+pub use cluster_networks::{ClusterNetworkProvider, NetworkJoinRequest};
 pub use container::friendly_name;
 pub use defaults::ContainerDefaults;
 pub use engine::Engine;
@@ -56,7 +57,6 @@ pub use metrics::{BUCKET_BOUNDS, ContainerAction, EngineMetrics, Histogram};
 pub use model::*;
 pub use runtimes::{OciRuntime, OciRuntimes};
 pub use streams::{AttachedStreams, ContainerStdin, LogEntry, LogStream, OutputChunk, ProcessOutput, StreamKind};
-pub use wide::{ClusterNetworkProvider, NetworkJoinRequest};
 
 /// The result of every call.
 pub type Result<T, E = EngineError> = std::result::Result<T, E>;

@@ -18,9 +18,9 @@ use crate::model::{
     AttachRequest, AttachResult, ConnectRequest, DnsConfig, Endpoint, Network, NetworkConnections, Overlay,
     OverlayPeer, Sandbox,
 };
+use crate::namespaces::NetworkNamespaces;
 use crate::netlink::{NetlinkWatcher, NotificationSockets};
 use crate::options::NetworksConfig;
-use crate::place::NetworkNamespaces;
 use crate::subnet::Subnet;
 use crate::uplink::Uplink;
 

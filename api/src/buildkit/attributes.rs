@@ -9,7 +9,7 @@ use hoist_proto::{spec::Resources, unit};
 use hoist_toolbox::json;
 use serde::Deserialize;
 
-use super::{graph, words::control::Definition};
+use super::{graph, proto::control::Definition};
 use crate::dto::{
     build::{BuildRequestBody, ContextRef, RequestedOutput},
     build_output::{ImageAttributes, parse_bool_attribute},

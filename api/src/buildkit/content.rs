@@ -14,8 +14,8 @@ use tokio::{io::AsyncWriteExt, sync::mpsc::channel};
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
+    proto::session::{ReadContentRequest, ReadContentResponse, WriteAction, WriteContentRequest, WriteContentResponse},
     session::BuildkitSession,
-    words::session::{ReadContentRequest, ReadContentResponse, WriteAction, WriteContentRequest, WriteContentResponse},
 };
 
 const CONTENT_READ_METHOD: &str = "/containerd.services.content.v1.Content/Read";

@@ -23,9 +23,7 @@ use super::{
     filter::CacheFilter,
     gateway::GatewayService,
     history,
-    session::{self, SessionConnection},
-    solves::{Solve, SolveCompletion},
-    words::{
+    proto::{
         control::{
             BuildHistoryEvent, BuildHistoryRequest, BuildkitVersion, BytesMessage, CacheOptionsEntry, DiskUsageRequest,
             DiskUsageResponse, InfoRequest, InfoResponse, ListWorkersRequest, ListWorkersResponse, Platform,
@@ -35,6 +33,8 @@ use super::{
         },
         gateway::llb_bridge_server::LlbBridgeServer,
     },
+    session::{self, SessionConnection},
+    solves::{Solve, SolveCompletion},
     work::SessionBuild,
 };
 use crate::{

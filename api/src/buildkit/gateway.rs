@@ -6,12 +6,12 @@ use tonic::{Request, Response, Status};
 use super::{
     control::{FrontendRequest, FrontendResult, run_frontend_request, workers},
     graph,
-    solves::Solve,
-    words::gateway::{
+    proto::gateway::{
         Cap, EvaluateRequest, EvaluateResponse, InputsRequest, InputsResponse, PingRequest, PongResponse, Ref,
         Result as Outcome, ReturnRequest, ReturnResponse, SolveRequest, SolveResponse, llb_bridge_server::LlbBridge,
         result,
     },
+    solves::Solve,
 };
 use crate::ApiState;
 

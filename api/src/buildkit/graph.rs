@@ -4,7 +4,7 @@
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::words::control::{Definition, Input, Op, OpMetadata, SourceOp};
+use super::proto::control::{Definition, Input, Op, OpMetadata, SourceOp};
 
 /// The prefix of an image's source.
 const IMAGE_SOURCE_PREFIX: &str = "docker-image://";

@@ -10,12 +10,12 @@ use tonic::Status;
 
 use super::{
     control::answer,
-    solves::{Solve, SolveRegistry},
-    status::stamp,
-    words::control::{
+    proto::control::{
         BuildError, BuildHistoryEvent, BuildHistoryEventType, BuildHistoryRecord, BuildHistoryRequest,
         UpdateBuildHistoryRequest,
     },
+    solves::{Solve, SolveRegistry},
+    status::stamp,
 };
 
 /// The header with the builder's time, from which clients compute how long a build has been running.
@@ -114,8 +114,8 @@ mod tests {
 
     use super::{
         super::{
+            proto::control::{SolveRequest, StatusResponse, Vertex, VertexLog},
             solves::SolveCompletion,
-            words::control::{SolveRequest, StatusResponse, Vertex, VertexLog},
         },
         *,
     };

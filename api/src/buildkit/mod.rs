@@ -30,18 +30,18 @@ mod trace;
 mod work;
 
 /// The generated messages.
-mod words {
+mod proto {
     #![allow(missing_docs, clippy::doc_markdown)]
     pub mod control {
-        include!("words/generated/moby.buildkit.v1.rs");
+        include!("proto/generated/moby.buildkit.v1.rs");
         // The generated code expects the other messages here.
         pub mod frontend {
-            include!("words/generated/moby.buildkit.v1.frontend.rs");
+            include!("proto/generated/moby.buildkit.v1.frontend.rs");
         }
     }
     pub use control::frontend as gateway;
     pub mod session {
-        include!("words/generated/moby.buildkit.session.rs");
+        include!("proto/generated/moby.buildkit.session.rs");
     }
 }
 

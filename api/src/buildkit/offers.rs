@@ -23,14 +23,14 @@ use tokio_util::{
 use tonic::{Code, metadata::MetadataMap};
 
 use super::{
-    session::BuildkitSession,
-    words::{
+    proto::{
         control::BytesMessage,
         session::{
             CheckAgentRequest, CheckAgentResponse, CredentialsRequest, CredentialsResponse, GetSecretRequest,
             GetSecretResponse,
         },
     },
+    session::BuildkitSession,
 };
 use crate::error::ApiError;
 

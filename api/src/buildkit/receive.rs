@@ -17,11 +17,11 @@ use tokio_util::io::{StreamReader, SyncIoBridge};
 use tonic::{Status, Streaming, metadata::MetadataMap};
 
 use super::{
-    session::BuildkitSession,
-    words::{
+    proto::{
         control::BytesMessage,
         session::{Packet, Stat, packet::Type},
     },
+    session::BuildkitSession,
 };
 use crate::{
     build::{BuildApiState, unpack_context},

@@ -13,11 +13,11 @@ use tokio::sync::mpsc::{Sender, channel};
 use tonic::{Status, metadata::MetadataMap};
 
 use super::{
-    session::BuildkitSession,
-    words::{
+    proto::{
         control::BytesMessage,
         session::{Packet, Stat, packet::Type},
     },
+    session::BuildkitSession,
 };
 use crate::error::ApiError;
 

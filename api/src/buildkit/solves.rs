@@ -11,7 +11,7 @@ use hoist_proto::clock::Timestamp as Moment;
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::words::control::{SolveRequest, StatusResponse};
+use super::proto::control::{SolveRequest, StatusResponse};
 use crate::build::ReadyContext;
 
 /// How long to wait for a build: the calls that concern it may arrive in any order.

@@ -6,7 +6,7 @@ use hoist_build::{BuildEvent, StepId, StepOutputStream};
 use hoist_proto::clock::Timestamp as Moment;
 use sha2::{Digest, Sha256};
 
-use super::words::control::{StatusResponse, Timestamp, Vertex, VertexLog, VertexStatus, VertexWarning};
+use super::proto::control::{StatusResponse, Timestamp, Vertex, VertexLog, VertexStatus, VertexWarning};
 
 /// The steps that were reported so far.
 #[derive(Debug)]

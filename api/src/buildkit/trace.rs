@@ -132,7 +132,7 @@ fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiE
     Ok(wish)
 }
 
-fn trace(status: &super::words::control::StatusResponse) -> Value {
+fn trace(status: &super::proto::control::StatusResponse) -> Value {
     json!({ "id": "moby.buildkit.trace", "aux": base64::prelude::BASE64_STANDARD.encode(status.encode_to_vec()) })
 }
 

@@ -16,11 +16,11 @@ use super::{
     attributes::{BuildFileSources, RequestedBuild},
     content,
     offers::{self, ClientLogins, SessionRequirements},
+    proto::control::StatusResponse,
     receive::{self, DirectorySelection},
     send,
     session::BuildkitSession,
     status::{AuxiliaryStep, BuildStatusTracker},
-    words::control::StatusResponse,
 };
 use crate::{
     ApiState,

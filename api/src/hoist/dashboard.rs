@@ -14,9 +14,9 @@ use axum::{
 use crate::{
     ApiState,
     body::{JsonBody, OptionalBody},
+    client_identity::ClientIdentity,
     dto::dashboard::{DashboardOpenRequest, DashboardOpenResponse, DashboardUser},
     error::ApiError,
-    peer::ClientIdentity,
 };
 
 type DashboardFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::{
-    ApiState, body::JsonBody, dto::device::DeviceListResponse as Listed, error::ApiError, params::QueryParams,
-    peer::ClientIdentity, proxy::to_node,
+    ApiState, body::JsonBody, client_identity::ClientIdentity, dto::device::DeviceListResponse as Listed,
+    error::ApiError, params::QueryParams, proxy::to_node,
 };
 
 #[derive(Debug, Serialize)]

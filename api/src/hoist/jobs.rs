@@ -13,8 +13,8 @@ use hoist_proto::spec::{
 };
 
 use crate::{
-    ApiState, body::NullPreservingBody, docker::auth, error::ApiError, params::QueryParams, peer::ClientIdentity,
-    proxy::origin_node,
+    ApiState, body::NullPreservingBody, client_identity::ClientIdentity, docker::auth, error::ApiError,
+    params::QueryParams, proxy::origin_node,
 };
 
 /// `GET /hoist/v1/jobs`; with `me=true` only the caller's jobs.

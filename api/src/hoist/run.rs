@@ -17,11 +17,11 @@ use serde::Deserialize;
 use super::session::{self, ClientDisconnected, ProcessSession, ProcessSessionCommand, ProcessSessionEvent};
 use crate::{
     ApiState, body,
+    client_identity::ClientIdentity,
     docker::{auth, exec::console_size, images::pull},
     dto::config::Config,
     error::ApiError,
     history::AuditAction,
-    peer::ClientIdentity,
     stream::{
         hijack::HijackRequest,
         progress::{self, ProgressQueue},

@@ -2,21 +2,21 @@
 //!
 //! - [`RouteTarget`]: the node that answers a route; the table in [`routes`](crate::routes) assigns one to each route.
 //! - `leader`: changes of the cluster's state. `node`: requests about a container on another node. `workers`: requests
-//!   about jobs that workers may send to managers. `people`: requests that unprivileged users may make.
-//! - [`passing`]: forwards a request to another node and returns its answer. [`fetch`]: fetches information that only
+//!   about jobs that workers may send to managers. `unprivileged`: requests that unprivileged users may make.
+//! - [`forwarding`]: forwards a request to another node and returns its answer. [`fetch`]: fetches information that only
 //!   other nodes have.
 
 pub mod fetch;
+pub mod forwarding;
 pub mod leader;
 mod node;
-pub mod passing;
-pub mod people;
+pub mod unprivileged;
 pub mod workers;
 
 use axum::{Router, middleware::from_fn_with_state};
 
+pub use forwarding::{origin_node, to_node, was_forwarded};
 pub use node::RemoteExecs;
-pub use passing::{origin_node, to_node, was_forwarded};
 
 use crate::{ApiState, docker::networks};
 

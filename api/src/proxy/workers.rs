@@ -11,7 +11,7 @@ use axum::{
 use hoist_manager::control::ControlApi;
 use hoist_toolbox::json;
 
-use super::{ContainerLocator, RouteTarget, node::read, passing, was_forwarded};
+use super::{ContainerLocator, RouteTarget, forwarding, node::read, was_forwarded};
 use crate::{
     ApiState,
     error::ApiError,
@@ -29,7 +29,7 @@ pub async fn to_manager(With(state): With<ApiState>, request: Request, next: Nex
     }
     let answer = async {
         let stream = state.member.queue_tunnel().await?;
-        passing::forward_over(&state, stream, request).await
+        forwarding::forward_over(&state, stream, request).await
     };
     answer.await.unwrap_or_else(IntoResponse::into_response)
 }

@@ -5,7 +5,7 @@
 //! - [`hijack`]: takes over a request's connection. [`pump`]: copies data between it and a process.
 //! - [`alive`], [`disconnect`]: responses that may be silent for a long time, and clients that disconnect in the meantime.
 //!   [`detach`]: the keys that detach a client. [`progress`]: pulls and pushes as JSON lines.
-//! - [`rest`]: the part of a request that arrives after the response.
+//! - [`unread_body`]: the part of a request that arrives after the response.
 
 pub mod alive;
 pub mod connection;
@@ -14,7 +14,7 @@ pub mod disconnect;
 pub mod hijack;
 pub mod progress;
 pub mod pump;
-pub mod rest;
+pub mod unread_body;
 
 pub use hoist_docker::frames;
 

@@ -9,7 +9,7 @@ use hoist_proto::{
     spec::{NetworkAttachment, NetworkMode},
 };
 
-use super::{back, time};
+use super::{container_config, time};
 use crate::{
     dto::{
         container::{self as dto, ContainerInspectResponse, ContainerListEntry, NetworkSettings, PortSummary},
@@ -44,12 +44,12 @@ pub fn inspect(container: &Container, version: ApiVersion) -> ContainerInspectRe
         app_armor_profile: container.spec.security.apparmor.clone().unwrap_or_default(),
         exec_ids: Some(container.execs.iter().map(ToString::to_string).collect::<Vec<_>>())
             .filter(|ids| !ids.is_empty()),
-        host_config: back::host_config(&container.spec),
+        host_config: container_config::host_config(&container.spec),
         graph_driver: dto::GraphDriver { name: "overlay2".to_owned(), data: BTreeMap::new() },
         size_rw: None,
         size_root_fs: None,
         mounts: mounts(container),
-        config: back::config(container, version),
+        config: container_config::config(container, version),
         network_settings: NetworkSettings {
             sandbox_id: container.sandbox.as_ref().map(|_| container.id.to_string()).unwrap_or_default(),
             sandbox_key: container.sandbox.as_deref().map(show).unwrap_or_default(),
@@ -101,9 +101,11 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
     container
         .mounts
         .iter()
-        .filter(|mount| !asked.iter().any(|asked| asked.target == mount.target && back::is_plain_tmpfs(asked)))
+        .filter(|mount| {
+            !asked.iter().any(|asked| asked.target == mount.target && container_config::is_plain_tmpfs(asked))
+        })
         .map(|mount| MountPoint {
-            kind: back::kind_name(mount.kind).to_owned(),
+            kind: container_config::kind_name(mount.kind).to_owned(),
             name: mount.name.clone().unwrap_or_default(),
             source: mount.source.clone(),
             destination: mount.target.clone(),
@@ -113,7 +115,7 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
                 .mounts
                 .iter()
                 .find(|asked| asked.target == mount.target)
-                .map(back::mount_mode)
+                .map(container_config::mount_mode)
                 .unwrap_or_default(),
             rw: mount.read_write,
             propagation: mount.propagation.clone(),
@@ -251,7 +253,7 @@ pub fn summary(container: &Container, now: Timestamp, version: ApiVersion) -> Co
             failing_streak: container.state.health.as_ref().map_or(0, |health| health.failing_streak),
         }),
         host_config: dto::SummaryHostConfig {
-            network_mode: back::network_mode(&container.spec),
+            network_mode: container_config::network_mode(&container.spec),
             annotations: if version >= ApiVersion(1, 46) {
                 container.spec.annotations.clone()
             } else {

@@ -1,12 +1,12 @@
 //! Pure functions that convert between the API's JSON types and the types of the engine and the cluster.
 //!
 //! [`create`] converts the body of `POST /containers/create` to a [`ContainerSpec`] and rejects unsupported fields by
-//! name; [`back`] converts a spec to what Docker's inspect shows.
+//! name; [`container_config`] converts a spec to what Docker's inspect shows.
 //!
 //! [`ContainerSpec`]: hoist_proto::spec::ContainerSpec
 
 pub mod attachments;
-pub mod back;
+pub mod container_config;
 pub mod inspect;
 pub mod service;
 pub mod service_back;

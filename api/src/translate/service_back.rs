@@ -10,7 +10,7 @@ use hoist_proto::spec::{
 };
 
 use super::{
-    back::{as_object, signed},
+    container_config::{as_object, signed},
     time,
 };
 use crate::dto::{EmptyObject, config::HealthConfig, host_config::Ulimit, service as dto};

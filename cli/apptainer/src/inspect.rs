@@ -6,10 +6,10 @@ use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
 
 use crate::args::ImageInspectArgs;
+use crate::console;
 use crate::container::app;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::image::metadata::{METADATA_DIR, labels};
-use crate::say;
 use crate::sif::SifImage;
 use crate::squashfs::SquashReader;
 
@@ -134,7 +134,7 @@ pub(crate) fn inspect(args: &ImageInspectArgs) -> Result<u8> {
     let files = ImageFiles::open(&args.image)?;
     if args.list_apps && !args.json && !args.all {
         let names: String = files.names(app::SCIF_APPS_DIR)?.iter().map(|name| format!("{name}\n")).collect();
-        say::print(&names)?;
+        console::print(&names)?;
         return Ok(0);
     }
     let asked = [
@@ -161,7 +161,7 @@ pub(crate) fn inspect(args: &ImageInspectArgs) -> Result<u8> {
             None if args.list_apps => document(Map::from_iter([("apps".to_owned(), apps(&files)?.into())])),
             None => document(found),
         };
-        say::print(&format!("{}\n", json::to_string_pretty(&found)?))?;
+        console::print(&format!("{}\n", json::to_string_pretty(&found)?))?;
         return Ok(0);
     }
     let mut text = String::new();
@@ -179,7 +179,7 @@ pub(crate) fn inspect(args: &ImageInspectArgs) -> Result<u8> {
             value => text.push_str(&format!("{}\n", value.as_str().unwrap_or_default())),
         }
     }
-    say::print(&text)?;
+    console::print(&text)?;
     Ok(0)
 }
 
@@ -188,7 +188,7 @@ pub(crate) fn help(path: &Path, app: Option<&str>) -> Result<u8> {
     let files = ImageFiles::open(path)?;
     let directory = app.map_or_else(|| Ok(METADATA_DIR.to_owned()), |name| files.app(name))?;
     let text = files.text(&directory, "runscript.help")?;
-    say::print(&text.unwrap_or_else(|| "No help sections were defined for this image\n".into()))?;
+    console::print(&text.unwrap_or_else(|| "No help sections were defined for this image\n".into()))?;
     Ok(0)
 }
 
@@ -211,6 +211,6 @@ pub(crate) fn list(path: &Path) -> Result<u8> {
             object.kind.name()
         ));
     }
-    say::print(&text)?;
+    console::print(&text)?;
     Ok(0)
 }

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::args::ContainerFlags;
 use crate::container::{self, ContainerAction, ContainerLaunchPlan, EnvironmentRequest, namespace, supervise};
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::{job, say};
+use crate::{console, job};
 
 /// The message that an instance sends once it has started.
 const READY_MESSAGE: &[u8] = b"ready";
@@ -146,7 +146,7 @@ pub(crate) fn start(
     if let Some(mut file) = pid_file {
         writeln!(file, "{pid}")?;
     }
-    say::info(format!("instance {name} has started"));
+    console::info(format!("instance {name} has started"));
     Ok(0)
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
             })
         };
         let entries: Vec<_> = found.iter().map(entry).collect();
-        say::print(&format!("{}\n", json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
+        console::print(&format!("{}\n", json::to_string_pretty(&serde_json::json!({ "instances": entries }))?))?;
         return Ok(0);
     }
     let head = if logs { "LOGS" } else { "IP    IMAGE" };
@@ -243,7 +243,7 @@ pub(crate) fn list(pattern: Option<&str>, json: bool, logs: bool) -> Result<u8> 
         };
         text.push_str(&format!("{:<16} {:<10} {more}\n", record.name, record.pid));
     }
-    say::print(&text)?;
+    console::print(&text)?;
     Ok(0)
 }
 
@@ -264,7 +264,7 @@ pub(crate) fn stop(pattern: Option<&str>, signal: Option<&str>, patience: Durati
     }
     let directory = directory()?;
     for record in found {
-        say::info(format!("Stopping {} instance of {} (PID={})", record.name, record.image, record.pid));
+        console::info(format!("Stopping {} instance of {} (PID={})", record.name, record.image, record.pid));
         let pid = Pid::from_raw(record.pid.cast_signed());
         let runs = || process_start_time(record.pid) == Some(record.started);
         let begin = Instant::now();

@@ -13,13 +13,13 @@
 
 mod args;
 mod build;
+mod console;
 mod container;
 mod failure;
 mod image;
 mod inspect;
 mod instance;
 mod job;
-mod say;
 mod settings;
 pub mod sif;
 pub mod squashfs;
@@ -35,11 +35,11 @@ use hoist_toolbox::unit::format_bytes;
 use args::{
     ActionArgs as Words, ApptainerCli, ApptainerCommand, CacheCommand, ContainerFlags, InstanceCommand, SifCommand,
 };
+use console::MessageLevel;
 use container::{ContainerAction, ContainerLaunchPlan};
 use failure::{ApptainerError, Result};
 use image::cache::{ImageCache, ImageCacheEntry, ImageCacheEntryKind, is_older};
 use image::source::ImageSource;
-use say::MessageLevel;
 
 /// The program names that select Apptainer's command line, each with its implied command.
 pub const PROGRAM_NAMES: [(&str, Option<&str>); 3] =
@@ -118,14 +118,14 @@ pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
         Ok(cli) => cli,
         Err(error) => return usage(&error, &line),
     };
-    say::set_level(match &cli {
+    console::set_level(match &cli {
         ApptainerCli { debug: true, .. } | ApptainerCli { verbose: true, .. } => MessageLevel::Verbose,
         ApptainerCli { silent: true, .. } => MessageLevel::Silent,
         ApptainerCli { quiet: true, .. } => MessageLevel::Quiet,
         _ => MessageLevel::Info,
     });
     run(cli.command, &line).unwrap_or_else(|failure| {
-        say::fatal(&failure.message);
+        console::fatal(&failure.message);
         failure.code
     })
 }
@@ -133,11 +133,11 @@ pub fn main(words: impl Iterator<Item = OsString>) -> u8 {
 /// Prints help, the version, or the error in a command line.
 fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
     if line.first().is_some_and(|word| word == "--version") {
-        return say::print(&format!("apptainer version {APPTAINER_VERSION}\n"))
+        return console::print(&format!("apptainer version {APPTAINER_VERSION}\n"))
             .map_or(ApptainerError::OWN_FAILURE_CODE, |()| 0);
     }
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand) {
-        return say::print(&error.render().to_string()).map_or(ApptainerError::OWN_FAILURE_CODE, |()| 0);
+        return console::print(&error.render().to_string()).map_or(ApptainerError::OWN_FAILURE_CODE, |()| 0);
     }
     let text = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.clone()),
@@ -158,7 +158,7 @@ fn usage(error: &clap::Error, line: &[OsString]) -> u8 {
             first.split_whitespace().collect::<Vec<_>>().join(" ")
         }
     };
-    say::fatal(&text);
+    console::fatal(&text);
     ApptainerError::USAGE
 }
 
@@ -189,7 +189,7 @@ fn run(command: ApptainerCommand, line: &[OsString]) -> Result<u8> {
         ApptainerCommand::BuildGuard { words } => build::guard::guard(&words),
         ApptainerCommand::BuildCleaner => build::guard::cleaner(),
         ApptainerCommand::Version => {
-            say::print(&format!("{APPTAINER_VERSION}\n"))?;
+            console::print(&format!("{APPTAINER_VERSION}\n"))?;
             Ok(0)
         }
     }
@@ -224,7 +224,7 @@ fn plan(
 ) -> Result<ContainerLaunchPlan> {
     match container::inherited_root() {
         // The process outside has already printed the warnings.
-        Some(image) => say::quietly(|| ContainerLaunchPlan::new(image, name, flags, action, arguments)),
+        Some(image) => console::quietly(|| ContainerLaunchPlan::new(image, name, flags, action, arguments)),
         None => ContainerLaunchPlan::new(image::root(source, &flags.registry)?, name, flags, action, arguments),
     }
 }
@@ -290,14 +290,14 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
                 format_bytes(more),
                 format_bytes(used + more)
             ));
-            say::print(&text)?;
+            console::print(&text)?;
         }
         CacheCommand::Clean { force, dry_run, days, .. } => {
             let old: Vec<ImageCacheEntry> = entries.into_iter().filter(|entry| is_older(entry, *days)).collect();
             let total = format_bytes(old.iter().map(|entry| entry.size).sum());
             if *dry_run {
                 let names: String = old.iter().map(|entry| format!("{}\n", entry.path.display())).collect();
-                say::print(&format!("{names}{total} would be removed\n"))?;
+                console::print(&format!("{names}{total} would be removed\n"))?;
                 return Ok(0);
             }
             if !force && !is_confirmed(&format!("This removes {} entries with {total}", old.len()))? {
@@ -305,7 +305,7 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
             }
             for entry in &old {
                 if !cache.remove(entry)? {
-                    say::info(format!("keeping {}, which is in use", entry.path.display()));
+                    console::info(format!("keeping {}, which is in use", entry.path.display()));
                 }
             }
             cache.remove_unfinished()?;
@@ -334,7 +334,7 @@ fn is_confirmed(text: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
         return Err(ApptainerError::new("cannot ask for confirmation without a terminal; use --force"));
     }
-    say::print(&format!("{text}. Continue? [N/y] "))?;
+    console::print(&format!("{text}. Continue? [N/y] "))?;
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
     Ok(matches!(answer.trim(), "y" | "Y" | "yes"))

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use hoist_toolbox::parse_bool;
 
 use crate::args::{ContainerFlags, RegistryFlags};
-use crate::say;
+use crate::console;
 
 /// Prefixes of variables, the preferred one first.
 pub(crate) const ENV_PREFIXES: [&str; 2] = ["APPTAINER", "SINGULARITY"];
@@ -24,7 +24,7 @@ fn first(names: &[&str]) -> Option<String> {
 fn is_set(name: &str) -> bool {
     let Some(value) = variable(name) else { return false };
     parse_bool(&value).unwrap_or_else(|| {
-        say::warning(format!("ignoring APPTAINER_{name}={value}: expected true or false"));
+        console::warning(format!("ignoring APPTAINER_{name}={value}: expected true or false"));
         false
     })
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use hoist_api::{dto::system::DiskUsage, error::ApiError, peer::ClientIdentity};
+use hoist_api::{client_identity::ClientIdentity, dto::system::DiskUsage, error::ApiError};
 use hoist_engine::ContainerListOptions;
 use hoist_proto::clock::Timestamp;
 use hoist_toolbox::blocking;

@@ -24,12 +24,12 @@ use crate::{
     chart::Chart,
     data::containers,
     frame::{PageContent, PageResult, attachment, render},
+    list_query::PageQuery,
     log_lines::{DisplayLogLine, api_timestamp, lines, read},
     samples::HOUR_CHART_RANGES,
     session::BrowserSession,
     table::{ActionButton, StatusTone},
     text::{age, bytes, plain},
-    wish::PageQuery,
 };
 
 /// The default and the maximum number of log lines on a page.

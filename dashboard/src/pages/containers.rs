@@ -9,9 +9,9 @@ use crate::{
     app::DashboardApp,
     data::containers::{self, CONTAINER_COLUMNS, ContainerRow},
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone},
-    wish::PageQuery,
 };
 
 /// A link that filters a list.

@@ -13,10 +13,10 @@ use crate::{
     chart::{BarChart, ChartBar},
     data::{attention::free, disk::DiskUsageKind},
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes},
-    wish::PageQuery,
     work::OperationLabels,
 };
 

@@ -10,10 +10,10 @@ use axum::{
 };
 
 use crate::{
-    door::DashboardEndpoint,
     frame::{forwarding_page, message_page, render},
+    list_query::PageQuery,
+    listeners::DashboardEndpoint,
     session::{BrowserSession, SESSION_TTL},
-    wish::PageQuery,
 };
 
 #[derive(Template)]

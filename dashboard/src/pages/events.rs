@@ -14,10 +14,10 @@ use super::containers::{FilterLink, FilteredListPage};
 use crate::{
     app::DashboardApp,
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{capitalize, exact, plain, short_time},
-    wish::PageQuery,
 };
 
 const EVENT_COLUMNS: &[TableColumn] = &[

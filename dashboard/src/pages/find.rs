@@ -10,10 +10,10 @@ use crate::{
     app::DashboardApp,
     data::{containers, services},
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::count,
-    wish::PageQuery,
 };
 
 const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[column("Kind", ""), column("Name", ""), column("Details", "wide")];

@@ -11,10 +11,10 @@ use crate::{
     app::DashboardApp,
     data::gpu_day::{self, GpuHolders, GpuTimeline},
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::bytes,
-    wish::PageQuery,
 };
 
 const GPU_COLUMNS: &[TableColumn] = &[

@@ -13,13 +13,13 @@ use crate::{
     app::DashboardApp,
     data::{
         containers::ContainerRow,
-        newer::{self, ImageUpdateStatus},
+        image_updates::{self, ImageUpdateStatus},
     },
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, count},
-    wish::PageQuery,
     work::OperationLabels,
 };
 
@@ -120,7 +120,7 @@ pub async fn check(With(app): With<DashboardApp>, Extension(session): Extension<
     };
     let (here, owner) = (app.clone(), session.clone());
     let ask = async move {
-        let newer = newer::check_registries(&here).await?;
+        let newer = image_updates::check_registries(&here).await?;
         owner.add_notice(format!("{} in use with a newer version", count(newer, "image")), false);
         Ok(())
     };

@@ -21,10 +21,10 @@ use crate::{
     chart::{BarChart, Chart, ChartBar},
     data::gpu_day::format_hours,
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, capitalize, count, short_time},
-    wish::PageQuery,
     work::OperationLabels,
 };
 

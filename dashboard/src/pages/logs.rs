@@ -14,10 +14,10 @@ use crate::{
     app::DashboardApp,
     data::containers::{self, ContainerRow},
     frame::{PageContent, PageResult as Answer, render},
+    list_query::PageQuery,
     log_lines,
     session::BrowserSession,
     text::{StyledSpan, bytes, count, exact, plain, short_time},
-    wish::PageQuery,
 };
 
 /// The selectable time ranges, in the API's format.

@@ -11,10 +11,10 @@ use super::containers::FilteredListPage;
 use crate::{
     app::DashboardApp,
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::{age, bytes},
-    wish::PageQuery,
 };
 
 const VOLUME_COLUMNS: &[TableColumn] =

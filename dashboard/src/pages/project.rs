@@ -18,14 +18,14 @@ use crate::{
     app::DashboardApp,
     data::{
         containers::{self, ContainerRow},
-        newer::ImageUpdateStatus,
+        image_updates::ImageUpdateStatus,
         project_files, services,
     },
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
     text::plain,
-    wish::PageQuery,
     work::{OperationLabels, ProjectOperation, ProjectSource},
 };
 
@@ -225,7 +225,7 @@ pub async fn change(
 /// Carries out a change and notes its progress.
 async fn follow(
     app: &DashboardApp,
-    peer: hoist_api::peer::ClientIdentity,
+    peer: hoist_api::client_identity::ClientIdentity,
     path: &str,
     body: Option<serde_json::Value>,
     project: &str,

@@ -11,9 +11,9 @@ use super::containers::FilteredListPage;
 use crate::{
     app::DashboardApp,
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{ActionButton, DataTable, StatusTone, TableCell, TableColumn, TableRow, column},
-    wish::PageQuery,
 };
 
 const PROJECT_COLUMNS: &[TableColumn] =

@@ -17,10 +17,10 @@ use crate::{
         services,
     },
     frame::{PageContent, PageResult, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::{age, count, plain},
-    wish::PageQuery,
 };
 
 pub const TASK_COLUMNS: &[TableColumn] = &[

@@ -14,9 +14,9 @@ use crate::{
     api::url_encode,
     app::DashboardApp,
     frame::{PageContent, PageResult, redirect_to, render},
+    list_query::PageQuery,
     session::BrowserSession,
     terminal::WebTerminal,
-    wish::PageQuery,
 };
 
 /// How long a form waits for the process's output after sending a line.

@@ -24,10 +24,10 @@ use crate::{
     api::url_encode,
     app::DashboardApp,
     frame::{PageContent, PageResult, attachment, render},
+    list_query::PageQuery,
     session::BrowserSession,
     table::{DataTable, TableCell, TableColumn, TableRow, column},
     text::{age, bytes, plain},
-    wish::PageQuery,
 };
 
 const FILE_COLUMNS: &[TableColumn] = &[column("Name", ""), column("Size", "number"), column("Changed", "wide")];

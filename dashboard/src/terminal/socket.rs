@@ -14,7 +14,7 @@ use hoist_api::error::ApiError;
 use tokio::time::Instant;
 
 use super::{TERMINAL_IDLE_TIMEOUT, WebTerminal, lock, screen::ScreenSnapshot};
-use crate::{app::DashboardApp, frame::PageResult, session::BrowserSession, wish::PageQuery};
+use crate::{app::DashboardApp, frame::PageResult, list_query::PageQuery, session::BrowserSession};
 
 /// Output that arrives within this time is sent in one batch.
 const OUTPUT_BATCH_DELAY: Duration = Duration::from_millis(15);

@@ -15,7 +15,6 @@
 #![forbid(unsafe_code)]
 
 mod agent;
-mod chance;
 mod check;
 mod client;
 mod clock;
@@ -28,6 +27,7 @@ pub mod linear;
 mod machine;
 mod membership;
 mod network;
+mod randomness;
 mod world;
 
 use std::time::Duration;

@@ -26,7 +26,7 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{chance::SeededRng, clock::SkewedClock, network::HostIndex, world::SimulatedCluster};
+use crate::{clock::SkewedClock, network::HostIndex, randomness::SeededRng, world::SimulatedCluster};
 
 /// The number of log entries between snapshots. It is low, so that there are many snapshots.
 const SNAPSHOT_INTERVAL: u64 = 60;

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
 
-use crate::chance::SeededRng;
+use crate::randomness::SeededRng;
 
 /// Identifies the machine of a manager, an agent or a client.
 pub(crate) type HostIndex = usize;

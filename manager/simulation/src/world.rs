@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{
     SimulationSetup,
     agent::SimulatedAgent,
-    chance::SeededRng,
     check,
     client::{self, ExpectedState},
     data, faults, linear,
     machine::ManagerMachine,
     membership,
     network::{HostIndex, SimulatedNetwork},
+    randomness::SeededRng,
 };
 
 /// How many clients use registers.

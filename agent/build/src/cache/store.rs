@@ -10,10 +10,10 @@ use hoist_toolbox::json;
 use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
 use serde::{Deserialize, Serialize};
 
-use super::behind::{self, PendingWrites, WriteBehindDatabase};
 use super::lease::LayerLease;
 use super::legacy;
 use super::tree::{CacheRecords, LiveLinks, SavedLink, TreeLink};
+use super::write_behind::{self, PendingWrites, WriteBehindDatabase};
 use crate::{BuildError, LayerDigest};
 
 /// The records of steps by key.
@@ -84,7 +84,7 @@ pub(super) fn transact<T>(
 /// Opens or creates the database with all its tables, and adds the steps from an earlier daemon's journal.
 fn open_database(path: &Path) -> Result<Database, redb::Error> {
     let db = Database::builder().set_cache_size(DATABASE_CACHE_BYTES).create(path)?;
-    let noted = behind::recover(path);
+    let noted = write_behind::recover(path);
     transact(&db, |txn| {
         txn.open_table(RECORDS_TABLE)?;
         txn.open_table(LINKS_TABLE)?;
@@ -142,7 +142,7 @@ impl BuildCacheStore {
                 open_database(path).map_err(|error| failed(error.to_string()))?
             }
         };
-        behind::remove_journals(path);
+        write_behind::remove_journals(path);
         let behind = Arc::new(WriteBehindDatabase::new(db, path.to_owned(), gather));
         let theirs = Arc::clone(&behind);
         let writer = std::thread::Builder::new().name("build-cache".into()).spawn(move || theirs.run());
@@ -432,7 +432,7 @@ mod tests {
         for cut in 0..=journal.len() {
             let left = &journal[..cut];
             std::fs::write(path.with_extension("journal"), left).unwrap();
-            let found: Vec<String> = behind::recover(&path).into_iter().map(|step| step.key).collect();
+            let found: Vec<String> = write_behind::recover(&path).into_iter().map(|step| step.key).collect();
             let wanted: Vec<&str> = ["one", "two", "three"]
                 .into_iter()
                 .zip(&whole)
@@ -450,7 +450,7 @@ mod tests {
             let mut left = journal.clone();
             damage(&mut left);
             std::fs::write(path.with_extension("journal"), left).unwrap();
-            let found: Vec<String> = behind::recover(&path).into_iter().map(|step| step.key).collect();
+            let found: Vec<String> = write_behind::recover(&path).into_iter().map(|step| step.key).collect();
             assert_eq!(found, ["one"], "{what}");
         }
         // A line that a full disk has cut off does not spoil the next one.

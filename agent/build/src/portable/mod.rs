@@ -6,11 +6,11 @@
 
 mod document;
 mod import;
-mod place;
+mod location;
 
 pub(crate) use document::{
     CACHE_CONFIG_MEDIA_TYPE, CacheConfigDocument, CacheConfigLayer, CacheLayerAnnotations, ExportedStep, ExportedSteps,
     INLINE_CACHE_FIELD,
 };
 pub(crate) use import::ImportedCaches;
-pub(crate) use place::{CacheExportTarget, CacheExportTargets, sources, targets};
+pub(crate) use location::{CacheExportTarget, CacheExportTargets, sources, targets};

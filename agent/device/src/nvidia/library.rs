@@ -12,8 +12,8 @@ use nvml_wrapper::enums::event::XidError;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device as Gpu, EventSet, Nvml};
 
-use super::figures::{in_fabric, memory_total, read_metrics, recovery, remapped_rows};
 use super::files::NvidiaFileSet;
+use super::metrics::{in_fabric, memory_total, read_metrics, recovery, remapped_rows};
 use super::xid::GpuRecoveryAction;
 use crate::cdi::DeviceNode;
 use crate::inventory::{Facts, InventoryDevice, near};

@@ -1,9 +1,9 @@
 //! NVIDIA's GPUs: what their driver reports (`watch.rs`, through the library in `library.rs`), and what a container
 //! with a GPU needs from the driver (`files.rs`, `nodes.rs`).
 
-mod figures;
 mod files;
 mod library;
+mod metrics;
 mod nodes;
 mod watch;
 mod xid;

@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use hoist_network::{AttachRequest, ConnectRequest, DnsConfig, Network};
 use hoist_proto::spec::{ContainerSpec, NetworkAttachment, NetworkMode, PortSpec, Protocol};
 
+use crate::cluster_networks::NetworkJoinRequest;
 use crate::container::ContainerHandle;
 use crate::events::EventActor;
 use crate::inner::EngineInner;
 use crate::record::{ContainerRecord, DEFAULT_NETWORK};
-use crate::wide::NetworkJoinRequest;
 use crate::{EngineError, Result};
 
 /// Returns everything that a start needs from the networks, or `None` if the container uses another's namespace.

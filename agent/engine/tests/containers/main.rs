@@ -1,8 +1,8 @@
 //! Containers on a real kernel, from create to remove.
 #![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
-mod care;
 mod logs;
+mod monitor;
 #[path = "../support/mod.rs"]
 mod support;
 
@@ -18,13 +18,13 @@ fn main() -> std::process::ExitCode {
             ("input_reaches_the_command", input_reaches_the_command),
             ("tty_option_allocates_a_terminal", tty_option_allocates_a_terminal),
             ("execs_run_beside_the_command", execs_run_beside_the_command),
-            ("stop_sends_the_signal_and_then_kills", care::stop_sends_the_signal_and_then_kills),
+            ("stop_sends_the_signal_and_then_kills", monitor::stop_sends_the_signal_and_then_kills),
             ("users_and_host_names_are_resolved_in_the_container", users_and_host_names_are_resolved_in_the_container),
             ("volumes_are_filled_and_shared", volumes_are_filled_and_shared),
             ("secrets_and_configs_are_files", secrets_and_configs_are_files),
-            ("restart_policies_restart_failed_containers", care::restart_policies_restart_failed_containers),
-            ("health_check_sets_the_health_status", care::health_check_sets_the_health_status),
-            ("pause_freezes_all_processes", care::pause_freezes_all_processes),
+            ("restart_policies_restart_failed_containers", monitor::restart_policies_restart_failed_containers),
+            ("health_check_sets_the_health_status", monitor::health_check_sets_the_health_status),
+            ("pause_freezes_all_processes", monitor::pause_freezes_all_processes),
             ("logs_are_kept_and_followed", logs::logs_are_kept_and_followed),
             ("compressed_logs_are_read_and_followed", logs::compressed_logs_are_read_and_followed),
             ("lines_go_to_the_journal", logs::lines_go_to_the_journal),
@@ -34,7 +34,7 @@ fn main() -> std::process::ExitCode {
             ("size_limit_is_refused_without_project_quotas", size_limit_is_refused_without_project_quotas),
             ("networks_connect_by_name", networks_connect_by_name),
             ("apparmor_profile_is_loaded_only_if_enabled", apparmor_profile_is_loaded_only_if_enabled),
-            ("lifecycle_hooks_run_in_order", care::lifecycle_hooks_run_in_order),
+            ("lifecycle_hooks_run_in_order", monitor::lifecycle_hooks_run_in_order),
         ],
         &[
             ("storage_size_limit_is_enforced", storage_size_limit_is_enforced),

@@ -9,8 +9,8 @@ use hoist_oci::{Descriptor, Digest, Manifest, media_type};
 
 use super::export::WRITE_BUFFER_BYTES;
 use super::gather::{GatheredIndex, IndexCompleteness};
-use super::lenders::BlobMountSources;
 use super::lookup::{familiar, find_name};
+use super::mount_sources::BlobMountSources;
 use super::save::PortableManifest;
 use super::{ImageStore, PushOptions, PushedManifest, blocking};
 use crate::error::Error;

@@ -5,8 +5,8 @@
 //! a layer directory that a build needs, even if no image uses it. Only the records count: a blob or directory that
 //! they do not contain is a leftover and never used.
 
-mod apart;
 mod blobs;
+mod directory_hint;
 mod durable;
 mod held;
 mod layers;
@@ -15,8 +15,8 @@ mod pins;
 mod platforms;
 mod state;
 
-pub use apart::spread_subdirectories;
 pub(crate) use blobs::{BlobStore, BlobWriter, MAX_DOCUMENT_BYTES, PartialBlob};
+pub use directory_hint::spread_subdirectories;
 pub(crate) use durable::{MountEpoch, sync_file_system};
 pub(crate) use layers::{LayerDirs, NewLayer, chain_ids};
 pub(crate) use merge::merge;

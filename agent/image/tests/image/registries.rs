@@ -11,9 +11,9 @@ use hoist_image::{
 use serde_json::{Value, json};
 
 use crate::support::{
-    self, LocalRegistry, TempImageStore, TestRegistryOptions, noise,
-    odd::{MockRegistry, MockRequest, MockResponse, PortSwitch, gzip},
-    publish,
+    self, LocalRegistry, TempImageStore, TestRegistryOptions,
+    faulty_registry::{MockRegistry, MockRequest, MockResponse, PortSwitch, gzip},
+    noise, publish,
 };
 
 /// Returns the usual options with much shorter pauses and time limits.

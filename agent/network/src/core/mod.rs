@@ -32,9 +32,9 @@ use crate::firewall::{BridgeRules, Conntrack, Firewall, FirewallNames, VipBalanc
 use crate::ipam::AddressAllocator;
 use crate::key::PrivateKey;
 use crate::model::Network;
+use crate::namespaces::NetworkNamespaces;
 use crate::netlink::{NetlinkError, Rtnl};
 use crate::options::{NetworksConfig, SubnetPool as AddressPool};
-use crate::place::NetworkNamespaces;
 use crate::ports::PublishedPortTable;
 use crate::sandbox::{SandboxPool, VethPair};
 use crate::secure::EncryptedTunnel;

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::datagrams::PublishedUdpSocket;
-use crate::place::NetworkNamespaces;
+use crate::namespaces::NetworkNamespaces;
 
 /// Maximum number of concurrent connections of one port; further ones wait.
 const MAX_CONNECTIONS_PER_PORT: usize = 2048;

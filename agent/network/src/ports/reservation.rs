@@ -21,7 +21,7 @@ use nix::sys::socket::{
 };
 
 use super::relay::PortRelay;
-use crate::place::NetworkNamespaces;
+use crate::namespaces::NetworkNamespaces;
 
 /// A reserved port, which is released when this is dropped.
 #[derive(Debug)]

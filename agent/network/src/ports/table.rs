@@ -10,7 +10,7 @@ use super::holder;
 use super::relay::PortRelay;
 use super::reservation::{PortReservation, ReservationError};
 use crate::error::{Error, ResourceHolder};
-use crate::place::NetworkNamespaces;
+use crate::namespaces::NetworkNamespaces;
 use crate::port_range::PortRange;
 
 /// Linux's default range of ephemeral ports.

@@ -20,7 +20,7 @@ use hoist_proto::{
     spec::{ProjectEvent, Task},
 };
 
-use super::elsewhere;
+use super::remote_log;
 use crate::{
     ApiState,
     docker::{
@@ -170,7 +170,7 @@ impl ServiceLogRequest {
             (Err(_), None) => return None,
             (Err(_), Some(node)) => {
                 let tty = task.spec.container.tty;
-                match elsewhere::lines(state, node, container, &self.options, tty).await {
+                match remote_log::lines(state, node, container, &self.options, tty).await {
                     Ok(lines) => lines,
                     // The container was removed with its log.
                     Err(error) if error.status == StatusCode::NOT_FOUND => return None,

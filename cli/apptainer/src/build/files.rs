@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use fs_err as fs;
 use hoist_toolbox::path_match;
 
-use crate::container::points::find;
+use crate::container::mount_points::find;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 
 /// Copies the files of a `%files` line. `from` is the root in which the source is: that of the host or of a stage.

@@ -18,6 +18,7 @@ use fs_err as fs;
 use hoist_image::Platform;
 
 use crate::args::{ImageBuildArgs, ImagePullArgs, RegistryFlags};
+use crate::console;
 use crate::container::plan::APT_CONFIG_PATH;
 use crate::container::supervise::code;
 use crate::container::{own_program, script};
@@ -27,7 +28,6 @@ use crate::image::registry::{self, platform};
 use crate::image::source::ImageSource;
 use crate::image::{local, metadata, remove_uncached_blobs, write_oci};
 use crate::inspect;
-use crate::say;
 use crate::sif::{self, SifDataType, SifImage};
 use crate::squashfs;
 use definition::{DefinitionSection, DefinitionStage};
@@ -194,7 +194,7 @@ impl DefinitionBuilder<'_> {
         let image = done.pop().ok_or_else(|| ApptainerError::new("the definition has no stages"))?;
         self.describe(&stages[last], text, &image)?;
         if !self.notest && stages[last].script("test").is_some() {
-            say::info("Running %test");
+            console::info("Running %test");
             self.run_in(&image, "test", &[], &[])?;
         }
         let _ = fs::remove_file(image.root.join(&APT_CONFIG_PATH[1..]));
@@ -205,7 +205,7 @@ impl DefinitionBuilder<'_> {
             }
             fs::rename(&image.root, target)?;
         } else {
-            say::info(format!("Writing {}", target.display()));
+            console::info(format!("Writing {}", target.display()));
             make_accessible(&image.root)?;
             cleaner.add(&sif::partial_path(target))?;
             if target.is_dir() {
@@ -218,7 +218,7 @@ impl DefinitionBuilder<'_> {
             ];
             sif::create(target, &image.root, &image.architecture, &objects).doing(|| target.display().to_string())?;
         }
-        say::info(format!("Build complete: {}", target.display()));
+        console::info(format!("Build complete: {}", target.display()));
         Ok(0)
     }
 
@@ -252,7 +252,7 @@ impl DefinitionBuilder<'_> {
         let mut post = stage.sections.get("post").cloned().unwrap_or_default();
         post.text.push_str(&apps::add(&stage.apps, &done.root)?);
         if !post.text.trim().is_empty() {
-            say::info("Running %post");
+            console::info("Running %post");
             let path = done.root.join(".post.script");
             fs::write(&path, &post.text)?;
             fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
@@ -292,7 +292,7 @@ impl DefinitionBuilder<'_> {
                 let image = registry::wait(async {
                     registry::find(&name, &self.platform, self.registry).await?.fetch(&self.cache).await
                 })?;
-                say::info(format!("Unpacking {}", name.familiar()));
+                console::info(format!("Unpacking {}", name.familiar()));
                 write_oci(&image, root)?;
                 remove_uncached_blobs(&self.cache, self.registry, &image.layers)?;
                 Ok(image.config.platform().architecture)
@@ -300,7 +300,7 @@ impl DefinitionBuilder<'_> {
             "docker-archive" | "oci" | "oci-archive" => {
                 let source = ImageSource::parse(OsStr::new(&format!("{kind}:{}", from()?)))?;
                 let image = local(&source, &self.cache, &self.platform)?;
-                say::info(format!("Unpacking {}", from()?));
+                console::info(format!("Unpacking {}", from()?));
                 write_oci(&image.fetched, root)?;
                 Ok(image.fetched.config.platform().architecture)
             }
@@ -344,7 +344,7 @@ impl DefinitionBuilder<'_> {
 
     /// Runs a section on the host, as the caller.
     fn run_on_host(&self, name: &str, section: &DefinitionSection, root: &Path, beside: &Path) -> Result<()> {
-        say::info(format!("Running %{name} on this machine"));
+        console::info(format!("Running %{name} on this machine"));
         let path = beside.join(name);
         fs::write(&path, &section.text)?;
         fs::set_permissions(&path, PermissionsExt::from_mode(0o755))?;
@@ -384,7 +384,7 @@ impl DefinitionBuilder<'_> {
         }
         for (name, value) in &stage.labels {
             if !self.force && labels.contains_key(name) {
-                say::warning(format!("keeping the existing label {name}; replace it with --force"));
+                console::warning(format!("keeping the existing label {name}; replace it with --force"));
             } else {
                 labels.insert(name.clone(), value.clone());
             }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Group, User, getgroups};
 
-use super::points::find;
+use super::mount_points::find;
 
 /// The caller.
 #[derive(Debug, Clone)]

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use super::app;
 use super::script::{self, ShellVariables, is_name};
 use crate::args::ContainerFlags;
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 use crate::settings::ENV_PREFIXES;
 
 /// Where the image's scripts are.
@@ -71,7 +71,7 @@ impl EnvironmentRequest {
             match value.into_string() {
                 Ok(value) => Some((name, value)),
                 Err(_) => {
-                    say::warning(format!("ignoring the variable {name}: its value is not valid UTF-8"));
+                    console::warning(format!("ignoring the variable {name}: its value is not valid UTF-8"));
                     None
                 }
             }
@@ -109,7 +109,7 @@ impl EnvironmentRequest {
         asked.retain(|name, _| {
             let is_fixed = name == "HOME";
             if is_fixed {
-                say::warning("HOME cannot be set as a variable; use --home");
+                console::warning("HOME cannot be set as a variable; use --home");
             }
             !is_fixed
         });
@@ -279,7 +279,7 @@ fn by_shell(scripts: &[PathBuf], variables: &ShellVariables) -> Result<ShellVari
     let output = match shell {
         Ok(output) => output,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            say::warning("ignoring the image's environment scripts, because it has no /bin/sh");
+            console::warning("ignoring the image's environment scripts, because it has no /bin/sh");
             return Ok(variables.clone());
         }
         Err(error) => return Err(error).doing(|| "cannot run /bin/sh in the container".into()),

@@ -7,7 +7,7 @@ use hoist_device::LoaderCache;
 
 use super::environment::GPU_LIBRARIES_DIR;
 use super::root::{ContainerMountSource, PlannedMount};
-use crate::say;
+use crate::console;
 
 /// The prefixes of ROCm libraries that must match the host's driver.
 const ROCM_LIBRARY_PREFIXES: [&str; 20] = [
@@ -46,10 +46,10 @@ impl GpuDriverFiles {
     pub fn add_nvidia(&mut self) {
         let Some(found) = hoist_device::driver_files() else {
             // Only a message, because scripts may use --nv on machines without GPUs too.
-            return say::info("no NVIDIA driver found on this machine; ignoring --nv");
+            return console::info("no NVIDIA driver found on this machine; ignoring --nv");
         };
         if let Some(problem) = found.problem {
-            say::warning(problem);
+            console::warning(problem);
         }
         for mount in found.mounts {
             let (file, place) = (PathBuf::from(mount.host_path), PathBuf::from(mount.container_path));
@@ -70,7 +70,7 @@ impl GpuDriverFiles {
     /// Finds the files of ROCm.
     pub fn add_rocm(&mut self) {
         if !Path::new("/dev/kfd").exists() {
-            return say::info("no AMD compute driver found on this machine; ignoring --rocm");
+            return console::info("no AMD compute driver found on this machine; ignoring --rocm");
         }
         let cache =
             std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file)).unwrap_or_default();

@@ -10,12 +10,12 @@ pub(crate) mod app;
 mod binds;
 mod environment;
 mod gpu;
+pub(crate) mod mount_points;
 pub(crate) mod namespace;
 pub(crate) mod plan;
-pub(crate) mod points;
-mod pretend;
 mod program;
 mod root;
+mod root_emulation;
 pub(crate) mod script;
 pub(crate) mod supervise;
 
@@ -24,8 +24,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 pub(crate) use environment::EnvironmentRequest;
 pub(crate) use plan::ContainerLaunchPlan;
 pub(crate) use program::ContainerAction;
@@ -125,7 +125,7 @@ pub(crate) fn working_directory() -> PathBuf {
     let shown =
         std::env::var_os("PWD").filter(|path| Path::new(path).is_absolute() && place(path) == place(OsStr::new(".")));
     shown.map(PathBuf::from).or_else(|| std::env::current_dir().ok()).unwrap_or_else(|| {
-        say::verbose("the working directory no longer exists");
+        console::verbose("the working directory no longer exists");
         "/".into()
     })
 }
@@ -141,7 +141,7 @@ pub(crate) fn program_in(
 ) -> Result<Option<Command>> {
     namespace::drop_capabilities()?;
     if as_root {
-        pretend::install_fakeroot_filter().doing(|| "cannot install a system call filter".into())?;
+        root_emulation::install_fakeroot_filter().doing(|| "cannot install a system call filter".into())?;
     }
     let directory = change_directory(asked, host, &variables.home)?;
     let app = variables.app.clone();

@@ -7,8 +7,8 @@ use nix::sched::CloneFlags;
 use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 
 /// The namespaces of a container in addition to the mount namespace.
 #[derive(Debug, Clone, Copy, Default)]
@@ -153,7 +153,7 @@ fn loopback_up() -> Result<()> {
 
 /// Sets the host name in the container's UTS namespace.
 pub(crate) fn set_hostname(name: &str) -> Result<()> {
-    say::verbose(format!("Setting the host name to {name}"));
+    console::verbose(format!("Setting the host name to {name}"));
     rustix::system::sethostname(name.as_bytes()).doing(|| format!("cannot set the host name {name:?}"))
 }
 

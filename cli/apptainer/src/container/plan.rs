@@ -15,8 +15,8 @@ use super::program::ContainerAction;
 use super::root::{self, ContainerMountSource, PlannedMount, RootWriteMode};
 use super::working_directory;
 use crate::args::ContainerFlags;
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 
 /// Further directories that are not mounted even if they are the working directory.
 const UNMOUNTED_CWD_DIRS: [&str; 8] = ["/", "/home", "/media", "/mnt", "/opt", "/srv", "/usr/bin", "/var"];
@@ -201,7 +201,7 @@ fn check(flags: &ContainerFlags) -> Result<()> {
     for name in
         flags.no_mount.iter().filter(|name| !name.starts_with('/') && !DEFAULT_MOUNT_NAMES.contains(&name.as_str()))
     {
-        say::warning(format!(
+        console::warning(format!(
             "ignoring --no-mount {name}: expected a path, or one of {}",
             DEFAULT_MOUNT_NAMES.join(", ")
         ));
@@ -222,7 +222,7 @@ fn home(flags: &ContainerFlags, account: &CallerAccount, as_root: bool) -> Resul
     let inside = if as_root { "/root".into() } else { account.home.clone() };
     let outside = std::fs::canonicalize(&account.home).ok().filter(|path| path.is_dir() && path != Path::new("/"));
     if outside.is_none() && !flags.contain && !flags.no_home {
-        say::warning(format!("your home directory {} does not exist on this machine", account.home.display()));
+        console::warning(format!("your home directory {} does not exist on this machine", account.home.display()));
     }
     // If the account has no home directory, do not mount one over the image's root.
     let is_usable = inside.is_absolute() && inside != Path::new("/") && inside != Path::new("/nonexistent");
@@ -243,7 +243,7 @@ fn mention_packages(home: &Path, image: &Path) {
         && !is_left_out
         && crate::image::cache::ImageCache::open().is_ok_and(|cache| cache.is_first("python-packages-mentioned"))
     {
-        say::info(format!(
+        console::info(format!(
             "Python in this image also uses the packages in ~/.local/lib/{}, and prefers them to its own; to ignore \
             them, set APPTAINERENV_PYTHONNOUSERSITE=1 (this message is shown only once)",
             version.to_string_lossy()

@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::app;
+use crate::console;
 use crate::failure::{ApptainerError, Result};
 use crate::image::metadata::parse_oci_runscript;
-use crate::say;
 
 /// The action for which a container is started.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +74,7 @@ impl ContainerAction {
             }
             ContainerAction::Run if is_program("/singularity") => with("/singularity", arguments),
             ContainerAction::Run => {
-                say::info("the image has no runscript: starting /bin/sh");
+                console::info("the image has no runscript: starting /bin/sh");
                 with("/bin/sh", arguments)
             }
             ContainerAction::Shell(Some(shell)) => Ok(Some((shell.into(), arguments))),
@@ -86,14 +86,14 @@ impl ContainerAction {
             ContainerAction::Shell(None) => with("/bin/sh", arguments),
             ContainerAction::Test if is_program("/.singularity.d/test") => with("/.singularity.d/test", arguments),
             ContainerAction::Test => {
-                say::info("the image has no tests");
+                console::info("the image has no tests");
                 Ok(None)
             }
             ContainerAction::Start if is_program("/.singularity.d/startscript") => {
                 with("/.singularity.d/startscript", arguments)
             }
             ContainerAction::Start => {
-                say::info("the image has no start script");
+                console::info("the image has no start script");
                 Ok(None)
             }
         }

@@ -15,10 +15,10 @@ use rustix::mount::{
     mount_remount, unmount,
 };
 
+use super::mount_points::{self, MissingMountPoints};
 use super::namespace::user_namespace_error;
-use super::points::{self, MissingMountPoints};
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 
 /// The host's root while the container's is built.
 const OLD_ROOT: &str = "/old";
@@ -151,7 +151,9 @@ pub(crate) fn enter(image: &Path, surface: &RootWriteMode, mounts: &[PlannedMoun
     let mounts = places(mounts, surface)?;
     for (number, mount) in mounts.iter().enumerate() {
         match attach(mount, number) {
-            Err(error) if mount.optional => say::warning(format!("{}; continuing without this mount", error.message)),
+            Err(error) if mount.optional => {
+                console::warning(format!("{}; continuing without this mount", error.message))
+            }
             result => result?,
         }
     }
@@ -225,7 +227,7 @@ fn assemble(image: &Path, surface: &RootWriteMode) -> Result<()> {
             fs::set_permissions(&directory, PermissionsExt::from_mode(0o755))?;
         }
     }
-    points::mount_overlay(&layers.join(":"), "/layers/top/upper", "/layers/top/work", new).map_err(|error| {
+    mount_points::mount_overlay(&layers.join(":"), "/layers/top/upper", "/layers/top/work", new).map_err(|error| {
         let release = hoist_toolbox::kernel::release();
         ApptainerError::new(format!(
             "cannot mount an overlay: {} (this requires Linux 5.11 or later, and this is {release}; the directory must \
@@ -242,7 +244,7 @@ fn places<'m>(mounts: &'m [PlannedMount], surface: &RootWriteMode) -> Result<Vec
         match mount.is_directory() {
             Ok(is_directory) => present.push((mount, is_directory)),
             Err(error) if mount.optional => {
-                say::verbose(format!("Not mounting {}: {}", mount.target.display(), error.message));
+                console::verbose(format!("Not mounting {}: {}", mount.target.display(), error.message));
             }
             Err(error) => return Err(error),
         }
@@ -253,7 +255,7 @@ fn places<'m>(mounts: &'m [PlannedMount], surface: &RootWriteMode) -> Result<Vec
         let is_covered =
             present.iter().any(|(other, _)| mount.target != other.target && mount.target.starts_with(&other.target));
         if !is_covered {
-            let found = points::find(Path::new(NEW_ROOT), &mount.target)?;
+            let found = mount_points::find(Path::new(NEW_ROOT), &mount.target)?;
             if !found.missing.as_os_str().is_empty() {
                 // A dangling link, or an image that does not need the file.
                 if mount.optional && !is_directory && found.missing.components().count() > 1 {
@@ -265,17 +267,17 @@ fn places<'m>(mounts: &'m [PlannedMount], surface: &RootWriteMode) -> Result<Vec
         usable.push(*mount);
     }
     if *surface == RootWriteMode::ReadOnly {
-        points::add(&missing)?;
+        mount_points::add(&missing)?;
     } else {
         for (directory, places) in &missing {
-            points::create(&Path::new(NEW_ROOT).join(directory), places)?;
+            mount_points::create(&Path::new(NEW_ROOT).join(directory), places)?;
         }
     }
     Ok(usable)
 }
 
 fn attach(mount: &PlannedMount, number: usize) -> Result<()> {
-    let found = points::find(Path::new(NEW_ROOT), &mount.target)?;
+    let found = mount_points::find(Path::new(NEW_ROOT), &mount.target)?;
     let target = found.below(Path::new(NEW_ROOT));
     if !found.missing.as_os_str().is_empty() {
         let above = Path::new(NEW_ROOT).join(&found.existing);
@@ -283,7 +285,7 @@ fn attach(mount: &PlannedMount, number: usize) -> Result<()> {
         if mount.optional && fs::metadata(&above)?.dev() != fs::metadata("/mounts")?.dev() {
             return Err(ApptainerError::new(format!("cannot mount at {}: it does not exist", mount.target.display())));
         }
-        points::create(&above, &[(found.missing, mount.is_directory()?)]).map_err(|_| {
+        mount_points::create(&above, &[(found.missing, mount.is_directory()?)]).map_err(|_| {
             ApptainerError::new(format!(
                 "cannot mount at {}: it does not exist, and cannot be created in {}, which is mounted from the host; \
                  create it there first",
@@ -326,7 +328,7 @@ fn attach(mount: &PlannedMount, number: usize) -> Result<()> {
             fs::create_dir(&own)?;
             for (name, path) in files {
                 let place = own.join(name);
-                points::create(&own, &[(name.into(), false)])?;
+                mount_points::create(&own, &[(name.into(), false)])?;
                 bind(&old(path), &place)?;
             }
             bind(&own, &target)?;
@@ -353,7 +355,7 @@ fn devices(at: &Path, more: &[PathBuf]) -> Result<()> {
     let usual = STANDARD_DEVICES.map(|name| Path::new("/dev").join(name));
     for path in usual.iter().chain(more) {
         let (source, name) = (old(path), path.strip_prefix("/dev").unwrap_or(path));
-        points::create(at, &[(name.to_owned(), source.is_dir())])?;
+        mount_points::create(at, &[(name.to_owned(), source.is_dir())])?;
         bind(&source, &at.join(name))?;
     }
     // The new devpts does not contain the terminal on which the program was started, so provide it as /dev/console.

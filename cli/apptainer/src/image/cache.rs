@@ -12,8 +12,8 @@ use fs_err as fs;
 use hoist_image::{Algorithm, DigestHasher};
 use rustix::fs::{FlockOperation, flock};
 
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 use crate::settings::variable;
 
 /// The type numbers of file systems that are shared by several machines or slow with many small files.
@@ -80,10 +80,12 @@ impl ImageCache {
         let usual = home.map(|home| home.join(".apptainer/cache"));
         if let Some(root) = usual {
             match shared_type(&root) {
-                Some(name) => say::verbose(format!("{} is on {name}: images are unpacked in /var/tmp", root.display())),
+                Some(name) => {
+                    console::verbose(format!("{} is on {name}: images are unpacked in /var/tmp", root.display()))
+                }
                 None => match fs::create_dir_all(&root) {
                     Ok(()) => return Ok(ImageCache { tmpdir: None, root }),
-                    Err(error) => say::verbose(format!("{error}: images are unpacked in /var/tmp")),
+                    Err(error) => console::verbose(format!("{error}: images are unpacked in /var/tmp")),
                 },
             }
         }
@@ -155,7 +157,7 @@ impl ImageCache {
             drop(held);
             held = lock(&beside, FlockOperation::LockExclusive, "unpacks this image")?;
             if !place.is_dir() {
-                say::info(format!("Unpacking {what} to {}", images.display()));
+                console::info(format!("Unpacking {what} to {}", images.display()));
                 let part = images.join(format!("{key}.part"));
                 remove(&part)?;
                 fs::create_dir(&part)?;
@@ -270,7 +272,7 @@ fn lock(path: &Path, how: FlockOperation, doing: &str) -> Result<fs::File> {
     loop {
         let file = fs::OpenOptions::new().create(true).append(true).open(path)?;
         if flock(&file, at_once).is_err() {
-            say::info(format!("Waiting for another process, which {doing}"));
+            console::info(format!("Waiting for another process, which {doing}"));
             flock(&file, how).doing(|| format!("cannot lock {}", path.display()))?;
         }
         // If the cache was cleaned meanwhile, the lock file was removed and must be created again.
@@ -299,9 +301,9 @@ fn remove_abandoned(parent: &Path) {
             && let Ok(directory) = fs::File::open(entry.path())
             && flock(&directory, FlockOperation::NonBlockingLockExclusive).is_ok()
         {
-            say::verbose(format!("Removing {}, which an earlier build has left", entry.path().display()));
+            console::verbose(format!("Removing {}, which an earlier build has left", entry.path().display()));
             if let Err(error) = remove(&entry.path()) {
-                say::verbose(error.message);
+                console::verbose(error.message);
             }
         }
     }
@@ -336,7 +338,7 @@ impl BuildTempDir {
 impl Drop for BuildTempDir {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.path) {
-            say::warning(error.message);
+            console::warning(error.message);
         }
     }
 }

@@ -7,7 +7,7 @@ use hoist_toolbox::json;
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::registry::FetchedImage;
-use crate::container::points::find;
+use crate::container::mount_points::find;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 
 #[derive(Deserialize)]

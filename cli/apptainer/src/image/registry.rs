@@ -13,8 +13,8 @@ use serde::Deserialize;
 
 use super::cache::ImageCache;
 use crate::args::RegistryFlags;
+use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
-use crate::say;
 
 /// The daemon's configuration file, whose settings for registries apply here too.
 const DAEMON_CONFIG_PATH: &str = "/etc/hoist/daemon.json";
@@ -146,14 +146,14 @@ impl ResolvedRemoteImage {
         let _lock = cache.lock_blobs()?;
         let to = cache.blobs();
         let total = format_bytes(blobs.iter().map(|blob| blob.size).sum());
-        say::info(format!("Downloading {} ({} layers, {total})", self.name.familiar(), blobs.len()));
+        console::info(format!("Downloading {} ({} layers, {total})", self.name.familiar(), blobs.len()));
         let one = |blob| self.blob(blob, &to);
         stream::iter(blobs.iter().map(one)).buffered(MAX_CONCURRENT_DOWNLOADS).try_collect().await
     }
 
     async fn blob(&self, blob: &Descriptor, to: &Path) -> Result<PathBuf> {
         let path = self.client.remote.download(&self.name, self.client.auth.clone(), blob, to).await?;
-        say::verbose(format!("{} is complete", blob.digest.short()));
+        console::verbose(format!("{} is complete", blob.digest.short()));
         Ok(path)
     }
 }

@@ -19,7 +19,7 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-use super::{Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, early::EarlyResponseStream, unit};
+use super::{Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, early_response::EarlyResponseStream, unit};
 
 /// The body of a request: bytes, a file or standard input.
 pub type RequestBody = BoxBody<Bytes, io::Error>;

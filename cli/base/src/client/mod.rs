@@ -1,13 +1,13 @@
 //! The client of the daemon: HTTP/1.1 over its socket.
 //!
 //! [`host`] determines which daemon to use. [`connect`] connects to it, [`ssh`] on another machine, and [`autostart`]
-//! starts it if none is running. [`early`] lets an answer be read that arrives before the request was sent. [`request`]
+//! starts it if none is running. [`early_response`] lets an answer be read that arrives before the request was sent. [`request`]
 //! builds requests and reads answers; [`lines`] reads streams of JSON values. [`job`] chooses among the daemons of
 //! batch jobs.
 
 mod autostart;
 mod connect;
-mod early;
+mod early_response;
 mod encode;
 mod error;
 mod host;

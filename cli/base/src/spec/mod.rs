@@ -4,6 +4,7 @@
 //! Variables, files and the working directory are read through [`CallerEnvironment`], so that tests can replace them.
 
 pub mod as_me;
+mod caller_environment;
 mod env;
 mod error;
 mod gpus;
@@ -15,17 +16,16 @@ mod process;
 mod resources;
 mod security;
 pub mod service;
-mod surroundings;
 #[cfg(test)]
 mod tests;
 mod volume;
 
+pub use caller_environment::CallerEnvironment;
 pub use env::key_values;
 pub use error::SpecError;
 pub use network::endpoint;
 pub use process::exec;
 pub use resources::{restart_policy, update};
-pub use surroundings::CallerEnvironment;
 
 use hoist_args::create::{CreateFlags, WindowsFlags};
 use hoist_docker::dto::{EmptyObject, config::Config, endpoint::NetworkingConfig, host_config::HostConfig};

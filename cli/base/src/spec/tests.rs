@@ -170,7 +170,7 @@ fn lifecycle_flags_map_to_the_create_body() {
 
 #[test]
 fn as_me_applies_the_callers_user_and_directories() {
-    use super::surroundings::CallerIdentity;
+    use super::caller_environment::CallerIdentity;
     let person = CallerIdentity { uid: 1001, gid: 100, groups: vec![27] };
     let made = |line: &str, home: &str, directory: &str| {
         let around =

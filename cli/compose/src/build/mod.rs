@@ -8,8 +8,8 @@ pub mod imagetools;
 mod login;
 mod options;
 mod output;
+mod parallel;
 mod screen;
-mod several;
 pub mod storage;
 mod view;
 
@@ -29,7 +29,7 @@ pub use context::{ContextLocation, ignore_text};
 pub use destination::OutputDestination;
 pub use imagetools::run as imagetools;
 pub use options::{agent, attestations, cache};
-pub use several::{MultiBuildOptions, ScheduledBuild, build_all};
+pub use parallel::{MultiBuildOptions, ScheduledBuild, build_all};
 pub use storage::{du, prune};
 pub use view::BuildView;
 

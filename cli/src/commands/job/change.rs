@@ -2,7 +2,7 @@
 
 use hoist_proto::spec::{Job, JobChange, JobState};
 
-use super::{ls::selected_jobs, path, request, when};
+use super::{ls::selected_jobs, path, request, start_time};
 use crate::{
     CommandResult, Context, Exit,
     args::job::{JobFilterArgs, JobNamesArgs, JobUpdateArgs},
@@ -41,8 +41,8 @@ pub async fn update(cx: &Context, args: JobUpdateArgs) -> CommandResult {
         time_limit: request::time_limit(args.time.as_deref())?,
         partition: args.partition,
         project: args.project,
-        begin: args.begin.as_deref().map(|text| when::parse_time_flag("begin", text)).transpose()?,
-        deadline: args.deadline.as_deref().map(|text| when::parse_time_flag("deadline", text)).transpose()?,
+        begin: args.begin.as_deref().map(|text| start_time::parse_time_flag("begin", text)).transpose()?,
+        deadline: args.deadline.as_deref().map(|text| start_time::parse_time_flag("deadline", text)).transpose()?,
         retries: args.retries,
     };
     if change == JobChange::default() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use hoist_proto::spec::{JobStartProgress, Task};
 
 use super::{
+    combined_output::{TaskLogOptions, follow_all, label},
     path,
-    together::{TaskLogOptions, follow_all, label},
 };
 use crate::{
     CommandResult, Context, Exit,

@@ -2,6 +2,7 @@
 
 mod batch;
 mod change;
+mod combined_output;
 mod cron;
 mod depend;
 mod exported;
@@ -18,11 +19,10 @@ mod script;
 mod service;
 mod show;
 pub mod slurm;
+mod start_time;
 mod steps;
 mod submit;
-mod together;
 mod usage;
-mod when;
 
 use hoist_proto::spec::Job;
 

@@ -12,7 +12,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json;
 
-use super::{batch::PreparedScript, depend, sbatch, service, when::parse_time_flag};
+use super::{batch::PreparedScript, depend, sbatch, service, start_time::parse_time_flag};
 use crate::{
     args::job::SubmitFlags,
     failure::Failure,

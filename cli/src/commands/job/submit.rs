@@ -4,11 +4,11 @@ use hoist_proto::spec::{Job, SubmittedJob};
 
 use super::{
     change::job_exit_code,
+    combined_output::{TaskLogOptions, follow_all},
     flags::{ResolvedJobFlags, resolve},
     follow, forward,
     forward::PortForward,
     path,
-    together::{TaskLogOptions, follow_all},
 };
 use crate::{
     CommandResult, Context, Exit,

@@ -1,7 +1,7 @@
 //! A real registry on loopback, a proxy that damages responses, and images to pull.
 #![allow(dead_code, clippy::unwrap_used)]
 
-pub mod odd;
+pub mod faulty_registry;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::ERROR_BACKOFF;
-use crate::place::NetworkNamespaces;
+use crate::namespaces::NetworkNamespaces;
 
 /// Maximum size of a datagram.
 const MAX_DATAGRAM_BYTES: usize = 65535;

@@ -5,7 +5,7 @@ use hoist_proto::{
     spec::{Job, JobState},
 };
 
-use super::super::{ls::whole_seconds, when::local};
+use super::super::{ls::whole_seconds, start_time::local};
 
 /// Fields of Slurm that have no equivalent, and are shown as empty.
 const UNSUPPORTED_FIELDS: &[&str] = &[

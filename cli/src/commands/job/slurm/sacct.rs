@@ -3,7 +3,7 @@
 use hoist_proto::{clock::Timestamp, spec::Job};
 
 use super::{
-    super::when::parse_time_flag,
+    super::start_time::parse_time_flag,
     fields::{SlurmJobRow, is_in_state, state},
     getopt::{OptionSpec, ParsedOptions},
     squeue::{check, matches_job_id, retain},

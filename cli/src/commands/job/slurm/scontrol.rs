@@ -6,7 +6,7 @@ use hoist_proto::{
 };
 
 use super::{
-    super::{jobs_named, path, request::time_limit, sbatch, when::parse_time_flag},
+    super::{jobs_named, path, request::time_limit, sbatch, start_time::parse_time_flag},
     fields::{SlurmJobRow, format_slurm_duration, state},
     getopt::split,
 };
@@ -188,7 +188,7 @@ fn of_job(job: &Job, now: Timestamp) -> Vec<Vec<(&'static str, String)>> {
         vec![
             ("StartTime", get("start")),
             ("EndTime", get("end")),
-            ("Deadline", job.spec.deadline.map_or("N/A".into(), super::super::when::local)),
+            ("Deadline", job.spec.deadline.map_or("N/A".into(), super::super::start_time::local)),
         ],
         vec![("Partition", get("partition"))],
         vec![("NodeList", if job.status.node_names.is_empty() { "(null)".into() } else { get("nodelist") })],

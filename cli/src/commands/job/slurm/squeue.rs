@@ -6,7 +6,7 @@ use hoist_proto::{
 };
 
 use super::{
-    super::{ls::ranges, sbatch::hosts, when::local},
+    super::{ls::ranges, sbatch::hosts, start_time::local},
     fields::{SlurmJobRow, is_in_state},
     getopt::{OptionSpec, ParsedOptions},
     json,

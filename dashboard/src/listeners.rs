@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use hoist_api::pages::IncomingConnections;
-use hoist_api::{error::ApiError, peer::ClientIdentity};
+use hoist_api::{client_identity::ClientIdentity, error::ApiError};
 use hoist_link::PeerConnection;
 use rustls::ServerConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};

@@ -11,7 +11,7 @@ use hoist_proto::id::NodeId;
 use hyper_util::rt::TokioIo;
 use tokio::io::DuplexStream;
 
-use crate::{ApiState, error::ApiError, peer::ClientIdentity, version::ApiVersion};
+use crate::{ApiState, client_identity::ClientIdentity, error::ApiError, version::ApiVersion};
 
 /// Marks a request that another manager has already forwarded, so that it is not forwarded again.
 const FORWARDED_HEADER: &str = "hoist-passed-on";

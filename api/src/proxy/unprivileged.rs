@@ -11,11 +11,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{ContainerLocator, RouteTarget, passing, workers};
+use super::{ContainerLocator, RouteTarget, forwarding, workers};
 use crate::{
     ApiState,
+    client_identity::{self, ClientIdentity},
     error::ApiError,
-    peer::{self, ClientIdentity},
 };
 
 /// Allowed requests other than those about jobs: clients send them first.
@@ -46,7 +46,7 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
     };
     if !peer.speaks_for_others() {
         // Only nodes may set these headers.
-        passing::strip_node_headers(request.headers_mut());
+        forwarding::strip_node_headers(request.headers_mut());
     }
     let all_nodes = request.uri().query().is_some_and(|query| query.contains("nodes=all"));
     let Some(control) = state.member.control() else {
@@ -76,7 +76,7 @@ async fn check(state: &ApiState, peer: &ClientIdentity, mut request: Request) ->
         if !container.is_some_and(|container| control.may_use(&caller, &container, enters)) {
             return Err(ApiError::not_found("none of your jobs has such a container"));
         }
-        peer::mark_authorized(&mut request);
+        client_identity::mark_authorized(&mut request);
     }
     Ok(request)
 }
