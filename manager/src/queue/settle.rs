@@ -156,7 +156,8 @@ type TaskFailure = (JobState, Option<i32>, String);
 
 /// `is_overdue` says that one of the job's nodes has been down for longer than the grace period.
 fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
-    let tasks: Vec<&Arc<Task>> = job.status.service.iter().flat_map(|service| tables.tasks_of(service)).collect();
+    let tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
+    let tasks: Vec<&Arc<Task>> = tasks.filter(|task| !may_be_needless(tables, task)).collect();
     if tasks.is_empty() {
         return AttemptState::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
     }
@@ -177,6 +178,12 @@ fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
             AttemptState::Over { into: JobState::Completed, code: Some(code), reason: String::new() }
         }
     }
+}
+
+/// Whether a task stands in for one on a drained node that has completed, or may have: that node may not have been heard yet.
+fn may_be_needless(tables: &Tables, task: &Task) -> bool {
+    let replaced = task.replaces.as_ref().and_then(|id| tables.tasks().get(id));
+    replaced.is_some_and(|replaced| replaced.status.state == TaskState::Complete || may_be_running(tables, replaced))
 }
 
 fn steps_are_over(job: &Job, tasks: &[&Arc<Task>]) -> bool {

@@ -294,6 +294,11 @@ async fn the_result_of_a_job_counts_however_late_its_node_returns() {
     lab.run().await;
     let node = lab.get("1").status.nodes[0].clone();
     let index = lab.world.store.view(|tables| tables.nodes().iter().position(|other| other.id == node).unwrap());
+    // It is drained before anyone knows that it is gone.
+    let drain = |node: &mut Node| node.spec.availability = hoist_proto::spec::Availability::Drain;
+    lab.world.store.update(|tx| tx.modify::<Node>(&node, drain)).await.unwrap();
+    lab.world.settle().await;
+    super::pass(&lab.world.store, &lab.uses, &mut SweepTimer::new("test")).await.unwrap();
     lab.node(index, NodeState::Down).await;
     lab.world.clock.advance(Duration::from_secs(3600));
     lab.run().await;
