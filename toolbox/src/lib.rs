@@ -20,6 +20,7 @@ mod blocking;
 mod boolean;
 mod bytes;
 mod causes;
+mod comma_list;
 mod disk_reservation;
 pub mod ids;
 pub mod instance;
@@ -39,6 +40,7 @@ pub use blocking::blocking;
 pub use boolean::parse_bool;
 pub use bytes::{hex, random};
 pub use causes::{chain, with_causes};
+pub use comma_list::{split_quoted_list, split_quoted_paths};
 pub use disk_reservation::DiskReservation;
 /// Makes an async function return its future on the heap. On a trait or its implementation it does so for every async
 /// function, which allows `dyn` for the trait.

@@ -6,7 +6,7 @@ pub fn nearest<'a>(typed: &str, candidates: impl IntoIterator<Item = &'a str>) -
     let mut found: Vec<(usize, &str)> = candidates
         .into_iter()
         .filter_map(|candidate| {
-            let distance = distance(typed, candidate);
+            let distance = edit_distance(typed, candidate);
             let extends = typed.len() >= 3 && candidate.starts_with(typed);
             (candidate != typed && (distance <= limit || extends)).then_some((distance, candidate))
         })
@@ -27,8 +27,15 @@ pub fn did_you_mean(names: &[&str]) -> Option<String> {
 }
 
 /// Returns the number of insertions, removals, replacements and swaps of neighbours between two words.
-fn distance(a: &str, b: &str) -> usize {
+///
+/// The cost is quadratic, so words that are longer than any name count as entirely different unless they are equal.
+pub fn edit_distance(a: &str, b: &str) -> usize {
+    const MAX_COMPARED_CHARS: usize = 255;
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
+    let longest = a.len().max(b.len());
+    if longest > MAX_COMPARED_CHARS {
+        return if a == b { 0 } else { longest };
+    }
     let mut before = vec![0; b.len() + 1];
     let mut last: Vec<usize> = (0..=b.len()).collect();
     for i in 1..=a.len() {

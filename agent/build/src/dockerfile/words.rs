@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use hoist_toolbox::json;
+use hoist_toolbox::suggest::edit_distance;
 
 use super::{Error, SpannedWord, text::InstructionText};
 
@@ -12,32 +13,10 @@ pub(crate) fn closest_match<'a>(typed: &str, known: impl IntoIterator<Item = &'a
     let limit = (typed.chars().count() / 3).max(1);
     known
         .into_iter()
-        .map(|word| (distance(&typed, &word.to_lowercase()), word))
+        .map(|word| (edit_distance(&typed, &word.to_lowercase()), word))
         .filter(|(distance, _)| *distance <= limit)
         .min()
         .map(|(_, word)| word.to_owned())
-}
-
-/// Returns the number of insertions, removals, replacements and swaps of neighbours that turn one word into the other.
-fn distance(a: &str, b: &str) -> usize {
-    const MAX_COMPARED_CHARS: usize = 100;
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    if a.len() > MAX_COMPARED_CHARS || b.len() > MAX_COMPARED_CHARS {
-        return if a == b { 0 } else { MAX_COMPARED_CHARS };
-    }
-    let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
-    for i in 1..=a.len() {
-        let mut row = vec![i; b.len() + 1];
-        for j in 1..=b.len() {
-            let differ = usize::from(a[i - 1] != b[j - 1]);
-            row[j] = (rows[i - 1][j - 1] + differ).min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                row[j] = row[j].min(rows[i - 2][j - 2] + 1);
-            }
-        }
-        rows.push(row);
-    }
-    rows[a.len()][b.len()]
 }
 
 /// Returns the strings of a JSON array, or `None` if the text is not a JSON array, which makes it the shell form.

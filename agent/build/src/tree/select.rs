@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::path_match;
+use hoist_toolbox::suggest::edit_distance;
 use rustix::fs::{AtFlags, FileType, OFlags, Stat, statat};
 use rustix::io::Errno;
 
@@ -386,24 +387,8 @@ pub(crate) fn near(root: &ConfinedRoot, path: &Path) -> Option<String> {
         .ok()?
         .into_iter()
         .map(|other| other.to_string_lossy().into_owned())
-        .map(|other| (distance(&name, &other.to_lowercase()), other))
+        .map(|other| (edit_distance(&name, &other.to_lowercase()), other))
         .filter(|(distance, _)| *distance <= limit)
         .min()
         .map(|(_, other)| parent.join(other).display().to_string())
-}
-
-/// Returns how many insertions, removals and replacements turn one text into the other.
-fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.iter().enumerate() {
-        let mut corner = row[0];
-        row[0] = i + 1;
-        for (j, to) in b.iter().enumerate() {
-            let change = corner + usize::from(from != to);
-            corner = row[j + 1];
-            row[j + 1] = change.min(row[j] + 1).min(corner + 1);
-        }
-    }
-    row[b.len()]
 }

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::parse_bool;
+use hoist_toolbox::{parse_bool, split_quoted_list};
 
 use crate::failure::{ApptainerError, Result};
 
@@ -75,7 +75,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<BindSpec>> {
 pub(crate) fn parse_mount(text: &str) -> Result<BindSpec> {
     let bad = |why: String| ApptainerError::new(format!("invalid --mount {text:?}: {why}")).code(ApptainerError::USAGE);
     let (mut source, mut target, mut read_only, mut kind) = (None, None, false, None);
-    for field in fields(text).ok_or_else(|| bad("a quote is not closed".into()))? {
+    for field in split_quoted_list(text).ok_or_else(|| bad("a quote is not closed".into()))? {
         let (key, value) = field.split_once('=').map_or((field.as_str(), None), |(key, value)| (key, Some(value)));
         match (key, value) {
             ("type", Some(value)) => kind = Some(value.to_owned()),
@@ -101,22 +101,6 @@ pub(crate) fn parse_mount(text: &str) -> Result<BindSpec> {
         return Err(bad("the destination is not an absolute path".into()));
     }
     Ok(BindSpec { read_only, ..BindSpec::new(&source, Some(&target))? })
-}
-
-/// Splits a line of comma-separated values, in which quoted ones may contain commas.
-fn fields(text: &str) -> Option<Vec<String>> {
-    let (mut fields, mut quoted) = (vec![String::new()], false);
-    let mut characters = text.chars().peekable();
-    while let Some(c) = characters.next() {
-        let last = fields.last_mut().expect("there is always a field");
-        match c {
-            '"' if quoted && characters.peek() == Some(&'"') => last.extend(characters.next()),
-            '"' => quoted = !quoted,
-            ',' if !quoted => fields.push(String::new()),
-            c => last.push(c),
-        }
-    }
-    (!quoted).then_some(fields)
 }
 
 /// Returns the `bind path` lines of the site's Apptainer configuration, if there is one.

@@ -1,6 +1,7 @@
 //! Parses `--gpus`, which is a row of comma-separated values as in Docker.
 
 use hoist_docker::dto::host_config::DeviceRequest;
+use hoist_toolbox::split_quoted_list;
 
 use super::SpecError;
 
@@ -14,7 +15,7 @@ pub fn gpus(text: &str) -> Result<DeviceRequest, SpecError> {
         number => number.parse::<i64>().map_err(|_| fail(format!("{number:?} is not a valid number of GPUs"))),
     };
     let (mut counted, mut seen) = (false, Vec::new());
-    for field in fields(text).ok_or_else(|| fail("a quote is not closed".to_owned()))? {
+    for field in split_quoted_list(text).ok_or_else(|| fail("a quote is not closed".to_owned()))? {
         let Some((key, value)) = field.split_once('=') else {
             // A field without a key is the number of GPUs.
             request.count = count(&field)?;
@@ -57,22 +58,6 @@ pub fn gpus(text: &str) -> Result<DeviceRequest, SpecError> {
 
 fn list(text: &str) -> Vec<String> {
     text.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect()
-}
-
-/// Splits a row into its fields. Returns `None` if a quote is not closed.
-fn fields(text: &str) -> Option<Vec<String>> {
-    let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => field.extend(chars.next()),
-            '"' => quoted = !quoted,
-            ',' if !quoted => fields.push(std::mem::take(&mut field)),
-            c => field.push(c),
-        }
-    }
-    fields.push(field);
-    (!quoted).then_some(fields)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hoist_docker::dto::mount::{BindOptions, ImageOptions, Mount, TmpfsOptions, VolumeOptions};
+use hoist_toolbox::split_quoted_paths;
 
 use super::{CallerEnvironment, SpecError};
 
@@ -10,7 +11,7 @@ use super::{CallerEnvironment, SpecError};
 pub fn parse(text: &str, around: &CallerEnvironment) -> Result<Mount, SpecError> {
     let fail = |reason: String| SpecError::value("mount", text, reason);
     let mut mount = Mount { kind: "volume".to_owned(), ..Mount::default() };
-    let fields = fields(text);
+    let fields = split_quoted_paths(text);
     for field in &fields {
         let (key, value) = match field.split_once('=') {
             Some((key, value)) => (key, Some(value)),
@@ -113,23 +114,4 @@ fn switch(value: Option<&str>) -> Result<bool, String> {
         None => Ok(true),
         Some(value) => hoist_toolbox::parse_bool(value).ok_or_else(|| format!("{value:?} is not true or false")),
     }
-}
-
-/// Splits text at commas. A field in double quotes can contain commas, and `""` for a quote.
-fn fields(text: &str) -> Vec<String> {
-    let (mut all, mut field, mut quoted) = (Vec::new(), String::new(), false);
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => {
-                chars.next();
-                field.push('"');
-            }
-            '"' if quoted || field.is_empty() => quoted = !quoted,
-            ',' if !quoted => all.push(std::mem::take(&mut field)),
-            c => field.push(c),
-        }
-    }
-    all.push(field);
-    all
 }
