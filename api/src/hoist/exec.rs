@@ -4,14 +4,18 @@ use axum::{
     extract::{Request, State as With},
     response::Response,
 };
+use hoist_engine::TerminalSize;
 use hyper::upgrade::OnUpgrade;
 use serde::Deserialize;
 
-use super::session::{self, ClientDisconnected, ProcessSession, ProcessSessionCommand, ProcessSessionEvent};
+use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
     ApiState, body,
     docker::exec::{console_size, spec},
-    dto::exec::ExecBody,
+    dto::{
+        exec::ExecBody,
+        session::{ProcessSessionCommand, ProcessSessionEvent},
+    },
     error::ApiError,
     stream::hijack::HijackRequest,
 };
@@ -62,7 +66,7 @@ async fn talk(
     let started = engine.exec_start(id, size).await;
     let attached = match started {
         Ok(attached) => attached,
-        Err(err) => return session.end(&ProcessSessionEvent::failed(err)).await,
+        Err(err) => return session.end(&session::engine_error_event(err)).await,
     };
     let told = async {
         session.send_event(&ProcessSessionEvent::Created { id: id.to_owned(), warnings: Vec::new() }).await?;
@@ -74,7 +78,7 @@ async fn talk(
     let obey = |order: ProcessSessionCommand| async move {
         let done = match &order {
             ProcessSessionCommand::Resize(rows, columns) => {
-                engine.exec_resize(id, ProcessSessionCommand::size(*rows, *columns)).await
+                engine.exec_resize(id, TerminalSize { rows: *rows, columns: *columns }).await
             }
             ProcessSessionCommand::Signal(signal) => engine.exec_kill(id, signal).await,
         };
@@ -84,7 +88,7 @@ async fn talk(
     };
     let last = match session.relay(attached, engine.exec_wait(id), obey).await {
         Ok(Ok(code)) => ProcessSessionEvent::Exit { code },
-        Ok(Err(err)) => ProcessSessionEvent::failed(err),
+        Ok(Err(err)) => session::engine_error_event(err),
         Err(ClientDisconnected) => return engine.exec_detached(id),
     };
     session.end(&last).await;

@@ -7,19 +7,19 @@ use axum::{
     response::Response,
 };
 use hoist_engine::{
-    AttachOptions, ContainerRemoveOptions, CreatedContainer, Engine, EngineError, WaitCondition, WaitResult,
+    AttachOptions, ContainerRemoveOptions, CreatedContainer, Engine, EngineError, TerminalSize, WaitCondition,
+    WaitResult,
 };
 use hoist_image::{PullPolicy, RegistryCredentials};
 use hoist_proto::spec::ContainerSpec;
 use hyper::upgrade::OnUpgrade;
-use serde::Deserialize;
 
-use super::session::{self, ClientDisconnected, ProcessSession, ProcessSessionCommand, ProcessSessionEvent};
+use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
     ApiState, body,
     client_identity::ClientIdentity,
     docker::{auth, exec::console_size, images::pull},
-    dto::config::Config,
+    dto::session::{ProcessSessionCommand, ProcessSessionEvent, RunAttachStreams, RunRequest},
     error::ApiError,
     history::AuditAction,
     stream::{
@@ -29,31 +29,6 @@ use crate::{
     translate::create::{self, CreateContainerQuery, TranslatedContainer},
     version::ApiVersion,
 };
-
-/// The body of the request.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct RunSessionRequest {
-    name: String,
-    platform: Option<String>,
-    pull: PullPolicy,
-    /// In the format of `X-Registry-Auth`.
-    auth: Option<String>,
-    create: Config,
-    /// The container in Hoist's own format, instead of `create`.
-    spec: Option<ContainerSpec>,
-    attach: RunAttachStreams,
-    detach: bool,
-    console_size: Option<(u16, u16)>,
-}
-
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
-#[serde(default)]
-struct RunAttachStreams {
-    stdin: bool,
-    stdout: bool,
-    stderr: bool,
-}
 
 struct RunOperation {
     state: ApiState,
@@ -76,7 +51,7 @@ pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Respon
         ));
     }
     let bytes = body::read(body).await?;
-    let run: RunSessionRequest = body::parse(&bytes)?;
+    let run: RunRequest = body::parse(&bytes)?;
     let query = CreateContainerQuery {
         name: Some(run.name.as_str()).filter(|name| !name.is_empty()),
         platform: run.platform.as_deref(),
@@ -158,13 +133,13 @@ impl RunOperation {
                 events = board.wait_for_events() => {
                     for event in events {
                         // The pull is cancelled if the client disconnects.
-                        session.send_event(&ProcessSessionEvent::Pull(progress::line(event))).await.map_err(|ClientDisconnected| None)?;
+                        session.send_event(&ProcessSessionEvent::Pull(Box::new(progress::line(event)))).await.map_err(|ClientDisconnected| None)?;
                     }
                 }
             }
         };
-        result.map_err(|err| Some(ProcessSessionEvent::refused(&err)))?;
-        self.state.engine.create_to_start(self.spec.clone()).await.map_err(|err| Some(ProcessSessionEvent::failed(err)))
+        result.map_err(|err| Some(session::refusal_event(&err)))?;
+        self.state.engine.create_to_start(self.spec.clone()).await.map_err(|err| Some(session::engine_error_event(err)))
     }
 
     async fn start_and_wait(
@@ -211,21 +186,21 @@ impl RunOperation {
         if self.spec.auto_remove {
             let _ = self.state.engine.remove(id, ContainerRemoveOptions { force: true, volumes: true }).await;
         }
-        ProcessSessionEvent::failed(error)
+        session::engine_error_event(error)
     }
 }
 
 fn ended(result: hoist_engine::Result<WaitResult>) -> ProcessSessionEvent {
     match result {
         Ok(result) => ProcessSessionEvent::Exit { code: result.exit_code },
-        Err(err) => ProcessSessionEvent::failed(err),
+        Err(err) => session::engine_error_event(err),
     }
 }
 
 async fn obey(engine: &Engine, id: &str, order: ProcessSessionCommand) {
     let done = match &order {
         ProcessSessionCommand::Resize(rows, columns) => {
-            engine.resize(id, ProcessSessionCommand::size(*rows, *columns)).await
+            engine.resize(id, TerminalSize { rows: *rows, columns: *columns }).await
         }
         ProcessSessionCommand::Signal(signal) => engine.kill(id, Some(signal)).await,
     };

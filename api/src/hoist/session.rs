@@ -3,16 +3,15 @@
 //! Frames go both ways (see [`frames`]): output and events to the client, input and commands to the daemon.
 
 use bytes::{Bytes, BytesMut};
-use hoist_engine::{AttachedStreams, EngineError, TerminalSize};
+use hoist_engine::{AttachedStreams, EngineError};
 use hoist_toolbox::json;
-use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::mpsc,
 };
 
 use crate::{
-    dto::image::ProgressMessage,
+    dto::session::{ProcessSessionCommand, ProcessSessionEvent},
     error::ApiError,
     stream::{frames, hijack::HijackedConnection, pump},
 };
@@ -22,45 +21,16 @@ pub const FRAMES_CONTENT_TYPE: &str = "application/vnd.hoist.frames";
 /// Maximum number of input chunks queued for the process.
 const MAX_QUEUED_INPUT_CHUNKS: usize = 32;
 
-/// A message from the daemon to the client.
-#[derive(Debug, Clone, Serialize)]
-#[serde(tag = "event", rename_all = "lowercase")]
-pub enum ProcessSessionEvent {
-    Pull(ProgressMessage),
-    Created { id: String, warnings: Vec<String> },
-    Started,
-    Exit { code: i32 },
-    Error { message: String, status: u16, exit_code: i32 },
+/// Returns a failure with the exit code that a command line returns for it.
+pub fn engine_error_event(error: EngineError) -> ProcessSessionEvent {
+    // The exit code is sent separately, so the message does not need the words that Docker's clients look for.
+    let (exit_code, message) = (error.exit_code(), error.message());
+    ProcessSessionEvent::Error { message, status: ApiError::from(error).status.as_u16(), exit_code }
 }
 
-impl ProcessSessionEvent {
-    /// Returns a failure with the exit code that a command line returns for it.
-    pub fn failed(error: EngineError) -> Self {
-        // The exit code is sent separately, so the message does not need the words that Docker's clients look for.
-        let (exit_code, message) = (error.exit_code(), error.message());
-        Self::Error { message, status: ApiError::from(error).status.as_u16(), exit_code }
-    }
-
-    /// Returns the failure of a request for which no process was created.
-    pub fn refused(error: &ApiError) -> Self {
-        Self::Error { message: error.message.clone(), status: error.status.as_u16(), exit_code: 125 }
-    }
-}
-
-/// A message from the client to the daemon.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ProcessSessionCommand {
-    /// Rows and columns.
-    Resize(u16, u16),
-    Signal(String),
-}
-
-impl ProcessSessionCommand {
-    /// Converts a terminal's size to the engine's type.
-    pub fn size(rows: u16, columns: u16) -> TerminalSize {
-        TerminalSize { rows, columns }
-    }
+/// Returns the failure of a request for which no process was created.
+pub fn refusal_event(error: &ApiError) -> ProcessSessionEvent {
+    ProcessSessionEvent::Error { message: error.message.clone(), status: error.status.as_u16(), exit_code: 125 }
 }
 
 /// The client has closed the connection, which means that it detaches.

@@ -21,6 +21,7 @@ pub mod mount;
 pub mod network;
 pub mod plugin;
 pub mod service;
+pub mod session;
 pub mod stats;
 pub mod swarm;
 pub mod system;

@@ -1,7 +1,7 @@
 //! Transfers bytes, signals and window sizes until one side ends.
 
 use bytes::{Bytes, BytesMut};
-use serde_json::Value;
+use hoist_docker::dto::session::ProcessSessionEvent;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, WriteHalf},
     sync::mpsc,
@@ -27,18 +27,18 @@ pub enum SessionEnd {
     /// The detach keys were typed.
     Detached,
     /// This event ended the session.
-    Event(Value),
+    Event(ProcessSessionEvent),
 }
 
 /// Handles the events in a stream.
 pub trait SessionEventHandler {
     /// Handles an event, and returns it if it ends the session.
-    fn event(&mut self, event: Value) -> Result<Option<Value>, Failure>;
+    fn event(&mut self, event: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure>;
 }
 
 /// For streams without events.
 impl SessionEventHandler for () {
-    fn event(&mut self, _: Value) -> Result<Option<Value>, Failure> {
+    fn event(&mut self, _: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure> {
         Ok(None)
     }
 }
@@ -100,7 +100,7 @@ impl TerminalSession {
                             IncomingMessage::Stdout(bytes) => cx.printer.raw(&bytes)?,
                             IncomingMessage::Stderr(bytes) => cx.printer.raw_err(&bytes)?,
                             IncomingMessage::Event(event) => {
-                                if event["event"] == "started" {
+                                if event == ProcessSessionEvent::Started {
                                     live = true;
                                     if is_terminal && raw.is_none() {
                                         raw = Some(terminal::RawMode::enter()?);

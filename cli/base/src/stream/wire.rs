@@ -1,9 +1,9 @@
 //! Encodes and decodes the data, signals and window sizes of a session.
 
 use bytes::{Bytes, BytesMut};
+use hoist_docker::dto::session::{ProcessSessionCommand, ProcessSessionEvent};
 use hoist_docker::frames;
 use hoist_toolbox::json;
-use serde_json::Value;
 
 use crate::{client::Client, failure::Failure, printer::Printer};
 
@@ -22,7 +22,7 @@ pub enum SessionProtocol {
 pub enum IncomingMessage {
     Stdout(Bytes),
     Stderr(Bytes),
-    Event(Value),
+    Event(ProcessSessionEvent),
 }
 
 /// The error for invalid data.
@@ -77,12 +77,12 @@ impl SessionProtocol {
     pub fn control(&self, client: &Client, control: ControlMessage) -> Option<Bytes> {
         match self {
             Self::Frames => {
-                let json = match control {
-                    ControlMessage::Signal(name) => serde_json::json!({ "signal": name }),
-                    ControlMessage::Resize(rows, columns) => serde_json::json!({ "resize": [rows, columns] }),
+                let command = match control {
+                    ControlMessage::Signal(name) => ProcessSessionCommand::Signal(name.to_string()),
+                    ControlMessage::Resize(rows, columns) => ProcessSessionCommand::Resize(rows, columns),
                 };
                 let mut out = BytesMut::new();
-                frames::put(&mut out, frames::EVENT, json.to_string().as_bytes());
+                frames::put(&mut out, frames::EVENT, &serde_json::to_vec(&command).expect("a command has no maps"));
                 Some(out.freeze())
             }
             Self::Container { id, .. } => {

@@ -17,10 +17,14 @@ use hoist_cli_engine::container::{
 };
 use hoist_compose::model::{DependencySelection, Project};
 use hoist_convert::{OneOffContainer, one_off};
-use hoist_docker::{ApiVersion, translate};
+use hoist_docker::{
+    ApiVersion,
+    dto::session::{RunAttachStreams, RunRequest},
+    translate,
+};
 use hoist_proto::{
     id::ContainerId,
-    spec::{ContainerSpec, NetworkSpec, PullPolicy, UpOptions},
+    spec::{ContainerSpec, NetworkSpec, UpOptions},
 };
 use serde_json::json;
 
@@ -67,21 +71,17 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> Comm
         });
         context.client.post("/volumes/create").json(&body)?.done().await?;
     }
-    let pull = match container.pull {
-        PullPolicy::Missing => "missing",
-        PullPolicy::Always => "always",
-        PullPolicy::Never => "never",
-    };
     let auth = credentials::header_for(context, &container.image)?;
     let (tty, stdin, image) = (container.tty, container.open_stdin, container.image.clone());
-    let body = json!({
-        "pull": pull,
-        "auth": auth,
-        "spec": hoist_toolbox::json::to_value(&container)?,
-        "attach": { "stdin": stdin && !flags.detach, "stdout": !flags.detach, "stderr": !flags.detach },
-        "detach": flags.detach,
-        "console_size": terminal::size().filter(|_| tty),
-    });
+    let body = RunRequest {
+        pull: container.pull,
+        auth,
+        spec: Some(container),
+        attach: RunAttachStreams { stdin: stdin && !flags.detach, stdout: !flags.detach, stderr: !flags.detach },
+        detach: flags.detach,
+        console_size: terminal::size().filter(|_| tty),
+        ..RunRequest::default()
+    };
     let running = RunSession {
         tty,
         stdin: stdin && !flags.detach,

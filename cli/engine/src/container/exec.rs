@@ -7,7 +7,8 @@ use hoist_cli_base::{
     spec::{self, CallerEnvironment},
     stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
-use serde_json::{Value, json};
+use hoist_docker::dto::session::ProcessSessionEvent;
+use serde_json::json;
 
 use crate::container::{
     hints,
@@ -48,10 +49,10 @@ struct ExecEvents {
 }
 
 impl SessionEventHandler for ExecEvents {
-    fn event(&mut self, event: Value) -> Result<Option<Value>, Failure> {
-        Ok(match event["event"].as_str().unwrap_or_default() {
-            "started" if self.detach => Some(json!({ "event": "exit", "code": 0 })),
-            "exit" | "error" => Some(event),
+    fn event(&mut self, event: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure> {
+        Ok(match event {
+            ProcessSessionEvent::Started if self.detach => Some(ProcessSessionEvent::Exit { code: 0 }),
+            ProcessSessionEvent::Exit { .. } | ProcessSessionEvent::Error { .. } => Some(event),
             _ => None,
         })
     }

@@ -10,9 +10,9 @@ use hoist_cli_base::{
     spec::{self, CallerEnvironment, SpecError},
     stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
-use hoist_docker::dto::image::ProgressMessage;
-use hoist_toolbox::json;
-use serde_json::{Value, json};
+use hoist_docker::dto::session::{ProcessSessionEvent, RunAttachStreams, RunRequest};
+use hoist_proto::spec::PullPolicy;
+use serde::Serialize;
 
 use crate::container::{
     create::{CidFile, here_only},
@@ -39,16 +39,22 @@ pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
     let cid_file = CidFile::claim(flags.lifecycle.cidfile.as_deref())?;
     let (tty, stdin) = (config.tty, config.attach_stdin);
     let size = if tty && !args.detach { terminal::size() } else { None };
-    let body = json!({
-        "name": flags.lifecycle.name.clone().unwrap_or_default(),
-        "platform": flags.lifecycle.platform,
-        "pull": flags.lifecycle.pull.as_str(),
-        "auth": auth(cx, flags, &config.image).await?,
-        "create": hoist_toolbox::json::to_value(&config)?,
-        "attach": { "stdin": stdin, "stdout": config.attach_stdout, "stderr": config.attach_stderr },
-        "detach": args.detach,
-        "console_size": size,
-    });
+    let image = config.image.clone();
+    let body = RunRequest {
+        name: flags.lifecycle.name.clone().unwrap_or_default(),
+        platform: flags.lifecycle.platform.clone(),
+        pull: match flags.lifecycle.pull {
+            PullMode::Always => PullPolicy::Always,
+            PullMode::Missing => PullPolicy::Missing,
+            PullMode::Never => PullPolicy::Never,
+        },
+        auth: auth(cx, flags, &image).await?,
+        attach: RunAttachStreams { stdin, stdout: config.attach_stdout, stderr: config.attach_stderr },
+        create: config,
+        spec: None,
+        detach: args.detach,
+        console_size: size,
+    };
     let running = RunSession {
         tty,
         stdin,
@@ -58,7 +64,7 @@ pub async fn run(cx: &Context, args: RunArgs) -> CommandResult {
         progress: if flags.lifecycle.quiet { Mode::Quiet } else { Mode::Auto },
         cid_file,
     };
-    run_body(cx, &body, &config.image, running).await
+    run_body(cx, &body, &image, running).await
 }
 
 /// The settings of a run, and its connection to this terminal.
@@ -74,7 +80,7 @@ pub struct RunSession {
 
 /// Sends the request for a run and stays connected until the run has ended.
 #[hoist_toolbox::boxed(local)]
-pub async fn run_body(cx: &Context, body: &Value, image: &str, running: RunSession) -> CommandResult {
+pub async fn run_body(cx: &Context, body: &RunRequest, image: &str, running: RunSession) -> CommandResult {
     let RunSession { tty, stdin, signals, detach, detach_keys, progress, cid_file } = running;
     let stream = open(cx, "/hoist/v1/run", body).await.map_err(|failure| failure.code(Failure::USAGE));
     let stream = match stream {
@@ -110,22 +116,22 @@ async fn auth(cx: &Context, flags: &CreateFlags, image: &str) -> Result<Option<S
 }
 
 /// Opens one of Hoist's framed streams.
-#[hoist_toolbox::boxed(local)]
-pub async fn open(cx: &Context, path: &str, body: &Value) -> Result<UpgradedConnection, Failure> {
+pub async fn open(cx: &Context, path: &str, body: &impl Serialize) -> Result<UpgradedConnection, Failure> {
     let (stream, _) = cx.client.post(path).json(body)?.upgrade("hoist-frames").await?;
     Ok(stream)
 }
 
 /// Returns the container's exit code from the last event, or the failure that it reports.
-pub fn exit_from_event(last: &Value) -> CommandResult {
-    if last["event"] == "error" {
-        let mut failure =
-            Failure::new(last["message"].as_str().unwrap_or("the daemon reported an error without a message"));
-        failure.code = last["exit_code"].as_u64().and_then(|code| u8::try_from(code).ok()).unwrap_or(Failure::USAGE);
-        failure.status = last["status"].as_u64().and_then(|status| u16::try_from(status).ok());
-        return Err(failure);
+pub fn exit_from_event(last: &ProcessSessionEvent) -> CommandResult {
+    match last {
+        ProcessSessionEvent::Error { message, status, exit_code } => {
+            let mut failure = Failure::new(message.clone()).code(u8::try_from(*exit_code).unwrap_or(Failure::USAGE));
+            failure.status = Some(*status);
+            Err(failure)
+        }
+        ProcessSessionEvent::Exit { code } => Ok(Exit::container((*code).into())),
+        _ => Ok(Exit::OK),
     }
-    Ok(Exit::container(last["code"].as_i64().unwrap_or(0)))
 }
 
 struct RunEvents<'a> {
@@ -138,30 +144,30 @@ struct RunEvents<'a> {
 }
 
 impl SessionEventHandler for RunEvents<'_> {
-    fn event(&mut self, event: Value) -> Result<Option<Value>, Failure> {
-        match event["event"].as_str().unwrap_or_default() {
-            "pull" => {
+    fn event(&mut self, event: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure> {
+        match event {
+            ProcessSessionEvent::Pull(message) => {
                 let transfer = self
                     .transfer
                     .get_or_insert_with(|| TransferProgress::new(self.cx.printer, self.progress, "Pulling"));
-                transfer.message(json::from_value::<ProgressMessage>(&event).unwrap_or_default())?;
+                transfer.message(*message)?;
             }
-            "created" => {
+            ProcessSessionEvent::Created { id, warnings } => {
                 if let Some(mut transfer) = self.transfer.take() {
                     transfer.finish();
                 }
-                self.id = event["id"].as_str().unwrap_or_default().to_owned();
+                self.id = id;
                 self.cid_file.write(&self.id)?;
-                for warning in event["warnings"].as_array().into_iter().flatten() {
-                    self.cx.printer.warn(warning.as_str().unwrap_or_default());
+                for warning in warnings {
+                    self.cx.printer.warn(warning);
                 }
             }
-            "started" if self.detach => {
+            ProcessSessionEvent::Started if self.detach => {
                 self.cx.printer.line(&self.id)?;
-                return Ok(Some(json!({ "event": "exit", "code": 0 })));
+                return Ok(Some(ProcessSessionEvent::Exit { code: 0 }));
             }
-            "exit" | "error" => return Ok(Some(event)),
-            _ => {}
+            ProcessSessionEvent::Exit { .. } | ProcessSessionEvent::Error { .. } => return Ok(Some(event)),
+            ProcessSessionEvent::Started | ProcessSessionEvent::Unknown => {}
         }
         Ok(None)
     }

@@ -1,0 +1,64 @@
+//! The request of `POST /hoist/v1/run`, and the messages on its connection and on that of `POST /hoist/v1/exec`.
+
+use hoist_proto::spec::{ContainerSpec, PullPolicy};
+use serde::{Deserialize, Serialize};
+
+use super::{config::Config, image::ProgressMessage};
+
+/// The body of `POST /hoist/v1/run`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunRequest {
+    pub name: String,
+    pub platform: Option<String>,
+    pub pull: PullPolicy,
+    /// In the format of `X-Registry-Auth`.
+    pub auth: Option<String>,
+    pub create: Config,
+    /// The container in Hoist's own format, instead of `create`.
+    pub spec: Option<ContainerSpec>,
+    pub attach: RunAttachStreams,
+    pub detach: bool,
+    /// Rows and columns.
+    pub console_size: Option<(u16, u16)>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunAttachStreams {
+    pub stdin: bool,
+    pub stdout: bool,
+    pub stderr: bool,
+}
+
+/// A message from the daemon to the client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "event", rename_all = "lowercase")]
+pub enum ProcessSessionEvent {
+    Pull(Box<ProgressMessage>),
+    Created {
+        id: String,
+        warnings: Vec<String>,
+    },
+    Started,
+    Exit {
+        code: i32,
+    },
+    Error {
+        message: String,
+        status: u16,
+        exit_code: i32,
+    },
+    /// An event of a later release, which the client ignores.
+    #[serde(other)]
+    Unknown,
+}
+
+/// A message from the client to the daemon.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProcessSessionCommand {
+    /// Rows and columns.
+    Resize(u16, u16),
+    Signal(String),
+}
