@@ -553,3 +553,17 @@ fn metrics_endpoint_reports_cluster_state() {
     assert!(value("hoist_store_transactions_total") >= value("swarm_raft_transaction_latency_seconds_count"));
     assert!(value("hoist_raft_applied_index") > 5.0);
 }
+
+#[test]
+fn ping_reports_the_role_of_the_node() {
+    let cluster = TestCluster::new(2);
+    let header = |at: usize| {
+        let host = &cluster.hosts[at];
+        let socket = host.socket().display().to_string();
+        host.other("curl", &["-so/dev/null", "-w%header{swarm}", "--unix-socket", &socket, "http://x/_ping"]).ok()
+    };
+    assert_eq!(header(0), "inactive");
+    cluster.init(&[]);
+    cluster.join(1, "worker");
+    assert_eq!([header(0), header(1)], ["active/manager", "active/worker"]);
+}

@@ -4,24 +4,33 @@ use std::collections::BTreeMap;
 
 use axum::{
     Json,
+    extract::State,
     http::{HeaderMap, HeaderName, HeaderValue, header},
     response::IntoResponse,
 };
 
 use crate::{
+    ApiState,
     dto::system::{ComponentVersion, PlatformName, SystemVersionResponse},
     version::ApiVersion,
 };
 
 /// `GET` and `HEAD /_ping`.
-pub async fn ping() -> impl IntoResponse {
+pub async fn ping(State(state): State<ApiState>) -> impl IntoResponse {
+    // Docker's client decides by this which commands its help shows.
+    let member = state.member.membership_info();
+    let swarm = match (member.state, member.manager) {
+        ("active", true) => "active/manager",
+        ("active", false) => "active/worker",
+        (other, _) => other,
+    };
     let headers = HeaderMap::from_iter([
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store, must-revalidate")),
         (header::PRAGMA, HeaderValue::from_static("no-cache")),
         (header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8")),
         // Tells clients to prefer BuildKit's protocol; the classic builder is also supported.
         (HeaderName::from_static("builder-version"), HeaderValue::from_static("2")),
-        (HeaderName::from_static("swarm"), HeaderValue::from_static("inactive")),
+        (HeaderName::from_static("swarm"), HeaderValue::from_static(swarm)),
     ]);
     (headers, "OK")
 }
