@@ -1,5 +1,5 @@
 //! Which parts of Docker's API and command line, and which keys of compose files, are supported: determined from the
-//! program itself and listed in `docs/docker.md` and `docs/compose.md`.
+//! program itself and listed in `docs/reference/docker.md` and `docs/guides/compose.md`.
 //!
 //! `tests/data/` lists every path and every flag. If the program supports more than before, this test fails until the
 //! pages are updated: `HOIST_UPDATE=1 cargo test --test api coverage` writes them again.
@@ -17,11 +17,11 @@ use crate::support::{HOIST, TestHost, run};
 
 const DOCKER_API_PATHS: &str = include_str!("../data/docker-api.txt");
 const DOCKER_CLI_FLAGS: &str = include_str!("../data/docker-cli.txt");
-const DOCKER_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/docker.md");
+const DOCKER_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/docker.md");
 /// Uses each key of a service, in a service of the same name.
 const COMPOSE_KEYS_YAML: &str = include_str!("../data/compose-keys.yaml");
 const COMPOSE_SCHEMA: &str = include_str!("../../compose/src/load/schema/compose-spec.json");
-const COMPOSE_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/compose.md");
+const COMPOSE_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/compose.md");
 /// The test writes the rest of the page below this heading.
 const COMPOSE_HEADING: &str = "## Keys of a service\n";
 
@@ -199,7 +199,7 @@ fn docker_compatibility_table_is_up_to_date() {
     let manager = TestHost::new();
     manager.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
     let table = format!(
-        "# Docker's interfaces, and what of them is here\n\n\
+        "# Support for Docker's interfaces\n\n\
          Written by `tests/api/coverage.rs`, which asks the program itself and fails when this page is not current.\n\n\
          ## The Engine API\n\n{}\n## The command line\n\n\
          A flag that is refused ends the command with code 125 and the flag's name. Of some that are understood, not all \
@@ -222,10 +222,10 @@ fn docker_compatibility_table_is_up_to_date() {
             kept.lines().filter(|line| !table.lines().any(|other| other == *line)).map(|line| format!("kept: {line}")),
         )
         .collect();
-    assert!(differ.is_empty(), "docs/docker.md: HOIST_UPDATE=1 writes it anew\n{}", differ.join("\n"));
+    assert!(differ.is_empty(), "docs/reference/docker.md: HOIST_UPDATE=1 writes it anew\n{}", differ.join("\n"));
 }
 
-/// Returns the generated part of `docs/compose.md`: the keys that `hoist up` accepts, and its answers to the others.
+/// Returns the generated part of `docs/guides/compose.md`: the keys that `hoist up` accepts, and its answers to the others.
 fn compose_keys(host: &TestHost) -> String {
     let schema: serde_json::Value = serde_json::from_str(COMPOSE_SCHEMA).unwrap();
     let specified = schema["definitions"]["service"]["properties"].as_object().unwrap().keys().map(String::as_str);
@@ -287,7 +287,7 @@ fn the_list_of_compose_keys_is_current() {
     if std::env::var_os("HOIST_UPDATE").is_some() {
         std::fs::write(COMPOSE_PAGE, format!("{head}{COMPOSE_HEADING}\n{keys}")).unwrap();
     } else {
-        assert_eq!(kept.trim_start(), keys, "HOIST_UPDATE=1 updates docs/compose.md");
+        assert_eq!(kept.trim_start(), keys, "HOIST_UPDATE=1 updates docs/guides/compose.md");
     }
 }
 

@@ -17,4 +17,5 @@ mod objects;
 mod readme;
 mod settings;
 mod text_files;
+mod tutorials;
 mod up;

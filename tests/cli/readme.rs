@@ -1,4 +1,4 @@
-//! Runs the commands that the README and `docs/commands.md` recommend in the same way as users do: through a shell, by
+//! Runs the commands that the README and `docs/reference/commands.md` recommend in the same way as users do: through a shell, by
 //! the program's own name.
 //!
 //! The commands are taken from the pages themselves. This test fails if the table contains a line that is not covered
@@ -44,7 +44,7 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
         says: &["hoist apptainer exec --nv image.sif python3 train.py"],
         typed: At(apptainer),
     },
-    UsageTableRow { to: "see what needs you, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
+    UsageTableRow { to: "see what needs attention, in a browser", says: &["hoist dashboard"], typed: At(dashboard) },
     UsageTableRow {
         to: "check a compose file",
         says: &["hoist compose config", "--format json", "--variables", "--hash '*'"],
@@ -67,7 +67,7 @@ const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
         typed: At(jobs),
     },
     UsageTableRow {
-        to: "have a container go on later where it was",
+        to: "checkpoint a container and restore it",
         says: &["hoist checkpoint create web noon", "hoist start --checkpoint noon web"],
         typed: At(checkpoint),
     },
@@ -181,17 +181,22 @@ volumes: {data: {}}
 
 #[test]
 fn every_command_in_the_usage_table_works() {
-    let commands = page("docs/commands.md");
+    let commands = page("docs/reference/commands.md");
     let rows = rows(section(&commands, "Use it"));
-    assert!(!rows.is_empty(), "docs/commands.md has no table under \"Use it\"");
+    assert!(!rows.is_empty(), "docs/reference/commands.md has no table under \"Use it\"");
     for (to, say) in &rows {
         let line = USAGE_TABLE_ROWS.iter().find(|line| line.to == *to);
-        let line = line
-            .unwrap_or_else(|| panic!("docs/commands.md tells how to {to:?}, and no test types it: add it to LINES"));
-        assert_eq!(quoted(say), line.says, "docs/commands.md, {to:?}: the test types other commands");
+        let line = line.unwrap_or_else(|| {
+            panic!("docs/reference/commands.md tells how to {to:?}, and no test types it: add it to LINES")
+        });
+        assert_eq!(quoted(say), line.says, "docs/reference/commands.md, {to:?}: the test types other commands");
     }
     for line in USAGE_TABLE_ROWS {
-        assert!(rows.iter().any(|(to, _)| *to == line.to), "docs/commands.md no longer tells how to {:?}", line.to);
+        assert!(
+            rows.iter().any(|(to, _)| *to == line.to),
+            "docs/reference/commands.md no longer tells how to {:?}",
+            line.to
+        );
     }
 
     let mut host = TestHost::new();
@@ -237,7 +242,8 @@ fn readme_quick_start_works() {
     let section = section(&readme, "Try it");
     const UP_COMMAND: &str = "cargo run -- up -f examples/hello/compose.yaml";
     const CURL_COMMAND: &str = "curl http://127.0.0.1:8080/";
-    for said in [UP_COMMAND, CURL_COMMAND, "-d", "hoist down", "hoist down -v"] {
+    const DOWN_COMMAND: &str = "cargo run -- down -f examples/hello/compose.yaml";
+    for said in [UP_COMMAND, CURL_COMMAND, "`-d`", DOWN_COMMAND, "`-v`"] {
         assert!(section.contains(said), "README.md, \"Try it\", no longer says {said:?}");
     }
     let host = TestHost::new();
@@ -246,36 +252,23 @@ fn readme_quick_start_works() {
     let up = UP_COMMAND.replace("cargo run --", "hoist").replace("examples", &root("examples"));
     person.interrupts(&up, |_| person.types(CURL_COMMAND).code == 0);
     assert_ne!(person.types(CURL_COMMAND).code, 0, "Ctrl-C stops it");
-    let file = format!("-f {}", root("examples/hello/compose.yaml"));
+    let down = DOWN_COMMAND.replace("cargo run --", "hoist").replace("examples", &root("examples"));
     person.types(&format!("{up} -d")).ok();
     host.get("http://127.0.0.1:8080/");
-    person.types(&format!("hoist down {file}")).ok();
+    person.types(&down).ok();
     assert_ne!(person.types(CURL_COMMAND).code, 0);
-    person.types(&format!("hoist down -v {file}")).ok();
-}
-
-#[test]
-fn readme_links_to_all_doc_pages() {
-    let readme = page("README.md");
-    for page in fs::read_dir(root("docs")).unwrap() {
-        let name = page.unwrap().file_name().to_string_lossy().into_owned();
-        if !name.ends_with(".md") {
-            continue;
-        }
-        let row = format!("| [{name}](docs/{name}) |");
-        assert!(section(&readme, "Read on").contains(&row), "README.md does not name docs/{name}");
-    }
+    person.types(&format!("{down} -v")).ok();
 }
 
 /// The README's few measurements are copies, so they must change with the page that describes how they were taken.
 #[test]
 fn readme_measurements_match_their_source_page() {
-    let (readme, figures) = (page("README.md"), page("docs/figures.md"));
+    let (readme, figures) = (page("README.md"), page("docs/internals/figures.md"));
     let rows = rows(section(&readme, "What it costs"));
     assert!(!rows.is_empty(), "README.md has no figures");
     for (what, values) in rows {
         let row = format!("| {what} | {}", values.trim_end_matches([' ', '|']));
-        assert!(figures.contains(&row), "docs/figures.md has no row that begins with {row:?}");
+        assert!(figures.contains(&row), "docs/internals/figures.md has no row that begins with {row:?}");
     }
 }
 

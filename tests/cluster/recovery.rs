@@ -1,4 +1,4 @@
-//! The commands of docs/recovery.md, as they are written there, with real data.
+//! The commands of docs/guides/recovery.md, as they are written there, with real data.
 
 use std::{collections::BTreeMap, fs};
 
@@ -6,7 +6,7 @@ use crate::support::shop::{DATABASE_YAML, ShopLab};
 
 /// Returns the commands of each section that has some.
 fn sections() -> BTreeMap<String, String> {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/recovery.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/guides/recovery.md")).unwrap();
     let commands = |section: &str| {
         let title = section.lines().next()?.trim_start_matches(['#', ' ']);
         let blocks: String =

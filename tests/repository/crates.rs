@@ -356,16 +356,16 @@ fn cli_parses_responses_with_the_api_types() {
 #[test]
 fn the_architecture_page_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(root.join("docs/architecture.md")).unwrap();
+    let page = std::fs::read_to_string(root.join("docs/internals/architecture.md")).unwrap();
     let (_, table) = page.split_once("\n## Where is").expect("the page has its table");
     let files: Vec<&str> = table.split('`').filter(|word| word.ends_with(".rs")).collect();
     assert!(files.len() > 10, "the table names files: {files:?}");
     let missing: Vec<&&str> = files.iter().filter(|file| !root.join(file).is_file()).collect();
-    assert!(missing.is_empty(), "docs/architecture.md names files that are gone: {missing:?}");
+    assert!(missing.is_empty(), "docs/internals/architecture.md names files that are gone: {missing:?}");
     for package in metadata()["packages"].as_array().unwrap() {
         let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
         let name =
             directory.strip_prefix(root).unwrap().iter().next_back().map_or("src", |name| name.to_str().unwrap());
-        assert!(page.contains(name), "docs/architecture.md says nothing of {name}");
+        assert!(page.contains(name), "docs/internals/architecture.md says nothing of {name}");
     }
 }

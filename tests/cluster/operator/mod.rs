@@ -1,5 +1,5 @@
 //! A random operator: deploys releases, maintains nodes and causes faults in a lab, and checks the guarantees of
-//! docs/recovery.md after each step and after each repair. `tests/soak` runs it with more seeds.
+//! docs/guides/recovery.md after each step and after each repair. `tests/soak` runs it with more seeds.
 
 mod checks;
 mod client;

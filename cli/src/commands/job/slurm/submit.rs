@@ -17,7 +17,7 @@ use crate::{
 };
 
 const SBATCH_USAGE: &str = "usage: sbatch [OPTIONS] SCRIPT [ARG...]\n\
-    Submits a batch script. Without SCRIPT, reads it from standard input. The options are Slurm's; see docs/jobs.md.\n\
+    Submits a batch script. Without SCRIPT, reads it from standard input. The options are Slurm's; see docs/guides/jobs.md.\n\
     Set the image with --container-image, with a line #HOIST --image IMAGE in the script, or with HOIST_IMAGE.\n";
 const SRUN_USAGE: &str = "usage: srun [OPTIONS] COMMAND [ARG...]\n\
     Runs a command as a job and shows its output. With --jobid, runs it in a running job. Inside a job, runs a step.\n";

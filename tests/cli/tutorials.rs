@@ -1,0 +1,118 @@
+//! Follows the tutorials and the README's tour as they are written.
+//!
+//! A block after "Save this as `NAME`:" is a file. In a `console` block, a line that begins with `$ ` is a command, and the
+//! other lines must be in its output, where `…` stands for anything.
+
+use std::{fs, path::Path};
+
+use crate::support::{HOIST, TestHost, run, wait_until};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+#[test]
+fn the_tutorial_of_the_first_project_works() {
+    follow(&host_with_busybox(), &read("docs/tutorials/first-project.md"));
+}
+
+#[test]
+fn the_tutorial_of_building_images_works() {
+    follow(&host_with_busybox(), &read("docs/tutorials/building-images.md"));
+}
+
+#[test]
+fn the_tutorial_of_three_machines_works() {
+    follow(&TestHost::new(), &read("docs/tutorials/three-machines.md"));
+}
+
+#[test]
+fn the_tour_of_the_readme_works() {
+    let mut host = host_with_busybox();
+    let settings =
+        host.write("daemon.json", r#"{"devices": {"lab.example/gpu": {"nodes": ["/dev/null", "/dev/full"]}}}"#);
+    host.restart_with(&["--config-file", &settings.display().to_string()]);
+    host.write(
+        "work/compose.yaml",
+        &read("examples/hello/compose.yaml").replace("\nservices:", "\nname: hello\nservices:"),
+    );
+    let readme = read("README.md");
+    follow(&host, readme.split("\n## ").find(|section| section.starts_with("A short tour")).unwrap());
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
+}
+
+fn host_with_busybox() -> TestHost {
+    let host = TestHost::new();
+    host.busybox();
+    host
+}
+
+/// A reader's shell, which keeps its variables from one command to the next.
+struct Shell<'a> {
+    host: &'a TestHost,
+    assignments: String,
+}
+
+impl Shell<'_> {
+    /// Returns whether a command succeeded, and all its output.
+    fn run(&self, line: &str) -> (bool, String) {
+        let path = format!("{}:{}", Path::new(HOIST).parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let mut command = self.host.command("sh");
+        command.current_dir(self.host.path().join("work")).env("PATH", path).env_remove("HOIST_HOST");
+        command.env("HOIST_DATA_ROOT", self.host.data_root()).env("HOIST_RUN_ROOT", self.host.run_root());
+        let done = run(command.args(["-ec", &format!("{}{line}", self.assignments)]));
+        (done.code == 0, done.stdout + &done.stderr)
+    }
+
+    fn type_command(&mut self, line: &str, expected: &[&str]) {
+        if line.split_once("=$(").is_some_and(|(name, _)| !name.contains(' ')) {
+            self.assignments += &format!("{line}\n");
+            return;
+        }
+        let mut output = String::new();
+        let mut attempt = || {
+            let succeeded;
+            (succeeded, output) = self.run(line);
+            succeeded && expected.iter().all(|pattern| output.lines().any(|line| matches(pattern, line)))
+        };
+        // A reader who looks at the state too early looks again; a command that changes it runs once.
+        let only_reads = line.starts_with("curl ") || line.split(' ').any(|word| ["ls", "ps", "logs"].contains(&word));
+        let passed = if only_reads { wait_until(attempt) } else { attempt() };
+        assert!(passed, "$ {line}\nexpected {expected:#?} in:\n{output}");
+    }
+}
+
+impl Drop for Shell<'_> {
+    fn drop(&mut self) {
+        if self.host.data_root().join("lab/lab").exists() {
+            self.run("hoist lab down");
+        }
+    }
+}
+
+/// Whether a line contains the pattern's parts in order, however many spaces separate their words.
+fn matches(pattern: &str, line: &str) -> bool {
+    let squeeze = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let line = squeeze(line);
+    pattern.split('…').try_fold(line.as_str(), |rest, part| Some(rest.split_once(&squeeze(part))?.1)).is_some()
+}
+
+fn follow(host: &TestHost, page: &str) {
+    fs::create_dir_all(host.path().join("work")).unwrap();
+    let mut shell = Shell { host, assignments: String::new() };
+    let parts: Vec<&str> = page.split("```").collect();
+    assert!(parts.len() > 2, "the page has no blocks");
+    for pair in parts.chunks_exact(2) {
+        let (text, (language, block)) = (pair[0], pair[1].split_once('\n').unwrap());
+        if language != "console" {
+            let name = text.trim_end().strip_suffix("`:").and_then(|text| text.rsplit('`').next());
+            host.write(&format!("work/{}", name.expect("the text names the file")), block);
+            continue;
+        }
+        for command in format!("\n{block}").split("\n$ ").skip(1) {
+            let lines: Vec<&str> = command.lines().collect();
+            shell.type_command(lines[0], &lines[1..]);
+        }
+    }
+}
