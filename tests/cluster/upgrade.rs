@@ -64,6 +64,8 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     assert!(until(|| running(&cluster.hosts[0], "web") == 4));
     let before = containers(&cluster, "web");
     assert_eq!(before.len(), 4);
+    // Builds that only know the first version do not report it.
+    let version = agreed(&cluster.hosts[0]).parse::<u32>().unwrap_or(1).to_string();
 
     // Upgrade one after the other, the leader first, so that old and new managers both lead and follow. After each step
     // all nodes must be ready, and the others must see what is written through the new one.
@@ -87,10 +89,11 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
         };
         assert!(until(|| done() == 3), "{}", cluster.hosts[at].hoist(&["service", "ps", &name]).stdout);
         if at < 2 {
-            assert_eq!(agreed(&cluster.hosts[at]), "1", "a manager of the older program is there");
+            assert_eq!(agreed(&cluster.hosts[at]), version, "a manager of the older program is there");
         }
     }
     assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == "7")), "{}", agreed(&cluster.hosts[0]));
+    assert_eq!(containers(&cluster, "web"), before, "the upgrade has stopped a task");
     // The worker still runs the older program, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
     assert!(until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
@@ -101,7 +104,7 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     cluster.add_host(TestHost::of(&program, flags));
     let (token, manager) = (cluster.token("manager"), format!("{}:2377", address(0)));
     let refused = cluster.hosts[4].hoist(&["swarm", "join", "--token", &token, &manager]).fails(1);
-    assert!(refused.contains("only up to version 1"), "{refused}");
+    assert!(refused.contains(&format!("only up to version {version}")), "{refused}");
     assert!(refused.contains("the managers use version 7: install a newer hoist on the node"), "{refused}");
     let worker = cluster.node_id(3);
     let refused = cluster.hosts[1].hoist(&["node", "promote", &worker]).fails(1);
