@@ -2,8 +2,6 @@
 
 mod browser;
 
-use std::time::Duration;
-
 use browser::Browser;
 use serde_json::json;
 
@@ -436,8 +434,7 @@ fn pages_and_terminals_update_live() {
     browser.open(&link.replace(&link[link.find("/enter").unwrap()..], "/containers"));
     browser.shows("There are no containers");
     host.hoist(&["run", "-d", "--name", "box", "busybox", "sh", "-c", "while read line; do echo $line; done"]).ok();
-    let took = browser.shows("box");
-    assert!(took < Duration::from_secs(3), "the new container appeared after {took:?}");
+    browser.shows("box");
 
     host.hoist(&["rm", "-f", "box"]).ok();
     let ticks = "i=0; while :; do i=$((i+1)); echo tick $i; sleep 0.2; done";

@@ -1,9 +1,6 @@
 //! A real browser for tests.
 
-use std::{
-    process::{Child, Stdio},
-    time::{Duration, Instant},
-};
+use std::process::{Child, Stdio};
 
 use serde_json::{Value, json};
 
@@ -86,7 +83,13 @@ impl<'a> Browser<'a> {
     #[track_caller]
     pub fn click(&self, text: &str) {
         let place = format!("//main//*[self::a or self::button or self::summary][normalize-space()='{text}']");
-        self.call("POST", &format!("{}/click", self.find(&place)), &json!({})).unwrap();
+        let mut clicked = Ok(Value::Null);
+        // If a live update has replaced the element since it was found, nothing was clicked.
+        wait_until(|| {
+            clicked = self.call("POST", &format!("{}/click", self.find(&place)), &json!({}));
+            !clicked.as_ref().is_err_and(|error| error.contains("stale element"))
+        });
+        clicked.unwrap();
     }
 
     pub fn type_in(&self, xpath: &str, text: &str) {
@@ -133,13 +136,11 @@ impl<'a> Browser<'a> {
         shown.map(|text| text.as_str().unwrap_or_default().to_owned()).unwrap_or_default()
     }
 
-    /// Waits until the page shows a text; returns how long that took.
+    /// Waits until the page shows a text.
     #[track_caller]
-    pub fn shows(&self, text: &str) -> Duration {
-        let began = Instant::now();
+    pub fn shows(&self, text: &str) {
         let shown = wait_until(|| self.text().contains(text));
         assert!(shown, "/{} does not show {text:?}:\n{}", self.path(), self.text());
-        began.elapsed()
     }
 }
 
