@@ -57,7 +57,8 @@ pub(crate) struct WorkerInner {
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
     /// Whether a manager has said which tasks belong here, since this agent started.
-    confirmed: watch::Sender<bool>,
+    /// Not a `watch` channel, which wakes its receivers in a random order: the simulation must be repeatable.
+    confirmed: CancellationToken,
     started: Instant,
     loops: TaskTracker,
 }
@@ -105,7 +106,7 @@ impl Worker {
             cancel,
             tasks: Mutex::default(),
             changed: Notify::new(),
-            confirmed: watch::Sender::new(false),
+            confirmed: CancellationToken::new(),
             started: Instant::now(),
             loops: TaskTracker::new(),
         };
@@ -141,13 +142,12 @@ impl Worker {
 
     /// Returns whether the saved assignments may be acted on: a manager has updated them, or none has answered in time.
     pub(crate) fn is_confirmed(&self) -> bool {
-        *self.inner.confirmed.borrow() || self.inner.started.elapsed() >= CONFIRMATION_TIMEOUT
+        self.inner.confirmed.is_cancelled() || self.inner.started.elapsed() >= CONFIRMATION_TIMEOUT
     }
 
     pub(crate) async fn wait_until_confirmed(&self) {
-        let mut confirmed = self.inner.confirmed.subscribe();
         let deadline = self.inner.started + CONFIRMATION_TIMEOUT;
-        let _ = tokio::time::timeout_at(deadline, confirmed.wait_for(|confirmed| *confirmed)).await;
+        let _ = tokio::time::timeout_at(deadline, self.inner.confirmed.cancelled()).await;
     }
 
     /// Stops all tasks, because the cluster has refused this node and runs them elsewhere. Their containers are kept.
@@ -169,7 +169,7 @@ impl Worker {
         }
         self.inner.machine.change_networks(topology).await;
         drop(order);
-        self.inner.confirmed.send_replace(true);
+        self.inner.confirmed.cancel();
         self.note_change();
     }
 
@@ -248,7 +248,7 @@ impl Worker {
         drop(order);
         if complete {
             machine.restore_secrets().await;
-            self.inner.confirmed.send_replace(true);
+            self.inner.confirmed.cancel();
         }
         // Runs alongside the removals below, because an old network of the same name may have to be removed first.
         let joining = machine.clone();

@@ -90,7 +90,9 @@ fn external_runtime_containers_survive_a_daemon_crash() {
         let parent = parent.rsplit_once(')').unwrap().1.split_whitespace().nth(1).unwrap().to_owned();
         assert_eq!(run(std::process::Command::new("kill").args(["-9", &parent])).code, 0);
         host.start_daemon();
-        assert_eq!(host.hoist(&["exec", "box", "sh", "-c", "touch /end; echo in"]).ok(), "in\n");
+        assert_eq!(host.hoist(&["exec", "box", "echo", "in"]).ok(), "in\n");
+        // Not with `exec`, whose process would be killed when the container ends.
+        host.hoist(&["cp", &host.write("end", "").display().to_string(), "box:/end"]).ok();
         assert_eq!(host.hoist(&["wait", "box"]).ok(), "9\n", "{runtime}");
         let lines = host.hoist(&["logs", "box"]).ok();
         let expected: String = (1..=lines.lines().count()).map(|number| format!("{number}\n")).collect();
