@@ -167,6 +167,8 @@ const ROUTES: &[ApiRoute] = &[
     here("/hoist/v1/network/warnings", || get(hoist::network::warnings)),
     here("/hoist/v1/paths", || post(hoist::nodes::paths)),
     leader("/hoist/v1/volumes", || get(hoist::nodes::volumes)),
+    here("/hoist/v1/volumes/measure", || post(hoist::volumes::measure)),
+    here("/hoist/v1/volumes/copy", || post(hoist::volumes::copy)),
     leader("/hoist/v1/nodes/{id}/tasks", || get(hoist::nodes::active_tasks)),
     leader("/hoist/v1/tasks/{id}", || get(hoist::projects::task)),
     leader("/hoist/v1/tasks/{id}/explain", || get(hoist::projects::explain)),

@@ -39,6 +39,22 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// A copy would overwrite the volume's data.
+    #[error("volume {0} already exists and is not empty; remove it with \"hoist volume rm {0}\" to replace it")]
+    NotEmpty(String),
+    /// A copy does not fit on the disk.
+    #[error("volume {name} needs {needed}, but only {available} is free in the data root")]
+    NoSpace {
+        /// The volume.
+        name: String,
+        /// Its size, with a unit.
+        needed: String,
+        /// The free space, with a unit.
+        available: String,
+    },
+    /// A copy failed.
+    #[error(transparent)]
+    Copy(#[from] crate::CopyError),
     /// A file operation failed; the error names the path.
     #[error(transparent)]
     Io(#[from] io::Error),

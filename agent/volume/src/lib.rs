@@ -2,18 +2,23 @@
 //!
 //! This crate contains the records of volumes (`<data_root>/volumes/<name>/volume.json`), their directories (`_data`),
 //! the containers that use them, and the `local` driver's mounts (`type`, `o`, `device`), which exist as long as a
-//! container uses the volume. It knows nothing about containers except their ids, and it does not copy files.
+//! container uses the volume. It knows nothing about containers except their ids.
 //!
-//! The only entry point is [`VolumeStore`].
+//! The entry point is [`VolumeStore`]. [`copy_tree`] and [`verify_tree`] copy the files of a volume.
 #![forbid(unsafe_code)]
 
+mod copy;
 mod error;
 mod first_copy;
 mod local;
 mod model;
 mod volumes;
 
+pub use copy::{CopyError, CopyProgress, TreeSummary, copy_tree, measure, verify_tree};
 pub use error::Error;
 pub use first_copy::InitialVolumeCopy;
 pub use model::{PruneOptions, PruneReport, Volume};
 pub use volumes::{VolumeStore, subpath};
+
+/// The label of a copied volume, with the [`TreeSummary::fingerprint`] that its source had.
+pub const COPY_FINGERPRINT_LABEL: &str = "hoist.copy.fingerprint";

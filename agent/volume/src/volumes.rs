@@ -1,5 +1,7 @@
 //! The public API for volumes.
 
+mod import;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,6 +20,8 @@ const VOLUME_RECORD_FILE: &str = "volume.json";
 const VOLUME_DATA_DIR: &str = "_data";
 /// The suffix of a volume's directory while it is being removed.
 const REMOVED_SUFFIX: &str = ".removed";
+/// The suffix of the directory of an unfinished copy.
+const INCOMING_SUFFIX: &str = ".incoming";
 /// Docker's label, by which its tools recognise an anonymous volume.
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 
@@ -54,8 +58,8 @@ impl VolumeStore {
             let dir = dir?;
             let (Ok(name), true) = (dir.file_name().into_string(), dir.file_type()?.is_dir()) else { continue };
             if name.starts_with('.') {
-                // Either its removal was interrupted, or it is not ours, such as a file server's `.snapshot`.
-                if name.ends_with(REMOVED_SUFFIX) {
+                // Either its removal or copy was interrupted, or it is not ours, such as a file server's `.snapshot`.
+                if name.ends_with(REMOVED_SUFFIX) || name.ends_with(INCOMING_SUFFIX) {
                     fs_err::remove_dir_all(dir.path())?;
                 }
                 continue;

@@ -10,6 +10,7 @@
 //! - [`network`]: problems on this machine that keep containers from the network.
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`snapshot`]: saves and restores the whole state of the cluster.
+//! - [`volumes`]: copies directories into volumes.
 //! - [`run`] and [`exec`]: do on one connection what takes Docker's clients several requests.
 
 pub mod build;
@@ -25,3 +26,4 @@ pub mod projects;
 pub mod run;
 mod session;
 pub mod snapshot;
+pub mod volumes;

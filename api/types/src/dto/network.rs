@@ -78,7 +78,7 @@ pub struct NetworkContainer {
 }
 
 /// The body of `POST /networks/create`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkCreateRequest {
     pub name: String,

@@ -38,7 +38,7 @@ pub struct VolumeList {
 }
 
 /// The body of `POST /volumes/create`.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeCreateRequest {
     pub name: String,
@@ -53,4 +53,45 @@ pub struct VolumeCreateRequest {
 pub struct VolumePruneResponse {
     pub volumes_deleted: Option<Vec<String>>,
     pub space_reclaimed: u64,
+}
+
+/// The response to `POST /hoist/v1/volumes/measure`, whose body is a list of paths.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeMeasureResponse {
+    pub directories: BTreeMap<String, DirectorySize>,
+    /// The free bytes in the data root.
+    pub available: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct DirectorySize {
+    pub files: u64,
+    pub bytes: u64,
+    /// The volumes that were copied from the directory after its last change.
+    pub copies: Vec<String>,
+    /// Why it cannot be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// The body of `POST /hoist/v1/volumes/copy`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeCopyRequest {
+    pub name: String,
+    pub labels: BTreeMap<String, String>,
+    /// A directory on the daemon's machine.
+    pub source: String,
+}
+
+/// A line in the response to `POST /hoist/v1/volumes/copy`. The last one is `Done` or `Error`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "Status", rename_all = "lowercase", rename_all_fields = "PascalCase")]
+pub enum VolumeCopyEvent {
+    Copying { done: u64, total: u64 },
+    Verifying { done: u64, total: u64 },
+    Done,
+    Error { message: String },
 }
