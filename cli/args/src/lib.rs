@@ -20,6 +20,7 @@ pub mod job;
 pub mod lab;
 pub mod manifest;
 pub mod merge;
+pub mod migrate;
 pub mod network;
 pub mod node;
 pub mod plugin;
@@ -412,6 +413,9 @@ top_level! {
     /// Show and change jobs as Slurm does
     #[command(display_order = 5, hide = true, disable_help_flag = true)]
     Scontrol(job::SlurmArgs),
+    /// Copy projects, containers, images and volumes from Docker or Podman
+    #[command(display_order = 6)]
+    Migrate(migrate::MigrateArgs),
     /// Run the daemon
     #[command(display_order = 6)]
     Daemon(Box<DaemonFlags>),

@@ -66,6 +66,7 @@ pub async fn dispatch(cx: &Context, command: Command) -> CommandResult {
         C::Down(args) => compose::down(cx, args).await,
         C::Watch(args) => compose::watch(cx, args).await,
         C::Compose(args) => compose::run(cx, args).await,
+        C::Migrate(args) => hoist_cli_compose::migrate::run(cx, args).await,
         C::Container { command } => on_container(cx, command).await,
         C::Plugin { command } => plugin::run(cx, command).await,
         C::Checkpoint { command } => checkpoint::run(cx, command).await,

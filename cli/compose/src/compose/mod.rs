@@ -34,6 +34,7 @@ use hoist_cli_base::{CommandResult, Context, failure::Failure};
 
 use self::args::{AnsiMode, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 
+pub(crate) use self::build::build_required_images;
 pub use self::log_view::LineSplitter;
 pub use self::{
     args::{ComposeArgs, ProjectArgs},

@@ -20,6 +20,7 @@ use super::{
     project::{self, OrphanPolicy},
     providers, watch,
 };
+use crate::migrate;
 
 /// `hoist up` and `hoist compose up`.
 #[hoist_toolbox::boxed(local)]
@@ -46,6 +47,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, up: &UpArgs) -> CommandR
         no_start: up.no_start,
         ..make_options(args, &up.make, &project)?
     };
+    migrate::check_before_up(context, &project, up.make.yes || args.dry_run).await?;
     options.to_be_built =
         build::build_required_images(context, args, &project, &up.services, up.no_deps, &up.make).await?;
     if args.dry_run {
@@ -115,6 +117,7 @@ pub async fn create(context: &Context, args: &ProjectArgs, create: &CreateArgs) 
     let project = project::load_for(context, args, &create.services)?;
     let mut options =
         UpOptions { services: create.services.clone(), no_start: true, ..make_options(args, &create.make, &project)? };
+    migrate::check_before_up(context, &project, create.make.yes || args.dry_run).await?;
     options.to_be_built =
         build::build_required_images(context, args, &project, &create.services, false, &create.make).await?;
     if args.dry_run {

@@ -1,0 +1,141 @@
+//! Warns before `up` starts a project that still runs under Docker, or whose data is still there.
+
+use std::{collections::BTreeMap, io::IsTerminal, path::Path, time::Duration};
+
+use hoist_cli_base::{
+    Context,
+    client::{Client, ClientError, path_segment},
+    failure::Failure,
+};
+use hoist_cli_engine::prompt;
+use hoist_compose::model::Project;
+use hoist_docker::dto::{container::ContainerListEntry, system::SystemInfoResponse, volume::Volume};
+use hoist_proto::{label, spec::PathState};
+
+use super::source::{self, KNOWN_ENGINES, SourceEngine};
+
+/// An engine that hangs must not block `up`.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What another engine has of a project.
+struct Findings {
+    engine: &'static str,
+    is_reachable: bool,
+    is_running: bool,
+    /// Its volumes that have data and that Hoist lacks.
+    volumes: Vec<Volume>,
+}
+
+/// Prints the warnings. On a terminal, and without `assume_yes`, it fails unless the user wants to continue.
+#[hoist_toolbox::boxed(local)]
+pub async fn check_before_up(context: &Context, project: &Project, assume_yes: bool) -> Result<(), Failure> {
+    // An error of Hoist's daemon is reported by `up` itself.
+    let Ok(Some(found)) = find(context, project).await else { return Ok(()) };
+    let Findings { engine, is_reachable, is_running, volumes } = found;
+    if is_running {
+        context.printer.warn(format!("{engine} is running project {}; this starts a second copy", project.name));
+    }
+    let mut names = vec![project.name.as_str()];
+    for volume in &volumes {
+        context
+            .printer
+            .warn(format!("volume {} will be empty, but {engine} has one of that name with data", volume.name));
+        let owner = volume.labels.as_ref().and_then(|labels| labels.get(label::PROJECT));
+        if !is_running && owner != Some(&project.name) {
+            names.push(&volume.name);
+        }
+    }
+    // The other engine may know only the volumes.
+    let names = if names.len() > volumes.len() && !is_running { &names[1..] } else { &names[..] };
+    let first = if is_reachable { String::new() } else { format!("start {engine} and ") };
+    let flag = if is_running { " --move" } else { "" };
+    let advice = format!("To bring it over with its data, {first}run: hoist migrate{flag} {}", names.join(" "));
+    if assume_yes || !std::io::stdin().is_terminal() || !context.printer.err_is_terminal() {
+        context.printer.say(advice);
+    } else if !prompt::confirm(context, &advice)? {
+        return Err(Failure::quiet(1));
+    }
+    Ok(())
+}
+
+async fn find(context: &Context, project: &Project) -> Result<Option<Findings>, ClientError> {
+    if source::own_socket(context).is_none() {
+        return Ok(None);
+    }
+    let mut missing = Vec::new();
+    // A volume with options keeps its data outside of both engines.
+    for volume in project.volumes.values().filter(|volume| volume.driver_opts.is_empty()) {
+        if inspect_volume(&context.client, &volume.name).await?.is_none() {
+            missing.push(volume.name.as_str());
+        }
+    }
+    let mut asked = Vec::new();
+    for engine in SourceEngine::candidates(context).iter().filter(|engine| !engine.is_dormant()) {
+        // The user has decided already if the project runs under Hoist.
+        if missing.is_empty() && is_running(&context.client, &project.name).await? {
+            return Ok(None);
+        }
+        let Ok(Ok(Some(found))) = tokio::time::timeout(ENGINE_TIMEOUT, ask(engine, project, &missing)).await else {
+            continue;
+        };
+        asked.push(engine.name);
+        if let Some(found) = keep_relevant(context, found).await? {
+            return Ok(Some(found));
+        }
+    }
+    if missing.is_empty() {
+        return Ok(None);
+    }
+    // Users often stop Docker before they try Hoist.
+    let info: SystemInfoResponse = context.client.get("/info").answer().await?;
+    for (engine, _, directory) in KNOWN_ENGINES.into_iter().filter(|(engine, ..)| !asked.contains(engine)) {
+        let directory = Path::new(&info.docker_root_dir).with_file_name(directory);
+        let volume = |name: &&str| Volume {
+            name: (*name).to_owned(),
+            mountpoint: directory.join(name).join("_data").display().to_string(),
+            ..Volume::default()
+        };
+        let volumes = missing.iter().map(volume).collect();
+        let found = Findings { engine, is_reachable: false, is_running: false, volumes };
+        if let Some(found) = keep_relevant(context, found).await? {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns what an engine has, or `None` if it is Hoist under another name.
+async fn ask(engine: &SourceEngine, project: &Project, missing: &[&str]) -> Result<Option<Findings>, ClientError> {
+    if source::is_hoist(&engine.client).await? {
+        return Ok(None);
+    }
+    let mut volumes = Vec::new();
+    for name in missing {
+        volumes.extend(inspect_volume(&engine.client, name).await?);
+    }
+    let is_running = is_running(&engine.client, &project.name).await?;
+    Ok(Some(Findings { engine: engine.name, is_reachable: true, is_running, volumes }))
+}
+
+/// Leaves out the volumes without data, which only the daemon has the right to find out. Returns `None` if there is
+/// nothing to warn about.
+async fn keep_relevant(context: &Context, mut found: Findings) -> Result<Option<Findings>, ClientError> {
+    let paths: Vec<&str> = found.volumes.iter().map(|volume| volume.mountpoint.as_str()).collect();
+    let states: BTreeMap<String, PathState> = context.client.post("/hoist/v1/paths").json(&paths)?.read().await?;
+    found.volumes.retain(|volume| states.get(&volume.mountpoint) == Some(&PathState::Present));
+    Ok((found.is_running || !found.volumes.is_empty()).then_some(found))
+}
+
+async fn inspect_volume(client: &Client, name: &str) -> Result<Option<Volume>, ClientError> {
+    match client.get(format!("/volumes/{}", path_segment(name))).answer().await {
+        Err(error) if error.status() == Some(404) => Ok(None),
+        volume => volume.map(Some),
+    }
+}
+
+async fn is_running(client: &Client, project: &str) -> Result<bool, ClientError> {
+    let filters = serde_json::json!({ "label": [format!("{}={project}", label::PROJECT)] });
+    let running: Vec<ContainerListEntry> =
+        client.get("/containers/json").query("filters", filters.to_string()).answer().await?;
+    Ok(!running.is_empty())
+}
