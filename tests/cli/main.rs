@@ -13,6 +13,7 @@ mod deletion;
 mod examples;
 mod manifest;
 mod messages;
+mod migrate;
 mod objects;
 mod readme;
 mod settings;

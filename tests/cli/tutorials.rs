@@ -5,7 +5,10 @@
 
 use std::{fs, path::Path};
 
-use crate::support::{HOIST, TestHost, run, wait_until};
+use crate::{
+    migrate::dockerd::Dockerd,
+    support::{HOIST, TestHost, run, wait_until},
+};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -22,6 +25,14 @@ fn the_tutorial_of_building_images_works() {
 #[test]
 fn the_tutorial_of_three_machines_works() {
     follow(&TestHost::new(), &read("docs/tutorials/three-machines.md"));
+}
+
+#[test]
+fn the_tutorial_of_moving_from_docker_works() {
+    let host = TestHost::new();
+    let docker = Dockerd::start(&host);
+    docker.import_postgres("postgres:17");
+    follow(&host, &read("docs/tutorials/moving-from-docker.md"));
 }
 
 #[test]
@@ -57,7 +68,8 @@ struct Shell<'a> {
 impl Shell<'_> {
     /// Returns whether a command succeeded, and all its output.
     fn run(&self, line: &str) -> (bool, String) {
-        let path = format!("{}:{}", Path::new(HOIST).parent().unwrap().display(), std::env::var("PATH").unwrap());
+        let (hoist, own) = (Path::new(HOIST).parent().unwrap(), self.host.path().join("bin"));
+        let path = format!("{}:{}:{}", hoist.display(), own.display(), std::env::var("PATH").unwrap());
         let mut command = self.host.command("sh");
         command.current_dir(self.host.path().join("work")).env("PATH", path).env_remove("HOIST_HOST");
         command.env("HOIST_DATA_ROOT", self.host.data_root()).env("HOIST_RUN_ROOT", self.host.run_root());
