@@ -21,15 +21,19 @@ const APPARMOR_PARSER_PATHS: [&str; 2] = ["/usr/sbin/apparmor_parser", "/sbin/ap
 const APPARMOR_ABI_PATH: &str = "/etc/apparmor.d/abi/3.0";
 
 const DEFAULT_PROFILE_RULES: &str = r#"
-profile hoist-default flags=(attach_disconnected, mediate_deleted) {
   capability,
   file,
   network,
   umount,
   signal (receive) peer=unconfined,
+  # Other OCI runtimes send signals themselves, and some distributions have profiles for them.
+  signal (receive) peer=runc,
+  signal (receive) peer=crun,
   signal (send, receive) peer=hoist-default,
   ptrace (trace, tracedby, read, readby) peer=hoist-default,
 
+  # seccomp cannot see the address family when a 32-bit program uses socketcall(2).
+  deny network alg,
   deny mount,
   deny /proc/* w,
   deny /proc/{acpi,asound,bus,driver,fs,irq,scsi,sys,tty}/** w,
@@ -37,7 +41,6 @@ profile hoist-default flags=(attach_disconnected, mediate_deleted) {
   deny /sys/{block,bus,class,dev,devices,hypervisor,kernel,module,power}/** wklx,
   deny /sys/fs/[^c]*/** wklx,
   deny /sys/{firmware,devices/virtual/powercap,kernel/security}/** rwklx,
-}
 "#;
 
 /// Whether this process has tried to load the profile, and whether it succeeded the last time.
@@ -76,26 +79,37 @@ fn ensure() -> bool {
         Some(false) => return false,
         _ => {}
     }
-    let result = load();
+    let own_label = fs_err::read_to_string("/proc/self/attr/apparmor/current")
+        .or_else(|_| fs_err::read_to_string("/proc/self/attr/current"));
+    let result = run_parser(&["--replace", "--skip-cache"], &profile_text(&own_label.unwrap_or_default()));
     if let Err(error) = &result {
         tracing::warn!(%error, "cannot load the default AppArmor profile: containers run without one");
     }
     *loaded.insert(result.is_ok())
 }
 
-fn load() -> io::Result<()> {
+/// Returns the source of the default profile. Supervisors inherit `daemon_label`, such as `hoist (unconfined)`, and must
+/// be able to signal their containers.
+fn profile_text(daemon_label: &str) -> String {
+    let abi = if Path::new(APPARMOR_ABI_PATH).exists() { "abi <abi/3.0>,\n" } else { "" };
+    let is_plain = |name: &&str| name.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.".contains(c));
+    let daemon = daemon_label.split_whitespace().next().filter(is_plain).filter(|name| *name != "unconfined");
+    let daemon = daemon.map(|name| format!("  signal (receive) peer={name},\n")).unwrap_or_default();
+    let flags = "flags=(attach_disconnected, mediate_deleted)";
+    format!("{abi}profile {DEFAULT_PROFILE_NAME} {flags} {{{DEFAULT_PROFILE_RULES}{daemon}}}\n")
+}
+
+fn run_parser(options: &[&str], profile: &str) -> io::Result<()> {
     let missing = || io::Error::other("apparmor_parser is missing: install the package apparmor");
     let compiler = APPARMOR_PARSER_PATHS.iter().find(|path| Path::new(path).exists()).ok_or_else(missing)?;
-    // Replaces the profile of another version.
     let mut child = Command::new(compiler)
-        .args(["--replace", "--skip-cache"])
+        .args(options)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()?;
     if let Some(mut stdin) = child.stdin.take() {
-        let abi = if Path::new(APPARMOR_ABI_PATH).exists() { "abi <abi/3.0>,\n" } else { "" };
-        stdin.write_all(format!("{abi}{DEFAULT_PROFILE_RULES}").as_bytes())?;
+        stdin.write_all(profile.as_bytes())?;
     }
     let output = child.wait_with_output()?;
     if output.status.success() {
@@ -120,5 +134,14 @@ mod tests {
             assert_eq!(choose(asked, Some(DEFAULT_PROFILE_NAME)), got);
         }
         assert_eq!((choose(Some(DEFAULT_PROFILE_NAME), None), choose(Some("mine"), None)), (None, Some("mine")));
+    }
+
+    #[test]
+    #[ignore = "needs the package apparmor; tests/run runs it"]
+    fn default_profile_compiles_and_accepts_signals_from_the_daemon() {
+        for label in ["", "unconfined\n", "hoist (unconfined)\n", "/usr/bin/hoist (enforce)\n", "a//&b (mixed)\n"] {
+            run_parser(&["--skip-kernel-load", "--skip-cache"], &profile_text(label)).unwrap();
+        }
+        assert!(profile_text("hoist (unconfined)\n").contains("signal (receive) peer=hoist,"));
     }
 }

@@ -1,6 +1,7 @@
 //! Containers on a real kernel, from create to remove.
 #![allow(clippy::unwrap_used, reason = "tests, which a harness of their own runs")]
 
+mod apparmor;
 mod logs;
 mod monitor;
 #[path = "../support/mod.rs"]
@@ -39,6 +40,8 @@ fn main() -> std::process::ExitCode {
         &[
             ("storage_size_limit_is_enforced", storage_size_limit_is_enforced),
             ("apparmor_confines_containers", apparmor_confines_containers),
+            ("apparmor_denies_crypto_sockets", apparmor::apparmor_denies_crypto_sockets),
+            ("apparmor_allows_signals_from_runtimes", apparmor::apparmor_allows_signals_from_runtimes),
         ],
     )
 }
