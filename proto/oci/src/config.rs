@@ -7,11 +7,13 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 use crate::digest::Digest;
+use crate::go_json::{GoType, RawJson};
 use crate::platform::Platform;
 use crate::{health, or_default};
 
 /// The configuration blob of an image.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ImageConfig {
     /// The time of its creation, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -132,6 +134,68 @@ pub struct History {
     pub empty_layer: bool,
 }
 
+const IMAGE_FIELDS: &[(&str, GoType)] = &[
+    ("created", GoType::Scalar),
+    ("author", GoType::Scalar),
+    ("architecture", GoType::Scalar),
+    ("variant", GoType::Scalar),
+    ("os", GoType::Scalar),
+    ("os.version", GoType::Scalar),
+    ("config", GoType::Struct(CONTAINER_FIELDS)),
+    ("rootfs", GoType::Struct(&[("type", GoType::Scalar), ("diff_ids", GoType::Strings)])),
+    ("history", GoType::Structs(HISTORY_FIELDS)),
+];
+const CONTAINER_FIELDS: &[(&str, GoType)] = &[
+    ("User", GoType::Scalar),
+    ("WorkingDir", GoType::Scalar),
+    ("StopSignal", GoType::Scalar),
+    ("StopTimeout", GoType::Scalar),
+    ("ArgsEscaped", GoType::Scalar),
+    ("ExposedPorts", GoType::Map),
+    ("Volumes", GoType::Map),
+    ("Labels", GoType::Map),
+    ("Env", GoType::Strings),
+    ("OnBuild", GoType::Strings),
+    ("Entrypoint", GoType::Command),
+    ("Cmd", GoType::Command),
+    ("Shell", GoType::Command),
+    ("Healthcheck", GoType::Struct(HEALTH_FIELDS)),
+];
+const HEALTH_FIELDS: &[(&str, GoType)] = &[
+    ("Test", GoType::Strings),
+    ("Interval", GoType::Scalar),
+    ("Timeout", GoType::Scalar),
+    ("StartPeriod", GoType::Scalar),
+    ("StartInterval", GoType::Scalar),
+    ("Retries", GoType::Scalar),
+];
+const HISTORY_FIELDS: &[(&str, GoType)] = &[
+    ("created", GoType::Scalar),
+    ("created_by", GoType::Scalar),
+    ("author", GoType::Scalar),
+    ("comment", GoType::Scalar),
+    ("empty_layer", GoType::Scalar),
+];
+
+/// Follows Go's rules. Otherwise an image with `"user"` would run as root here, and as that user elsewhere.
+impl<'de> Deserialize<'de> for ImageConfig {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        /// Uses the derived function, which expects exact names.
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct Exact(#[serde(with = "ImageConfig")] ImageConfig);
+
+        let value = RawJson::deserialize(deserializer)?.decode(&GoType::Struct(IMAGE_FIELDS), Value::Null);
+        hoist_toolbox::json::from_value(&value).map(|Exact(config)| config).map_err(serde::de::Error::custom)
+    }
+}
+
+impl Serialize for ImageConfig {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ImageConfig::serialize(self, serializer)
+    }
+}
+
 impl ImageConfig {
     /// Returns the platform that the configuration names.
     pub fn platform(&self) -> Platform {
@@ -181,5 +245,32 @@ mod tests {
         let again: ImageConfig = serde_json::from_str(&serde_json::to_string(&config).unwrap()).unwrap();
         assert_eq!(again, config);
         assert_eq!(again.extra["docker_version"], "20.10");
+    }
+
+    #[test]
+    fn image_config_is_decoded_by_go_rules() {
+        let parse = |text: &str| hoist_toolbox::json::from_str::<ImageConfig>(text);
+        for (text, same) in [
+            (
+                r#"{"OS":"linux","Config":{"user":"1","CMD":["a"]}}"#,
+                r#"{"os":"linux","config":{"User":"1","Cmd":["a"]}}"#,
+            ),
+            (r#"{"config":{"User":"1","u\u017fer":"2","USER":null}}"#, r#"{"config":{"User":"2"}}"#),
+            (r#"{"config":{"Cmd":["a"],"Cmd":"b c","Env":["A"],"env":null}}"#, r#"{"config":{"Cmd":["b c"]}}"#),
+            (
+                r#"{"config":{"User":"1","Labels":{"a":null}},"config":{"labels":{"A":"x"}}}"#,
+                r#"{"config":{"User":"1","Labels":{"a":"","A":"x"}}}"#,
+            ),
+            (
+                r#"{"config":{"healthcheck":{"test":["NONE"],"Interval":null},"Volumes":{"/v":null}}}"#,
+                r#"{"config":{"Healthcheck":{"Test":["NONE"]},"Volumes":{"/v":{}}}}"#,
+            ),
+            (r#"{"History":[null,{"Empty_Layer":true}]}"#, r#"{"history":[{},{"empty_layer":true}]}"#),
+        ] {
+            assert_eq!(parse(text).unwrap(), parse(same).unwrap(), "{text}");
+        }
+        assert_eq!(parse(r#"{"config":{"user":"65534"}}"#).unwrap().config.user, "65534");
+        let error = parse(r#"{"config":{"user":1}}"#).unwrap_err().to_string();
+        assert!(error.starts_with("config.User: invalid type"), "{error}");
     }
 }

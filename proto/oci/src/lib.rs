@@ -10,6 +10,7 @@
 
 mod config;
 mod digest;
+mod go_json;
 mod health;
 mod layer;
 mod manifest;
