@@ -51,7 +51,8 @@ pub(crate) type ProposalWaiter = oneshot::Sender<Result<u64, ProposeError>>;
 pub(crate) struct RaftNode {
     raw: RawNode<RaftDiskLog>,
     store: Store,
-    waiting: BTreeMap<u64, ProposalWaiter>,
+    /// By term and number of the proposal. Every manager numbers its own proposals, so the number alone is ambiguous.
+    waiting: BTreeMap<(u64, u64), ProposalWaiter>,
     reads: PendingReads,
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
@@ -196,7 +197,7 @@ impl RaftNode {
             self.next_proposal += 1;
             match self.raw.propose(id.to_be_bytes().to_vec(), data) {
                 Ok(()) => {
-                    self.waiting.insert(id, waiter);
+                    self.waiting.insert((self.raw.raft.term, id), waiter);
                     return;
                 }
                 Err(err) => {
@@ -240,7 +241,7 @@ impl RaftNode {
             let _ = waiter.send(Err(ProposeError::Dropped));
             return;
         }
-        self.waiting.insert(id, waiter);
+        self.waiting.insert((self.raw.raft.term, id), waiter);
     }
 
     /// Requests the commit index from the leader; the waiter is notified when that index has been applied here.
@@ -362,7 +363,7 @@ impl RaftNode {
 
     fn answer(&mut self, entry: &Entry) {
         if let Ok(id) = <[u8; 8]>::try_from(entry.context.as_ref())
-            && let Some(waiter) = self.waiting.remove(&u64::from_be_bytes(id))
+            && let Some(waiter) = self.waiting.remove(&(entry.term, u64::from_be_bytes(id)))
         {
             let _ = waiter.send(Ok(entry.index));
         }
