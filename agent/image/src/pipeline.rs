@@ -68,6 +68,9 @@ fn decompress_boxed<'r>(mut reader: Box<dyn BufRead + Send + 'r>) -> io::Result<
     decoder(compression, Box::new(io::BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(start).chain(reader))))
 }
 
+/// Windows of up to 512 MiB, as in Docker. libzstd's default of 128 MiB is too small for `zstd --long=29`.
+const ZSTD_MAX_WINDOW_LOG: u32 = 29;
+
 fn decoder<'r>(
     compression: Compression,
     reader: Box<dyn BufRead + Send + 'r>,
@@ -75,7 +78,11 @@ fn decoder<'r>(
     Ok(match compression {
         Compression::None => reader,
         Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(reader)),
-        Compression::Zstd => Box::new(zstd::stream::read::Decoder::with_buffer(reader)?),
+        Compression::Zstd => {
+            let mut decoder = zstd::stream::read::Decoder::with_buffer(reader)?;
+            decoder.window_log_max(ZSTD_MAX_WINDOW_LOG)?;
+            Box::new(decoder)
+        }
         Compression::Bzip2 => Box::new(bzip2::bufread::MultiBzDecoder::new(reader)),
         Compression::Xz => Box::new(lzma_rust2::XzReader::new_mem_limit(reader, true, XZ_MEMORY_KIB)),
         Compression::Lzma => Box::new(lzma_rust2::LzmaReader::new_mem_limit(reader, XZ_MEMORY_KIB, None)?),
