@@ -25,7 +25,7 @@ impl ImageFiles {
             return Ok(ImageFiles::Directory(path.to_owned()));
         }
         let shown = || path.display().to_string();
-        Ok(ImageFiles::Image(Box::new(SifImage::open(path).doing(shown)?.root().doing(shown)?)))
+        Ok(ImageFiles::Image(Box::new(SifImage::open(path).doing(shown)?.system_partition().doing(shown)?)))
     }
 
     /// Reads a text file in `/.singularity.d`, or in the directory of an app.

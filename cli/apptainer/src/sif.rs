@@ -26,7 +26,7 @@ const MAX_DESCRIPTORS: u64 = 4096;
 const GROUP_ID_MASK: u32 = 0xf000_0000;
 
 /// The names of architectures in Go and in SIF.
-const SIF_ARCHITECTURES: [(&str, &str); 11] = [
+const SIF_ARCHITECTURES: [(&str, &str); 13] = [
     ("386", "01"),
     ("amd64", "02"),
     ("arm", "03"),
@@ -38,6 +38,8 @@ const SIF_ARCHITECTURES: [(&str, &str); 11] = [
     ("mips64", "09"),
     ("mips64le", "10"),
     ("s390x", "11"),
+    ("riscv64", "12"),
+    ("loong64", "13"),
 ];
 
 /// The type of an object.
@@ -48,6 +50,7 @@ impl SifDataType {
     pub const DEFINITION: SifDataType = SifDataType(0x4001);
     pub const PARTITION: SifDataType = SifDataType(0x4004);
     pub const JSON: SifDataType = SifDataType(0x4006);
+    pub const OCI_INDEX: SifDataType = SifDataType(0x400a);
 
     pub fn name(self) -> &'static str {
         match self.0 {
@@ -126,6 +129,13 @@ pub enum SifError {
     Damaged(&'static str),
     #[error("the image has no root file system")]
     NoRoot,
+    #[error("OCI-SIF images are not supported; build a native one with \"singularity build\" without --oci")]
+    OciSif,
+    #[error(
+        "the image contains an overlay partition (object {0}), which is not supported; remove it from a copy with \
+         Apptainer's \"sif del {0}\", and use --overlay DIRECTORY"
+    )]
+    Overlay(u32),
     #[error("the file system is encrypted, which is not supported")]
     Encrypted,
     #[error("unsupported type of file system ({0})")]
@@ -153,6 +163,7 @@ pub(crate) fn architecture() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         "x86" => "386",
+        "loongarch64" => "loong64",
         "powerpc64" if cfg!(target_endian = "little") => "ppc64le",
         other => other,
     }
@@ -199,12 +210,21 @@ impl SifImage {
         let objects: Vec<SifObject> =
             table.chunks_exact(DESCRIPTOR_BYTES).filter(|entry| entry[4] != 0).map(object).collect();
         let root = objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 2));
-        let root = root.ok_or(SifError::NoRoot)?.offset;
+        let is_oci = objects.iter().any(|object| object.kind == SifDataType::OCI_INDEX);
+        let root = root.ok_or(if is_oci { SifError::OciSif } else { SifError::NoRoot })?.offset;
         Ok(SifImage { file, objects, root })
     }
 
-    /// Returns the root file system; the image must be for this machine.
+    /// Returns all files of the image, which must be for this machine.
     pub fn root(&self) -> Result<SquashReader, SifError> {
+        match self.objects.iter().find(|object| object.partition.as_ref().is_some_and(|part| part.role == 4)) {
+            Some(overlay) => Err(SifError::Overlay(overlay.id)),
+            None => self.system_partition(),
+        }
+    }
+
+    /// Like [`root`](Self::root), but ignores an overlay partition. That is enough to read the image's metadata.
+    pub fn system_partition(&self) -> Result<SquashReader, SifError> {
         if let Some(part) = self.objects.iter().filter_map(|o| o.partition.as_ref()).find(|part| part.role == 2) {
             match part.filesystem {
                 1 => {}
@@ -385,5 +405,22 @@ mod tests {
             let error = SifImage::open(&path).err().unwrap().to_string();
             assert!(error.contains(wanted), "{error}");
         }
+    }
+
+    #[test]
+    fn overlay_partitions_and_oci_images_are_rejected_by_name() {
+        let place = tempfile::tempdir().unwrap();
+        let (root, path) = (place.path().join("root"), place.path().join("x.sif"));
+        fs_err::create_dir(&root).unwrap();
+        create(&path, &root, architecture(), &[(SifDataType::PARTITION, "", vec![0])]).unwrap();
+        let file = File::options().write(true).open(&path).unwrap();
+        let descriptor = |index: u64| DESCRIPTORS_OFFSET + index * DESCRIPTOR_BYTES as u64;
+        let role_offset = DESCRIPTOR_BYTES as u64 - 380;
+        file.write_all_at(&4i32.to_le_bytes(), descriptor(0) + role_offset).unwrap();
+        let image = SifImage::open(&path).unwrap();
+        assert!(matches!(image.root(), Err(SifError::Overlay(1))));
+        assert!(image.system_partition().is_ok());
+        file.write_all_at(&SifDataType::OCI_INDEX.0.to_le_bytes(), descriptor(1)).unwrap();
+        assert!(matches!(SifImage::open(&path), Err(SifError::OciSif)));
     }
 }
