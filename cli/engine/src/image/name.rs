@@ -8,8 +8,8 @@ pub fn split(image: &str) -> (&str, &str) {
         return (name, digest);
     }
     match image.rsplit_once(':') {
-        // A colon before the last slash is a port.
-        Some((name, tag)) if !tag.contains('/') => (name, tag),
+        // A colon before the last slash is a port. One at the end stays in the name, which is then invalid.
+        Some((name, tag)) if !tag.is_empty() && !tag.contains('/') => (name, tag),
         _ => (image, ""),
     }
 }
@@ -34,6 +34,7 @@ mod tests {
     #[test]
     fn image_names_split_into_repository_and_tag() {
         assert_eq!(split("busybox"), ("busybox", ""));
+        assert_eq!(split("a:"), ("a:", ""));
         assert_eq!(split("localhost:5000/a/b"), ("localhost:5000/a/b", ""));
         assert_eq!(split("localhost:5000/a:1"), ("localhost:5000/a", "1"));
         assert_eq!(split("a@sha256:00"), ("a", "sha256:00"));
