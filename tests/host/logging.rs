@@ -196,3 +196,32 @@ fn stalled_log_server_blocks_only_containers_in_blocking_mode() {
     // A container that waits for the server can still be removed.
     host.hoist(&["rm", "-f", "waits", "sheds"]).ok();
 }
+
+#[test]
+fn syslog_over_tls_delivers_all_lines_with_their_length() {
+    let host = TestHost::new();
+    host.busybox();
+    let create = "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=server -days 2 \
+        -addext subjectAltName=IP:127.0.0.1";
+    host.other("sh", &["-c", create]).ok();
+    let server = "import socket, ssl, sys\n\
+        c = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER); c.load_cert_chain('cert.pem', 'key.pem')\n\
+        s = socket.socket(); s.settimeout(120); s.bind(('127.0.0.1', 6514)); s.listen(); open('ready', 'w')\n\
+        t = c.wrap_socket(s.accept()[0], server_side=True)\n\
+        while data := t.recv(65536): sys.stdout.buffer.write(data)\n";
+    let file = host.write("sent.txt", "");
+    let output = std::fs::File::create(&file).unwrap();
+    let mut server = host.command("python3").args(["-c", server]).stdin(Stdio::null()).stdout(output).spawn().unwrap();
+    assert!(wait_until(|| host.path().join("ready").exists()));
+    let trusted = format!("syslog-tls-ca-cert={}", host.path().join("cert.pem").display());
+    let options = ["syslog-address=tcp+tls://127.0.0.1:6514", "syslog-format=rfc5424", &trusted];
+    let options = options.map(|option| ["--log-opt", option]).concat();
+    host.hoist(&[&["run", "--rm", "--log-driver", "syslog"], &options[..], &["busybox", "seq", "2000"]].concat()).ok();
+    assert!(server.wait().unwrap().success());
+    let text = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(text.lines().count(), 2000);
+    for line in text.split_inclusive('\n') {
+        let (length, message) = line.split_once(' ').unwrap();
+        assert_eq!(length, message.len().to_string(), "{line}");
+    }
+}

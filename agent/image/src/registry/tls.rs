@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err as fs;
-use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS};
-use rustls::{ClientConfig, RootCertStore};
+use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS, TrustedCertificates};
+use rustls::ClientConfig;
+use rustls::crypto::CryptoProvider;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -48,7 +49,7 @@ pub(crate) fn config(files: &RegistryCertFiles, unchecked: bool) -> Result<Clien
     let builder = if unchecked {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
     } else {
-        builder.with_root_certificates(authorities(files)?)
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(authorities(files, provider)?))
     };
     match files.clients.first() {
         None => Ok(builder.with_no_client_auth()),
@@ -63,14 +64,13 @@ pub(crate) fn config(files: &RegistryCertFiles, unchecked: bool) -> Result<Clien
     }
 }
 
-fn authorities(files: &RegistryCertFiles) -> Result<RootCertStore, Error> {
-    let mut store = RootCertStore::empty();
+fn authorities(files: &RegistryCertFiles, provider: Arc<CryptoProvider>) -> Result<TrustedCertificates, Error> {
+    let mut store = TrustedCertificates::new(provider);
     let bundle = std::env::var_os("SSL_CERT_FILE")
         .map(PathBuf::from)
         .or_else(|| CA_BUNDLE_PATHS.iter().map(PathBuf::from).find(|p| p.exists()));
     if let Some(bundle) = bundle {
-        // The system's bundle may contain some certificates that are not supported; the others are used.
-        store.add_parsable_certificates(certificates(&bundle)?);
+        store.add_bundle(certificates(&bundle)?);
     }
     for path in &files.authorities {
         for certificate in certificates(path)? {

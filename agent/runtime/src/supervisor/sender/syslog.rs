@@ -63,6 +63,14 @@ impl SyslogSender {
         self.stream = connect(&self.settings.address, self.tls.as_ref())?;
         self.stream.write(&self.message)
     }
+
+    /// Ends the connection without losing lines that are still on their way.
+    pub(super) fn close(mut self) {
+        if let SyslogTransport::Tls(stream) = &mut self.stream {
+            // There is nobody to report a failure to.
+            let _ = tls::close(stream);
+        }
+    }
 }
 
 impl SyslogTransport {
@@ -176,6 +184,13 @@ fn format(out: &mut Vec<u8>, settings: &SyslogSettings, zone: &TimeZone, line: &
     }
     out.extend_from_slice(line.text);
     out.push(b'\n');
+    // RFC 5425 puts the length first. As in Docker, the older formats are only delimited by the line end.
+    if matches!(settings.address, SyslogAddress::Tls(..))
+        && matches!(settings.format, SyslogFormat::Rfc5424 | SyslogFormat::Rfc5424Micro)
+    {
+        let length = format!("{} ", out.len());
+        out.splice(..0, length.into_bytes());
+    }
     Ok(())
 }
 

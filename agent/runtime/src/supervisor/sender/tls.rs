@@ -1,14 +1,15 @@
-//! Connects to a syslog server over TLS (RFC 5425's transport, but messages end with a line end, as Docker sends them).
+//! Connects to a syslog server over TLS (RFC 5425).
 
 use std::io::{self, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
-use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS};
+use hoist_toolbox::tls::{AcceptAnyCertificate, CA_BUNDLE_PATHS, TrustedCertificates};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::super::protocol::SyslogTls;
 
@@ -24,7 +25,7 @@ pub(super) fn config(settings: &SyslogTls) -> io::Result<Arc<ClientConfig>> {
     let builder = if settings.skip_verify {
         builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
     } else {
-        builder.with_root_certificates(authorities(settings.ca.as_deref())?)
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(authorities(settings.ca.as_deref(), provider)?))
     };
     let config = match (&settings.cert, &settings.key) {
         (Some(cert), Some(key)) => {
@@ -54,8 +55,17 @@ pub(super) fn write(stream: &mut TlsStream, message: &[u8]) -> io::Result<()> {
     stream.flush()
 }
 
-fn authorities(own: Option<&Path>) -> io::Result<RootCertStore> {
-    let mut store = RootCertStore::empty();
+/// Ends the connection, and waits until the server has ended it too. Closing a socket with unread data, such as TLS 1.3's
+/// session tickets, would reset the connection, and the server would lose what it has not read yet.
+pub(super) fn close(stream: &mut TlsStream) -> io::Result<()> {
+    stream.conn.send_close_notify();
+    stream.flush()?;
+    stream.sock.shutdown(Shutdown::Write)?;
+    io::copy(&mut stream.sock, &mut io::sink()).map(drop)
+}
+
+fn authorities(own: Option<&Path>, provider: Arc<CryptoProvider>) -> io::Result<TrustedCertificates> {
+    let mut store = TrustedCertificates::new(provider);
     if let Some(path) = own {
         for certificate in certificates(path)? {
             store.add(certificate).map_err(|error| bad(path, &error))?;
@@ -65,7 +75,7 @@ fn authorities(own: Option<&Path>) -> io::Result<RootCertStore> {
     let bundle = CA_BUNDLE_PATHS.iter().map(Path::new).find(|path| path.exists()).ok_or_else(|| {
         io::Error::new(io::ErrorKind::NotFound, "this machine has no trusted authorities: set syslog-tls-ca-cert")
     })?;
-    store.add_parsable_certificates(certificates(bundle)?);
+    store.add_bundle(certificates(bundle)?);
     Ok(store)
 }
 
