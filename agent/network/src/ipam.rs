@@ -18,14 +18,42 @@ use crate::subnet::Subnet;
 pub(crate) struct UsedSubnets {
     /// Subnets of our networks, with the networks' names.
     pub(crate) networks: Vec<(Subnet, String)>,
-    /// The host's routes, with their interfaces.
-    pub(crate) routes: Vec<(Subnet, String)>,
+    pub(crate) routes: Vec<UsedRoute>,
+    /// The host's name servers, which would become unreachable inside a new subnet.
+    pub(crate) name_servers: Vec<Subnet>,
 }
 
+/// A route of the host.
+#[derive(Debug)]
+pub(crate) struct UsedRoute {
+    pub(crate) destination: Subnet,
+    pub(crate) interface: String,
+    /// Whether the destination is reached directly, without a gateway.
+    pub(crate) on_link: bool,
+}
+
+/// Shorter prefixes stand for a default route: VPNs override it with `0.0.0.0/1` and `128.0.0.0/1`.
+const MIN_SPECIFIC_ROUTE_PREFIX: u8 = 8;
+
 impl UsedSubnets {
+    /// Chooses a subnet that no route overlaps. As a VPN may route all private ranges, the second choice is one inside
+    /// a wider route through a gateway.
+    fn choose(&self, pools: &[SubnetPool]) -> Option<Subnet> {
+        [false, true].into_iter().find_map(|inside_routes| {
+            pools.iter().find_map(|pool| {
+                let is_avoided = |route: &&UsedRoute| {
+                    let prefix = route.destination.prefix();
+                    prefix >= MIN_SPECIFIC_ROUTE_PREFIX && (!inside_routes || route.on_link || prefix >= pool.size)
+                };
+                self.first_free(pool, self.routes.iter().filter(is_avoided).map(|route| route.destination))
+            })
+        })
+    }
+
     /// Returns the first subnet of a pool that overlaps no other, with one sort and one pass, however full the pool is.
-    fn first_free(&self, pool: &SubnetPool) -> Option<Subnet> {
-        let all = self.networks.iter().chain(&self.routes).map(|(subnet, _)| *subnet);
+    fn first_free(&self, pool: &SubnetPool, routes: impl Iterator<Item = Subnet>) -> Option<Subnet> {
+        let all =
+            self.networks.iter().map(|(subnet, _)| *subnet).chain(routes).chain(self.name_servers.iter().copied());
         let mut others: Vec<Subnet> = all.filter(|subnet| subnet.overlaps(pool.base)).collect();
         others.sort();
         let mut free = pool.base.parts(pool.size).next()?;
@@ -47,9 +75,9 @@ impl UsedSubnets {
         if let Some((other, network)) = self.networks.iter().find(|(s, _)| s.overlaps(subnet)) {
             return Err(Error::Overlap { subnet, other: *other, network: network.clone() });
         }
-        match self.routes.iter().find(|(s, _)| subnet.covers(*s)) {
-            Some((route, interface)) => {
-                Err(Error::OverlapRoute { subnet, route: *route, interface: interface.clone() })
+        match self.routes.iter().find(|route| subnet.covers(route.destination)) {
+            Some(route) => {
+                Err(Error::OverlapRoute { subnet, route: route.destination, interface: route.interface.clone() })
             }
             None => Ok(()),
         }
@@ -75,17 +103,23 @@ pub(crate) fn plan(spec: &NetworkSpec, pools: &[SubnetPool], taken: &UsedSubnets
                 return Err(Error::Plan(format!("subnet {subnet} is given, but {} is not enabled", family_name(v6))));
             }
             (false, None) => {}
-            (true, Some((subnet, pool))) => {
+            (true, Some((subnet, pool))) if !subnet.base().is_unspecified() => {
                 taken.check(subnet)?;
                 plan.push(complete(pool, subnet)?);
             }
-            (true, None) => {
-                let subnet = pools
+            (true, given) => {
+                // `0.0.0.0/24` requests any subnet of that size.
+                let size = given.map(|(subnet, _)| subnet.prefix()).filter(|size| *size > 0);
+                let pools: Vec<SubnetPool> = pools
                     .iter()
-                    .filter(|p| p.base.is_ipv6() == v6)
-                    .find_map(|p| taken.first_free(p))
-                    .ok_or(Error::PoolsExhausted(family_name(v6)))?;
-                plan.push(complete(&IpamPool::default(), subnet)?);
+                    .map(|pool| SubnetPool { base: pool.base, size: size.unwrap_or(pool.size) })
+                    .filter(|pool| pool.base.is_ipv6() == v6 && pool.base.prefix() <= pool.size)
+                    .collect();
+                if let Some(size) = size.filter(|_| pools.is_empty()) {
+                    return Err(Error::Plan(format!("no default address pool is large enough for a /{size} subnet")));
+                }
+                let subnet = taken.choose(&pools).ok_or(Error::PoolsExhausted(family_name(v6)))?;
+                plan.push(complete(given.map_or(&IpamPool::default(), |(_, pool)| pool), subnet)?);
             }
         }
     }
@@ -230,6 +264,10 @@ mod tests {
         s.parse().unwrap()
     }
 
+    fn route(destination: &str, interface: &str) -> UsedRoute {
+        UsedRoute { destination: subnet(destination), interface: interface.into(), on_link: true }
+    }
+
     fn spec(configs: &[(&str, Option<&str>, Option<&str>)]) -> NetworkSpec {
         let mut spec = NetworkSpec { name: "n".into(), ..NetworkSpec::default() };
         for (s, range, gateway) in configs {
@@ -259,16 +297,39 @@ mod tests {
         let mut taken = UsedSubnets::default();
         assert_eq!(planned(&spec(&[]), &taken).unwrap(), "172.17.0.0/16 172.17.0.1");
         taken.networks.push((subnet("172.17.0.0/16"), "bridge".into()));
-        taken.routes.push((subnet("172.18.4.0/24"), "wg0".into()));
+        taken.routes.push(route("172.18.4.0/24", "wg0"));
         assert_eq!(planned(&spec(&[]), &taken).unwrap(), "172.19.0.0/16 172.19.0.1");
-        taken.routes.push((subnet("172.16.0.0/12"), "vpn".into()));
+        taken.routes.push(route("172.16.0.0/12", "vpn"));
         assert_eq!(planned(&spec(&[]), &taken).unwrap(), "192.168.0.0/22 192.168.0.1");
-        taken.routes.push((subnet("192.168.0.0/16"), "eth0".into()));
+        taken.routes.push(route("192.168.0.0/16", "eth0"));
         assert_eq!(
             planned(&spec(&[]), &taken).unwrap_err(),
             "no free IPv4 subnet is left in the default address pools: give one, remove unused networks, or set \
              default-address-pools"
         );
+    }
+
+    #[test]
+    fn subnet_lies_inside_a_vpn_route_only_if_no_other_is_free() {
+        let through_gateway = |destination| UsedRoute { on_link: false, ..route(destination, "vpn") };
+        let routes = vec![route("0.0.0.0/1", "tun0"), route("128.0.0.0/1", "tun0")];
+        let mut taken = UsedSubnets { routes, ..UsedSubnets::default() };
+        assert_eq!(planned(&spec(&[]), &taken).unwrap(), "172.17.0.0/16 172.17.0.1");
+        taken.routes.push(through_gateway("172.16.0.0/12"));
+        assert_eq!(planned(&spec(&[]), &taken).unwrap(), "192.168.0.0/22 192.168.0.1");
+        taken.routes.extend([through_gateway("192.168.0.0/16"), through_gateway("172.17.0.0/16")]);
+        taken.name_servers.push(subnet("172.18.0.53/32"));
+        assert_eq!(planned(&spec(&[]), &taken).unwrap(), "172.19.0.0/16 172.19.0.1");
+    }
+
+    #[test]
+    fn unspecified_subnet_requests_a_size() {
+        let taken = UsedSubnets { networks: vec![(subnet("172.17.0.0/16"), "bridge".into())], ..Default::default() };
+        let plan = |subnet| planned(&spec(&[(subnet, None, None)]), &taken);
+        assert_eq!(plan("0.0.0.0/24").unwrap(), "172.18.0.0/24 172.18.0.1");
+        assert_eq!(plan("0.0.0.0/15").unwrap(), "172.20.0.0/15 172.20.0.1");
+        assert_eq!(plan("0.0.0.0/0").unwrap(), "172.18.0.0/16 172.18.0.1");
+        assert!(plan("0.0.0.0/8").unwrap_err().contains("large enough for a /8"));
     }
 
     #[test]
@@ -300,7 +361,8 @@ mod tests {
     fn user_specified_subnets_are_validated() {
         let taken = UsedSubnets {
             networks: vec![(subnet("10.1.0.0/16"), "other".into())],
-            routes: vec![(subnet("10.0.0.0/8"), "vpn".into()), (subnet("192.168.1.0/24"), "eth0".into())],
+            routes: vec![route("10.0.0.0/8", "vpn"), route("192.168.1.0/24", "eth0")],
+            name_servers: Vec::new(),
         };
         let plan = |s, r, g| planned(&spec(&[(s, r, g)]), &taken);
         assert_eq!(plan("10.2.0.0/16", None, None).unwrap(), "10.2.0.0/16 10.2.0.1");

@@ -403,14 +403,15 @@ impl Networks {
         self.with(NetworkCore::warnings).await
     }
 
-    /// Returns the destinations of the machine's routes, without the default route and those of Hoist's networks.
+    /// Returns the destinations of the machine's routes, without the default route and those of Hoist's networks, and
+    /// the addresses of its name servers.
     ///
     /// # Errors
     /// Fails if the kernel does not list them.
     #[hoist_toolbox::boxed]
     pub async fn host_routes(&self) -> Result<Vec<Subnet>, Error> {
         let taken = self.with(|core| core.used_subnets("")).await?;
-        Ok(taken.routes.into_iter().map(|(destination, _)| destination).collect())
+        Ok(taken.routes.into_iter().map(|route| route.destination).chain(taken.name_servers).collect())
     }
 
     /// Runs a change on the core, after those that were requested earlier.

@@ -61,13 +61,13 @@ pub(crate) fn plan(
                 return Err(format!("subnet {subnet} is given, but {family} is not enabled"));
             }
             (false, None) => continue,
-            (true, Some((pool, subnet))) => {
+            (true, Some((pool, subnet))) if !subnet.addr().is_unspecified() => {
                 if let Some((other, name)) = taken.iter().find(|(other, _)| overlap(subnet, *other)) {
                     return Err(format!("subnet {subnet} overlaps with {other} of {name}"));
                 }
                 complete(pool.clone(), subnet)?
             }
-            (true, None) => {
+            (true, given) => {
                 let mesh = of.is_some_and(|network| network.spec.ingress);
                 let bases = cluster.spec.address_pools.iter().filter_map(|text| text.parse::<IpNet>().ok());
                 let mut bases: Vec<IpNet> = bases.filter(|base| matches!(base, IpNet::V6(_)) == v6).collect();
@@ -83,6 +83,11 @@ pub(crate) fn plan(
                     // others.
                     size = size.min(16);
                 }
+                // `0.0.0.0/24` requests any subnet of that size.
+                if let Some(wanted) = given.map(|(_, subnet)| subnet.prefix_len()).filter(|size| *size > 0) {
+                    size = wanted;
+                    bases.retain(|base| base.prefix_len() <= size);
+                }
                 let choose = |avoided: &[IpNet]| {
                     let parts =
                         bases.iter().filter_map(|base| base.subnets(size.max(base.prefix_len())).ok()).flatten();
@@ -97,7 +102,7 @@ pub(crate) fn plan(
                 let subnet = choose(&routes(tables, &bases)).or_else(|| choose(&[]));
                 let subnet =
                     subnet.ok_or_else(|| format!("the cluster's address pools have no {family} subnet left"))?;
-                complete(IpamPool::default(), subnet)?
+                complete(given.map(|(pool, _)| pool.clone()).unwrap_or_default(), subnet)?
             }
         };
         pools.push(pool);

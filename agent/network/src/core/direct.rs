@@ -18,6 +18,7 @@ use crate::ipam::{self, AddressAllocator};
 use crate::model::{Endpoint, Network};
 use crate::netlink::{IpVlanFlags, IpVlanMode, MacvlanMode, NetlinkBatch, Rtnl, StackedLink, StackedLinkKind};
 use crate::settings::{EndpointSettings, check_interface_name, mtu};
+use crate::subnet::Subnet;
 
 /// The state of a macvlan or ipvlan network.
 pub(super) struct DirectNetwork {
@@ -117,7 +118,8 @@ impl NetworkCore {
         let parent = settings.parent.clone().unwrap_or_else(|| own_wire(&id));
         self.check_parent(&parent, settings.kind)?;
         let mut taken = self.used_subnets(&parent)?;
-        if spec.ipam.pools.iter().any(|pool| pool.subnet.is_some()) {
+        let mut given = spec.ipam.pools.iter().filter_map(|pool| pool.subnet.as_deref()?.parse::<Subnet>().ok());
+        if given.any(|subnet| !subnet.base().is_unspecified()) {
             // The subnet is that of the connected network, to which the host has a route as well.
             taken.routes.clear();
         }

@@ -7,9 +7,10 @@ use hoist_proto::spec::NetworkSpec;
 use super::{ActiveNetwork, BridgeState, NetworkBackend, NetworkCore, bridge, refused, sysctl};
 use crate::error::{Error, short};
 use crate::ident;
-use crate::ipam::{self, AddressAllocator, UsedSubnets};
+use crate::ipam::{self, AddressAllocator, UsedRoute, UsedSubnets};
 use crate::model::{Network, Overlay};
 use crate::settings::BridgeSettings;
+use crate::subnet::Subnet;
 
 /// Returns whether a driver attaches containers directly to an interface of the host.
 pub(super) fn is_direct(driver: &str) -> bool {
@@ -198,9 +199,12 @@ impl NetworkCore {
             }
             let interface = others.get(&index).map(String::as_str).unwrap_or_default();
             if !names.contains(interface) {
-                taken.routes.push((route.destination, interface.to_owned()));
+                let (destination, on_link) = (route.destination, route.on_link);
+                taken.routes.push(UsedRoute { destination, interface: interface.to_owned(), on_link });
             }
         }
+        let servers = crate::dns::upstream_servers(&self.options.dns).into_iter();
+        taken.name_servers = servers.filter_map(|ip| Subnet::new(ip, if ip.is_ipv6() { 128 } else { 32 })).collect();
         Ok(taken)
     }
 }

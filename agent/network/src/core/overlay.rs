@@ -26,8 +26,8 @@ use crate::settings::BridgeSettings;
 /// The size of the headers that VXLAN adds to a frame: Ethernet, IP, UDP and its own.
 const VXLAN_OVERHEAD_IPV4: u32 = 14 + 20 + 8 + 8;
 const VXLAN_OVERHEAD_IPV6: u32 = 14 + 40 + 8 + 8;
-/// The number of requests that are sent together; the kernel's default buffer has room for far more.
-const NETLINK_BATCH_SIZE: usize = 512;
+/// The number of requests that are sent together. The kernel's default buffer has room for about 256 refusals.
+const NETLINK_BATCH_SIZE: usize = 128;
 
 /// The tunnel to other machines.
 pub(super) struct OverlayTunnel {
@@ -238,9 +238,7 @@ impl NetworkCore {
             VXLAN_OVERHEAD_IPV4
         };
         // A user who sets an MTU may know that a later part of the path has a smaller one.
-        if !network.spec.options.contains_key("com.docker.network.driver.mtu") {
-            settings.mtu = Some(settings.mtu.unwrap_or(outer).min(inner_mtu(outer, around)));
-        }
+        settings.mtu = Some(settings.mtu.unwrap_or(outer).min(inner_mtu(outer, around)));
         Ok(())
     }
 
@@ -255,7 +253,13 @@ impl NetworkCore {
             });
         };
         let links = self.rtnl.links().map_err(refused(action()))?;
-        Ok(links.iter().find(|l| l.index == index).map_or(1500, |l| l.mtu.min(65535)))
+        let mut used = vec![index];
+        if links.iter().any(|link| link.index == index && link.local_only) {
+            // With a routing protocol such as BGP, packets may leave through any link that has a gateway.
+            used = self.rtnl.gateway_links(overlay.local.is_ipv6()).map_err(refused(action()))?;
+        }
+        let used = links.iter().filter(|link| used.contains(&link.index) && !link.local_only);
+        Ok(used.map(|link| link.mtu.min(65535)).min().unwrap_or(1500))
     }
 
     /// Creates the tunnel, or takes over an existing one with all its entries in the kernel.

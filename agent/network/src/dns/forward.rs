@@ -73,6 +73,18 @@ pub(super) async fn forward(
     })
 }
 
+/// Returns the name servers on other machines that the host itself uses, directly or through systemd-resolved.
+pub(crate) fn upstream_servers(options: &DnsOptions) -> Vec<IpAddr> {
+    const RESOLVED_STUB: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53));
+    let read = |path: &std::path::Path| ResolvConf::parse(&fs_err::read_to_string(path).unwrap_or_default()).servers;
+    let mut servers = read(&options.resolv_conf);
+    if servers.contains(&RESOLVED_STUB) {
+        servers.extend(read("/run/systemd/resolve/resolv.conf".as_ref()));
+    }
+    servers.retain(|server| !server.is_loopback());
+    servers
+}
+
 fn host_servers(options: &DnsOptions) -> Vec<IpAddr> {
     if !options.servers.is_empty() {
         return options.servers.clone();

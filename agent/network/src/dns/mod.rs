@@ -13,6 +13,7 @@ mod server;
 pub(crate) mod socket;
 
 pub(crate) use directory::DnsDirectory;
+pub(crate) use forward::upstream_servers;
 pub use keep::{DnsServerSet, DnsSnapshot};
 pub(crate) use server::{DnsServer, ResolverScope};
 pub(crate) use socket::ResolverSockets;

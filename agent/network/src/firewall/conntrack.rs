@@ -49,7 +49,7 @@ impl Conntrack {
     fn forget(&mut self, matches: impl Fn(&[u8], &[u8]) -> bool) -> Result<(), NetlinkError> {
         let mut found: Vec<(u8, Vec<u8>)> = Vec::new();
         let body = |family: u8| [family, libc::NFNETLINK_V0 as u8, 0, 0];
-        self.0.dump(
+        self.0.dump_once(
             CONNTRACK_SUBSYSTEM | IPCTNL_MSG_CT_GET,
             libc::NLM_F_DUMP,
             |out| out.extend_from_slice(&body(libc::AF_UNSPEC as u8)),

@@ -34,6 +34,8 @@ pub(crate) struct LinkInfo {
     pub(crate) mtu: u32,
     pub(crate) mac: Option<MacAddress>,
     pub(crate) bridge: bool,
+    /// Whether the link only holds addresses, and no packet leaves the machine through it: loopback or `dummy`.
+    pub(crate) local_only: bool,
     pub(crate) master: Option<u32>,
     pub(crate) alias: Option<String>,
 }
@@ -300,6 +302,7 @@ pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
         mtu: 0,
         mac: None,
         bridge: false,
+        local_only: read_ne32(&header[8..12])? & libc::IFF_LOOPBACK as u32 != 0,
         master: None,
         alias: None,
     };
@@ -311,7 +314,9 @@ pub(super) fn parse(body: &[u8]) -> Option<LinkInfo> {
             libc::IFLA_MASTER => link.master = Some(read_ne32(value)?),
             libc::IFLA_ADDRESS => link.mac = value.try_into().ok().map(MacAddress),
             libc::IFLA_LINKINFO => {
-                link.bridge = find(value, libc::IFLA_INFO_KIND).and_then(read_text) == Some("bridge")
+                let kind = find(value, libc::IFLA_INFO_KIND).and_then(read_text);
+                link.bridge = kind == Some("bridge");
+                link.local_only |= kind == Some("dummy");
             }
             _ => {}
         }

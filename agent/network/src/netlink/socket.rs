@@ -18,6 +18,8 @@ const NLMSG_HEADER_LEN: usize = 16;
 const DUMP_BUFFER_BYTES: usize = 32 * 1024;
 /// An acknowledgement consists of an error number, a header, and sometimes a message.
 const ACK_BUFFER_BYTES: usize = 4 * 1024;
+/// How often a dump is requested while the kernel reports that the list changed during it.
+const MAX_DUMP_ATTEMPTS: usize = 5;
 /// Large enough to send a big firewall change at once.
 const SEND_BUFFER: usize = 8 << 20;
 
@@ -221,13 +223,19 @@ impl NetlinkSocket {
         let first = self.transmit(&mut batch).map_err(|e| (0, NetlinkError::from_io(e)))?;
         let until = first.wrapping_add(answered as u32);
         let mut buffer = [0; ACK_BUFFER_BYTES];
-        let mut refused = None;
+        let (mut refused, mut overflowed) = (None, false);
         let mut flags = MsgFlags::empty();
         loop {
             let read = match recv(self.fd.as_raw_fd(), &mut buffer, flags) {
                 Ok(read) => read,
                 Err(Errno::EINTR) => continue,
+                // Answers were dropped. The others must still be read, or the buffer would stay full.
+                Err(Errno::ENOBUFS) => {
+                    (overflowed, flags) = (true, MsgFlags::MSG_DONTWAIT);
+                    continue;
+                }
                 Err(Errno::EAGAIN) if refused.is_some() => break,
+                Err(Errno::EAGAIN) if overflowed => return Err((answered, NetlinkError::from_io(Errno::ENOBUFS))),
                 Err(errno) => return Err((answered, NetlinkError::from_io(errno))),
             };
             let mut done = false;
@@ -250,7 +258,8 @@ impl NetlinkSocket {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Sends one request and passes the type and body of every answer to `each`.
+    /// Sends one request and passes the type and body of every answer to `each`. A list that changed while it was read
+    /// may lack entries, and is requested again. If it keeps changing, the last one is used.
     pub(crate) fn dump(
         &mut self,
         kind: u16,
@@ -258,6 +267,30 @@ impl NetlinkSocket {
         body: impl FnOnce(&mut Vec<u8>),
         mut each: impl FnMut(u16, &[u8]),
     ) -> Result<(), NetlinkError> {
+        let (mut request, mut answers) = (Vec::new(), Vec::new());
+        body(&mut request);
+        for _ in 0..MAX_DUMP_ATTEMPTS {
+            answers.clear();
+            let write = |out: &mut Vec<u8>| out.extend_from_slice(&request);
+            if self.dump_once(kind, flags, write, |kind, body| answers.push((kind, body.to_vec())))? {
+                break;
+            }
+        }
+        for (kind, body) in &answers {
+            each(*kind, body);
+        }
+        Ok(())
+    }
+
+    /// Like [`dump`](Self::dump), without keeping the answers in memory. Returns whether the list is consistent.
+    pub(crate) fn dump_once(
+        &mut self,
+        kind: u16,
+        flags: i32,
+        body: impl FnOnce(&mut Vec<u8>),
+        mut each: impl FnMut(u16, &[u8]),
+    ) -> Result<bool, NetlinkError> {
+        let mut consistent = true;
         let mut batch = NetlinkBatch::default();
         batch.push(kind, flags, body);
         if flags & libc::NLM_F_DUMP != libc::NLM_F_DUMP {
@@ -275,9 +308,10 @@ impl NetlinkSocket {
                 if message.sequence != sequence {
                     continue;
                 }
+                consistent &= i32::from(message.flags) & libc::NLM_F_DUMP_INTR == 0;
                 match i32::from(message.kind) {
-                    libc::NLMSG_DONE => return Ok(()),
-                    libc::NLMSG_ERROR => return refusal(&message).map_or(Ok(()), Err),
+                    libc::NLMSG_DONE => return dump_error(&message).map_or(Ok(consistent), Err),
+                    libc::NLMSG_ERROR => return refusal(&message).map_or(Ok(consistent), Err),
                     _ => each(message.kind, message.body),
                 }
             }
@@ -293,6 +327,13 @@ impl NetlinkSocket {
         sendto(self.fd.as_raw_fd(), &batch.bytes, &kernel, MsgFlags::empty())?;
         Ok(first)
     }
+}
+
+/// Returns the error that ended a dump early. A table that does not exist yet is an empty list.
+fn dump_error(done: &NetlinkMessage<'_>) -> Option<NetlinkError> {
+    let code = i32::from_ne_bytes(done.body.first_chunk().copied()?);
+    let errno = Errno::from_raw(code.saturating_neg());
+    (code < 0 && !matches!(errno, Errno::ENOENT | Errno::EOPNOTSUPP)).then(|| NetlinkError::from_io(errno))
 }
 
 /// Parses an answer (netlink(7)): an error number, then the request's header, and with extended answers also

@@ -80,9 +80,10 @@ fn addresses_and_routes_round_trip() {
         assert!(!addresses.contains(&(index, ip("fd00::3"), 64)), "{addresses:?}");
         let routes = rtnl.routes().unwrap();
         for subnet in ["10.1.2.0/24", "fd01::/48"] {
-            let route = route::HostRoute { destination: subnet.parse().unwrap(), interface: index };
+            let route = route::HostRoute { destination: subnet.parse().unwrap(), interface: index, on_link: true };
             assert!(routes.contains(&route), "{routes:?}");
         }
+        assert_eq!(rtnl.gateway_links(false).unwrap(), [index]);
     });
 }
 
@@ -187,4 +188,18 @@ fn a_link_whose_alias_is_not_unicode_is_found() {
     let mut body = link::named("br0");
     AttributeWriter(&mut body).bytes(libc::IFLA_IFALIAS, b"B\xfcro\0");
     assert!(link::parse(&body).is_some_and(|link| link.name == "br0" && link.alias.is_none()));
+}
+
+#[test]
+#[ignore = "needs root; tests/run runs it"]
+fn socket_is_usable_after_more_refusals_than_its_buffer_holds() {
+    in_namespace(|rtnl| {
+        let mut batch = NetlinkBatch::default();
+        for _ in 0..2000 {
+            batch.delete_link("absent");
+        }
+        let (index, refusal) = rtnl.send(batch).unwrap_err();
+        assert_eq!((index, refusal.errno), (0, Errno::ENODEV));
+        send(rtnl, |b| b.set_up("lo")).unwrap();
+    });
 }
