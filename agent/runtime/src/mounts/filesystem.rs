@@ -149,8 +149,9 @@ pub(crate) fn overlay(
             too_long |= upper.as_os_str().len().max(work.as_os_str().len()) > MAX_FSCONFIG_VALUE_LEN;
             rustix::mount::fsconfig_set_string(&fs, "upperdir", upper)?;
             rustix::mount::fsconfig_set_string(&fs, "workdir", work)?;
-            // With an index, the upper directory could not be used again after a crash of the machine.
-            rustix::mount::fsconfig_set_string(&fs, "index", "off")?;
+            for (key, value) in super::overlay_options::for_upper(upper) {
+                rustix::mount::fsconfig_set_string(&fs, *key, *value)?;
+            }
             if volatile {
                 rustix::mount::fsconfig_set_flag(&fs, "volatile")?;
             }

@@ -8,6 +8,7 @@ pub(crate) mod filesystem;
 pub(crate) mod idmap;
 pub(crate) mod inroot;
 pub(crate) mod options;
+pub(crate) mod overlay_options;
 pub(crate) mod paths;
 pub(crate) mod plan;
 pub(crate) mod root;

@@ -64,8 +64,10 @@ pub(crate) fn open_root(rootfs: &Rootfs, own_mounts: bool, label: Option<&str>) 
                 return Ok(RootSource::Detached(mount));
             }
             let volatile = if volatile { ",volatile" } else { "" };
+            let options = super::overlay_options::for_upper(upper).iter().map(|(key, value)| format!("{key}={value}"));
+            let options = options.collect::<Vec<_>>().join(",");
             let (upper, work) = (upper.display(), work.display());
-            legacy_overlay(lower, &format!(",upperdir={upper},workdir={work},index=off{volatile}"), label)
+            legacy_overlay(lower, &format!(",upperdir={upper},workdir={work},{options}{volatile}"), label)
         }
         Rootfs::ReadOnlyOverlay { lower } => {
             if let [only] = lower.as_slice() {
