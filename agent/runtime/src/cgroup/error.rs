@@ -26,6 +26,14 @@ pub enum CgroupError {
         /// The missing controller.
         controller: &'static str,
     },
+    /// A limit was requested that the controller does not offer in this kernel.
+    #[error("{} cannot be set: this kernel's cgroups have no file {file}", as_typed(.what))]
+    NoFile {
+        /// The limit.
+        what: &'static str,
+        /// The missing file.
+        file: String,
+    },
     /// A limit was requested by an ordinary user who was not given the cgroup controller for it.
     #[error(
         "{} cannot be set: an ordinary user needs a cgroup with the {controller} controller, as in a batch job, or by \
@@ -55,6 +63,7 @@ fn as_typed(what: &str) -> &str {
         "cpu.shares" => "the CPU shares (--cpu-shares, cpu_shares)",
         "cpu.cpus" => "the CPU set (--cpuset-cpus, cpuset)",
         "memory.limit" => "the memory limit (--memory, mem_limit)",
+        "memory.swap" => "the swap limit (--memory-swap, memswap_limit)",
         "pids.limit" => "the process limit (--pids-limit, pids_limit)",
         other => other,
     }

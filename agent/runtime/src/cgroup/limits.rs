@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use oci_spec::runtime::{LinuxBlockIo, LinuxCpu, LinuxMemory, LinuxResources, LinuxThrottleDevice};
 
-use super::{Cgroup, CgroupError, devices, read, write};
+use super::{Cgroup, CgroupError, CgroupLayout, devices, read, write};
 
 /// One file of a controller and the value to write to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,6 +14,16 @@ pub(crate) struct CgroupWrite {
     pub value: String,
     /// The limit's name in the spec.
     pub what: &'static str,
+}
+
+impl CgroupWrite {
+    /// Returns the error for a host that has the controller, but not this file.
+    pub(super) fn missing_file(&self) -> CgroupError {
+        if hoist_toolbox::ids::AvailableIds::are_mapped() {
+            return CgroupError::missing(self.what, self.controller);
+        }
+        CgroupError::NoFile { what: self.what, file: self.file.replace('|', " or ") }
+    }
 }
 
 /// Plans the writes that `resources` needs, except for devices. `v2` returns whether a controller is in a v2 hierarchy.
@@ -311,16 +321,20 @@ fn throttles(
     ]
 }
 
-/// Applies the limits that `resources` sets.
-pub(super) fn apply(cgroup: &Cgroup, resources: &LinuxResources) -> Result<(), CgroupError> {
-    let layout = cgroup.layout();
+/// Plans the writes for a host's hierarchies.
+pub(super) fn plan_for(layout: &CgroupLayout, resources: &LinuxResources) -> Result<Vec<CgroupWrite>, CgroupError> {
     // On v2 the controller of block devices is `io`, so `v2("io")` returns whether block devices are limited on v2.
-    let writes = plan(resources, |controller| match controller {
+    plan(resources, |controller| match controller {
         "cpu" | "memory" | "hugetlb" | "io" => {
             layout.with_controller(controller).map_or_else(|| layout.pure_v2().is_some(), super::CgroupHierarchy::is_v2)
         }
         _ => layout.pure_v2().is_some(),
-    })?;
+    })
+}
+
+/// Applies the limits that `resources` sets.
+pub(super) fn apply(cgroup: &Cgroup, resources: &LinuxResources) -> Result<(), CgroupError> {
+    let writes = plan_for(cgroup.layout(), resources)?;
     if resources.memory().as_ref().and_then(oci_spec::runtime::LinuxMemory::check_before_update) == Some(true) {
         check_usage(cgroup, resources)?;
     }
@@ -356,7 +370,7 @@ fn write_all(cgroup: &Cgroup, writes: &[CgroupWrite]) -> Result<(), CgroupError>
         // Some files have different names in different kernels; use the first one that exists.
         let file = write_one.file.split('|').map(|name| dir.join(name)).find(|file| file.exists());
         let Some(file) = file else {
-            return Err(CgroupError::missing(write_one.what, write_one.controller));
+            return Err(write_one.missing_file());
         };
         let value = scaled(write_one, &file);
         match write(&file, &value) {

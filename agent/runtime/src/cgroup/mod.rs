@@ -21,6 +21,7 @@ mod oom;
 mod path;
 mod read;
 mod stats;
+mod support;
 mod v1;
 mod v2;
 
@@ -28,6 +29,7 @@ pub use error::CgroupError;
 pub(crate) use layout::{CgroupHierarchy, CgroupLayout};
 pub use path::{CgroupPath, DEFAULT_CGROUP_PARENT};
 pub use stats::{BlkioStats, CgroupStats, CpuStats, DeviceIo, HugetlbStats, MemoryStats, PidsStats};
+pub use support::CgroupSupport;
 
 /// One container's cgroup, in every hierarchy of the host that has a controller for it.
 #[derive(Debug)]

@@ -55,6 +55,9 @@ fn run(cli: &OciCli) -> OciCommandResult {
         // The program that enters containers must not be a file that can be overwritten from inside.
         crate::guard::reexec_sealed()
             .map_err(|source| (Error::Io { what: "run from a sealed copy of the program".into(), source }, 1))?;
+        // An engine that is pinned to some CPUs does not mean to pin its containers. The kernel limits this to the cpuset,
+        // and a failure only leaves the affinity as it is.
+        let _ = crate::sys::sched_setaffinity(&[u64::MAX; 128]);
     }
     commands::run(cli, &runtime)
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use hoist_toolbox::json;
-use oci_spec::runtime::{Capability, Process, Spec};
+use oci_spec::runtime::{Capability, LinuxSchedulerFlag, Process, Spec};
 use serde_json::{Value, json};
 
 use super::{Error, io_error};
@@ -24,6 +24,7 @@ pub(crate) fn load_process(file: &Path) -> Result<Process, Error> {
         }
         let mut spec = json!({ "process": value });
         drop_unknown_capabilities(&mut spec);
+        rename_scheduler_flags(&mut spec);
         json::from_value(&spec["process"].take())
     };
     parse().map_err(|source| Error::Config { path: file.display().to_string(), source })
@@ -35,10 +36,26 @@ pub(crate) fn parse(text: &[u8]) -> Result<Spec, serde_json::Error> {
     let first = json::from_slice(text);
     let Err(error) = first else { return first };
     let Ok(mut value) = json::from_slice::<Value>(text) else { return Err(error) };
-    if !drop_unknown_capabilities(&mut value) {
+    let renamed = rename_scheduler_flags(&mut value);
+    if !drop_unknown_capabilities(&mut value) && !renamed {
         return Err(error);
     }
     json::from_value(&value)
+}
+
+/// The crate `oci-spec` spells two flags differently from the specification.
+fn rename_scheduler_flags(spec: &mut Value) -> bool {
+    let Some(flags) = spec.pointer_mut("/process/scheduler/flags").and_then(Value::as_array_mut) else { return false };
+    let mut renamed = false;
+    for flag in flags {
+        *flag = match flag.as_str() {
+            Some("SCHED_FLAG_RESET_ON_FORK") => json!(LinuxSchedulerFlag::SchedResetOnFork),
+            Some("SCHED_FLAG_DL_OVERRUN") => json!(LinuxSchedulerFlag::SchedFlagDLOverrun),
+            _ => continue,
+        };
+        renamed = true;
+    }
+    renamed
 }
 
 fn drop_unknown_capabilities(spec: &mut Value) -> bool {

@@ -13,7 +13,7 @@ use super::{Error, OciContainerRuntime, cgroup_path, check_id, foreground, io_er
 use crate::launch::parent::{self, OciLaunchOptions};
 use crate::launch::plan::ContainerPlan;
 use crate::launch::wire::{ChildMessage, LaunchChannel};
-use crate::launch::{ContainerStdio, LaunchError, LaunchOptions, LaunchedProcess, Rootfs};
+use crate::launch::{LaunchError, LaunchOptions, LaunchedProcess, Rootfs};
 use crate::mounts::root::RootSwitchMethod;
 
 /// Options for creating a container.
@@ -98,7 +98,7 @@ impl OciContainerRuntime {
             spec: &spec,
             bundle: &bundle,
             rootfs: Rootfs::Path(rootfs.clone()),
-            stdio: if terminal { ContainerStdio::Terminal { size: None } } else { ContainerStdio::Inherit },
+            stdio: foreground::stdio(terminal, options.console_socket.is_some()),
             cgroup: cgroup.clone(),
             init: false,
             mounts: Vec::new(),

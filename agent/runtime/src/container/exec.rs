@@ -9,7 +9,7 @@ use oci_spec::runtime::{Capability, LinuxCapabilities, Process, Spec, User};
 use super::record::{OciContainerStatus, put};
 use super::{Error, OciContainerRuntime, foreground, io_error};
 use crate::cgroup::CgroupPath;
-use crate::launch::{ContainerStdio, ExecIntoOptions, LaunchedProcess, exec_into};
+use crate::launch::{ExecIntoOptions, LaunchedProcess, exec_into};
 
 /// Options for starting a process in a container.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl OciContainerRuntime {
             init: record.pid,
             process: &process,
             spec: &spec,
-            stdio: if terminal { ContainerStdio::Terminal { size: None } } else { ContainerStdio::Inherit },
+            stdio: foreground::stdio(terminal, options.console_socket.is_some()),
             cgroup,
             pass_fds: options.preserved,
         })?;
@@ -149,7 +149,8 @@ fn user(mut user: User, options: &OciExecOptions) -> Result<User, Error> {
     Ok(user)
 }
 
-/// Adds capabilities to all sets except the ambient one, which would survive a change of user.
+/// Adds capabilities. The inheritable set is not extended, as programs with file capabilities would gain them
+/// (CVE-2022-29162). Those that it already has become ambient, so that they also reach a user other than root.
 fn with_caps(mut caps: LinuxCapabilities, names: &[String]) -> Result<LinuxCapabilities, Error> {
     for name in names {
         let cap: Capability = json::from_value(&serde_json::Value::String(name.clone()))
@@ -159,11 +160,13 @@ fn with_caps(mut caps: LinuxCapabilities, names: &[String]) -> Result<LinuxCapab
             set.insert(cap);
             Some(set)
         };
-        let sets = (add(caps.bounding()), add(caps.effective()), add(caps.permitted()), add(caps.inheritable()));
+        let sets = (add(caps.bounding()), add(caps.effective()), add(caps.permitted()), add(caps.ambient()));
         caps.set_bounding(sets.0);
         caps.set_effective(sets.1);
         caps.set_permitted(sets.2);
-        caps.set_inheritable(sets.3);
+        if caps.inheritable().as_ref().is_some_and(|set| set.contains(&cap)) {
+            caps.set_ambient(sets.3);
+        }
     }
     Ok(caps)
 }

@@ -11,8 +11,18 @@ use rustix::fs::OFlags;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags};
 use rustix::termios::{OptionalActions, Termios};
 
-use crate::launch::LaunchedProcess;
+use crate::launch::stdio::open_terminal_peer;
+use crate::launch::{ContainerStdio, LaunchedProcess};
 use crate::sys;
+
+/// Returns the streams of a process. Without a console socket, its terminal is forwarded by this process.
+pub(super) fn stdio(terminal: bool, has_console_socket: bool) -> ContainerStdio {
+    if terminal {
+        ContainerStdio::Terminal { size: None, forwarded: !has_console_socket }
+    } else {
+        ContainerStdio::Inherit
+    }
+}
 
 /// Sends a terminal's master to the console socket.
 pub(super) fn send_terminal(socket: &Path, master: &OwnedFd) -> io::Result<()> {
@@ -54,6 +64,8 @@ impl RawModeGuard {
         let Ok(before) = rustix::termios::tcgetattr(stdin) else { return Self(None) };
         let mut raw = before.clone();
         raw.make_raw();
+        // The process's terminal leaves line ends to this one.
+        raw.output_modes = before.output_modes;
         let _ = rustix::termios::tcsetattr(stdin, OptionalActions::Now, &raw);
         Self(Some(before))
     }
@@ -75,6 +87,8 @@ pub(crate) fn wait_in_foreground(launched: &LaunchedProcess, signals: &Forwarded
     if let Some(terminal) = terminal {
         copy_size(terminal);
     }
+    // The process may close its terminal and open it again.
+    let _peer = terminal.map(open_terminal_peer).transpose()?;
     let mut input = terminal.is_some();
     let mut output = terminal.is_some();
     loop {

@@ -5,7 +5,7 @@
 //! is executed.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use hoist_toolbox::ids::AvailableIds;
@@ -13,14 +13,15 @@ use oci_spec::runtime::{ContainerState, State, StateBuilder};
 use rustix::fs::OFlags;
 
 use super::plan::{
-    CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS, ContainerPlan,
+    CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS,
+    ContainerPlan, ExecutionDomain,
 };
 use super::stdio::{ChildStreams, arrange_fds, chown_terminal, open_terminal, use_own_null};
 use super::step::{StepError, StepResultExt};
 use super::wire::{ChildMessage, LaunchChannel};
 use super::{ContainerStdio, PreparedMount, init};
 use crate::cgroup::{CgroupJoinFds, CgroupLayout, CgroupPath};
-use crate::mounts::attach::MountTreeBuilder;
+use crate::mounts::attach::{self, MountTreeBuilder};
 use crate::mounts::root::RootSwitchMethod;
 use crate::mounts::source::{MountSources, RootSource};
 use crate::mounts::{cgroupfs, dev, inroot, paths, root};
@@ -118,8 +119,9 @@ fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, St
     let place = std::mem::take(&mut child.place);
     let source = std::mem::replace(&mut child.sources.root, RootSource::Plain(PathBuf::new()));
     let root_fd = root::attach(source, &place, plan.propagation)?;
+    let mut late_readonly = Vec::new();
     if own_mounts {
-        build_tree(child, &root_fd, &place, plan.namespaces.has(CLONE_NEWUSER))?;
+        late_readonly = build_tree(child, &root_fd, &place, plan.namespaces.has(CLONE_NEWUSER))?;
     }
     names_and_parameters(plan, &mut proc)?;
     let streams = match terminal(child, &root_fd, own_mounts)? {
@@ -127,6 +129,8 @@ fn build(child: &mut ContainerChildContext<'_>) -> Result<AssembledContainer, St
         None => ChildStreams::new(std::mem::replace(&mut child.stdio, ContainerStdio::Inherit))
             .unwrap_or(ChildStreams::Inherited),
     };
+    // Not earlier: `/dev/console` needs a mount point.
+    attach::make_tmpfs_readonly(late_readonly)?;
     runtime_hooks(child)?;
     if own_mounts {
         paths::make_readonly(root_fd.as_fd(), &plan.readonly)?;
@@ -181,10 +185,14 @@ pub(crate) fn become_root() -> Result<(), StepError> {
     sys::setresuid(0).step("become user 0 of the user namespace")
 }
 
-/// Joins all namespaces except the mount namespace, the user namespace first.
+/// Joins all namespaces except the mount namespace.
 pub(crate) fn join_before_fork(child: &mut ContainerChildContext<'_>) -> Result<(), StepError> {
-    let (now, later): (Vec<_>, Vec<_>) = child.join.drain(..).partition(|(kind, _)| *kind != CLONE_NEWNS);
+    let (mut now, later): (Vec<_>, Vec<_>) = child.join.drain(..).partition(|(kind, _)| *kind != CLONE_NEWNS);
     child.join = later;
+    // Inside the user namespace, only the namespaces that it owns can be joined; an ordinary user can join no others.
+    if now.iter().any(|(kind, _)| *kind == CLONE_NEWUSER) {
+        now.retain(|(kind, fd)| *kind == CLONE_NEWUSER || sys::setns(fd.as_fd(), *kind).is_err());
+    }
     for (kind, fd) in now {
         sys::setns(fd.as_fd(), kind).step_with(|| format!("join the {} namespace", namespace_name(kind)))?;
         if kind == CLONE_NEWUSER {
@@ -231,12 +239,13 @@ pub(crate) fn join_keyring(id: &str) -> Result<(), StepError> {
     }
 }
 
+/// Returns the mounts that must still become read-only.
 fn build_tree(
     child: &mut ContainerChildContext<'_>,
     root_fd: &OwnedFd,
     place: &Path,
     own_user: bool,
-) -> Result<(), StepError> {
+) -> Result<Vec<OwnedFd>, StepError> {
     let plan = child.plan;
     let view = child.cgroup.as_ref().map(|(layout, path, _)| cgroupfs::CgroupMountView {
         layout,
@@ -271,7 +280,7 @@ fn build_tree(
     if own_dev {
         dev::populate(root_fd.as_fd(), &plan.devices, own_user)?;
     }
-    tree.finish()
+    Ok(tree.late_readonly)
 }
 
 fn names_and_parameters(plan: &ContainerPlan, proc: &mut Procfs) -> Result<(), StepError> {
@@ -293,12 +302,12 @@ fn terminal(
     root_fd: &OwnedFd,
     own_mounts: bool,
 ) -> Result<Option<OwnedFd>, StepError> {
-    let ContainerStdio::Terminal { size } = child.stdio else {
+    let ContainerStdio::Terminal { size, forwarded } = child.stdio else {
         return Ok(None);
     };
     let process = child.plan.process.as_ref();
     let size = size.or_else(|| process.and_then(|process| process.console_size));
-    let (master, slave) = open_terminal(root_fd.as_fd(), size)?;
+    let (master, slave) = open_terminal(root_fd.as_fd(), size, forwarded)?;
     chown_terminal(slave.as_fd(), process.map_or(0, |process| process.uid))?;
     if own_mounts {
         dev::console(root_fd.as_fd(), slave.as_fd()).step("mount the terminal on /dev/console")?;
@@ -370,12 +379,7 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         wait_for_start(child)?;
         return Err(StepError::invalid("the configuration has no process to start".into()));
     };
-    if let Some(domain) = plan.personality {
-        sys::personality(domain).step("set the execution domain")?;
-    }
-    if let Some((mode, nodes)) = &plan.memory_policy {
-        sys::set_mempolicy(*mode, nodes).step("set the memory policy")?;
-    }
+    enter_domain(&plan.domain)?;
     // The user may be able to enter a directory that root cannot (on a network file system), so a failure here is not
     // final.
     let directory = apply::change_directory(&process.cwd);
@@ -385,9 +389,12 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
     rootless::remap_user(process, &mut proc)?;
     drop(proc);
     use_own_null(&mut streams);
+    let first_free = 3 + i32::try_from(child.pass_fds.len()).unwrap_or(0);
     arrange_fds(streams, std::mem::take(&mut child.pass_fds)).step("arrange descriptors")?;
     let env = environment::complete(process);
-    if child.hold.is_some() {
+    if let Some(hold) = &child.hold {
+        // While this process waits, others can enter the container and reach its descriptors through /proc.
+        sys::close_all_except(first_free, [hold.as_raw_fd(), child.wire.as_fd().as_raw_fd()]);
         apply::check_executable(process)?;
         wait_for_start(child)?;
     }
@@ -404,15 +411,16 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
         init::reap(command);
     }
     // Without no_new_privs only a privileged process can load a filter. With it the filter is loaded last, and need not
-    // allow what only the runtime does.
-    if !process.no_new_privileges {
+    // allow what only the runtime does, unless hooks run programs of the image before that.
+    let hooks = plan.hooks.start_container().as_deref().unwrap_or_default();
+    let loads_filter_last = process.no_new_privileges && hooks.is_empty();
+    if !loads_filter_last {
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
     apply::set_identity(process, set_groups)?;
     if directory.is_err() {
         apply::change_directory(&process.cwd)?;
     }
-    let hooks = plan.hooks.start_container().as_deref().unwrap_or_default();
     if !hooks.is_empty() {
         let state = state(child, ContainerState::Created);
         hooks::run("startContainer", hooks, &state, Some(&env)).map_err(|error| StepError::hook(error.to_string()))?;
@@ -420,10 +428,20 @@ fn finish(child: &mut ContainerChildContext<'_>, inside: AssembledContainer) -> 
     if child.init.is_none() {
         sys::prctl(libc::PR_SET_PDEATHSIG, 0, 0).step("clear the parent death signal")?;
     }
-    if process.no_new_privileges {
+    if loads_filter_last {
         load_filter(plan.seccomp.as_deref(), &child.wire)?;
     }
     Err(apply::execute(process, &env))
+}
+
+pub(crate) fn enter_domain(domain: &ExecutionDomain) -> Result<(), StepError> {
+    if let Some(personality) = domain.personality {
+        sys::personality(personality).step("set the execution domain")?;
+    }
+    if let Some((mode, nodes)) = &domain.memory_policy {
+        sys::set_mempolicy(*mode, nodes).step("set the memory policy")?;
+    }
+    Ok(())
 }
 
 /// Reports that the container is created, and waits until a client connects to start it. That connection then replaces

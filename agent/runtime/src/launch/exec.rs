@@ -9,6 +9,7 @@ use rustix::fs::{CWD, Mode, OFlags};
 use super::parent::{ChildKillGuard, cgroup_error, handle_messages_without_hooks, open_own};
 use super::plan::{
     CLONE_NEWCGROUP, CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWNS, CLONE_NEWPID, CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWUTS,
+    ExecutionDomain,
 };
 use super::stdio::{ChildStreams, arrange_fds, chown_terminal, open_terminal};
 use super::step::{StepError, StepResultExt};
@@ -33,6 +34,7 @@ const NAMESPACE_KINDS: [(u64, &str); 8] = [
 /// Everything that the new process needs, prepared before the fork.
 struct ExecChildContext<'a> {
     process: &'a ProcessPlan,
+    domain: ExecutionDomain,
     filter: Option<&'a seccomp::SeccompFilter>,
     init: &'a OwnedFd,
     /// The kinds of namespaces in which the container's first process differs from the caller.
@@ -63,6 +65,7 @@ pub(crate) fn start(exec: ExecIntoOptions<'_>) -> Result<LaunchedProcess, Launch
     let (wire, child_wire) = LaunchChannel::pair().step("create a socket pair")?;
     let mut joining = ExecChildContext {
         process: &process,
+        domain: exec.spec.linux().as_ref().map(ExecutionDomain::new).transpose()?.unwrap_or_default(),
         filter: filter.as_deref(),
         init: &init,
         namespaces,
@@ -199,8 +202,8 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     rustix::process::fchdir(&joining.root).step("enter the container's root")?;
     rustix::process::chroot(".").step("enter the container's root")?;
     let streams = match std::mem::replace(&mut joining.stdio, ContainerStdio::Inherit) {
-        ContainerStdio::Terminal { size } => {
-            let (master, slave) = open_terminal(joining.root.as_fd(), size.or(process.console_size))?;
+        ContainerStdio::Terminal { size, forwarded } => {
+            let (master, slave) = open_terminal(joining.root.as_fd(), size.or(process.console_size), forwarded)?;
             chown_terminal(slave.as_fd(), process.uid)?;
             joining.wire.send_to_parent(&ChildMessage::Terminal(master)).step("hand over the terminal")?;
             ChildStreams::Terminal(slave)
@@ -209,6 +212,7 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     };
     let mut proc = Procfs::new();
     let set_groups = !one_id && (others & CLONE_NEWUSER == 0 || child::can_set_groups(&mut proc));
+    child::enter_domain(&joining.domain)?;
     let directory = apply::change_directory(&process.cwd);
     let env = environment::complete(process);
     apply::apply_privileged_settings(process, &mut proc)?;

@@ -12,7 +12,7 @@ mod exec;
 mod init;
 pub(crate) mod parent;
 pub(crate) mod plan;
-mod stdio;
+pub(crate) mod stdio;
 pub(crate) mod step;
 pub(crate) mod wire;
 
@@ -95,6 +95,8 @@ pub enum ContainerStdio {
     Terminal {
         /// Rows and columns, if known.
         size: Option<TerminalSize>,
+        /// Whether the output is copied to the caller's own streams. Line ends are then left for those to translate.
+        forwarded: bool,
     },
     /// The caller's own 0, 1 and 2.
     Inherit,

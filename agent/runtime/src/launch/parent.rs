@@ -173,10 +173,20 @@ fn fork<'a>(
     let heard = wire.receive_from_child();
     sys::waitpid(pid).step("wait for the process that joins the user namespace")?;
     match heard.step("read from the process that joins the user namespace")? {
-        Some(ChildMessage::Process(pid, pidfd)) => Ok((child, pid, pidfd)),
+        // The intermediate process may be in a joined pid namespace, where the process has another id.
+        Some(ChildMessage::Process(pidfd)) => {
+            Ok((child, pid_of(&pidfd).step("read the container's process id")?, pidfd))
+        }
         Some(ChildMessage::Failed(error)) => Err(error.into()),
         _ => Err(LaunchError::Invalid("the container's process could not be created".into())),
     }
+}
+
+/// Returns a process's id in the caller's pid namespace.
+fn pid_of(pidfd: &OwnedFd) -> std::io::Result<i32> {
+    let info = fs_err::read_to_string(format!("/proc/self/fdinfo/{}", std::os::fd::AsRawFd::as_raw_fd(pidfd)))?;
+    let pid = info.lines().find_map(|line| line.strip_prefix("Pid:")?.trim().parse::<i32>().ok());
+    pid.filter(|pid| *pid > 0).ok_or_else(|| std::io::Error::from_raw_os_error(libc::ESRCH))
 }
 
 /// Runs in the intermediate process; never returns.
@@ -195,12 +205,12 @@ fn run_intermediate(mut child: ContainerChildContext<'_>, flags: u64) -> ! {
             .step("create the container's process and its namespaces")?
         {
             sys::ForkOutcome::Child => child::run(child),
-            sys::ForkOutcome::Parent { pid, pidfd } => Ok((pid, pidfd)),
+            sys::ForkOutcome::Parent { pidfd, .. } => Ok(pidfd),
         }
     });
     // If the parent no longer listens, it is not waiting for the result either.
     let _ = match result {
-        Ok((pid, pidfd)) => wire.send_to_parent(&ChildMessage::Process(pid, pidfd)),
+        Ok(pidfd) => wire.send_to_parent(&ChildMessage::Process(pidfd)),
         Err(error) => wire.send_to_parent(&ChildMessage::Failed(error)),
     };
     sys::exit_now(0)

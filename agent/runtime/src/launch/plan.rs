@@ -40,8 +40,7 @@ pub(crate) struct ContainerPlan {
     pub hostname: Option<CString>,
     pub domainname: Option<CString>,
     pub process: Option<ProcessPlan>,
-    pub personality: Option<u64>,
-    pub memory_policy: Option<(i32, Vec<u64>)>,
+    pub domain: ExecutionDomain,
     pub seccomp: Option<Arc<SeccompFilter>>,
     pub resources: Option<LinuxResources>,
     pub hooks: Hooks,
@@ -153,8 +152,7 @@ impl ContainerPlan {
             hostname,
             domainname,
             process,
-            personality: personality_of(linux)?,
-            memory_policy: linux.memory_policy().as_ref().map(memory_policy).transpose()?,
+            domain: ExecutionDomain::new(linux)?,
             seccomp,
             resources: if absent { None } else { linux.resources().clone() },
             hooks,
@@ -310,6 +308,20 @@ fn sysctls(linux: &Linux, namespaces: &NamespacePlan) -> Result<Vec<(String, Str
     }
     list.sort();
     Ok(list)
+}
+
+/// Settings of the container that each of its processes must apply itself, also one that is started later.
+#[derive(Debug, Default)]
+pub(crate) struct ExecutionDomain {
+    pub personality: Option<u64>,
+    pub memory_policy: Option<(i32, Vec<u64>)>,
+}
+
+impl ExecutionDomain {
+    pub(crate) fn new(linux: &Linux) -> Result<Self, LaunchError> {
+        let memory_policy = linux.memory_policy().as_ref().map(memory_policy).transpose()?;
+        Ok(Self { personality: personality_of(linux)?, memory_policy })
+    }
 }
 
 fn personality_of(linux: &Linux) -> Result<Option<u64>, LaunchError> {

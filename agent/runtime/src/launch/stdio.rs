@@ -6,15 +6,19 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 use rustix::pty::OpenptFlags;
-use rustix::termios::Winsize;
+use rustix::termios::{OptionalActions, OutputModes, Winsize};
 
 use super::step::{StepError, StepResultExt};
 use super::{ContainerStdio, TerminalSize};
 use crate::mounts::inroot;
 use crate::sys;
 
-/// Opens a new terminal from the container's own devpts.
-pub(crate) fn open_terminal(root: BorrowedFd<'_>, size: Option<TerminalSize>) -> Result<(OwnedFd, OwnedFd), StepError> {
+/// Opens a new terminal from the container's own devpts. See [`ContainerStdio::Terminal`] for the parameters.
+pub(crate) fn open_terminal(
+    root: BorrowedFd<'_>,
+    size: Option<TerminalSize>,
+    forwarded: bool,
+) -> Result<(OwnedFd, OwnedFd), StepError> {
     let what = "open a terminal";
     let flags = OFlags::RDWR | OFlags::NOCTTY;
     // The image must not decide what kind of file is opened here.
@@ -26,13 +30,22 @@ pub(crate) fn open_terminal(root: BorrowedFd<'_>, size: Option<TerminalSize>) ->
         return Err(StepError::invalid("the container's /dev/ptmx is not the terminal multiplexer".into()));
     }
     rustix::pty::unlockpt(&master).step(what)?;
-    let slave = rustix::pty::ioctl_tiocgptpeer(&master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)
-        .step(what)?;
+    let slave = open_terminal_peer(&master).step(what)?;
     if let Some(size) = size {
         let size = Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };
         rustix::termios::tcsetwinsize(&master, size).step("set the terminal's size")?;
     }
+    if forwarded {
+        let mut settings = rustix::termios::tcgetattr(&slave).step(what)?;
+        settings.output_modes.remove(OutputModes::ONLCR);
+        rustix::termios::tcsetattr(&slave, OptionalActions::Now, &settings).step(what)?;
+    }
     Ok((master, slave))
+}
+
+/// Opens the process's end of a terminal.
+pub(crate) fn open_terminal_peer(master: &OwnedFd) -> io::Result<OwnedFd> {
+    Ok(rustix::pty::ioctl_tiocgptpeer(master, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?)
 }
 
 /// Makes the user that the process will run as the owner of the terminal.

@@ -26,7 +26,7 @@ pub(crate) enum ChildMessage {
     /// The notification descriptor of the system call filter. Waits for an answer.
     Seccomp(OwnedFd),
     /// The container's process, created by an intermediate process that has joined its user namespace.
-    Process(i32, OwnedFd),
+    Process(OwnedFd),
     /// Everything is ready; the command is executed once the container is started.
     Created,
 }
@@ -103,7 +103,7 @@ impl LaunchChannel {
             ChildMessage::Terminal(fd) => self.send(2, &[], Some(fd.as_fd())),
             ChildMessage::Seccomp(fd) => self.send(3, &[], Some(fd.as_fd())),
             ChildMessage::Created => self.send(4, &[], None),
-            ChildMessage::Process(pid, fd) => self.send(5, &pid.to_le_bytes(), Some(fd.as_fd())),
+            ChildMessage::Process(fd) => self.send(5, &[], Some(fd.as_fd())),
         }
     }
 
@@ -119,7 +119,7 @@ impl LaunchChannel {
             (2, Some(fd)) => ChildMessage::Terminal(fd),
             (3, Some(fd)) => ChildMessage::Seccomp(fd),
             (4, _) => ChildMessage::Created,
-            (5, Some(fd)) => ChildMessage::Process(i32::from_le_bytes(body.try_into().map_err(|_| garbled())?), fd),
+            (5, Some(fd)) => ChildMessage::Process(fd),
             _ => return Err(garbled()),
         };
         Ok(Some(message))

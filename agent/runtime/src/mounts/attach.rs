@@ -175,15 +175,15 @@ impl MountTreeBuilder<'_> {
         let place = inroot::open_or_create(self.root, target, missing).step_with(what)?;
         sys::attach(fd, place.as_fd()).step_with(what)
     }
+}
 
-    /// Makes the mounts read-only that had to stay writable until now.
-    pub(crate) fn finish(&mut self) -> Result<(), StepError> {
-        let attr = MountAttr { set: MOUNT_ATTR_RDONLY, ..MountAttr::default() };
-        for mount in self.late_readonly.drain(..) {
-            sys::mount_setattr(mount.as_fd(), false, attr).step("make a tmpfs read-only")?;
-        }
-        Ok(())
+/// Makes the mounts read-only that had to stay writable until now.
+pub(crate) fn make_tmpfs_readonly(mounts: Vec<OwnedFd>) -> Result<(), StepError> {
+    let attr = MountAttr { set: MOUNT_ATTR_RDONLY, ..MountAttr::default() };
+    for mount in mounts {
+        sys::mount_setattr(mount.as_fd(), false, attr).step("make a tmpfs read-only")?;
     }
+    Ok(())
 }
 
 /// Returns the error message for a mismatch: Docker's own text, by which its clients recognise the error, and which of

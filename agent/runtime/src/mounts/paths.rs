@@ -1,5 +1,6 @@
 //! Masks paths and makes them read-only.
 
+use std::collections::HashSet;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
@@ -39,7 +40,8 @@ pub(crate) fn make_readonly(root: BorrowedFd<'_>, paths: &[PathBuf]) -> Result<(
 pub(crate) fn mask(root: BorrowedFd<'_>, paths: &[PathBuf], label: Option<&str>) -> Result<(), StepError> {
     let mut null: Option<OwnedFd> = None;
     let mut empty: Option<OwnedFd> = None;
-    for path in paths {
+    let mut seen = HashSet::new();
+    for path in paths.iter().filter(|path| seen.insert(*path)) {
         let what = || format!("mask {}", path.display());
         let Some(target) = find(root, path).step_with(what)? else {
             continue;

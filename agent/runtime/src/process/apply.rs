@@ -36,7 +36,8 @@ pub(crate) fn apply_privileged_settings(plan: &ProcessPlan, proc: &mut Procfs) -
             let is_refused = error.raw_os_error() == Some(libc::EPERM);
             let why = if is_refused { ", which is above the hard limit that the daemon was started with" } else { "" };
             return Err(error).step_with(|| {
-                format!("set ulimit {} to {}:{}{why}", ulimit(*resource), limit.rlim_cur, limit.rlim_max)
+                let show = |value: u64| if value == u64::MAX { "unlimited".to_owned() } else { value.to_string() };
+                format!("set ulimit {} to {}:{}{why}", ulimit(*resource), show(limit.rlim_cur), show(limit.rlim_max))
             });
         }
     }

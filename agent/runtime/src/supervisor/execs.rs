@@ -42,7 +42,7 @@ impl SupervisedExec {
     ) -> Option<Self> {
         let mut fds = fds.into_iter();
         let stdio = match (terminal, fds.next(), fds.next(), fds.next()) {
-            (Some(size), ..) => ContainerStdio::Terminal { size },
+            (Some(size), ..) => ContainerStdio::Terminal { size, forwarded: false },
             (None, Some(stdin), Some(stdout), Some(stderr)) => {
                 chown_pipes(process, [&stdin, &stdout, &stderr]);
                 ContainerStdio::Streams { stdin, stdout, stderr }

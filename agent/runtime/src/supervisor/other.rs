@@ -129,7 +129,7 @@ impl ExternalRuntimeContainer {
         let mut console = None;
         let streams = match stdio {
             ContainerStdio::Streams { stdin, stdout, stderr } => Some([stdin, stdout, stderr]),
-            ContainerStdio::Terminal { size } => {
+            ContainerStdio::Terminal { size, .. } => {
                 args.extend([OsStr::new("--console-socket"), OsStr::new(CONSOLE_SOCKET)]);
                 let listener = listen().map_err(step("creating a socket for the terminal"))?;
                 console = Some((listener, size));

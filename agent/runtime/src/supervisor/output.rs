@@ -11,6 +11,7 @@ use super::frame;
 use super::logfile::LogFile;
 use super::protocol::AttachedStreamSet;
 use crate::launch::TerminalSize;
+use crate::launch::stdio::open_terminal_peer;
 
 /// The maximum number of bytes that may wait for one client. Once a client reaches it, the container's output is not
 /// read until the client has caught up: no byte is lost, and memory is bounded.
@@ -31,6 +32,8 @@ pub(super) struct StreamMultiplexer {
     /// stdout and stderr; a terminal is stored in the first element.
     outputs: [Option<OwnedFd>; 2],
     tty: bool,
+    /// The container's end of its terminal, which would hang up whenever none of its processes has it open.
+    _terminal_peer: Option<OwnedFd>,
     /// `None` when stdin is closed or was never open; a terminal's input goes to `outputs[0]`.
     stdin: Option<OwnedFd>,
     stdin_open: bool,
@@ -65,6 +68,7 @@ impl StreamMultiplexer {
         Self {
             outputs: [None, None],
             tty: false,
+            _terminal_peer: None,
             stdin: None,
             stdin_open,
             stdin_once,
@@ -92,6 +96,8 @@ impl StreamMultiplexer {
             self.stdin = Some(terminal.try_clone()?);
         }
         self.tty = true;
+        // A sandboxing runtime may send something other than a pseudoterminal.
+        self._terminal_peer = open_terminal_peer(&terminal).ok();
         self.outputs = [Some(terminal), None];
         Ok(())
     }

@@ -151,7 +151,7 @@ fn start(
     let pipe = || io::pipe().map(|(r, w)| (OwnedFd::from(r), OwnedFd::from(w))).map_err(step("making a pipe"));
     let mut ours = None;
     let stdio = if request.tty {
-        ContainerStdio::Terminal { size: request.size }
+        ContainerStdio::Terminal { size: request.size, forwarded: false }
     } else {
         let (stdin, feed) = if request.open_stdin {
             let (read, write) = pipe()?;
@@ -407,7 +407,11 @@ impl Supervisor {
             SupervisorRequest::Signal { signal } => match &self.connections[index].role {
                 ConnectionRole::Runs(exec) => done(exec.signal(signal)),
                 _ => done(match &self.other {
-                    Some((other, _)) => other.signal(signal),
+                    Some((other, _)) => match other.signal(signal) {
+                        // A runtime may report success for a signal that a security module has blocked.
+                        _ if signal == libc::SIGKILL => send_signal(&self.pidfd, signal),
+                        sent => sent,
+                    },
                     None => send_signal(&self.pidfd, signal),
                 }),
             },

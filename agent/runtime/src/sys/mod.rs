@@ -367,8 +367,21 @@ pub(crate) fn exit_now(code: i32) -> ! {
 
 /// Closes every descriptor from `first` on. Their owners must not be used again.
 pub(crate) fn close_from(first: u32) {
-    // SAFETY: no memory is passed. The only caller never returns to code that owns a descriptor.
+    // SAFETY: no memory is passed. Callers never return to code that owns a descriptor.
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };
+}
+
+/// Closes all descriptors from `first` on except two. The caller must never return to code that owns one of them.
+pub(crate) fn close_all_except(mut first: i32, mut keep: [i32; 2]) {
+    keep.sort_unstable();
+    for kept in keep {
+        if first < kept {
+            // SAFETY: no memory is passed, and this process uses none of these descriptors any more.
+            unsafe { libc::syscall(libc::SYS_close_range, first, kept - 1, 0) };
+        }
+        first = first.max(kept + 1);
+    }
+    close_from(first.unsigned_abs());
 }
 
 /// Returns the kind of the namespace `fd`, as a CLONE_NEW flag.

@@ -269,8 +269,9 @@ fn a_terminal_is_returned() {
     let layers = LayeredBundle::new("stty size; read x; echo got $x");
     let code = alone(|| {
         let size = Some(TerminalSize { rows: 20, columns: 90 });
-        let (mut launched, _) =
-            layers.launch(&layers.spec(), |launch| launch.stdio = ContainerStdio::Terminal { size }).unwrap();
+        let (mut launched, _) = layers
+            .launch(&layers.spec(), |launch| launch.stdio = ContainerStdio::Terminal { size, forwarded: false })
+            .unwrap();
         let mut terminal = File::from(launched.terminal.take().unwrap());
         terminal.write_all(b"it\n").unwrap();
         let mut text = Vec::new();

@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod cgroups;
+mod conventions;
 mod escapes;
 mod harness;
 mod hooks;

@@ -94,6 +94,11 @@ fn an_existing_user_namespace_is_joined() {
     std::fs::set_permissions(second.dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     let done = second.run();
     assert_eq!(done.out, format!(" 0 100000 65536\n1\n{}\n", link(first.pid(), "user")), "{}", done.err);
+    // In a joined pid namespace, the state must still have the id that the host uses.
+    second.namespace("pid", Some(json!({"type": "pid", "path": format!("/proc/{}/ns/pid", first.pid())})));
+    second.args(&["sleep", "1000"]);
+    second.start();
+    assert_eq!(link(second.pid(), "pid"), link(first.pid(), "pid"));
 }
 
 #[test]

@@ -89,10 +89,7 @@ fn keep_only(frames: &OwnedFd, connection: &LogDestination) {
         LogDestination::Journald(journald) => journald.descriptor(),
         LogDestination::Syslog(syslog) => syslog.descriptor(),
     };
-    let (low, high) = (frames.as_raw_fd().min(used), frames.as_raw_fd().max(used));
-    close_between(3, low);
-    close_between(low + 1, high);
-    sys::close_from(high.unsigned_abs() + 1);
+    sys::close_all_except(3, [frames.as_raw_fd(), used]);
 }
 
 /// Limits the time for sending the remaining lines after the supervisor has ended: the server may never accept them.
@@ -106,14 +103,6 @@ fn end_after_supervisor() {
     // SAFETY: the handler only makes one system call.
     let _ = unsafe { sigaction(Signal::SIGUSR1, &action) };
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGUSR1 as u64, 0);
-}
-
-/// Closes descriptors from `first` to the one before `end`.
-fn close_between(first: i32, end: i32) {
-    if first < end {
-        // SAFETY: no memory is passed, and this process uses none of these descriptors any more.
-        unsafe { libc::syscall(libc::SYS_close_range, first, end - 1, 0) };
-    }
 }
 
 fn serve(frames: OwnedFd, mut connection: LogDestination) {
@@ -135,5 +124,8 @@ fn serve(frames: OwnedFd, mut connection: LogDestination) {
     }
     for (lines, error) in lines.iter_mut().zip([false, true]) {
         lines.finish(error, |line| connection.send(line));
+    }
+    if let LogDestination::Syslog(syslog) = connection {
+        syslog.close();
     }
 }
