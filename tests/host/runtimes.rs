@@ -140,3 +140,23 @@ fn runtimes_are_configured_by_daemon_settings() {
     let done = host.hoist(&["daemon", "--validate", "--config-file", &path.display().to_string()]);
     assert!(done.code == 0 && done.stderr.contains("runtimes.x has no effect: runtimeType"), "{}", done.stderr);
 }
+
+#[test]
+fn containers_stop_although_their_runtime_delivers_no_signals() {
+    let mut host = TestHost::new();
+    host.busybox();
+    // It fails for SIGUSR1, and reports success for all other signals without sending them.
+    let script =
+        "#!/bin/sh\ncase \"$*\" in *' kill '*' 10') exit 1;; *' kill '*) exit 0;; esac\nexec /usr/sbin/runc \"$@\"\n";
+    host.write("script", script);
+    // Another process creates the executable: a file that this one has written may still be open in a forked child.
+    host.other("install", &["-m", "755", "script", "deaf"]).ok();
+    host.restart_with(&["--add-runtime", &format!("deaf={}", host.path().join("deaf").display())]);
+    host.hoist(&["run", "-d", "--name", "box", "--runtime", "deaf", "busybox", "sleep", "1000"]).ok();
+    let said = host.hoist(&["kill", "-s", "USR1", "box"]).fails(1);
+    assert!(said.contains("cannot send signal 10 to container box"), "{said}");
+    host.hoist(&["stop", "-t", "0", "box"]).ok();
+    assert_eq!(host.hoist(&["wait", "box"]).ok(), "137\n");
+    host.hoist(&["start", "box"]).ok();
+    host.hoist(&["rm", "-f", "box"]).ok();
+}

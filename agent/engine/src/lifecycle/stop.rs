@@ -52,7 +52,7 @@ impl EngineInner {
             Some(signal) => signal_number(signal)?,
             None => stop_signal(&record.effective)?,
         };
-        let grace = match options.timeout {
+        let mut grace = match options.timeout {
             Some(StopTimeout::Never) => None,
             Some(StopTimeout::After(grace)) => Some(grace),
             None => Some(record.effective.stop_timeout.unwrap_or(DEFAULT_STOP_TIMEOUT)),
@@ -67,7 +67,10 @@ impl EngineInner {
         {
             tracing::warn!(container = %handle.id, error = %error.message(), "a pre_stop hook failed");
         }
-        self.signal(handle, signal).await?;
+        if let Err(error) = self.signal(handle, signal).await {
+            tracing::warn!(container = %handle.id, error = %error.message(), "killing the container instead");
+            grace = Some(Duration::ZERO);
+        }
         let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
         match grace {
             None => ended.await,
@@ -99,16 +102,15 @@ impl EngineInner {
 
     /// Sends a signal to the container's first process. It is not an error if that has just exited.
     pub(crate) async fn signal(&self, handle: &ContainerHandle, signal: i32) -> Result<()> {
+        let run = handle.cell().exits;
         let sent = request_supervisor(&handle.run_dir, &SupervisorRequest::Signal { signal }, &[]).await;
         self.publish(handle, "kill", &[("signal", signal.to_string())]);
-        match sent {
-            Ok(()) => Ok(()),
-            // Callers that wait for the exit will see it.
-            Err(error) => {
-                tracing::debug!(container = %handle.id, %error, "cannot send a signal: the container has just exited");
-                Ok(())
-            }
-        }
+        let Err(error) = sent else { return Ok(()) };
+        // The error does not show whether the process was exiting, so wait for the report of its exit.
+        let ended = handle.wait_until(|cell| (cell.exits > run || !cell.state.status.is_up()).then_some(()));
+        tokio::time::timeout(KILL_TIMEOUT, ended).await.map_err(|_| {
+            EngineError::Internal(format!("cannot send signal {signal} to container {}: {error}", handle.record().name))
+        })
     }
 
     pub(crate) async fn kill(self: &Arc<Self>, name: &str, signal: Option<&str>) -> Result<()> {
