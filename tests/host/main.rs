@@ -5,6 +5,7 @@
 mod support;
 
 mod apptainer;
+mod container_defaults;
 mod crash;
 mod device_usage;
 mod devices;
@@ -15,5 +16,6 @@ mod oci;
 mod package;
 mod power_cut;
 mod rootless;
+mod routes;
 mod runtimes;
 mod service_manager;

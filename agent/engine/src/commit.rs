@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use hoist_image::{CommitOptions, ContainerConfig, Image};
-use hoist_proto::spec::ContainerSpec;
+use hoist_proto::spec::{ContainerSpec, MountKind};
 
 use crate::inner::EngineInner;
-use crate::model::{ContainerStatus, EffectiveConfig};
+use crate::model::{CONTAINER_MARKER_FILE, ContainerStatus, EffectiveConfig};
 use crate::{EngineError, Result};
 
 impl EngineInner {
@@ -34,7 +34,8 @@ impl EngineInner {
         });
         let comment = options.comment.clone().unwrap_or_default();
         let name = options.reference.as_ref().map(hoist_image::Reference::familiar).unwrap_or_default();
-        let left_out = handle.cell().state.device_places.clone();
+        let mut left_out = handle.cell().state.device_places.clone();
+        left_out.push(CONTAINER_MARKER_FILE.to_owned());
         let options = CommitOptions { config, left_out, ..options };
         let image = self.options.images.commit(handle.id.as_str(), options).await;
         if frozen {
@@ -56,13 +57,15 @@ impl EngineInner {
 fn image_config(effective: &EffectiveConfig, spec: &ContainerSpec, image_env: &[String]) -> ContainerConfig {
     let env = effective.env.iter().filter(|line| spec.env.contains(line) || image_env.contains(line));
     let list = |words: &[String]| Some(words.to_vec()).filter(|words| !words.is_empty());
+    let anonymous = spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume && mount.source.is_none());
+    let anonymous = anonymous.map(|mount| &mount.target).filter(|target| !effective.volumes.contains(target));
     ContainerConfig {
         user: effective.user.clone(),
         exposed_ports: effective.exposed_ports.clone(),
         env: env.cloned().collect(),
         entrypoint: list(&effective.entrypoint),
         cmd: list(&effective.command),
-        volumes: effective.volumes.clone(),
+        volumes: effective.volumes.iter().chain(anonymous).cloned().collect(),
         working_dir: Some(effective.working_dir.clone()).filter(|dir| dir != "/").unwrap_or_default(),
         labels: effective.labels.clone(),
         stop_signal: Some(effective.stop_signal.clone()).filter(|signal| !signal.is_empty()),

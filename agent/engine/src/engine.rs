@@ -225,7 +225,11 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn create(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
-        self.inner.metrics.time(ContainerAction::Create, self.inner.create(spec)).await
+        let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
+        let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create(spec)).await?;
+        created.warnings.extend(warnings);
+        self.inner.create_marker_file(&created.id).await;
+        Ok(created)
     }
 
     /// Like [`create`](Self::create), for a container that is started immediately. Its record is written to the disk
@@ -237,7 +241,11 @@ impl Engine {
     #[hoist_toolbox::boxed]
     pub async fn create_to_start(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
-        self.inner.metrics.time(ContainerAction::Create, self.inner.create_to_start(spec)).await
+        let warnings = crate::spec::check_limits(&spec, &self.inner.options.cgroup_parent)?;
+        let mut created = self.inner.metrics.time(ContainerAction::Create, self.inner.create_to_start(spec)).await?;
+        created.warnings.extend(warnings);
+        self.inner.create_marker_file(&created.id).await;
+        Ok(created)
     }
 
     /// Starts a container; returns when its command is running.

@@ -10,6 +10,9 @@ use hoist_proto::spec::{ContainerSpec, Healthcheck, MountKind, PublishedPort, Re
 pub use hoist_runtime::launch::TerminalSize;
 use serde::{Deserialize, Serialize};
 
+/// The empty file by which programs such as systemd detect that they run in a container.
+pub(crate) const CONTAINER_MARKER_FILE: &str = "/.dockerenv";
+
 /// The result of [`Engine::create`](crate::Engine::create).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CreatedContainer {

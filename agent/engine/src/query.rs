@@ -148,7 +148,13 @@ impl EngineInner {
             if cgroup.is_absent() { Ok(hoist_runtime::pids_in_same_namespace(pid)) } else { cgroup.procs() }
         };
         let pids = blocking(list).await?;
-        let top = observe::top(&pids, columns, self.options.clock.now())?;
+        let record = handle.record();
+        // Hoist's init has no room for the command in its own command line.
+        let init = (record.spec.init == Some(true)).then(|| {
+            let command = [&record.effective.entrypoint[..], &record.effective.command].concat();
+            (pid, format!("init -- {}", command.join(" ")))
+        });
+        let top = observe::top(&pids, init, columns, self.options.clock.now())?;
         self.publish(&handle, "top", &[]);
         Ok(top)
     }

@@ -6,6 +6,7 @@ mod devices;
 mod end;
 mod files;
 mod labels;
+mod marker;
 pub(crate) mod mounts;
 pub(crate) mod network;
 mod recover;

@@ -11,7 +11,7 @@ use crate::container::ContainerHandle;
 use crate::inner::EngineInner;
 use crate::model::{ContainerStatus, UpdateOptions};
 use crate::record::{ContainerRecord, DEFAULT_NETWORK};
-use crate::spec::{find_blocks, limits};
+use crate::spec::{check_limits, drop_unsupported_hints, find_blocks, limits};
 use crate::{EngineError, Result};
 
 impl EngineInner {
@@ -57,15 +57,18 @@ impl EngineInner {
         }
         merge(&mut record.spec.resources, options.resources.clone());
         let blocks = find_blocks(&record.spec.resources);
-        let resources = limits(&record.spec.resources, record.spec.oom_kill_disable, &blocks)?;
-        if handle.status().is_up() && options.resources != Resources::default() {
+        let mut resources = limits(&record.spec.resources, record.spec.oom_kill_disable, &blocks)?;
+        let (changes_limits, parent) = (options.resources != Resources::default(), &self.options.cgroup_parent);
+        let warnings = if changes_limits { check_limits(&record.spec, parent)? } else { Vec::new() };
+        drop_unsupported_hints(&mut resources, &record.spec.resources, parent);
+        if handle.status().is_up() && changes_limits {
             let path = self.cgroup_path(&record);
             let apply = move || Cgroup::open(&CgroupPath::new(path)?)?.apply(&resources);
             blocking(apply).await?;
         }
         handle.rewrite(record)?;
         self.publish(&handle, "update", &[]);
-        Ok(Vec::new())
+        Ok(warnings)
     }
 
     pub(crate) async fn connect_network(&self, name: &str, wish: NetworkAttachment) -> Result<()> {

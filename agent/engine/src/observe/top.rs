@@ -71,11 +71,12 @@ const PS_COLUMNS: &[(&[&str], &str, ColumnRenderer)] = &[
     (&["args", "cmd", "command"], "COMMAND", |p, _| p.command.clone()),
 ];
 
-/// Returns the processes with these ids, with the columns that `options` select, in the syntax of `ps`.
+/// Returns the processes with these ids, with the columns that `options` select, in the syntax of `ps`. `title`
+/// replaces the command line of one process.
 ///
 /// # Errors
 /// `InvalidParameter` for options other than `-ef`, `aux` and `-o COLUMN,…`, naming the unknown one.
-pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<ProcessTable> {
+pub(crate) fn top(pids: &[i32], title: Option<(i32, String)>, options: &str, now: Timestamp) -> Result<ProcessTable> {
     let columns = columns(options)?;
     let machine = PsHostInfo {
         users: users(&fs::read_to_string("/etc/passwd").unwrap_or_default()),
@@ -84,7 +85,12 @@ pub(crate) fn top(pids: &[i32], options: &str, now: Timestamp) -> Result<Process
         now,
     };
     // A process may exit while the list is being built.
-    let processes: Vec<ProcEntry> = pids.iter().filter_map(|pid| read(*pid)).collect();
+    let mut processes: Vec<ProcEntry> = pids.iter().filter_map(|pid| read(*pid)).collect();
+    if let Some((pid, title)) = title
+        && let Some(process) = processes.iter_mut().find(|process| process.pid == pid)
+    {
+        process.command = title;
+    }
     Ok(ProcessTable {
         titles: columns.iter().map(|(title, _)| (*title).to_owned()).collect(),
         processes: processes
@@ -315,14 +321,14 @@ mod tests {
     #[test]
     fn top_lists_own_process_and_rejects_unknown_options() {
         let own = std::process::id() as i32;
-        let found = top(&[own], "", Timestamp::now()).unwrap();
+        let found = top(&[own], None, "", Timestamp::now()).unwrap();
         assert_eq!(found.titles, ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"]);
         assert_eq!(found.processes[0][1], own.to_string());
-        let found = top(&[own], "-o pid,comm", Timestamp::now()).unwrap();
+        let found = top(&[own], None, "-o pid,comm", Timestamp::now()).unwrap();
         assert_eq!(found.titles, ["PID", "COMMAND"]);
-        assert_eq!(top(&[own], "aux", Timestamp::now()).unwrap().titles[0], "USER");
-        assert!(top(&[], "-o pid,nope", Timestamp::now()).unwrap_err().to_string().contains("nope"));
-        assert!(top(&[], "--forest", Timestamp::now()).unwrap_err().to_string().contains("--forest"));
+        assert_eq!(top(&[own], None, "aux", Timestamp::now()).unwrap().titles[0], "USER");
+        assert!(top(&[], None, "-o pid,nope", Timestamp::now()).unwrap_err().to_string().contains("nope"));
+        assert!(top(&[], None, "--forest", Timestamp::now()).unwrap_err().to_string().contains("--forest"));
         assert_eq!(clock(90061, true), "1-01:01:01");
         assert_eq!(clock(61, false), "01:01");
     }

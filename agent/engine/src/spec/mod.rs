@@ -1,8 +1,9 @@
-//! Converts a container's settings to an OCI spec, without side effects. Everything that must be looked up on the host
-//! (users, device numbers, paths of namespaces) is passed as [`OciSpecInput`].
+//! Converts a container's settings to an OCI spec. Everything that must be looked up for the container (users, device
+//! numbers, paths of namespaces) is passed as [`OciSpecInput`]; only [`host`] examines the kernel.
 
 mod caps;
 mod devices;
+mod host;
 mod mounts;
 mod process;
 mod resources;
@@ -15,6 +16,7 @@ use hoist_runtime::seccomp::{docker_default, from_docker, native_arch};
 use oci_spec::runtime::{Capability, Linux, LinuxNamespace, LinuxNamespaceType, LinuxSeccomp, Root, Spec};
 
 pub(crate) use devices::{DeviceWithAccess, all_host_devices, find_devices};
+pub(crate) use host::{check_limits, drop_unsupported_hints};
 pub(crate) use mounts::{BindOptions, ReadyMount, check_propagation, clean};
 pub(crate) use process::{ProcessInput, process};
 pub(crate) use resources::{BlockDevices, find_blocks, limits, resources};
@@ -80,6 +82,16 @@ const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc
 
 /// Builds the OCI spec of a container that is about to start.
 pub(crate) fn build(input: &OciSpecInput<'_>) -> Result<Spec> {
+    let mut built = convert(input, host::masked_paths())?;
+    if let Some(resources) = built.linux_mut().as_mut().and_then(|linux| linux.resources_mut().as_mut()) {
+        let parent = input.cgroup.rsplit_once('/').map_or("", |(parent, _)| parent);
+        drop_unsupported_hints(resources, &input.record.spec.resources, parent);
+    }
+    Ok(built)
+}
+
+/// Has no side effects. `host_masked_paths` are masked by default, in addition to those of all hosts.
+fn convert(input: &OciSpecInput<'_>, host_masked_paths: &[String]) -> Result<Spec> {
     let record = input.record;
     let spec = &record.spec;
     let security = &spec.security;
@@ -102,6 +114,7 @@ pub(crate) fn build(input: &OciSpecInput<'_>) -> Result<Spec> {
         None if unmasked => Vec::new(),
         None => default.iter().map(|path| (*path).to_owned()).collect(),
     };
+    let masked: Vec<&str> = MASKED_PATHS.into_iter().chain(host_masked_paths.iter().map(String::as_str)).collect();
     let mut sysctls = spec.sysctls.clone();
     check_sysctls(&sysctls, &input.namespaces)?;
     if !matches!(input.namespaces.network, NamespaceChoice::Host | NamespaceChoice::Path(_)) || own_network(input) {
@@ -121,7 +134,7 @@ pub(crate) fn build(input: &OciSpecInput<'_>) -> Result<Spec> {
         .set_resources(Some(resources(spec, &input.blocks, &input.devices)?))
         .set_namespaces(Some(namespaces(input)))
         .set_devices(Some(input.devices.iter().map(|device| device.node.clone()).collect()))
-        .set_masked_paths(Some(paths(&security.masked_paths, &MASKED_PATHS)))
+        .set_masked_paths(Some(paths(&security.masked_paths, &masked)))
         .set_readonly_paths(Some(paths(&security.readonly_paths, &READ_ONLY_PATHS)))
         .set_rootfs_propagation(mounts::root_propagation(input).map(str::to_owned))
         .set_seccomp(seccomp(&security.seccomp, security.privileged, &caps)?)

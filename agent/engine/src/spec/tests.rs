@@ -5,6 +5,11 @@ use serde_json::{Value, json};
 use super::*;
 use crate::record::effective;
 
+/// Builds the same spec on every host.
+fn build(input: &OciSpecInput<'_>) -> Result<Spec> {
+    convert(input, &[])
+}
+
 fn record(spec: ContainerSpec) -> ContainerRecord {
     let id: ContainerId = "0123456789abcdef".repeat(4).parse().unwrap();
     let image = hoist_image::ContainerConfig { cmd: Some(vec!["sh".into()]), ..Default::default() };
@@ -140,5 +145,17 @@ fn invalid_settings_are_named_in_errors() {
         let record = record(spec);
         let error = build(&input(&record)).unwrap_err().to_string();
         assert!(error.contains(word), "{error}");
+    }
+}
+
+#[test]
+fn host_paths_are_masked_unless_the_container_is_privileged() {
+    let paths = ["/sys/devices/system/cpu/cpu0/thermal_throttle".to_owned()];
+    for privileged in [false, true] {
+        let record =
+            record(ContainerSpec { security: Security { privileged, ..Default::default() }, ..Default::default() });
+        let spec = convert(&input(&record), &paths).unwrap();
+        let masked = spec.linux().as_ref().unwrap().masked_paths().clone().unwrap();
+        assert_eq!(masked.contains(&paths[0]), !privileged);
     }
 }
