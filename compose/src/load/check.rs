@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use super::node::{Node, NodeEntries, SourceMark};
 use super::report::LoadReport;
 use crate::diagnostic::nearest;
-use crate::model::{ByteSize, DependencySelection, Project};
+use crate::model::{ByteSize, DependencySelection, Project, Service};
 
 pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     let empty = NodeEntries::new();
@@ -49,17 +49,22 @@ pub(super) fn check(tree: &Node, report: &mut LoadReport) {
     }
 }
 
-/// Returns the services that a command on these needs; `None` means all of them.
-pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> {
-    if names.is_empty() {
-        return None;
-    }
+/// Returns the services that a command on these needs. Without names, the command is on those that the active
+/// profiles enable.
+pub(super) fn needed(tree: &Node, names: &[String], active_profiles: &[String]) -> BTreeSet<String> {
     let first = |text: &str| text.split(':').next().unwrap_or(text).to_owned();
     let texts = |node: Option<&Node>| -> Vec<String> {
         node.and_then(Node::as_seq).unwrap_or_default().iter().filter_map(Node::text).collect()
     };
     let mut needed = BTreeSet::new();
     let mut queue = names.to_vec();
+    if names.is_empty() {
+        let is_enabled = |node: &Node| {
+            Service { profiles: texts(node.get("profiles")), ..Service::default() }.is_enabled(active_profiles)
+        };
+        let services = tree.get("services").and_then(Node::as_map).into_iter().flatten();
+        queue.extend(services.filter(|(_, node)| is_enabled(node)).map(|(name, _)| name.clone()));
+    }
     while let Some(name) = queue.pop() {
         let Some(service) = tree.at(["services", &name]) else { continue };
         if !needed.insert(name) {
@@ -74,7 +79,7 @@ pub(super) fn needed(tree: &Node, names: &[String]) -> Option<BTreeSet<String>> 
         let others = contexts.map(|(_, place)| place).chain(modes).filter_map(Node::as_str);
         queue.extend(others.filter_map(|text| text.strip_prefix("service:")).map(str::to_owned));
     }
-    Some(needed)
+    needed
 }
 
 /// Removes everything from a service that other services do not need to know: only its existence and its profiles

@@ -8,7 +8,6 @@ use indexmap::IndexMap;
 
 use super::dotenv;
 use super::files::{DiskFiles, FileAccess};
-use super::node::SourceMark;
 use super::options::{ConfigFile, LoadOptions};
 use super::paths::clean;
 use super::report::LoadReport;
@@ -188,11 +187,6 @@ pub(super) fn read_env(
         Err(error) => return report.plain_error(format!("cannot read the environment file: {error}")),
     };
     let lookup = |name: &str| environment.get(name).cloned();
-    match dotenv::parse(&text, &lookup) {
-        Ok(entries) => environment.extend(entries.into_iter().filter_map(|(name, value)| Some((name, value?)))),
-        Err(error) => {
-            let file = report.file(path.to_owned());
-            report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
-        }
-    }
+    let entries = dotenv::load(path.to_owned(), &text, &lookup, report);
+    environment.extend(entries.into_iter().filter_map(|(name, value)| Some((name, value?))));
 }

@@ -1,8 +1,12 @@
 //! Reads the `.env` format (05-services.md, "Env_file format"): comments, quotes, escapes, multi-line values, `export`
 //! and interpolation; and the `raw` format, which takes values literally.
 
+use std::path::PathBuf;
+
 use indexmap::IndexMap;
 
+use super::node::SourceMark;
+use super::report::LoadReport;
 use super::template::{self, VariableSource};
 
 /// An error in a file, with its line and column (from 1).
@@ -20,6 +24,46 @@ pub type EnvEntries = IndexMap<String, Option<String>>;
 
 /// Parses a file. Values may use variables from the file's earlier lines and from `lookup`, which takes precedence.
 pub fn parse(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<EnvEntries, EnvFileError> {
+    parse_with_warnings(text, lookup, &mut Vec::new())
+}
+
+/// Parses the file at `path`, and reports its errors and warnings. A file with an error has no entries.
+pub(super) fn load(
+    path: PathBuf,
+    text: &str,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    report: &mut LoadReport,
+) -> EnvEntries {
+    let mut warnings = Vec::new();
+    let parsed = parse_with_warnings(text, lookup, &mut warnings);
+    for warning in warnings {
+        let file = report.file(path.clone());
+        report.warn(Some(SourceMark { file, line: warning.line, column: warning.column }), warning.message);
+    }
+    entries_or_report(path, parsed, report)
+}
+
+/// Returns the entries of the file at `path`, or reports its error.
+pub(super) fn entries_or_report(
+    path: PathBuf,
+    parsed: Result<EnvEntries, EnvFileError>,
+    report: &mut LoadReport,
+) -> EnvEntries {
+    parsed.unwrap_or_else(|error| {
+        let file = report.file(path);
+        report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
+        EnvEntries::new()
+    })
+}
+
+/// The maximum number of warnings for a file: finding the line of each one reads the file from its start.
+const MAX_WARNINGS: usize = 20;
+
+fn parse_with_warnings(
+    text: &str,
+    lookup: &dyn Fn(&str) -> Option<String>,
+    warnings: &mut Vec<EnvFileError>,
+) -> Result<EnvEntries, EnvFileError> {
     let mut entries = EnvEntries::new();
     let mut reader = EnvFileReader { text: text.strip_prefix('\u{feff}').unwrap_or(text), at: 0 };
     while reader.next_statement() {
@@ -34,8 +78,17 @@ pub fn parse(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> Result<EnvE
         let start = reader.at;
         let (value, expands) = reader.value().map_err(|message| reader.error(start, message))?;
         let value = if expands {
-            let mut scope = EnvFileScope { entries: &entries, lookup };
-            template::expand(&value, &mut scope).map_err(|error| reader.error(start, error.to_string()))?
+            let mut scope = EnvFileScope { entries: &entries, lookup, unset: Vec::new() };
+            let expanded =
+                template::expand(&value, &mut scope).map_err(|error| reader.error(start, error.to_string()))?;
+            // This is often a password with a dollar sign, which would be truncated silently.
+            for unset in scope.unset.iter().take(MAX_WARNINGS - warnings.len()) {
+                let message = format!(
+                    "{name}: the variable {unset} is not set; using an empty value (single quotes keep a dollar sign)"
+                );
+                warnings.push(reader.error(start, message));
+            }
+            expanded
         } else {
             value
         };
@@ -68,11 +121,16 @@ pub fn parse_raw(text: &str) -> Result<EnvEntries, EnvFileError> {
 struct EnvFileScope<'a> {
     entries: &'a EnvEntries,
     lookup: &'a dyn Fn(&str) -> Option<String>,
+    unset: Vec<String>,
 }
 
 impl VariableSource for EnvFileScope<'_> {
     fn get(&self, name: &str) -> Option<String> {
         (self.lookup)(name).or_else(|| self.entries.get(name).cloned().flatten())
+    }
+
+    fn unset(&mut self, name: &str) {
+        self.unset.push(name.to_owned());
     }
 }
 

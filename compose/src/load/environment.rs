@@ -136,23 +136,18 @@ impl EnvironmentResolver<'_> {
         };
         let environment = self.environment;
         let lookup = |name: &str| environment.get(name).cloned().or_else(|| before.get(name).and_then(Node::text));
-        let parsed = match entry.get("format").and_then(Node::as_str) {
-            None => dotenv::parse(&text, &lookup),
-            Some("raw") => dotenv::parse_raw(&text),
+        match entry.get("format").and_then(Node::as_str) {
+            None => dotenv::load(path, &text, &lookup, self.report),
+            Some("raw") => dotenv::entries_or_report(path, dotenv::parse_raw(&text), self.report),
             Some(other) => {
                 let mark = entry.get("format").map_or(mark, |node| node.mark);
                 self.report.error(
                     mark,
                     format!("service \"{service}\": env_file: unknown format \"{other}\"; \"raw\" is the only one"),
                 );
-                return EnvEntries::new();
+                EnvEntries::new()
             }
-        };
-        parsed.unwrap_or_else(|error| {
-            let file = self.report.file(path);
-            self.report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
-            EnvEntries::new()
-        })
+        }
     }
 
     fn labels_of(&mut self, name: &str, service: &mut NodeEntries) {
@@ -162,25 +157,16 @@ impl EnvironmentResolver<'_> {
             let Some(path) = entry.as_str() else { continue };
             let path = self.directory.join(path);
             let environment = self.environment;
-            let parsed = match self.files.read(&path) {
-                Ok(text) => dotenv::parse(&text, &|name| environment.get(name).cloned()),
+            let entries = match self.files.read(&path) {
+                Ok(text) => dotenv::load(path, &text, &|name| environment.get(name).cloned(), self.report),
                 Err(error) => {
                     self.report
                         .error(entry.mark, format!("service \"{name}\": label_file: cannot read the file: {error}"));
                     continue;
                 }
             };
-            match parsed {
-                Ok(entries) => labels.extend(
-                    entries
-                        .into_iter()
-                        .map(|(key, value)| (key, Node::new(Value::String(value.unwrap_or_default()), entry.mark))),
-                ),
-                Err(error) => {
-                    let file = self.report.file(path);
-                    self.report.error(SourceMark { file, line: error.line, column: error.column }, error.message);
-                }
-            }
+            let label = |value: Option<String>| Node::new(Value::String(value.unwrap_or_default()), entry.mark);
+            labels.extend(entries.into_iter().map(|(key, value)| (key, label(value))));
         }
         if let Some(own) = service.get("labels").and_then(Node::as_map) {
             labels.extend(own.clone());

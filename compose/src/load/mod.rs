@@ -9,6 +9,7 @@ mod canonical;
 mod check;
 pub(crate) mod discover;
 pub mod dotenv;
+mod empty;
 mod environment;
 mod files;
 mod formats;
@@ -140,6 +141,7 @@ fn merged(options: &LoadOptions, files: &dyn FileAccess, report: &mut LoadReport
     let mentioned = std::mem::take(&mut layers.mentioned);
     let mut tree = tree;
     merge::strip_resets(&mut tree);
+    empty::remove_empty_texts(&mut tree);
     if report.has_errors() {
         // The remaining values may contain more errors.
         formats::read(&mut tree, report);
@@ -175,10 +177,8 @@ fn finish(
     if options.check_consistency {
         check::check(&merged.tree, report);
     }
-    let needed = check::needed(&merged.tree, &options.services);
-    for service in report
-        .ignore_unneeded_services(options.faults, |service| needed.as_ref().is_none_or(|all| all.contains(service)))
-    {
+    let needed = check::needed(&merged.tree, &options.services, &merged.profiles);
+    for service in report.ignore_unneeded_services(options.faults, |service| needed.contains(service)) {
         check::reduce(&mut merged.tree, &service);
     }
     report.checkpoint()?;

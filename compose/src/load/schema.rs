@@ -66,6 +66,13 @@ fn add(to: &mut Json, from: &Json) {
                 }
             }
         }
+        (Json::Array(to), Json::Object(from)) => {
+            for (index, value) in from {
+                if let Some(item) = index.parse().ok().and_then(|index: usize| to.get_mut(index)) {
+                    add(item, value);
+                }
+            }
+        }
         (to, from) => *to = from.clone(),
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn ports(text: &str) -> Result<Vec<ShortPort>, String> {
         None => (None, None),
         Some(rest) => {
             let (ip, published) = match rest.rsplit_once(':') {
-                Some((ip, published)) => (Some(ip), published),
+                Some((ip, published)) => (Some(ip).filter(|ip| !ip.is_empty()), published),
                 None => (None, rest),
             };
             let ip = ip.map(|ip| ip.strip_prefix('[').and_then(|ip| ip.strip_suffix(']')).unwrap_or(ip));
@@ -210,6 +210,8 @@ mod tests {
             ("8000-9000:80", "|8000-9000|80/tcp"),
             ("127.0.0.1:8001:8001", "127.0.0.1|8001|8001/tcp"),
             ("127.0.0.1:5000-5001:5000-5001", "127.0.0.1|5000|5000/tcp 127.0.0.1|5001|5001/tcp"),
+            (":443:443", "|443|443/tcp"),
+            ("::443", "||443/tcp"),
             ("127.0.0.1::80", "127.0.0.1||80/tcp"),
             ("::1:6000:6000", "::1|6000|6000/tcp"),
             ("[::1]:6001:6001", "::1|6001|6001/tcp"),

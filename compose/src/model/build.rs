@@ -43,6 +43,9 @@ pub struct Build {
     /// Whether the build cache is disabled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub no_cache: bool,
+    /// The stages for which the build cache is disabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub no_cache_filter: Vec<String>,
     /// Further contexts by name: paths, URLs, `docker-image://…`, `service:NAME`.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub additional_contexts: Map<String>,

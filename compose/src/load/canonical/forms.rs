@@ -123,7 +123,7 @@ pub(super) fn gpus(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Re
 }
 
 pub(super) fn device(node: &mut Node, context: &mut CanonicalizeContext<'_>) -> Result<(), String> {
-    if let Some(text) = node.as_str() {
+    if let Some(text) = node.as_str().filter(|text| !text.is_empty()) {
         if has_unresolved_variables(text, context) {
             return Ok(());
         }

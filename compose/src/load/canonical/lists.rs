@@ -37,7 +37,8 @@ pub(super) fn key_values(node: &mut Node, alone: fn(&str) -> Value) -> Result<()
     if let Value::Seq(items) = &node.value {
         let mut map = NodeEntries::new();
         for item in items {
-            let Some(text) = item.as_str() else { continue };
+            // `${DEBUG:+DEBUG=1}` leaves an empty item.
+            let Some(text) = item.as_str().filter(|text| !text.is_empty()) else { continue };
             let (key, value) = match text.split_once('=') {
                 Some((key, value)) => (key, string(value)),
                 None => (text, alone(text)),

@@ -30,6 +30,7 @@ static CANONICALIZE_RULES: LazyLock<PatternTable<CanonicalizeRule>> = LazyLock::
         ("services.*.build.args", optional_mapping),
         ("services.*.build.extra_hosts", hosts),
         ("services.*.build.labels", text_mapping),
+        ("services.*.build.no_cache_filter", list),
         ("services.*.build.provenance", text),
         ("services.*.build.sbom", text),
         ("services.*.build.secrets.*", file_mount),

@@ -16,7 +16,7 @@ use super::node::{Node, NodeEntries, SourceMark, Value};
 use super::options::{ConfigFile, LoadOptions};
 use super::paths::{self, PathBase, clean};
 use super::report::LoadReport;
-use super::{canonical, schema, yaml};
+use super::{canonical, empty, schema, yaml};
 use crate::diagnostic::format_cycle;
 use extend::ExtendsCache;
 
@@ -131,6 +131,9 @@ impl<'a> LayerLoader<'a> {
     fn load(&mut self, documents: Vec<ParsedFile>, surroundings: &FileContext) -> Node {
         let mut tree: Option<Node> = None;
         for mut root in documents.into_iter().flat_map(|document| document.roots) {
+            if let Some(base) = &tree {
+                empty::remove_empty_overrides(&mut root, base);
+            }
             self.prepare(&mut root, surroundings);
             self.extend_services(&mut root, surroundings, tree.as_ref());
             self.include(&mut root, surroundings);
