@@ -24,7 +24,7 @@ fn build_shown(host: &TestHost, how: &str, args: &[&str]) -> CommandOutput {
 }
 
 /// Invalid Dockerfiles, and the expected messages for each.
-const INVALID_DOCKERFILES: [(&str, &[&str]); 24] = [
+const INVALID_DOCKERFILES: [(&str, &[&str]); 23] = [
     // What was found, where, and what was expected.
     (
         "FROM busybox\nRNU true\n",
@@ -83,7 +83,6 @@ const INVALID_DOCKERFILES: [(&str, &[&str]); 24] = [
         "FROM busybox\nRUN --mount=type=bind,source=out,target=/x true\n",
         &["Dockerfile:2", "\"out\" was not found in the context"],
     ),
-    ("FROM busybox\nCOPY src/main.c run.sh /one\n", &["Dockerfile:2", "a / at its end"]),
     ("FROM busybox\nCOPY src /etc/passwd/x\n", &["Dockerfile:2", "/etc/passwd"]),
 ];
 

@@ -11,7 +11,7 @@ use super::{
     flags::InstructionFlags,
     mount,
     text::InstructionText,
-    words::{closest_match, json_array},
+    words::{closest_match, json_array, length_before_comment},
 };
 
 /// The shortest duration other than 0 in a health check, in nanoseconds.
@@ -67,7 +67,7 @@ impl InstructionParser<'_> {
             }),
             "CMD" => InstructionKind::Cmd(self.command(true)?),
             "ENTRYPOINT" => InstructionKind::Entrypoint(self.command(true)?),
-            "SHELL" => match json_array(self.text, self.rest.clone())? {
+            "SHELL" => match self.json_array()? {
                 Some(words) if !words.is_empty() => InstructionKind::Shell(words),
                 _ => return Err(self.wrong("a JSON array such as [\"/bin/sh\", \"-c\"]")),
             },
@@ -83,6 +83,13 @@ impl InstructionParser<'_> {
 
     fn source(&self) -> &str {
         self.text.text.get(self.rest.clone()).unwrap_or_default()
+    }
+
+    /// Returns the arguments if they are a JSON array. A comment may follow it, except in `RUN`, where
+    /// `[ "$A" ] # comment` is a valid command for a shell.
+    fn json_array(&self) -> Result<Option<Vec<SpannedWord>>, Error> {
+        let length = length_before_comment(self.source()).filter(|_| self.name != "RUN");
+        json_array(self.text, self.rest.start..length.map_or(self.rest.end, |length| self.rest.start + length))
     }
 
     /// Returns the error for missing or invalid arguments.
@@ -217,7 +224,7 @@ impl InstructionParser<'_> {
         if self.rest.is_empty() {
             return Err(self.wrong("a command"));
         }
-        match json_array(self.text, self.rest.clone())? {
+        match self.json_array()? {
             Some(words) if !words.is_empty() || may_be_empty_array => Ok(CommandForm::Exec(words)),
             Some(_) => Err(self.wrong("a command in the JSON array")),
             None => Ok(CommandForm::Shell(self.text.word(self.rest.clone()))),
@@ -280,7 +287,7 @@ impl InstructionParser<'_> {
         let link = self.flags.flag("link")?.unwrap_or_default();
         let exclude = self.flags.words("exclude")?;
         let expected = "at least one source and a destination";
-        let array = json_array(self.text, self.rest.clone())?;
+        let array = self.json_array()?;
         let exec_form = array.is_some();
         // A quoted heredoc delimiter may contain spaces; other words end at a space even within quotes.
         let words = match array {
@@ -308,7 +315,7 @@ impl InstructionParser<'_> {
     }
 
     fn volume(&self) -> Result<Vec<SpannedWord>, Error> {
-        let words = match json_array(self.text, self.rest.clone())? {
+        let words = match self.json_array()? {
             Some(words) => words,
             None => self.words("a path")?,
         };

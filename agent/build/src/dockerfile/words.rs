@@ -48,6 +48,18 @@ pub(super) fn json_array(text: &InstructionText, range: Range<usize>) -> Result<
     Ok(Some(words))
 }
 
+/// Returns the length of the array of strings with which a text begins, if only a comment follows it.
+pub(super) fn length_before_comment(source: &str) -> Option<usize> {
+    let mut at = 0;
+    loop {
+        at += source.get(at..)?.find(['"', ']'])?;
+        match source.get(at..)?.strip_prefix(']') {
+            Some(rest) => return rest.trim_start().starts_with('#').then_some(at + 1),
+            None => at = next_string(source, at)?.end,
+        }
+    }
+}
+
 /// Returns the range of the next string in valid JSON, including its quotes.
 fn next_string(source: &str, from: usize) -> Option<Range<usize>> {
     let start = from + source.get(from..)?.find('"')?;

@@ -154,7 +154,7 @@ pub(crate) struct CopyOp {
     pub remote: Vec<RemoteSource>,
     /// An absolute path.
     pub destination: String,
-    /// Whether it was written with a trailing slash, or there are several sources.
+    /// Whether it was written with a trailing slash.
     pub directory: bool,
     pub chown: Option<String>,
     pub chmod: Option<String>,

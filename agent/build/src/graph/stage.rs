@@ -336,14 +336,7 @@ impl StageLowering {
             }
         }
         let written = self.expand(lower, instruction, &transfer.destination)?;
-        let several = sources.len() + inline.len() + remote.len() > 1;
         let directory = written.ends_with('/') || written == "." || written.ends_with("/.") || written.is_empty();
-        if several && !directory {
-            return Err(lower.instruction_error(
-                instruction,
-                format!("several sources need a directory as their destination: write {written:?} with a / at its end"),
-            ));
-        }
         let expand =
             |word: &Option<SpannedWord>| word.as_ref().map(|word| self.expand(lower, instruction, word)).transpose();
         let exclude =

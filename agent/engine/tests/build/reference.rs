@@ -391,7 +391,6 @@ pub fn invalid_dockerfiles_are_rejected() {
             ("RUN --device=vendor1.com/device=foo,required true", "no such device"),
             ("ENV B=${A:?wanted}", "wanted"),
             ("USER nobodyhere\nRUN id", "nobodyhere"),
-            ("COPY a.txt b.txt /x", "a / at its end"),
             ("RUN touch /f\nCOPY d /f", "/f"),
             ("RUN mkdir -p /t/a.txt\nCOPY a.txt /t/", "/t/a.txt"),
             ("COPY --chown=nobodyx a.txt /", "nobodyx"),

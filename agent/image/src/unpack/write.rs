@@ -55,6 +55,10 @@ impl<'a> EntryWriter<'a> {
         let path = self.place(&entry.path).ok_or_else(|| UnpackError::Outside(lossy(&entry.path)))?;
         let (parent_path, name) = split(&path);
         if path == self.base {
+            // As in Docker, an archive that is unpacked into a directory cannot change that directory.
+            if !self.base.is_empty() || entry.path.is_empty() && entry.kind != TarEntryKind::Directory {
+                return Ok(());
+            }
             // Only a directory can describe the root of the tree.
             if entry.kind != TarEntryKind::Directory {
                 return Err(UnpackError::Outside(lossy(&entry.path)));

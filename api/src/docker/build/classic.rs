@@ -15,6 +15,7 @@ struct ClassicBuildStep {
     /// The builder's step; `None` for an instruction that does nothing.
     id: Option<StepId>,
     announced: bool,
+    started: bool,
     cached: bool,
     over: bool,
     /// Output that has arrived before the step's turn.
@@ -79,6 +80,7 @@ impl ClassicBuildReporter {
                         // Docker shows it in red.
                         StepOutputStream::Stderr => format!("\u{1b}[91m{line}\n\u{1b}[0m"),
                     };
+                    step.started = true;
                     step.output.push(json!({ "stream": line }));
                 }
             }
@@ -94,7 +96,11 @@ impl ClassicBuildReporter {
                     step.output.push(line);
                 }
             }
-            BuildEvent::Started { .. } => {}
+            BuildEvent::Started { step } => {
+                if let Some(step) = self.of(step) {
+                    step.started = true;
+                }
+            }
         }
         self.flush_steps(false)
     }
@@ -117,7 +123,16 @@ impl ClassicBuildReporter {
             if !to_the_end && step.id.is_some() && !step.over {
                 break;
             }
-            if step.cached && !step.from {
+            let (is_metadata, mut cached) = (step.id.is_none(), step.cached && !step.from);
+            if is_metadata {
+                // An instruction such as ENV is part of the next step of its stage, and is cached if that one is.
+                let mut later = self.steps.iter().skip(self.at).take_while(|step| !step.from);
+                match later.find(|step| step.id.is_some()) {
+                    Some(next) if !to_the_end && !next.over && !next.started => break,
+                    next => cached = next.is_some_and(|next| next.cached),
+                }
+            }
+            if cached {
                 said.push(json!({ "stream": " ---> Using cache\n" }));
             }
             self.at += 1;
