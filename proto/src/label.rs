@@ -12,6 +12,10 @@ pub const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 /// The hash of the definition that the object was created from.
 pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
+/// The id of the image of a project's container.
+pub const IMAGE: &str = "com.docker.compose.image";
+/// The stack.
+pub const STACK: &str = "com.docker.stack.namespace";
 
 /// The id of the task that the container runs.
 pub const TASK: &str = "hoist.task.id";

@@ -1,5 +1,7 @@
 //! Services, secrets and configs on a single-node cluster, with the real `docker` client and with `hoist`.
 
+mod as_swarm;
+
 use crate::support::{self, TestHost, wait_until};
 
 /// Creates a single-node cluster.

@@ -1,9 +1,9 @@
 //! What the engine asks the cluster before it creates or deletes data.
 
-use std::fmt;
+use std::{fmt, path::PathBuf};
 
 use futures_util::future::BoxFuture;
-use hoist_proto::spec::ResourcesInUse;
+use hoist_proto::spec::{ContainerSpec, ResourcesInUse};
 
 /// The cluster's knowledge of volumes and images, provided by the node's agent. Errors are messages for users.
 pub trait ClusterData: fmt::Debug + Send + Sync {
@@ -12,4 +12,7 @@ pub trait ClusterData: fmt::Debug + Send + Sync {
 
     /// Returns what services and jobs need, whether or not they have containers on this machine.
     fn in_use(&self) -> BoxFuture<'_, ResourcesInUse>;
+
+    /// Returns the file on this machine from which a container's secret or config with this index was read.
+    fn file_source(&self, container: &ContainerSpec, index: usize) -> Option<PathBuf>;
 }

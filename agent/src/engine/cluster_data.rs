@@ -1,16 +1,17 @@
 //! Tells the managers which volumes this node has, and asks them about the volumes and images of the cluster.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use futures_util::future::BoxFuture;
 use hoist_engine::ClusterData;
 use hoist_proto::{
-    spec::{Mount, ResourcesInUse},
+    label::TASK_SERVICE,
+    spec::{ContainerSpec, FileContent, Mount, ResourcesInUse},
     wire::{FindVolumeRequest, Inventory, ListInUseRequest},
 };
 use hoist_toolbox::{blocking, json};
 
-use super::EngineMachine;
+use super::{EngineMachine, labels::SPEC_HASH_LABEL};
 
 /// How long a user's command waits for a manager.
 const MANAGER_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,6 +79,18 @@ impl EngineMachine {
 }
 
 impl ClusterData for EngineMachine {
+    fn file_source(&self, container: &ContainerSpec, index: usize) -> Option<PathBuf> {
+        let (service, hash) = (container.labels.get(TASK_SERVICE)?, container.labels.get(SPEC_HASH_LABEL)?);
+        let known = self.inner.records.lock_state();
+        let task = known.assigned.tasks.values().find(|task| {
+            task.name == container.name && task.service.as_str() == service && task.spec_hash.as_str() == hash
+        })?;
+        // Only projects may name files: the definition of a job can come from a user without root.
+        let sources = task.spec.file_sources.as_ref().filter(|_| task.project.is_some())?;
+        let FileContent::Stored(id) = &task.spec.container.files.get(index)?.content else { return None };
+        sources.paths.get(id).filter(|_| sources.node == self.inner.node).map(PathBuf::from)
+    }
+
     fn volume_holders(&self, volume: &str) -> BoxFuture<'_, Result<Vec<String>, String>> {
         let name = volume.to_owned();
         Box::pin(async move {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use hoist_proto::{label, spec::Task};
 
 pub(super) const SPEC_HASH_LABEL: &str = "hoist.spec-hash";
+pub(super) const SWARM_TASK_LABEL: &str = "com.docker.swarm.task";
 
-/// Adds a task's own labels to those of its service: ours, and Compose's or Swarm's.
+/// Adds a task's own labels to those of its service: ours, and Compose's, Swarm's, or both in a stack.
 pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task) {
     let mut put = |key: &str, value: String| drop(labels.insert(key.to_owned(), value));
     put(label::TASK_SERVICE, task.service.to_string());
@@ -14,13 +15,16 @@ pub(super) fn add_task_labels(labels: &mut BTreeMap<String, String>, task: &Task
     put(label::TASK, task.id.to_string());
     put("hoist.task.name", format!("{}.{}", task.service_name, task.slot));
     put(SPEC_HASH_LABEL, task.spec_hash.to_string());
-    if task.project.is_some() {
+    if let Some(project) = &task.project {
         put(label::NUMBER, task.slot.max(1).to_string());
-        return;
+        if !task.spec.is_stack() {
+            return;
+        }
+        put(label::STACK, project.to_string());
     }
     put("com.docker.swarm.service.id", task.service.to_string());
     put("com.docker.swarm.service.name", task.service_name.to_string());
-    put("com.docker.swarm.task", String::new());
+    put(SWARM_TASK_LABEL, String::new());
     put("com.docker.swarm.task.id", task.id.to_string());
     put("com.docker.swarm.task.name", task.name.clone());
     if let Some(node) = &task.node {

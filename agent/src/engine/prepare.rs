@@ -59,6 +59,11 @@ impl EngineMachine {
         spec.image = id.unwrap_or(spec.image);
         spec.name.clone_from(&task.name);
         labels::add_task_labels(&mut spec.labels, task);
+        if task.project.is_some()
+            && let Ok(image) = self.inner.engine.images().get(&spec.image).await
+        {
+            spec.labels.insert(label::IMAGE.to_owned(), image.id.to_string());
+        }
         devices::bind(&mut spec, task);
         take_addresses(&mut spec, task);
         if task.spec.files_on.is_some() && task.spec.files_on != task.node {
@@ -198,7 +203,10 @@ impl EngineMachine {
                 .map(|(_, value)| value.to_owned()),
             kind => {
                 let mut files = given.files.iter().filter(|file| file.secret == (kind == "secret"));
-                let file = files.find(|file| file.source == argument || file.target == argument)?;
+                // A relative target has been made absolute.
+                let directory = if kind == "secret" { "/run/secrets/" } else { "/" };
+                let is_target = |target: &str| target == argument || target.strip_prefix(directory) == Some(argument);
+                let file = files.find(|file| file.source == argument || is_target(&file.target))?;
                 stored(file).and_then(|(bytes, _)| String::from_utf8(bytes).ok())
             }
         };

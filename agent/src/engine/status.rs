@@ -3,7 +3,12 @@
 use std::net::IpAddr;
 
 use hoist_engine::{Container, ContainerStatus, HealthStatus};
-use hoist_proto::spec::{HealthState, TaskAddress, TaskState, TaskStatus};
+use hoist_proto::{
+    label,
+    spec::{HealthState, TaskAddress, TaskState, TaskStatus},
+};
+
+use super::labels::SWARM_TASK_LABEL;
 
 /// Returns the status of a task with this container; keeps previous values that the container does not determine.
 pub(super) fn from_container(container: &Container, before: &TaskStatus) -> TaskStatus {
@@ -50,7 +55,10 @@ fn ended(container: &Container, status: &mut TaskStatus) {
     status.exit_code = Some(code);
     status.addresses.clear();
     status.ports.clear();
-    if state.stopped_by_hand {
+    // In Swarm, a task whose container is killed has failed, so `on-failure` replaces it.
+    let labels = &container.spec.labels;
+    let is_swarm_task = labels.contains_key(SWARM_TASK_LABEL) && !labels.contains_key(label::JOB);
+    if state.stopped_by_hand && (code == 0 || !is_swarm_task) {
         status.state = TaskState::Shutdown;
         status.message = "stopped by hand".into();
         return;

@@ -14,7 +14,8 @@ type TemplateFunctions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
 /// The values of the placeholders.
 pub(super) struct TemplateValues<'a> {
     fields: BTreeMap<&'static str, String>,
-    labels: &'a BTreeMap<String, String>,
+    /// The service's labels, and the container's for names that the service does not have.
+    labels: [&'a BTreeMap<String, String>; 2],
     /// Evaluates functions; `None` where they are not allowed.
     functions: Option<&'a TemplateFunctions<'a>>,
 }
@@ -34,7 +35,7 @@ impl<'a> TemplateValues<'a> {
             (".Task.Name", task.name.clone()),
             (".Task.Slot", slot),
         ]);
-        Self { fields, labels: &task.spec.container.labels, functions: None }
+        Self { fields, labels: [&task.spec.service_labels, &task.spec.container.labels], functions: None }
     }
 
     /// Returns the same values, with functions for the contents of configs and secrets.
@@ -74,7 +75,9 @@ impl<'a> TemplateValues<'a> {
         let words = words(inside).ok_or_else(unknown)?;
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         match words.as_slice() {
-            ["index", ".Service.Labels", label] => Ok(self.labels.get(*label).cloned().unwrap_or_default()),
+            ["index", ".Service.Labels", label] => {
+                Ok(self.labels.iter().find_map(|labels| labels.get(*label)).cloned().unwrap_or_default())
+            }
             [name @ ("env" | "secret" | "config"), argument] => {
                 let functions = self.functions.ok_or_else(unknown)?;
                 let found = functions(name, argument);

@@ -4,6 +4,8 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use serde_json::json;
+
 use super::{escape, failure::Failure};
 
 /// Writes all output. Colours and live lines are only used on a terminal.
@@ -17,6 +19,8 @@ pub struct Printer {
     live: bool,
     out_is_terminal: bool,
     err_is_terminal: bool,
+    /// Whether each message is a line of JSON.
+    json: bool,
 }
 
 impl Printer {
@@ -29,12 +33,17 @@ impl Printer {
         let out_is_terminal = io::stdout().is_terminal();
         let colour = err_is_terminal && !plain;
         let live = err_is_terminal && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
-        Self { colour, colour_out: colour && out_is_terminal, live, out_is_terminal, err_is_terminal }
+        Self { colour, colour_out: colour && out_is_terminal, live, out_is_terminal, err_is_terminal, json: false }
     }
 
     /// Returns a printer that always uses colours, or one without colours and live lines.
     pub fn with_ansi(self, on: bool) -> Self {
         Self { colour: on, colour_out: on, live: self.live && on, ..self }
+    }
+
+    /// Returns a printer whose messages are lines of JSON, in the forms of Compose's `--progress json`.
+    pub fn with_json(self) -> Self {
+        Self { json: true, colour: false, ..self }
     }
 
     /// Returns whether data can be coloured.
@@ -104,6 +113,14 @@ impl Printer {
 
     /// Prints a message. Errors are ignored.
     pub fn say(&self, text: impl AsRef<str>) {
+        if self.json {
+            return self.say_verbatim(json!({ "tail": true, "text": text.as_ref() }).to_string());
+        }
+        self.say_verbatim(text);
+    }
+
+    /// Prints a message that already has the requested format, such as a line of JSON.
+    pub fn say_verbatim(&self, text: impl AsRef<str>) {
         let mut line = if self.err_is_terminal { escape::lines(text.as_ref()) } else { text.as_ref().to_owned() };
         line.push('\n');
         let _ = io::stderr().lock().write_all(line.as_bytes());
@@ -111,6 +128,9 @@ impl Printer {
 
     /// Prints a warning.
     pub fn warn(&self, text: impl AsRef<str>) {
+        if self.json {
+            return self.say_verbatim(json!({ "level": "warning", "msg": text.as_ref() }).to_string());
+        }
         self.say(format!("{} {}", self.paint("WARNING:", "33"), text.as_ref()));
     }
 
@@ -118,6 +138,10 @@ impl Printer {
     pub fn failure(&self, failure: &Failure) {
         if failure.is_quiet() {
             return;
+        }
+        if self.json {
+            let line = json!({ "error": true, "message": failure.message.trim_end(), "hints": failure.hints });
+            return self.say_verbatim(line.to_string());
         }
         let mut text = format!("{} {}", self.paint("hoist:", "1;31"), failure.message.trim_end());
         for hint in &failure.hints {

@@ -14,7 +14,7 @@ use super::ConversionErrors;
 pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<String, String> =
         service.deploy.as_ref().map(|deploy| super::container::pairs(&deploy.labels)).unwrap_or_default();
-    labels.insert("com.docker.stack.namespace".into(), project.to_owned());
+    labels.insert(hoist_proto::label::STACK.into(), project.to_owned());
     labels
 }
 

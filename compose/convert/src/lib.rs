@@ -25,7 +25,7 @@ use hoist_proto::{
 };
 use hoist_toolbox::json::digest;
 
-pub use local_files::{own_paths, project_inputs, read_files, read_secret_file};
+pub use local_files::{local_file_sources, own_paths, project_inputs, read_files, read_secret_file};
 pub use one_off::{OneOffContainer, one_off};
 
 /// The records that a project describes, not yet compared with the existing ones.
@@ -184,7 +184,7 @@ fn one_service(
     DesiredService {
         key: service.name.clone(),
         spec,
-        networks: network::keys(service),
+        networks: network::keys(project, service),
         volumes: mounts::keys(service),
         bound_to: bound_to(service),
         chosen,

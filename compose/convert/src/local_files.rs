@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 use hoist_compose::model::{MountKind, Project};
 use hoist_proto::spec::{ClientFile, ProjectInputs};
 
-use crate::needed_files;
+use crate::{ConversionInputs, needed_files};
 
 /// Maximum size of a secret or config, in bytes.
 const MAX_SECRET_BYTES: u64 = 1 << 20;
@@ -52,6 +52,27 @@ pub fn project_inputs(project: &Project) -> ProjectInputs {
         shell_variables: project.variables.from_shell.clone(),
         home: project.environment.get("HOME").cloned(),
     }
+}
+
+/// Returns the paths of the secrets and configs whose files are on this machine, by reference. The client may be on
+/// another one, so a file only counts if it has the content that the client sent.
+#[hoist_toolbox::boxed]
+pub async fn local_file_sources(project: &Project, inputs: &ConversionInputs) -> BTreeMap<String, String> {
+    let mut named = Vec::new();
+    named.extend(project.secrets.iter().map(|(key, secret)| (format!("secret:{key}"), secret.file.clone())));
+    named.extend(project.configs.iter().map(|(key, config)| (format!("config:{key}"), config.file.clone())));
+    let mut sources = BTreeMap::new();
+    for (reference, path) in named {
+        let Some(path) = path else { continue };
+        // Reading a pipe would block.
+        if let Some(Ok(sent)) = inputs.files.get(&path)
+            && fs_err::tokio::metadata(&path).await.is_ok_and(|metadata| metadata.is_file())
+            && read_secret_file(&path).await.is_ok_and(|here| here == *sent)
+        {
+            sources.insert(reference, path);
+        }
+    }
+    sources
 }
 
 /// Reads the file of a secret or config.

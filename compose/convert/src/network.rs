@@ -8,11 +8,17 @@ use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, Netw
 use super::{ConversionErrors, DesiredResource, container::pairs, resource_labels, security::first_container};
 
 /// The networks that a service is on, the most important first.
-pub(super) fn keys(service: &Service) -> Vec<String> {
-    if service.network_mode.is_some() {
+pub(super) fn keys(project: &Project, service: &Service) -> Vec<String> {
+    if service.network_mode.is_some() || predefined(project, service).is_some() {
         return Vec::new();
     }
     service.networks_by_priority().into_iter().map(str::to_owned).collect()
+}
+
+/// Returns `host` or `none` if the service uses it as an external network, which is how stacks set `network_mode`.
+fn predefined<'a>(project: &'a Project, service: &Service) -> Option<&'a str> {
+    let external = service.networks.keys().filter_map(|key| project.networks.get(key)).filter(|one| one.external);
+    external.map(|network| network.name.as_str()).find(|name| matches!(*name, "host" | "none"))
 }
 
 pub(super) fn network(
@@ -62,7 +68,11 @@ pub(super) fn network(
 }
 
 pub(super) fn mode(project: &Project, service: &Service, problems: &mut ConversionErrors) -> NetworkMode {
-    match service.network_mode.as_deref() {
+    let predefined = predefined(project, service);
+    if let Some(name) = predefined.filter(|_| service.networks.len() > 1) {
+        problems.add(&service.name, format!("network {name} cannot be combined with other networks"));
+    }
+    match service.network_mode.as_deref().or(predefined) {
         None | Some("" | "bridge" | "default") => NetworkMode::Networks,
         Some("none") => NetworkMode::None,
         Some("host") => NetworkMode::Host,
@@ -88,7 +98,7 @@ pub(super) fn attachments(
     problems: &mut ConversionErrors,
 ) -> Vec<NetworkAttachment> {
     let mut attachments = Vec::new();
-    for (position, key) in keys(service).into_iter().enumerate() {
+    for (position, key) in keys(project, service).into_iter().enumerate() {
         let options = service.networks.get(&key).and_then(Option::as_ref).cloned().unwrap_or_default();
         let Some(network) = project.networks.get(&key) else {
             problems.add(&service.name, format!("network {key:?} is not defined"));
@@ -129,7 +139,7 @@ pub(super) fn attachments(
 /// Returns links to containers that must already exist. On a network, a link to a service of the project is only a
 /// name, and belongs to [`attachments`]: the service may be created later.
 pub(super) fn links(project: &Project, service: &Service) -> Vec<String> {
-    let own = if keys(service).is_empty() { to_services(project, service) } else { Vec::new() };
+    let own = if keys(project, service).is_empty() { to_services(project, service) } else { Vec::new() };
     own.into_iter().chain(service.external_links.iter().cloned()).collect()
 }
 

@@ -58,6 +58,8 @@ pub(crate) struct PlanningFacts {
     pub(crate) own_paths: Vec<String>,
     /// The inputs with which the client read the compose files.
     pub(crate) inputs: Option<ProjectInputs>,
+    /// The paths of the secrets and configs whose files this node has, by reference (`secret:KEY`, `config:KEY`).
+    pub(crate) file_sources: BTreeMap<String, String>,
     /// External networks and volumes that this node does not have; `None` if that could not be determined.
     pub(crate) missing: Option<BTreeSet<(ResourceKind, String)>>,
 }

@@ -14,7 +14,10 @@ use std::{
 use hoist_proto::{
     clock::Timestamp,
     id::{NodeId, ServiceId, TaskId},
-    spec::{HealthState, Node, ProjectEvent, PublishedPort, ServiceReady, Task, TaskState},
+    spec::{
+        HealthState, Node, PlanAction, PlanStep, ProjectEvent, PublishedPort, ResourceKind, ServiceReady, Task,
+        TaskState,
+    },
 };
 use hoist_store::{CommitWatch, RecordIndex, Store, Tables, WatchWakeup};
 use tokio::{
@@ -60,6 +63,10 @@ pub(crate) struct ProgressWatcher {
     resources: BTreeSet<String>,
     /// Events already reported that concern no task, as resource and state.
     heard: BTreeSet<(String, String)>,
+    /// The networks and volumes that are still to be created. Containers are reported after them.
+    uncreated: BTreeSet<String>,
+    /// The services whose health the request waits for.
+    awaited: BTreeSet<ServiceId>,
 }
 
 impl ProgressWatcher {
@@ -84,6 +91,8 @@ impl ProgressWatcher {
             removed: BTreeSet::new(),
             resources: BTreeSet::new(),
             heard: BTreeSet::new(),
+            uncreated: BTreeSet::new(),
+            awaited: BTreeSet::new(),
         }
     }
 
@@ -105,6 +114,44 @@ impl ProgressWatcher {
         self.resources.extend(networks.chain(volumes));
     }
 
+    /// Reports the plan, and the running containers that it leaves alone.
+    pub(crate) async fn report_plan(&mut self, steps: Vec<PlanStep>) {
+        let mut kept = BTreeSet::new();
+        for step in &steps {
+            match (step.resource, step.action) {
+                (ResourceKind::Network, PlanAction::Create) => {
+                    self.uncreated.insert(format!("Network {}", step.name));
+                }
+                (ResourceKind::Volume, PlanAction::Create) => {
+                    self.uncreated.insert(format!("Volume {}", step.name));
+                }
+                (ResourceKind::Container, PlanAction::Keep) => {
+                    kept.insert(step.name.clone());
+                }
+                _ => {}
+            }
+        }
+        self.send(ProjectEvent::Plan { steps }).await;
+        let is_running = |task: &Task| matches!(label(task), "Started" | "Waiting" | "Healthy");
+        let mut running: Vec<Arc<Task>> = self.told.values().map(|(_, task)| task.clone()).collect();
+        running.retain(|task| kept.contains(&task.name) && is_running(task));
+        self.order.sort(&mut running);
+        for task in running {
+            self.send(step_event(&task, "Running")).await;
+        }
+    }
+
+    /// Records whose health the request waits for: that of `all` services, or of those that others depend on.
+    pub(crate) fn await_health(&mut self, services: &[ServiceId], all: bool) {
+        self.awaited = self.store.view(|tables| {
+            let needed = outcome::waited_for(tables, services).into_iter();
+            needed.filter_map(|name| tables.services().named(name)).map(|service| service.id.clone()).collect()
+        });
+        if all {
+            self.awaited.extend(services.iter().cloned());
+        }
+    }
+
     /// Reports changes until `outcome` says that the request has ended.
     pub(crate) async fn watch_until(
         &mut self,
@@ -113,6 +160,8 @@ impl ProgressWatcher {
         let (mut next, mut changed) = (Instant::now(), true);
         loop {
             if changed && Instant::now() >= next {
+                // Agents report networks and volumes before the containers that use them.
+                self.hear_pending().await;
                 let began = Instant::now();
                 changed = false;
                 // One view for both, so that the change that ends the request is reported too.
@@ -144,10 +193,16 @@ impl ProgressWatcher {
 
     /// Reports everything that has not been reported yet.
     pub(crate) async fn flush(&mut self) {
-        while let Ok(event) = self.progress.try_recv() {
-            self.hear(event).await;
-        }
+        self.hear_pending().await;
         self.tell_changes().await;
+    }
+
+    async fn hear_pending(&mut self) {
+        for _ in 0..self.progress.len() {
+            if let Ok(event) = self.progress.try_recv() {
+                self.hear(event).await;
+            }
+        }
     }
 
     async fn hear(&mut self, event: ProgressEvent) {
@@ -162,6 +217,11 @@ impl ProgressWatcher {
             && matches!(state.as_str(), "Removed" | "Kept" | "Error")
         {
             self.removed.insert(resource.clone());
+        }
+        if let ProjectEvent::Resource { resource, state, .. } = &event.event
+            && state == "Created"
+        {
+            self.uncreated.remove(resource);
         }
         // Every node that needs a network creates it, but users see only one network.
         let again = match &event.event {
@@ -190,7 +250,7 @@ impl ProgressWatcher {
 
     /// Reports how the tasks differ from what was last reported.
     async fn report_changes(&mut self, tasks: Vec<Arc<Task>>) {
-        let mut changed = Vec::new();
+        let (mut changed, mut steps) = (Vec::new(), HashMap::new());
         let there: BTreeSet<&TaskId> = tasks.iter().map(|task| &task.id).collect();
         for task in tasks.iter().chain(self.told.values().map(|(_, task)| task)) {
             let created = self.latest.entry(container_of(task)).or_insert(task.meta.created);
@@ -209,25 +269,38 @@ impl ProgressWatcher {
             }
             keep
         });
-        for task in vanished {
-            let mut task = Task::clone(&task);
+        for before in vanished {
+            let mut task = Task::clone(&before);
             // The whole removal may have happened since the last check.
             if !is_succeeded(&task) && task.status.state != TaskState::Remove {
                 (task.desired, task.status.state) = (TaskState::Remove, TaskState::Remove);
+                steps.insert(task.id.clone(), label::steps_since(Some(&before), &task));
                 changed.push(Arc::new(task));
             }
         }
         for task in &tasks {
+            if !self.uncreated.is_empty() && label(task) == "Creating" && task.status.error.is_none() {
+                continue;
+            }
             let now = state_of(task);
             let before = self.told.insert(task.id.clone(), (now.clone(), task.clone()));
-            let news = before.is_none_or(|(before, _)| before != now && !is_another_try(&before, &now));
+            let news = before.as_ref().is_none_or(|(before, _)| *before != now && !is_another_try(before, &now));
             if news && !is_succeeded(task) {
+                steps.insert(task.id.clone(), label::steps_since(before.as_ref().map(|(_, task)| &**task), task));
                 changed.push(task.clone());
             }
         }
         self.order.sort(&mut changed);
         for task in changed {
-            self.send(task_event(&task)).await;
+            let current = match label(&task) {
+                "Waiting" if !self.awaited.contains(&task.service) => "Started",
+                current => current,
+            };
+            let steps: &[&str] = steps.get(&task.id).copied().unwrap_or_default();
+            for step in steps.iter().copied().filter(|step| *step != current) {
+                self.send(step_event(&task, step)).await;
+            }
+            self.send(labelled_event(&task, current, trouble(&task))).await;
         }
     }
 
@@ -256,6 +329,15 @@ fn is_another_try(before: &ReportedTaskState, now: &ReportedTaskState) -> bool {
 
 /// Converts a task to an event for the client.
 pub(crate) fn task_event(task: &Task) -> ProjectEvent {
+    labelled_event(task, label(task), trouble(task))
+}
+
+/// Returns the event for a step that the task has passed, to which its current problem does not apply.
+fn step_event(task: &Task, step: &str) -> ProjectEvent {
+    labelled_event(task, step, None)
+}
+
+fn labelled_event(task: &Task, label: &str, error: Option<String>) -> ProjectEvent {
     let service = task.project.as_ref().and_then(|project| {
         let rest = task.service_name.strip_prefix(project.as_str())?;
         rest.strip_prefix('_')
@@ -267,11 +349,11 @@ pub(crate) fn task_event(task: &Task) -> ProjectEvent {
         state: task.status.state,
         health: task.status.health,
         message: task.status.message.to_string(),
-        error: trouble(task),
+        error,
         exit_code: task.status.exit_code,
         desired: task.desired,
         container_id: task.status.container_id.clone(),
-        label: label(task).to_owned(),
+        label: label.to_owned(),
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
                 }
             }
             // A pause only stops the replacement by the new release.
-            NewestSlotTask::Outdated(task) if is_paused(service) => {
+            NewestSlotTask::Outdated(task) if is_paused(service) || tasks::is_held_by_pause(tables, task) => {
                 busy += u32::from(maintain(context, service, slot, task))
             }
             NewestSlotTask::Outdated(task) => outdated.push((slot, task.clone())),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hoist_proto::spec::{FileContent, FileMount, Service, TaskSpec, UpdateConfig, UpdateState};
+use hoist_proto::spec::{Availability, FileContent, FileMount, Service, Task, TaskSpec, UpdateConfig, UpdateState};
 use hoist_store::Tables;
 
 /// Returns how the service's tasks are replaced now. A rollback without settings of its own uses those for updates.
@@ -11,6 +11,14 @@ pub(crate) fn update_config(service: &Service) -> UpdateConfig {
     let chosen = service.spec.rollback.as_ref().filter(|_| rolling_back).or(service.spec.update.as_ref());
     // Without `update_config`, all tasks are replaced together, as Compose does.
     chosen.cloned().unwrap_or(UpdateConfig { parallelism: 0, monitor: Duration::ZERO, ..UpdateConfig::default() })
+}
+
+/// Whether a global service's task is not updated, because its node is paused and would not start a successor.
+pub(crate) fn is_held_by_pause(tables: &Tables, task: &Task) -> bool {
+    let node = task.node.as_ref().and_then(|node| tables.nodes().get(node));
+    task.slot == 0
+        && !task.status.state.is_final()
+        && node.is_some_and(|node| node.spec.availability == Availability::Pause)
 }
 
 /// Names a secret, config, network or volume that tasks of this definition need and that no longer exists.

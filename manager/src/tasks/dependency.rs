@@ -7,7 +7,7 @@ use hoist_proto::spec::{
 };
 use hoist_store::Tables;
 
-use super::{RestartVerdict, is_lost, is_unreachable, may_be_running, short_name, verdict};
+use super::{RestartVerdict, is_held_by_pause, is_lost, is_unreachable, may_be_running, short_name, verdict};
 
 /// The state of a dependency.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ fn required_state(tables: &Tables, dependency: &ServiceDependency) -> Dependency
     }
     for task in tasks {
         // A task of an older definition is about to be replaced.
-        if task.spec_hash != service.spec_hash {
+        if task.spec_hash != service.spec_hash && !is_held_by_pause(tables, task) {
             return DependencyState::Waiting(format!("{name} is being recreated"));
         }
         let one = task_state(service, task, dependency.condition, name);

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     id::{NodeId, TaskId},
-    spec::{RecordMeta, Service, Task, TaskState, TaskStatus, UpdateOrder},
+    spec::{ContainerSpec, RecordMeta, Service, Task, TaskState, TaskStatus, UpdateOrder},
 };
 use hoist_store::Tx;
 
@@ -15,6 +15,7 @@ pub(crate) fn container_name(service: &Service, slot: u32) -> String {
     match &service.spec.compose {
         Some(origin) => match &origin.container_name {
             Some(name) => name.clone(),
+            None if origin.swarm_names => format!("{}.{number}", service.spec.name),
             None if origin.underscores => format!("{}_{}_{number}", origin.project, origin.service),
             None => format!("{}-{}-{number}", origin.project, origin.service),
         },
@@ -24,10 +25,10 @@ pub(crate) fn container_name(service: &Service, slot: u32) -> String {
 
 /// Returns the container's name for one task.
 ///
-/// A container of a compose file has its slot's name, which its successor takes over. For any other service, old and
+/// A container of a compose file has its slot's name, which its successor takes over. For any other service, and in a stack, old and
 /// new containers exist side by side, the old ones as its history: each has its task's name, as in Docker.
 fn task_name(service: &Service, slot: u32, node: Option<&NodeId>, id: &TaskId) -> String {
-    if service.spec.compose.is_none() {
+    if service.spec.compose.as_ref().is_none_or(|origin| origin.swarm_names) {
         let place = match (slot, node) {
             (0, Some(node)) => node.to_string(),
             _ => slot.to_string(),
@@ -47,6 +48,9 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
     for file in spec.container.files.iter_mut().filter(|file| !file.target.starts_with('/')) {
         let place = if file.secret { "/run/secrets" } else { "" };
         file.target = format!("{place}/{}", file.target);
+    }
+    if may_use_service_labels(&spec.container) {
+        spec.service_labels.clone_from(&service.spec.labels);
     }
     Task {
         id,
@@ -71,6 +75,13 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         replaces: None,
         rejected_on: Vec::new(),
     }
+}
+
+/// Whether a template may refer to the service's labels: one in the definition, or a secret or config that is one.
+fn may_use_service_labels(container: &ContainerSpec) -> bool {
+    let mounts = container.mounts.iter().flat_map(|mount| mount.source.iter().chain([&mount.target]));
+    let mut texts = container.env.iter().chain(&container.hostname).chain(mounts);
+    !container.files.is_empty() || texts.any(|text| text.contains(".Service.Labels"))
 }
 
 /// Whether the allocator has yet to look at a task.

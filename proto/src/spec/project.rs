@@ -117,6 +117,9 @@ pub struct DownOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub volumes_in_use: Option<Vec<String>>,
     pub images: Option<ImageRemoval>,
+    /// The images that `images` selects according to the file. They are removed even if their services do not exist.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images_in_file: Vec<String>,
     #[serde(with = "seconds")]
     pub timeout: Option<Duration>,
 }

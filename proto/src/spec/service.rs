@@ -74,6 +74,9 @@ pub struct ComposeOrigin {
     /// Whether the parts of container names are joined by underscores instead of hyphens.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub underscores: bool,
+    /// Whether containers are named as in Swarm, `STACK_SERVICE.SLOT.TASK`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub swarm_names: bool,
     /// Digest of the service's canonical definition, `com.docker.compose.config-hash`.
     pub config_hash: String,
     pub working_dir: String,

@@ -128,9 +128,28 @@ pub struct TaskSpec {
     /// An unhealthy container is replaced as in Swarm, although the service comes from a compose file (`stack deploy`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub replace_unhealthy: bool,
+    /// The files that its secrets and configs were read from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file_sources: Option<Box<FileSources>>,
+    /// The service's labels when the task was created; only set if a template may refer to them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub service_labels: BTreeMap<String, String>,
+}
+
+/// The files of a project's secrets and configs, which are read again whenever a container starts on their node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSources {
+    pub node: NodeId,
+    /// The paths, by the id of the secret or config.
+    pub paths: BTreeMap<String, String>,
 }
 
 impl TaskSpec {
+    /// Returns whether the service was created with `stack deploy`.
+    pub fn is_stack(&self) -> bool {
+        self.replace_unhealthy
+    }
+
     /// Returns the id of the image if it is known, and otherwise its name.
     pub fn image_key(&self) -> &str {
         self.image.as_ref().map_or(&self.container.image, |image| &image.id)

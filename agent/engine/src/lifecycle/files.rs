@@ -135,6 +135,8 @@ pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Res
                 EngineError::InvalidParameter(format!("cannot read file {host} of {:?}: {error}", file.source))
             })?;
             fs_err::write(&path, bytes)?;
+        } else if let Some(bytes) = current_content(engine, record, index) {
+            AtomicWrite::PRIVATE.durable(!file.secret).write_if_changed(&path, &bytes)?;
         } else if !path.exists() {
             return Err(EngineError::Conflict(format!(
                 "secret {:?} was only kept in memory and is not available since the reboot: wait until a manager is reachable, or recreate the container if it is not part of a service",
@@ -154,6 +156,20 @@ pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Res
         mounts.push(ReadyMount::Bind { source: path, target, options });
     }
     Ok(mounts)
+}
+
+/// Returns the current content of the file from which a project's secret or config was read, such as a certificate
+/// that has been renewed. If the file is gone, the container keeps its content.
+fn current_content(engine: &EngineInner, record: &ContainerRecord, index: usize) -> Option<Vec<u8>> {
+    const MAX_BYTES: u64 = 1 << 20;
+    let source = engine.cluster_data()?.file_source(&record.spec, index)?;
+    let is_usable = fs_err::metadata(&source).is_ok_and(|meta| meta.is_file() && meta.len() <= MAX_BYTES);
+    let content = is_usable.then(|| fs_err::read(&source).ok()).flatten();
+    if content.is_none() {
+        let file = source.display();
+        tracing::warn!(container = %record.name, %file, "cannot read a secret or config again; keeping its content");
+    }
+    content
 }
 
 /// Copies the image's contents at `target` into an empty volume.

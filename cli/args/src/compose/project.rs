@@ -33,6 +33,9 @@ pub struct ProjectArgs {
     /// Registry for compose files that may use plain HTTP or an untrusted certificate.
     #[arg(long = "insecure-registry", value_name = "REGISTRY", id = "insecure_registries", hide = true)]
     pub insecure_registries: Vec<String>,
+    /// Whether the progress of pulls is hidden; set from a command's `--quiet-pull`.
+    #[arg(skip)]
+    pub hide_pulls: bool,
     /// Project name.
     #[arg(short = 'p', long, value_name = "NAME")]
     pub project_name: Option<String>,

@@ -101,7 +101,7 @@ impl ProgressBoard {
                 } else if !news {
                     return;
                 }
-                self.printer.say(value.to_string());
+                self.printer.say_verbatim(value.to_string());
             }
             Mode::Tty if self.last.is_none_or(|last| now - last >= REDRAW_INTERVAL) => self.draw(),
             _ => {}
@@ -122,6 +122,16 @@ impl ProgressBoard {
         }
         self.canvas.erase();
         self.printer.say(text);
+        self.draw();
+    }
+
+    /// Prints a warning above the lines.
+    pub fn warn(&mut self, text: &str) {
+        if self.is_quiet() {
+            return;
+        }
+        self.canvas.erase();
+        self.printer.warn(text);
         self.draw();
     }
 

@@ -8,7 +8,7 @@ use hoist_cli_base::{
     failure::Failure,
     format::{ListLayout, ListRow, time},
 };
-use hoist_docker::dto::{service as dto, task::Task};
+use hoist_docker::dto::{service as dto, system::SystemInfoResponse, task::Task};
 use hoist_toolbox::json;
 use jiff::Timestamp;
 use serde_json::json;
@@ -64,6 +64,10 @@ pub async fn show(
     filter: &BTreeMap<String, Vec<String>>,
     list: &TaskListFlags,
 ) -> Result<usize, Failure> {
+    let mut filter = filter.clone();
+    for node in filter.get_mut("node").into_iter().flatten().filter(|node| *node == "self") {
+        *node = cx.client.get("/info").answer::<SystemInfoResponse>().await?.swarm.node_id;
+    }
     let mut tasks: Vec<Task> = cx.client.get("/tasks").query("filters", json!(filter).to_string()).answer().await?;
     let services: Vec<dto::Service> = cx.client.get("/services").answer().await?;
     let nodes = if list.no_resolve { BTreeMap::new() } else { node_names(cx).await };
@@ -82,9 +86,10 @@ pub async fn show(
     tasks.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| b.created_at.cmp(&a.created_at)));
     let mut rows = Vec::new();
     let mut before = String::new();
+    let is_table = list.format.format.as_deref().is_none_or(|format| format.is_empty() || format.starts_with("table"));
     for task in &tasks {
         let name = name(task);
-        let shown = if name == before && !list.quiet { format!(" \\_ {name}") } else { name.clone() };
+        let shown = if name == before && is_table && !list.quiet { format!(" \\_ {name}") } else { name.clone() };
         before = name;
         let node = nodes.get(&task.node_id).unwrap_or(&task.node_id).clone();
         rows.push(row(task, shown, node, list.no_trunc));

@@ -42,7 +42,7 @@ pub async fn follow(
     let mut pulls = ImagePullProgress::default();
     let mut suspect = None;
     let mut kept = ExistingContainers { all: title == "start", names: BTreeSet::new() };
-    let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args.verbose).await;
+    let ended = watch(&mut lines, &mut board, (&mut pulls, &mut kept), &mut suspect, args).await;
     board.finish();
     if let (Err(_), Some(suspect)) = (&ended, suspect) {
         for line in output::last_log_lines(&context.client, &suspect.container_id, FAILURE_TAIL_LINES).await {
@@ -81,7 +81,7 @@ async fn watch(
     board: &mut ProgressBoard,
     (pulls, kept): (&mut ImagePullProgress, &mut ExistingContainers),
     suspect: &mut Option<FailedContainer>,
-    verbose: bool,
+    args: &ProjectArgs,
 ) -> Result<ProjectChangeResult, Failure> {
     let mut ended = ProjectChangeResult::default();
     let mut ticks = interval(REDRAW_INTERVAL);
@@ -100,23 +100,24 @@ async fn watch(
             Some(ProjectEvent::Error { message, exit_code }) => {
                 return Err(Failure::new(message).code(u8::try_from(exit_code).unwrap_or(1)));
             }
-            Some(ProjectEvent::Warning { message }) => board.say(&format!("WARNING: {message}")),
+            Some(ProjectEvent::Warning { message }) => board.warn(&message),
+            Some(ProjectEvent::Pull { phase, .. }) if args.hide_pulls && !phase.starts_with("Error") => {}
             Some(ProjectEvent::Plan { steps }) => {
-                for step in steps.iter().filter(|_| verbose) {
+                for step in steps.iter().filter(|_| args.verbose) {
                     board.say(&format!("{} {} {}  ({})", step.action, step.resource, step.name, step.cause));
                 }
                 kept.note(&steps);
             }
             Some(mut event) => {
                 if let ProjectEvent::Task { name, label, state, container_id, exit_code, .. } = &mut event {
-                    if label == "Creating" && (kept.all || kept.names.contains(name)) {
+                    if matches!(label.as_str(), "Creating" | "Created") && (kept.all || kept.names.contains(name)) {
                         "Starting".clone_into(label);
                     }
                     if let Some(id) = container_id {
                         if label == "Error" || exit_code.is_some_and(|code| code != 0) {
                             *suspect = Some(FailedContainer { name: name.clone(), container_id: id.clone() });
                         }
-                        if *state >= TaskState::Running {
+                        if *state >= TaskState::Running && label != "Running" {
                             ended.started.insert(id.clone());
                         }
                     }

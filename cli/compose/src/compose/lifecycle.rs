@@ -1,29 +1,36 @@
 //! `down`, `stop`, `start`, `rm` through the control plane; `restart`, `kill`, `pause`, `unpause` on the containers.
 
+pub mod condition;
+mod one_off;
+mod restart;
+
 use std::{
+    collections::BTreeSet,
     io::{self, IsTerminal},
     time::Duration,
 };
 
 use hoist_cli_base::{
     CommandResult, Context, Exit,
-    client::path_segment,
+    client::{DaemonRequest, path_segment},
     failure::Failure,
     progress::{ProgressBoard, ProgressStatus},
 };
 use hoist_cli_engine::unresponsive::StopTimer;
 use hoist_compose::model::Project;
 use hoist_proto::label::PRE_START_OF;
-use hoist_proto::spec::{DownOptions, ImageRemoval, RmOptions, StartOptions, StopOptions};
+use hoist_proto::spec::{DownOptions, ImageRemoval, ProjectDetail, RmOptions, StartOptions, StopOptions};
 use serde::Serialize;
 
 use super::{
-    args::{DownArgs, KillArgs, ProjectArgs, RestartArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
+    args::{DownArgs, KillArgs, ProjectArgs, RmArgs, RmiChoice, ServicesArgs, StartArgs, StopArgs},
     containers::{self, Container, ContainerSelection},
     follow,
     project::{self, OrphanPolicy, ResolvedProject},
     providers::{self, ProviderCommand},
 };
+
+pub use restart::restart;
 
 /// `hoist down`.
 #[hoist_toolbox::boxed(local)]
@@ -42,15 +49,82 @@ pub async fn down(context: &Context, args: &ProjectArgs, down: &DownArgs) -> Com
             RmiChoice::All => ImageRemoval::All,
             RmiChoice::Local => ImageRemoval::Local,
         }),
+        images_in_file: images_in_file(&known, down),
         timeout: down.timeout.map(Duration::from_secs),
     };
     if args.dry_run {
         return print_dry_run(context, &known, &down.services, "stop and remove").await;
     }
     if !only_providers(&known, &down.services) {
-        change(context, args, &known.name, "down", &options).await?;
+        remove(context, args, &known, &options).await?;
     }
     end_providers(context, args, &known, &down.services, ProviderCommand::Down).await
+}
+
+/// Removes services through the control plane; without names of services, also what `compose run` has left.
+async fn remove(
+    context: &Context,
+    args: &ProjectArgs,
+    known: &ResolvedProject,
+    options: &DownOptions,
+) -> Result<(), Failure> {
+    let Some(project) = known.project.as_ref().filter(|_| options.services.is_empty()) else {
+        return change(context, args, &known.name, "down", options).await.map(drop);
+    };
+    let records = records(context, &known.name).await?;
+    let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "down");
+    let had_containers =
+        options.remove_orphans && one_off::remove_containers(context, &mut board, &known.name, options.volumes).await?;
+    let had_resources =
+        one_off::remove_resources(context, &mut board, project, records.as_ref(), options.volumes).await?;
+    board.finish();
+    // The control plane would only warn that there is nothing to remove.
+    if (had_containers || had_resources) && records.is_none() && options.images.is_none() {
+        return Ok(());
+    }
+    change(context, args, &known.name, "down", options).await.map(drop)
+}
+
+/// Returns the control plane's records of a project; `None` if it has none.
+async fn records(context: &Context, project: &str) -> Result<Option<ProjectDetail>, Failure> {
+    match context.client.get(format!("/hoist/v1/projects/{}", path_segment(project))).read().await {
+        Ok(records) => Ok(Some(records)),
+        Err(error) if error.status() == Some(404) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Leaves out the services of the file that have not been created. Returns `None` if nothing remains to be done.
+async fn created_services(
+    context: &Context,
+    known: &ResolvedProject,
+    names: &[String],
+) -> Result<Option<Vec<String>>, Failure> {
+    if known.project.is_none() {
+        return Ok(Some(names.to_vec()));
+    }
+    let services = records(context, &known.name).await?.map(|records| records.services).unwrap_or_default();
+    let mut created: BTreeSet<String> =
+        services.into_iter().filter_map(|service| Some(service.spec.compose?.service)).collect();
+    // Another client may have created containers. The control plane then reports that it does not manage them.
+    let found = containers::list(context, &known.name, names, ContainerSelection::All).await?;
+    created.extend(found.iter().map(|container| container.service().to_owned()));
+    created.retain(|name| names.is_empty() || names.contains(name));
+    Ok((!created.is_empty()).then(|| names.iter().filter(|name| created.contains(*name)).cloned().collect()))
+}
+
+/// Returns the images that `--rmi` selects among those in the file.
+fn images_in_file(known: &ResolvedProject, down: &DownArgs) -> Vec<String> {
+    let (Some(project), Some(which)) = (&known.project, down.rmi) else { return Vec::new() };
+    let services = project.services.values();
+    let chosen = services.filter(|service| down.services.is_empty() || down.services.contains(&service.name));
+    chosen
+        .filter(|service| match service.image {
+            Some(_) => matches!(which, RmiChoice::All),
+            None => service.build.is_some(),
+        })
+        .map(|service| project.image_of(service))
+        .collect()
 }
 
 /// Returns whether all the named services are managed by providers.
@@ -83,12 +157,9 @@ pub async fn stop(context: &Context, args: &ProjectArgs, stop: &StopArgs) -> Com
     if args.dry_run {
         return print_dry_run(context, &known, &stop.services, "stop").await;
     }
-    let options = StopOptions {
-        services: stop.services.clone(),
-        inactive: known.inactive(),
-        timeout: stop.timeout.map(Duration::from_secs),
-    };
-    if !only_providers(&known, &stop.services) {
+    if let Some(services) = created_services(context, &known, &stop.services).await? {
+        let options =
+            StopOptions { services, inactive: known.inactive(), timeout: stop.timeout.map(Duration::from_secs) };
         change(context, args, &known.name, "stop", &options).await?;
     }
     end_providers(context, args, &known, &stop.services, ProviderCommand::Stop).await
@@ -116,8 +187,7 @@ pub async fn start(context: &Context, args: &ProjectArgs, start: &StartArgs) -> 
 pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandResult {
     let known = project::resolve_project(context, args)?;
     known.check_services(context, &rm.services).await?;
-    let which = if rm.services.is_empty() { ContainerSelection::WithOneOff } else { ContainerSelection::All };
-    let mut found = known.containers(context, &rm.services, which).await?;
+    let mut found = known.containers(context, &rm.services, ContainerSelection::All).await?;
     found.retain(|container| rm.stop || !container.is_running());
     if found.is_empty() {
         context.printer.say("No stopped containers");
@@ -130,51 +200,9 @@ pub async fn rm(context: &Context, args: &ProjectArgs, rm: &RmArgs) -> CommandRe
     if !rm.force && !confirm(context, &format!("Going to remove {}", names.join(", ")))? {
         return Ok(Exit::FAILED);
     }
-    let options = RmOptions {
-        services: rm.services.clone(),
-        inactive: known.inactive(),
-        stop: rm.stop,
-        volumes: rm.volumes,
-        timeout: None,
-    };
+    let Some(services) = created_services(context, &known, &rm.services).await? else { return Ok(Exit::OK) };
+    let options = RmOptions { services, inactive: known.inactive(), stop: rm.stop, volumes: rm.volumes, timeout: None };
     change(context, args, &known.name, "rm", &options).await
-}
-
-/// `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
-#[hoist_toolbox::boxed(local)]
-pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> CommandResult {
-    let known = project::resolve_project(context, args)?;
-    known.check_services(context, &restart.services).await?;
-    let mut services = restart.services.clone();
-    if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
-        add_dependents(project, &mut services);
-    }
-    let found = known.containers(context, &services, ContainerSelection::All).await?;
-    if args.dry_run {
-        return print_dry_run(context, &known, &services, "restart").await;
-    }
-    let timeout = restart.timeout.map(|seconds| seconds.to_string());
-    for_each_container(context, args, "restart", &found, ("Restarting", "Started"), |container| {
-        context
-            .client
-            .post(format!("/containers/{}/restart", path_segment(&container.id)))
-            .query_opt("t", timeout.as_deref())
-    })
-    .await
-}
-
-/// Adds the services that depend on these with `restart: true`.
-fn add_dependents(project: &Project, services: &mut Vec<String>) {
-    let mut next = 0;
-    while next < services.len() {
-        for (name, service) in &project.services {
-            let restarts = service.depends_on.get(&services[next]).is_some_and(|how| how.restart);
-            if restarts && !services.contains(name) {
-                services.push(name.clone());
-            }
-        }
-        next += 1;
-    }
 }
 
 /// `hoist compose kill`.
@@ -284,10 +312,21 @@ async fn for_each_container<'a>(
     args: &ProjectArgs,
     title: &'static str,
     found: &[Container],
-    (working, done): (&str, &str),
-    request: impl Fn(&Container) -> hoist_cli_base::client::DaemonRequest<'a>,
+    words: (&str, &str),
+    request: impl Fn(&Container) -> DaemonRequest<'a>,
 ) -> CommandResult {
     let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), title);
+    let sent = send_to_each(&mut board, found, words, request).await;
+    board.finish();
+    sent.map(|()| Exit::OK)
+}
+
+async fn send_to_each<'a>(
+    board: &mut ProgressBoard,
+    found: &[Container],
+    (working, done): (&str, &str),
+    request: impl Fn(&Container) -> DaemonRequest<'a>,
+) -> Result<(), Failure> {
     let mut pending = futures_util::stream::FuturesUnordered::new();
     for container in found {
         let thing = format!("Container {}", container.name());
@@ -310,8 +349,7 @@ async fn for_each_container<'a>(
             _ = ticks.tick() => board.tick(),
         }
     }
-    board.finish();
-    failure.map_or(Ok(Exit::OK), Err)
+    failure.map_or(Ok(()), Err)
 }
 
 pub async fn change(

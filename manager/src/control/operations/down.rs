@@ -7,6 +7,7 @@ use hoist_proto::{
     id::{NodeId, ServiceId},
     spec::{
         ClusterNetwork, ClusterVolume, DownOptions, ImageRemoval, NodeState, ProjectEvent, Service, ServiceLifecycle,
+        TaskSpec,
     },
 };
 use hoist_store::{RecordIndex, Tx};
@@ -29,6 +30,8 @@ struct PendingRemovals {
     /// `Network NAME`, `Volume NAME`: the removals that agents will report.
     resources: Vec<String>,
     images: Vec<String>,
+    /// The networks and volumes that stay, each with the service of another project that uses it.
+    shared: Vec<(String, String)>,
     /// What cannot be done, because a node is down.
     unfinished: Vec<String>,
 }
@@ -58,6 +61,9 @@ impl ControlApi {
             })
             .await;
         let going = match outcome {
+            Err(ControlError::NoSuchProject(_)) if !options.images_in_file.is_empty() => {
+                PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() }
+            }
             Err(ControlError::NoSuchProject(_)) => {
                 let message = format!("no resource found to remove for project {name:?}");
                 let _ = events.send(ProjectEvent::Warning { message }).await;
@@ -66,6 +72,10 @@ impl ControlApi {
             other => other?,
         };
         watcher.watch_until(|tables, _| all_gone(tables, &going.services)).await?;
+        for (resource, user) in going.shared.iter().cloned() {
+            let error = Some(format!("service {user} uses it"));
+            let _ = events.send(ProjectEvent::Resource { resource, state: "Kept".into(), error }).await;
+        }
         let acknowledged = watcher.watch_until(|tables, removed| {
             let up = tables.nodes().iter().any(|node| node.status.state == NodeState::Ready);
             let missing = going.resources.iter().find(|resource| up && !removed.contains(*resource));
@@ -97,12 +107,27 @@ impl ControlApi {
     }
 }
 
+/// Returns the name of a service that is not being removed and `uses` something.
+fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
+    let mut staying = tx.services().iter().filter(|service| service.spec.lifecycle != ServiceLifecycle::Removed);
+    staying.find(|service| uses(&service.spec.task)).map(|service| service.spec.name.clone())
+}
+
 /// Marks what is to be removed, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
-    let mut going = PendingRemovals::default();
+    let mut going = PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() };
     let networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
     let volumes: Vec<_> = tx.volumes().by(RecordIndex::Project, project).cloned().collect();
-    let services = match chosen(tx, project, &options.services, &[]) {
+    // A service in the file need not have been created.
+    let is_absent = |name: &String| {
+        options.known.as_ref().is_some_and(|known| known.contains(name))
+            && tx.services().named(&hoist_convert::service_name(project, name)).is_none()
+    };
+    let names: Vec<String> = options.services.iter().filter(|name| !is_absent(name)).cloned().collect();
+    if names.is_empty() && !options.services.is_empty() {
+        return Ok(going);
+    }
+    let services = match chosen(tx, project, &names, &[]) {
         // Volumes left by an earlier `down` are still a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
             Vec::new()
@@ -148,7 +173,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
     }
     for network in networks.iter().filter(|network| !staying.iter().any(|s| s.spec.task.networks.contains(&network.id)))
     {
-        going.resources.push(format!("Network {}", network.spec.name));
+        let resource = format!("Network {}", network.spec.name);
+        if let Some(user) = other_user(tx, |task| task.networks.contains(&network.id)) {
+            going.shared.push((resource, user));
+            continue;
+        }
+        going.resources.push(resource);
         tx.modify::<ClusterNetwork>(&network.id, |network| network.removing = true)?;
     }
     let staying_volume = |id| staying.iter().any(|service| service.spec.task.volumes.contains(id));
@@ -167,7 +197,12 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
             ));
             continue;
         }
-        going.resources.push(format!("Volume {}", volume.spec.name));
+        let resource = format!("Volume {}", volume.spec.name);
+        if let Some(user) = other_user(tx, |task| task.volumes.contains(&volume.id)) {
+            going.shared.push((resource, user));
+            continue;
+        }
+        going.resources.push(resource);
         tx.modify::<ClusterVolume>(&volume.id, |volume| volume.removing = true)?;
     }
     Ok(going)

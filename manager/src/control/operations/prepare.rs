@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use hoist_compose::model::{DependencySelection, Project};
-use hoist_convert::{ConversionInputs, DesiredProject, convert, needed_files, pre_start, read_secret_file};
+use hoist_convert::{
+    ConversionInputs, DesiredProject, convert, local_file_sources, needed_files, pre_start, read_secret_file,
+};
 use hoist_proto::spec::{
     ClientFile, PlanAction, PlanStep, ProjectEvent, PullPolicy, RegistryAuth, ResourceKind, UpOptions, UpRequest,
 };
@@ -65,6 +67,7 @@ impl ControlApi {
             asked: Some(request.passed_by.clone().unwrap_or_else(|| self.inner.node.clone())),
             own_paths: request.own_paths,
             inputs: request.inputs,
+            file_sources: local_file_sources(&project, &inputs).await,
             ..PlanningFacts::default()
         };
         for service in project.services.values() {

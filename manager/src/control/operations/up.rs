@@ -58,7 +58,7 @@ impl ControlApi {
         for message in planned.plan.warnings.clone() {
             let _ = events.send(ProjectEvent::Warning { message }).await;
         }
-        let _ = events.send(ProjectEvent::Plan { steps: planned.plan.steps }).await;
+        watcher.report_plan(planned.plan.steps).await;
         let services = planned.services;
         let (healthy, limit) = (prepared.options.wait, prepared.options.wait_timeout);
         self.watch_up(&mut watcher, &services, healthy, limit).await?;
@@ -75,6 +75,7 @@ impl ControlApi {
         healthy: bool,
         limit: Option<std::time::Duration>,
     ) -> Result<(), OperationFailure> {
+        watcher.await_health(services, healthy);
         let mut missing = String::new();
         let mut note = |what: &str| what.clone_into(&mut missing);
         let since = watcher.began;

@@ -60,9 +60,10 @@ pub(super) fn networks(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Stri
                     .project
                     .as_ref()
                     .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
-                return Err(ControlError::Conflict(format!(
-                    "network {name:?} exists already {whose}; declare it as external to use it"
-                )));
+                planner.warn(format!(
+                    "network {name:?} {whose} already exists and is used as it is; declare it as external"
+                ));
+                there.id.clone()
             }
             Some(there) if outdated.is_some() => {
                 let network = new(false);

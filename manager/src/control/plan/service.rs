@@ -7,8 +7,8 @@ use hoist_proto::{
     id::{NetworkId, ServiceId, VolumeId},
     label::CONFIG_HASH,
     spec::{
-        ContainerSpec, FileContent, Mount, MountKind, PlanAction, PullPolicy, RecordMeta, ResourceKind, Service,
-        ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
+        ContainerSpec, FileContent, FileSources, Mount, MountKind, PlanAction, PullPolicy, RecordMeta, ResourceKind,
+        Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskImage, TaskState, UpdateState, UpdateStatus,
     },
 };
 
@@ -91,11 +91,12 @@ fn bind(
     files: &BTreeMap<String, String>,
     hashes: &BTreeMap<String, String>,
 ) {
-    let mut bound = Vec::new();
+    let (mut bound, mut paths) = (Vec::new(), BTreeMap::new());
     for file in &mut spec.task.container.files {
         if let FileContent::Stored(reference) = &mut file.content
             && let Some(id) = files.get(reference)
         {
+            paths.extend(planner.known.file_sources.get(reference.as_str()).map(|path| (id.clone(), path.clone())));
             reference.clone_from(id);
             bound.push(id.clone());
         }
@@ -118,11 +119,15 @@ fn bind(
     };
     let has_own = many && spec.task.container.mounts.iter().any(is_own);
     spec.task.files_on = known.asked.clone().filter(|_| has_own);
+    // In a cluster, all tasks of a release must have the same content, on whichever node they run.
+    let source_node = known.node.clone().filter(|_| !many && !paths.is_empty());
+    spec.task.file_sources = source_node.map(|node| Box::new(FileSources { node, paths }));
     let options = planner.options;
     spec.task.renew_anon_volumes = options.renew_anon_volumes;
     spec.task.replace_unhealthy = options.stack;
     if let Some(origin) = &mut spec.compose {
         origin.inputs.clone_from(&known.inputs);
+        origin.swarm_names = options.stack && origin.container_name.is_none() && !is_named_by_others(planner, wanted);
         if let ServiceMode::Replicated { replicas } = wanted.spec.mode {
             origin.replicas_in_file = Some(replicas);
         }
@@ -136,6 +141,16 @@ fn bind(
         // The image was already pulled before planning; nodes that lack it fetch it once.
         spec.task.container.pull = PullPolicy::Missing;
     }
+}
+
+/// Returns whether another service refers to this one's first container, whose name must then be known in advance.
+fn is_named_by_others(planner: &ProjectPlanner<'_>, wanted: &DesiredService) -> bool {
+    let link = format!("{}-{}-1:", planner.desired.project, wanted.key);
+    planner.desired.services.iter().any(|other| {
+        let container = &other.spec.task.container;
+        let mut links = container.networks.iter().flat_map(|network| &network.links).chain(&container.links);
+        other.bound_to.contains(&wanted.key) || links.any(|text| text.starts_with(&link))
+    })
 }
 
 fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: ServiceSpec) -> Service {

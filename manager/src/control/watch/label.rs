@@ -38,3 +38,38 @@ pub(crate) fn label(task: &Task) -> &'static str {
         },
     }
 }
+
+const START_STEPS: [&str; 4] = ["Creating", "Created", "Starting", "Started"];
+const STOP_STEPS: [&str; 4] = ["Stopping", "Stopped", "Removing", "Removed"];
+
+/// Returns the steps that a container has taken since it was last seen, as `before`. Checks do not see every state, but
+/// tools conclude from these words what a command has changed.
+pub(super) fn steps_since(before: Option<&Task>, now: &Task) -> &'static [&'static str] {
+    let steps = if now.desired > TaskState::Running {
+        STOP_STEPS.get(stop_steps(before.unwrap_or(now))..stop_steps(now))
+    } else {
+        START_STEPS.get(before.map_or(0, start_steps)..start_steps(now))
+    };
+    steps.unwrap_or_default()
+}
+
+/// Returns how many of [`START_STEPS`] the task has taken.
+fn start_steps(task: &Task) -> usize {
+    match task.status.state {
+        TaskState::Running | TaskState::Complete => 4,
+        TaskState::Failed if task.status.running_since.is_some() => 4,
+        TaskState::Ready if task.desired < TaskState::Running => 2,
+        TaskState::Ready | TaskState::Starting => 3,
+        _ => 1,
+    }
+}
+
+/// Returns how many of [`STOP_STEPS`] the task has taken.
+fn stop_steps(task: &Task) -> usize {
+    match task.status.state {
+        TaskState::Remove => 4,
+        state if state.is_final() && task.desired == TaskState::Remove => 3,
+        state if state.is_final() => 2,
+        _ => usize::from(task.desired > TaskState::Running),
+    }
+}

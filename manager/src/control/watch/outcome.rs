@@ -70,16 +70,15 @@ fn service_up(
             service.spec.task.container.image, service.spec.name
         ));
     }
+    let is_current = |task: &Task| task.spec_hash == service.spec_hash || tasks::is_held_by_pause(tables, task);
     let live: Vec<&Task> = tables
         .tasks_of(&service.id)
-        .filter(|task| {
-            task.desired <= TaskState::Running && task.spec_hash == service.spec_hash && !is_unreachable(tables, task)
-        })
+        .filter(|task| task.desired <= TaskState::Running && is_current(task) && !is_unreachable(tables, task))
         .map(|task| &**task)
         .collect();
     // Unless all tasks have the current definition, some are still being replaced.
     let leaving = tables.tasks_of(&service.id).filter(|task| !is_unreachable(tables, task)).any(|task| {
-        task.desired <= TaskState::Running && task.spec_hash != service.spec_hash
+        task.desired <= TaskState::Running && !is_current(task)
             || task.desired == TaskState::Remove && task.status.state != TaskState::Remove
     });
     let mut pending = leaving.then(|| format!("{name} is being recreated"));
@@ -140,7 +139,7 @@ fn is_rolled_back(service: &Service, task: &Task) -> bool {
 }
 
 /// Returns the names of the services whose health another one of these services waits for.
-fn waited_for<'a>(tables: &'a Tables, services: &[ServiceId]) -> HashSet<&'a str> {
+pub(super) fn waited_for<'a>(tables: &'a Tables, services: &[ServiceId]) -> HashSet<&'a str> {
     let services = services.iter().filter_map(|id| tables.services().get(id));
     let dependencies = services.flat_map(|service| &service.spec.depends_on);
     dependencies

@@ -1,0 +1,105 @@
+//! `hoist compose restart`. The containers remain, so only the engine is involved and not the control plane.
+
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure, progress::ProgressBoard};
+use hoist_compose::model::{DependencyCondition, Project};
+use hoist_proto::label::DEPENDS_ON;
+
+use super::{condition::wait_for, print_dry_run, send_to_each};
+use crate::compose::{
+    args::{ProjectArgs, RestartArgs},
+    containers::{Container, ContainerSelection},
+    project,
+};
+
+/// Restarts containers, each after those that it depends on: it may have to join their namespaces.
+#[hoist_toolbox::boxed(local)]
+pub async fn restart(context: &Context, args: &ProjectArgs, restart: &RestartArgs) -> CommandResult {
+    let known = project::resolve_project(context, args)?;
+    known.check_services(context, &restart.services).await?;
+    let mut services = restart.services.clone();
+    if let Some(project) = known.project.as_ref().filter(|_| !services.is_empty() && !restart.no_deps) {
+        add_dependents(project, &mut services);
+    }
+    let found = known.containers(context, &services, ContainerSelection::All).await?;
+    if args.dry_run {
+        return print_dry_run(context, &known, &services, "restart").await;
+    }
+    let mut board = ProgressBoard::new(context.printer, args.progress.unwrap_or_default(), "restart");
+    let restarted = restart_in_order(context, &mut board, found, restart).await;
+    board.finish();
+    restarted.map(|()| Exit::OK)
+}
+
+async fn restart_in_order(
+    context: &Context,
+    board: &mut ProgressBoard,
+    mut left: Vec<Container>,
+    flags: &RestartArgs,
+) -> Result<(), Failure> {
+    let timeout = flags.timeout.map(|seconds| seconds.to_string());
+    let mut restarted: Vec<Container> = Vec::new();
+    while !left.is_empty() {
+        let next = take_independent(&mut left);
+        for dependency in next.iter().flat_map(dependencies).filter(|dependency| dependency.restart) {
+            let condition = match dependency.condition {
+                "service_healthy" => DependencyCondition::ServiceHealthy,
+                "service_completed_successfully" => DependencyCondition::ServiceCompletedSuccessfully,
+                _ => DependencyCondition::ServiceStarted,
+            };
+            for container in restarted.iter().filter(|container| container.service() == dependency.service) {
+                wait_for(context, container, condition).await?;
+            }
+        }
+        send_to_each(board, &next, ("Restarting", "Started"), |container| {
+            let path = format!("/containers/{}/restart", path_segment(&container.id));
+            context.client.post(path).query_opt("t", timeout.as_deref())
+        })
+        .await?;
+        restarted.extend(next);
+    }
+    Ok(())
+}
+
+/// An entry of a container's `depends_on` label, which is also there when the project has no files.
+struct LabelledDependency<'a> {
+    service: &'a str,
+    condition: &'a str,
+    restart: bool,
+}
+
+fn dependencies(container: &Container) -> impl Iterator<Item = LabelledDependency<'_>> {
+    let entries = container.labels.get(DEPENDS_ON).into_iter().flat_map(|label| label.split(','));
+    entries.filter_map(|entry| {
+        let mut parts = entry.split(':');
+        let (service, condition) = (parts.next()?, parts.next()?);
+        Some(LabelledDependency { service, condition, restart: parts.next() == Some("true") })
+    })
+}
+
+/// Takes the containers that depend on none of the others. Containers that were created from different versions of a
+/// file can form a cycle; then it takes all of them.
+fn take_independent(left: &mut Vec<Container>) -> Vec<Container> {
+    let all = std::mem::take(left);
+    let is_left = |dependency: LabelledDependency<'_>| all.iter().any(|other| other.service() == dependency.service);
+    let (waiting, independent): (Vec<_>, Vec<_>) =
+        all.iter().cloned().partition(|container| dependencies(container).any(is_left));
+    if independent.is_empty() {
+        return waiting;
+    }
+    *left = waiting;
+    independent
+}
+
+/// Adds the services that depend on these with `restart: true`.
+fn add_dependents(project: &Project, services: &mut Vec<String>) {
+    let mut next = 0;
+    while next < services.len() {
+        for (name, service) in &project.services {
+            let restarts = service.depends_on.get(&services[next]).is_some_and(|how| how.restart);
+            if restarts && !services.contains(name) {
+                services.push(name.clone());
+            }
+        }
+        next += 1;
+    }
+}

@@ -1,0 +1,75 @@
+//! Behaviour of Swarm that stacks and scripts rely on.
+
+use super::{cluster, until};
+use crate::support::{TestHost, wait_until};
+
+const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
+
+fn deploy(host: &TestHost, file: &str) {
+    host.write("compose.yaml", &file.replace("IDLE", IDLE));
+    host.hoist(&["stack", "deploy", "-c", "compose.yaml", "--resolve-image", "never", "--detach=false", "s"]).ok();
+}
+
+/// Returns the ids of the running containers that match a filter.
+fn running(host: &TestHost, filter: &str) -> String {
+    host.hoist(&["ps", "-q", "--filter", filter]).ok().trim().to_owned()
+}
+
+#[test]
+fn stack_containers_have_the_names_and_labels_of_swarm() {
+    let host = cluster();
+    deploy(&host, "services: {web: {IDLE, pid: 'service:base'}, base: {IDLE}}");
+    let task = host.hoist(&["service", "ps", "-q", "--no-trunc", "s_web"]).ok();
+    let web = running(&host, &format!("name=s_web.1.{}", task.trim()));
+    assert_ne!(web, "");
+    assert_eq!(running(&host, "label=com.docker.swarm.service.name=s_web"), web);
+    assert_eq!(running(&host, "label=com.docker.stack.namespace=s").lines().count(), 2);
+    assert_ne!(running(&host, "name=s-base-1"), "", "web refers to it by this name");
+    deploy(&host, "services: {web: {IDLE, hostname: other}, base: {IDLE}}");
+    assert!(wait_until(|| host.hoist(&["ps", "-aq", "--filter", "name=s_web"]).ok().lines().count() == 1));
+    assert_ne!(running(&host, "name=s_web.1"), web);
+    host.hoist(&["stack", "rm", "--detach=false", "s"]).ok();
+    assert!(wait_until(|| host.hoist(&["ps", "-aq"]).ok().is_empty()));
+}
+
+#[test]
+fn external_network_host_is_the_network_of_the_machine() {
+    let host = cluster();
+    deploy(&host, "services: {web: {IDLE, networks: [out]}}\nnetworks: {out: {external: true, name: host}}");
+    let inside = host.hoist(&["exec", &running(&host, "name=s_web"), "readlink", "/proc/self/ns/net"]).ok();
+    assert_eq!(inside, host.other("readlink", &["/proc/self/ns/net"]).ok());
+}
+
+#[test]
+fn global_task_on_a_paused_node_is_updated_when_the_node_is_active_again() {
+    let host = cluster();
+    let file = |value: &str| format!("services: {{web: {{IDLE, environment: [A={value}], deploy: {{mode: global}}}}}}");
+    let node = host.hoist(&["node", "ls", "-q"]).ok();
+    let value = || host.hoist(&["exec", &running(&host, "name=s_web"), "sh", "-c", "echo $A"]).stdout;
+    deploy(&host, &file("old"));
+    host.hoist(&["node", "update", "--availability", "pause", node.trim()]).ok();
+    deploy(&host, &file("new"));
+    until(&host, &["service", "inspect", "-f", "{{.UpdateStatus.State}}", "s_web"], "completed");
+    assert_eq!(value(), "old\n");
+    host.hoist(&["node", "update", "--availability", "active", node.trim()]).ok();
+    assert!(wait_until(|| value() == "new\n"));
+}
+
+#[test]
+fn templates_read_service_labels_and_secrets_by_target() {
+    let host = cluster();
+    host.write("pw", "sesame");
+    host.write("conf", r#"{{env "TEAM"}} {{secret "pass"}}"#);
+    host.hoist(&["secret", "create", "pw", "pw"]).ok();
+    host.hoist(&["config", "create", "--template-driver", "golang", "conf", "conf"]).ok();
+    let words = "service create -q --no-resolve-image --name web --label team=red --stop-grace-period 0s --restart-condition on-failure --restart-delay 0s --secret src=pw,target=pass --config conf";
+    let mut words: Vec<&str> = words.split(' ').collect();
+    words.extend(["-e", r#"TEAM={{index .Service.Labels "team"}}"#, "busybox", "sleep", "1000"]);
+    host.hoist(&words).ok();
+    let container = running(&host, "name=web.1");
+    assert_eq!(host.hoist(&["exec", &container, "cat", "/conf"]).ok(), "red sesame");
+
+    host.hoist(&["kill", &container]).ok();
+    let names = || host.hoist(&["service", "ps", "-f", "node=self", "--format", "{{.Name}}", "web"]).ok();
+    assert!(wait_until(|| names() == "web.1\nweb.1\n"), "{}", names());
+}
