@@ -1,6 +1,8 @@
 //! Sources of builds other than a directory (repositories, web servers, archives), and registries as outputs, with and
 //! without a login. Also builds through Docker's API and docker-compose.
 
+mod as_buildkit;
+
 use std::process::Stdio;
 
 use crate::support::{self, CommandOutput, TestHost};

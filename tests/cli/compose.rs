@@ -1,5 +1,7 @@
 //! `hoist compose` as users type it, and projects that are started repeatedly.
 
+mod as_docker;
+
 use std::{
     fs::File,
     process::{Child, Stdio},

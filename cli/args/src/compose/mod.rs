@@ -362,9 +362,9 @@ pub struct PsArgs {
     /// Filter by a condition: `status=STATUS`.
     #[arg(long = "filter", value_name = "FILTER")]
     pub filters: Vec<String>,
-    /// Output format: `table`, `table TEMPLATE`, `json` or a Go template.
-    #[arg(long, default_value = "table")]
-    pub format: String,
+    /// Output format: `table`, `table TEMPLATE`, `json` or a Go template [default: table].
+    #[arg(long)]
+    pub format: Option<String>,
     /// Do not truncate ids and commands.
     #[arg(long)]
     pub no_trunc: bool,

@@ -12,6 +12,9 @@ use hoist_proto::unit;
 /// The name of the only builder.
 const DEFAULT_BUILDER: &str = "default";
 
+/// The name by which tools recognise a builder that is part of the daemon, and whose images are stored there.
+const BUILDER_DRIVER: &str = "docker";
+
 const BUILDER_LIST: ListLayout<'_> = ListLayout {
     headings: &[
         ("Name", "NAME/NODE"),
@@ -44,12 +47,22 @@ fn known(name: &str) -> Result<(), Failure> {
 
 /// Lists the daemon's builder.
 pub fn ls(cx: &Context, args: BuildxLsArgs) -> CommandResult {
+    let version = concat!("v", env!("CARGO_PKG_VERSION"));
+    let node = ListRow::new()
+        .set("Name", DEFAULT_BUILDER)
+        .set("Endpoint", DEFAULT_BUILDER)
+        .set("Status", "running")
+        .set("Version", version)
+        .set("Platforms", serde_json::json!([Platform::host().to_string()]));
     let row = ListRow::new()
         .set("Name", DEFAULT_BUILDER)
         .set("Current", true)
-        .set("DriverEndpoint", "hoist")
+        .set("Driver", BUILDER_DRIVER)
+        .set("DriverEndpoint", BUILDER_DRIVER)
+        .set("Dynamic", false)
+        .list("Nodes", vec![node])
         .set("Status", "running")
-        .set("Buildkit", concat!("v", env!("CARGO_PKG_VERSION")))
+        .set("Buildkit", version)
         .set("Platforms", Platform::host().to_string());
     BUILDER_LIST.print(cx.printer, args.format.format.as_deref(), false, true, vec![row])?;
     Ok(Exit::OK)
@@ -63,7 +76,8 @@ pub async fn inspect(cx: &Context, args: BuildxInspectArgs) -> CommandResult {
     let entries: Vec<CacheEntry> = cx.client.get("/hoist/v1/build/cache").read().await?;
     let size: u64 = entries.iter().map(|entry| entry.size).sum();
     cx.printer.text(format!(
-        "Name:      {DEFAULT_BUILDER}\nDriver:    hoist\nStatus:    running\nVersion:   {}\nPlatforms: {}\nCache:     {} in {} entries\n",
+        "Name:      {DEFAULT_BUILDER}\nDriver:    {BUILDER_DRIVER}\n\nNodes:\n\
+         Name:      {DEFAULT_BUILDER}\nEndpoint:  {DEFAULT_BUILDER}\nStatus:    running\nVersion:   {}\nPlatforms: {}\nCache:     {} in {} entries\n",
         env!("CARGO_PKG_VERSION"),
         Platform::host(),
         unit::format_bytes(size),

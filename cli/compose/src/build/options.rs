@@ -51,8 +51,12 @@ pub fn job(args: BuildArgs) -> Result<BuildJob, Failure> {
             None => drop(variable(entry)?.map(|value| build_args.insert(entry.clone(), value))),
         }
     }
-    let epoch = build_args.get("SOURCE_DATE_EPOCH").cloned().or(variable("SOURCE_DATE_EPOCH")?);
-    let source_date_epoch = epoch
+    if let Some(epoch) = variable("SOURCE_DATE_EPOCH")?.filter(|epoch| !epoch.is_empty()) {
+        build_args.entry("SOURCE_DATE_EPOCH".to_owned()).or_insert(epoch);
+    }
+    let source_date_epoch = build_args
+        .get("SOURCE_DATE_EPOCH")
+        .filter(|text| !text.is_empty())
         .map(|text| text.parse().map_err(|_| Failure::usage(format!("SOURCE_DATE_EPOCH={text}: expected seconds"))))
         .transpose()?;
     let wanted =

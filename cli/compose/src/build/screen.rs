@@ -170,7 +170,7 @@ impl BuildScreen {
             event: &'a BuildEvent,
         }
         if let Ok(line) = serde_json::to_string(&RawJsonLine { build: &lane.label, event }) {
-            self.printer.say(line);
+            self.printer.say_verbatim(line);
         }
     }
 

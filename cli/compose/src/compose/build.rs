@@ -218,6 +218,9 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &BuildOverri
             None => drop(lookup(entry).map(|value| args.insert(entry.clone(), value))),
         }
     }
+    if let Some(epoch) = lookup("SOURCE_DATE_EPOCH").filter(|epoch| !epoch.is_empty()) {
+        args.entry("SOURCE_DATE_EPOCH".to_owned()).or_insert(epoch);
+    }
     let mut contexts = Vec::new();
     for (name, place) in &build.additional_contexts {
         let place = match place
@@ -251,6 +254,7 @@ fn job(project: &Project, service: &Service, build: &Build, choice: &BuildOverri
         labels,
         platforms,
         no_cache: build.no_cache || choice.no_cache,
+        no_cache_filter: build.no_cache_filter.clone(),
         pull: build.pull || choice.pull,
         network: build.network.clone().unwrap_or_default(),
         extra_hosts: build.extra_hosts.pairs().map(|(name, address)| (name.to_owned(), address.to_owned())).collect(),

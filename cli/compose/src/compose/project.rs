@@ -67,9 +67,12 @@ pub fn load_with(context: &Context, options: &LoadOptions) -> Result<Project, Fa
 pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Failure> {
     let files = args.files.iter().map(|path| config_file(context, args, path)).collect::<Result<_, _>>()?;
     // Variables that are not text cannot be named in a file, so interpolation does not need them.
-    let env = env::vars_os()
+    let mut env = env::vars_os()
         .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)))
         .collect::<BTreeMap<_, _>>();
+    let directory = env::current_dir()?;
+    // Only shells set it; sudo and service managers do not.
+    env.entry("PWD".to_owned()).or_insert_with(|| directory.to_string_lossy().into_owned());
     Ok(LoadOptions {
         files,
         project_directory: args.project_directory.clone(),
@@ -77,7 +80,7 @@ pub fn options(context: &Context, args: &ProjectArgs) -> Result<LoadOptions, Fai
         profiles: args.profiles.clone(),
         env_files: args.env_files.clone(),
         env,
-        ..LoadOptions::new(env::current_dir()?)
+        ..LoadOptions::new(directory)
     })
 }
 

@@ -60,14 +60,31 @@ pub async fn ps(context: &Context, args: &ProjectArgs, ps: &PsArgs) -> CommandRe
         }
         return Ok(Exit::OK);
     }
-    let rows: Vec<Value> = found.iter().map(|container| row(container, ps.no_trunc)).collect();
+    let rows = found.iter().map(|container| rows::row(&row(container, ps.no_trunc)).labels(&container.labels));
     let mut columns = vec![("NAME", "Name"), ("IMAGE", "Image"), ("COMMAND", "Command"), ("SERVICE", "Service")];
     if found.iter().any(|container| container.node.is_some()) {
         columns.push(("NODE", "Node"));
     }
     columns.extend([("CREATED", "RunningFor"), ("STATUS", "Status"), ("PORTS", "Ports")]);
-    rows::print(context, &ps.format, &columns, &rows)
+    rows::print_rows(context, ps.format.as_deref(), &columns, &OTHER_PS_COLUMNS, rows.collect())
 }
+
+/// The columns that only a `table` template selects.
+const OTHER_PS_COLUMNS: [(&str, &str); 13] = [
+    ("CONTAINER ID", "ID"),
+    ("NAMES", "Names"),
+    ("PROJECT", "Project"),
+    ("NODE", "Node"),
+    ("CREATED AT", "CreatedAt"),
+    ("STATE", "State"),
+    ("HEALTH", "Health"),
+    ("EXIT CODE", "ExitCode"),
+    ("LABELS", "Labels"),
+    ("MOUNTS", "Mounts"),
+    ("LOCAL VOLUMES", "LocalVolumes"),
+    ("NETWORKS", "Networks"),
+    ("SIZE", "Size"),
+];
 
 fn status_name(status: ContainerStatus) -> &'static str {
     match status {
@@ -100,6 +117,11 @@ fn row(container: &Container, whole: bool) -> Value {
         .iter()
         .find(|word| container.status.contains(**word))
         .map_or("", |word| word.trim_matches(['(', ')']).trim_start_matches("health: "));
+    let mounts = container.mounts.iter().map(|mount| {
+        let name = if mount.name.is_empty() { &mount.source } else { &mount.name };
+        if whole { name.clone() } else { truncate(name, 15) }
+    });
+    let networks = container.network_settings.networks.keys().map(String::as_str);
     json!({
         "ID": id,
         "Name": container.name(),
@@ -117,7 +139,10 @@ fn row(container: &Container, whole: bool) -> Value {
         "ExitCode": container.exit_code.unwrap_or(0),
         "Publishers": publishers,
         "Ports": ports(&container.ports),
-        "Labels": container.labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","),
+        "Mounts": mounts.collect::<Vec<_>>().join(","),
+        "LocalVolumes": container.mounts.iter().filter(|mount| mount.driver == "local").count().to_string(),
+        "Networks": networks.collect::<Vec<_>>().join(","),
+        "Size": hoist_proto::unit::format_bytes_short(container.size_rw.unwrap_or(0).unsigned_abs()),
     })
 }
 
@@ -218,6 +243,7 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
         }
         return Ok(Exit::OK);
     }
+    let as_json = flags.format == "json";
     let rows: Vec<Value> = found
         .iter()
         .filter_map(|container| {
@@ -228,16 +254,21 @@ pub async fn images(context: &Context, args: &ProjectArgs, flags: &ImagesArgs) -
             };
             let id = image.id.trim_start_matches("sha256:");
             Some(json!({
-                "ID": id.get(..12).unwrap_or(id),
+                "ID": if as_json { image.id.as_str() } else { id.get(..12).unwrap_or(id) },
                 "ContainerName": container.name(),
                 "Repository": repository,
                 "Tag": tag,
                 "Platform": format!("{}/{}", image.os, image.architecture),
-                "Size": hoist_proto::unit::format_bytes_short(image.size),
+                "Size": if as_json { json!(image.size) } else { json!(hoist_proto::unit::format_bytes_short(image.size)) },
                 "Created": image.created,
             }))
         })
         .collect();
+    if as_json {
+        // Compose prints an array here, and a line for each row elsewhere.
+        context.printer.line(Value::Array(rows).to_string())?;
+        return Ok(Exit::OK);
+    }
     rows::print(
         context,
         &flags.format,

@@ -64,8 +64,9 @@ pub async fn push(context: &Context, args: &ProjectArgs, push: &PushArgs) -> Com
     let images: BTreeSet<String> = project
         .services
         .values()
-        .filter(|service| service.build.is_some())
-        .map(|service| project.image_of(service))
+        // The default name, PROJECT-SERVICE, names no registry.
+        .filter_map(|service| service.image.as_ref().zip(service.build.as_ref()))
+        .flat_map(|(image, build)| std::iter::once(image).chain(&build.tags).cloned())
         .collect();
     if args.dry_run {
         for image in images {

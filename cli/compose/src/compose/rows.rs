@@ -8,18 +8,28 @@ use serde_json::Value;
 
 /// Prints rows as a table with these columns (heading, field), or in the given format.
 pub fn print(context: &Context, format: &str, columns: &[(&str, &str)], rows: &[Value]) -> CommandResult {
-    let headings: Vec<(&str, &str)> = columns.iter().map(|(heading, field)| (*field, *heading)).collect();
+    print_rows(context, Some(format), columns, &[], rows.iter().map(row).collect())
+}
+
+/// Returns a row with the fields of a JSON object.
+pub fn row(object: &Value) -> ListRow {
+    let fields = object.as_object().into_iter().flatten();
+    fields.fold(ListRow::new(), |out, (name, value)| out.set(name, value.clone()))
+}
+
+/// Like [`print`], with `others` as further columns that a template can select.
+pub fn print_rows(
+    context: &Context,
+    format: Option<&str>,
+    columns: &[(&str, &str)],
+    others: &[(&str, &str)],
+    rows: Vec<ListRow>,
+) -> CommandResult {
+    let headings: Vec<(&str, &str)> = columns.iter().chain(others).map(|(heading, field)| (*field, *heading)).collect();
     let cells: Vec<String> = columns.iter().map(|(_, field)| format!("{{{{.{field}}}}}")).collect();
     let list =
         ListLayout { headings: &headings, columns: &cells.join("\t"), quiet: "", may_cut: &["Command", "Ports"] };
-    let rows = rows
-        .iter()
-        .map(|row| {
-            let fields = row.as_object().into_iter().flatten();
-            fields.fold(ListRow::new(), |out, (name, value)| out.set(name, value.clone()))
-        })
-        .collect();
-    list.print(context.printer, Some(format), false, false, rows)?;
+    list.print(context.printer, format, false, false, rows)?;
     Ok(Exit::OK)
 }
 

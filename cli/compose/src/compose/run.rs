@@ -31,7 +31,9 @@ use serde_json::json;
 use super::{
     api_socket,
     args::{ContainerCreationArgs, ProjectArgs, RunArgs},
-    bind_sources, build, lifecycle, project, providers, up,
+    bind_sources, build,
+    containers::{self, ContainerSelection},
+    lifecycle, project, providers, up,
 };
 
 #[hoist_toolbox::boxed(local)]
@@ -108,8 +110,11 @@ fn overlay(flags: &RunArgs, made: &OneOffContainer) -> Result<ContainerSpec, Fai
     if !flags.command.is_empty() {
         container.command = Some(flags.command.clone());
     }
-    if flags.entrypoint.is_some() {
-        container.entrypoint = over.entrypoint;
+    if let Some(entrypoint) = &flags.entrypoint {
+        // Unlike `hoist run`, Compose splits it into words, as it does with the key in the file.
+        let words = hoist_compose::words::split(entrypoint)
+            .map_err(|why| Failure::usage(format!("invalid --entrypoint {entrypoint:?}: {why}")))?;
+        container.entrypoint = if words.is_empty() { over.entrypoint } else { Some(words) };
         container.command = Some(flags.command.clone());
     }
     if !flags.service_ports {
@@ -179,13 +184,23 @@ async fn bring_up_dependencies(
     if flags.no_deps || services.is_empty() {
         return lifecycle::clear_orphans(context, args, project, flags.remove_orphans).await;
     }
-    let mut args = args.clone();
+    let mut args = ProjectArgs { hide_pulls: flags.quiet_pull, ..args.clone() };
     if flags.quiet {
         args.progress = Some(Mode::Quiet);
     }
-    // Also wait until they are healthy or completed, as the service itself would.
-    let options = UpOptions { services, remove_orphans: flags.remove_orphans, wait: true, ..UpOptions::default() };
-    up::apply(context, &args, "run", project, options).await.map(|_| ())
+    let options = UpOptions { services, remove_orphans: flags.remove_orphans, ..UpOptions::default() };
+    up::apply(context, &args, "run", project, options).await?;
+    for (name, dependency) in project.services.get(&flags.service).into_iter().flat_map(|service| &service.depends_on) {
+        for container in
+            containers::list(context, &project.name, std::slice::from_ref(name), ContainerSelection::All).await?
+        {
+            match lifecycle::condition::wait_for(context, &container, dependency.condition).await {
+                Err(failure) if !dependency.required => context.printer.warn(failure.message),
+                other => other?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Creates one of the project's networks if no service has done so yet.

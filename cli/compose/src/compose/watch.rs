@@ -3,6 +3,8 @@
 //! Files are scanned twice a second, in the same way as build contexts. Unlike inotify, this works on every file system
 //! and without raising limits, and it combines changes that happen at the same time.
 
+mod archive;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -311,13 +313,10 @@ async fn copy(
     if changed.is_empty() {
         return Ok(());
     }
-    let mut archive = tar::Builder::new(Vec::new());
-    archive.follow_symlinks(false);
-    for path in changed {
-        archive.append_path_with_name(rule.root.join(path), place(rule, path).trim_start_matches('/'))?;
-    }
-    let body = reader_body(std::io::Cursor::new(archive.into_inner()?));
-    let request = context.client.put(format!("/containers/{}/archive", to.id)).query("path", "/");
+    let files: Vec<_> = changed.iter().map(|path| (rule.root.join(path), place(rule, path))).collect();
+    let body = reader_body(std::io::Cursor::new(archive::pack(context, &to.id, &files).await?));
+    let request =
+        context.client.put(format!("/containers/{}/archive", to.id)).query("path", "/").flag("copyUIDGID", true);
     Ok(request.stream(body, "application/x-tar").done().await?)
 }
 

@@ -194,6 +194,7 @@ fn target(project: &Project, service: &Service, build: &Build) -> Result<BakeTar
         build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect();
     set("ulimits", json!(ulimits))?;
     set("shm-size", build.shm_size.map_or(Value::Null, |size| json!(size.0)))?;
+    set("no-cache-filter", json!(build.no_cache_filter))?;
     if build.no_cache {
         set("no-cache", Value::Bool(true))?;
     }

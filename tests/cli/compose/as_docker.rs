@@ -1,0 +1,217 @@
+//! Behaviour of Docker Compose that files and tools rely on.
+
+use std::process::Stdio;
+
+use serde_json::Value;
+
+use crate::support::{self, HOIST, TestHost, wait_until};
+
+/// The settings of a service that runs until it is stopped.
+const IDLE: &str = "image: busybox, command: sleep 1000, stop_grace_period: 0s";
+
+fn project(text: &str) -> TestHost {
+    let host = TestHost::new();
+    host.busybox();
+    host.write("compose.yaml", &format!("name: p\n{}", text.replace("IDLE", IDLE)));
+    host
+}
+
+fn config(host: &TestHost) -> Value {
+    serde_json::from_str(&host.hoist(&["compose", "config", "--format", "json"]).ok()).unwrap()
+}
+
+/// Returns the steps that a command reports for an object.
+fn steps(host: &TestHost, args: &[&str], object: &str) -> Vec<String> {
+    let done = host.hoist(args);
+    let lines = done.stderr.lines().filter_map(|line| line.trim().strip_prefix(object));
+    let steps = lines.map(|step| step.trim().to_owned()).collect();
+    done.ok();
+    steps
+}
+
+#[test]
+fn empty_values_leave_settings_unset() {
+    let host = project(
+        "services:
+  web: {IDLE, platform: '${X:-}', restart: '', mac_address: '', dns: '', network_mode: '', stop_signal: '',
+    environment: ['${X:+DEBUG=1}', EMPTY=], ports: [':8443:443'], networks: {default: {ipv4_address: ''}}}
+  db: {IDLE, user: nobody, expose: [80]}
+",
+    );
+    host.write("compose.override.yaml", "services:\n  web:\n  db:\n    user: ''\n    expose:\n");
+    let services = config(&host)["services"].take();
+    for key in ["platform", "restart", "mac_address", "dns", "network_mode", "stop_signal"] {
+        assert_eq!(services["web"].get(key), None, "{key}");
+    }
+    assert_eq!(services["web"]["environment"], serde_json::json!({ "EMPTY": "" }));
+    assert_eq!(services["web"]["ports"][0].get("host_ip"), None);
+    assert_eq!((services["db"].get("user"), &services["db"]["expose"][0]), (None, &Value::from("80")));
+    host.hoist(&["up", "-d"]).ok();
+}
+
+#[test]
+fn errors_in_disabled_services_are_reported_once_they_are_enabled() {
+    let host = project("services: {web: {IDLE}, extra: {profiles: [tools], networks: [elsewhere]}}");
+    host.hoist(&["compose", "config", "-q"]).ok();
+    assert!(host.hoist(&["compose", "--profile", "tools", "config", "-q"]).fails(1).contains("elsewhere"));
+}
+
+#[test]
+fn pwd_is_set_without_a_shell_and_env_files_warn_of_unset_variables() {
+    let host = project("services: {web: {IDLE, env_file: web.env, volumes: ['${PWD}/data:/data']}}");
+    host.write(".env", "A=abc$first\n");
+    host.write("web.env", "\nB=\"x$second\"\nC='$third'\n");
+    let done = support::run(host.command(HOIST).env_remove("PWD").args(["compose", "config"]));
+    let warnings = done.stderr.clone();
+    assert!(warnings.contains("A: the variable first") && warnings.contains("web.env:2"), "{warnings}");
+    assert!(!warnings.contains("third") && !warnings.contains("PWD"), "{warnings}");
+    assert!(!done.ok().contains("source: /data"));
+}
+
+#[test]
+fn progress_reports_every_step() {
+    let host = project("services: {db: {IDLE, healthcheck: {test: 'true', interval: 1h}}}");
+    let of_db = |args: &[&str]| steps(&host, args, "Container p-db-1");
+    assert_eq!(of_db(&["up", "-d"]), ["Creating", "Created", "Starting", "Started"]);
+    assert_eq!(of_db(&["up", "-d"]), ["Running"]);
+    assert_eq!(of_db(&["compose", "stop"]), ["Stopping", "Stopped"]);
+    assert_eq!(of_db(&["compose", "start"]), ["Starting", "Started"]);
+    assert_eq!(of_db(&["down"]), ["Stopping", "Stopped", "Removing", "Removed"]);
+}
+
+#[test]
+fn restart_follows_dependencies_and_their_conditions() {
+    let host = project(
+        "services:
+  vpn: {IDLE, healthcheck: {test: 'echo >>/probes', interval: 100ms}}
+  client: {IDLE, network_mode: 'service:vpn', depends_on: {vpn: {condition: service_healthy, restart: true}}}
+",
+    );
+    host.hoist(&["up", "-d"]).ok();
+    let namespace = |service| host.hoist(&["compose", "exec", "-T", service, "readlink", "/proc/1/ns/net"]).ok();
+    for command in [&["compose", "restart", "vpn"][..], &["compose", "restart"]] {
+        let order = steps(&host, command, "Container p-");
+        assert_eq!(order, ["vpn-1  Restarting", "vpn-1  Started", "client-1  Restarting", "client-1  Started"]);
+        assert_eq!(host.hoist(&["inspect", "-f", "{{.State.Health.Status}}", "p-vpn-1"]).ok(), "healthy\n");
+        assert_eq!(namespace("client"), namespace("vpn"));
+    }
+}
+
+#[test]
+fn restart_reads_secret_and_config_files_again() {
+    let host = project(
+        "services: {web: {IDLE, secrets: [cert], configs: [conf]}}\nsecrets: {cert: {file: cert}}\nconfigs: {conf: {file: conf}}",
+    );
+    let write = |text| [host.write("cert", text), host.write("conf", text)];
+    let seen_after_restart = || {
+        host.hoist(&["compose", "restart"]).ok();
+        host.hoist(&["compose", "exec", "-T", "web", "cat", "/run/secrets/cert", "/conf"]).ok()
+    };
+    write("old\n");
+    host.hoist(&["up", "-d"]).ok();
+    let files = write("new\n");
+    assert_eq!(seen_after_restart(), "new\nnew\n");
+    for file in files {
+        std::fs::remove_file(file).unwrap();
+    }
+    assert_eq!(seen_after_restart(), "new\nnew\n", "without its file, the content stays");
+}
+
+#[test]
+fn watch_gives_files_and_new_directories_to_the_containers_user() {
+    let host = project(
+        "services: {app: {IDLE, user: '33:44', develop: {watch: [{action: sync, path: src, target: /tmp/app, initial_sync: true}]}}}",
+    );
+    host.write("src/deep/main", "code");
+    host.hoist(&["up", "-d"]).ok();
+    let mut watch = host.command(HOIST).args(["watch", "--no-up"]).stderr(Stdio::null()).spawn().unwrap();
+    let owners = || host.hoist(&["exec", "p-app-1", "stat", "-c", "%u:%g", "/tmp", "/tmp/app", "/tmp/app/deep/main"]);
+    wait_until(|| owners().stdout == "0:0\n33:44\n33:44\n");
+    watch.kill().unwrap();
+    watch.wait().unwrap();
+    assert_eq!(owners().ok(), "0:0\n33:44\n33:44\n");
+}
+
+#[test]
+fn built_image_without_a_name_is_not_pushed_and_is_removed_without_containers() {
+    let host = project("services: {app: {build: {no_cache_filter: last}}}");
+    host.write("Dockerfile", "FROM busybox AS first\nRUN cat /proc/sys/kernel/random/uuid >/a\nFROM first AS last\nRUN cat /proc/sys/kernel/random/uuid >/b\n");
+    let build = || {
+        host.hoist(&["compose", "build"]).ok();
+        ["/a", "/b"].map(|file| host.hoist(&["run", "--rm", "p-app", "cat", file]).ok())
+    };
+    let (first, second) = (build(), build());
+    assert!(first[0] == second[0] && first[1] != second[1], "{first:?} {second:?}");
+    assert_eq!(host.hoist(&["compose", "--dry-run", "push"]).ok(), "");
+    host.hoist(&["down", "--rmi", "local"]).ok();
+    assert_eq!(host.hoist(&["images", "-q", "p-app"]).ok(), "");
+}
+
+#[test]
+fn ps_and_images_have_the_fields_of_compose() {
+    let host = project("services: {web: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {}}");
+    host.hoist(&["up", "-d"]).ok();
+    let image = host.hoist(&["image", "inspect", "-f", "{{.Id}}", "busybox"]).ok();
+    let format = r#"{{.Mounts}} {{.LocalVolumes}} {{.Networks}} {{.Label "com.docker.compose.image"}}"#;
+    assert_eq!(host.hoist(&["compose", "ps", "--format", format]).ok(), format!("p_data 1 p_default {image}"));
+    let images: Value = serde_json::from_str(&host.hoist(&["compose", "images", "--format", "json"]).ok()).unwrap();
+    assert!(images[0]["ID"] == image.trim() && images[0]["Size"].is_u64(), "{images}");
+}
+
+#[test]
+fn services_that_were_never_created_can_be_stopped_and_removed() {
+    let host = project("services: {a: {IDLE}, b: {IDLE}}");
+    host.hoist(&["compose", "stop"]).ok();
+    host.hoist(&["up", "-d", "a"]).ok();
+    host.hoist(&["compose", "stop", "b"]).ok();
+    host.hoist(&["down", "b"]).ok();
+    assert_eq!(host.hoist(&["ps", "--format", "{{.Names}}"]).ok(), "p-a-1\n");
+    host.hoist(&["down", "a", "b"]).ok();
+    assert_eq!(host.hoist(&["ps", "-aq"]).ok(), "");
+}
+
+#[test]
+fn down_removes_what_run_has_created() {
+    let host = project("services: {web: {IDLE, volumes: ['data:/data']}}\nvolumes: {data: {}}");
+    host.hoist(&["compose", "run", "web", "true"]).ok();
+    host.hoist(&["down", "--remove-orphans"]).ok();
+    assert_eq!(host.hoist(&["ps", "-aq"]).ok(), "");
+    assert_eq!(host.hoist(&["network", "ls", "-q", "--filter", "name=p_default"]).ok(), "");
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "p_data\n");
+    host.hoist(&["down", "--volumes"]).ok();
+    assert_eq!(host.hoist(&["volume", "ls", "-q"]).ok(), "");
+}
+
+#[test]
+fn run_waits_only_for_the_conditions_of_its_dependencies() {
+    let host = project(
+        "services:
+  job: {image: busybox, command: 'false'}
+  started: {image: busybox, depends_on: [job]}
+  completed: {image: busybox, depends_on: {job: {condition: service_completed_successfully}}}
+",
+    );
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "started", "echo", "hi"]).ok(), "hi\n");
+    let refused = host.hoist(&["compose", "run", "--rm", "completed", "echo", "hi"]);
+    assert!(refused.code != 0 && refused.stderr.contains("p-job-1 exited (1)"), "{refused:?}");
+}
+
+#[test]
+fn projects_share_a_network_of_the_same_name_with_a_warning() {
+    let host = project("services: {web: {IDLE}}\nnetworks: {default: {name: shared}}");
+    host.hoist(&["up", "-d"]).ok();
+    let second = host.hoist(&["up", "-d", "-p", "other"]);
+    assert!(second.code == 0 && second.stderr.contains("declare it as external"), "{second:?}");
+    host.hoist(&["exec", "p-web-1", "ping", "-c1", "other-web-1"]).ok();
+    assert_eq!(steps(&host, &["down"], "Network shared"), ["Kept  service other_web uses it"]);
+    host.hoist(&["down", "-p", "other"]).ok();
+    assert_ne!(host.hoist(&["network", "ls", "-q", "--filter", "name=shared"]).ok(), "");
+    host.hoist(&["down"]).ok();
+    assert_eq!(host.hoist(&["network", "ls", "-q", "--filter", "name=shared"]).ok(), "");
+}
+
+#[test]
+fn run_splits_the_entrypoint_into_words() {
+    let host = project("services: {web: {IDLE}}");
+    assert_eq!(host.hoist(&["compose", "run", "--rm", "--entrypoint", "sh -c", "web", "echo a"]).ok(), "a\n");
+}
