@@ -6,9 +6,10 @@ use serde_json::Value;
 
 use crate::InvalidRequest;
 
-/// Parses JSON in which `null` means absent and field names may be in any case. Errors contain the invalid field.
+/// Parses JSON by the rules of Go's decoder: a field that is `null` is absent, and its name may be in any case. Errors
+/// contain the invalid field.
 pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidRequest> {
-    lenient(bytes)?.read().map_err(refusal)
+    JsonDocument::parse_like_go(bytes).map_err(|error| malformed(&error, bytes))?.read().map_err(refusal)
 }
 
 /// Parses JSON strictly: `null` is kept and field names are case-sensitive. Errors contain the invalid field.
@@ -16,24 +17,19 @@ pub fn parse_exact<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, InvalidReques
     exact(bytes)?.read().map_err(refusal)
 }
 
-fn lenient(bytes: &[u8]) -> Result<JsonDocument, InvalidRequest> {
-    let mut value = untyped(bytes)?;
-    drop_nulls(&mut value);
-    Ok(JsonDocument::of(&value).map_err(refusal)?.case_insensitive())
-}
-
+/// Of several entries with the same name the last one is kept.
 fn exact(bytes: &[u8]) -> Result<JsonDocument, InvalidRequest> {
-    JsonDocument::of(&untyped(bytes)?).map_err(refusal)
-}
-
-/// Of several entries with the same name the last one is kept, as in Go.
-fn untyped(bytes: &[u8]) -> Result<Value, InvalidRequest> {
     // The parser refuses more than 128 nested levels, and all functions that visit values recursively rely on it.
     let mut parser = serde_json::Deserializer::from_slice(bytes);
-    let value = Value::deserialize(&mut parser)
-        .map_err(|err| InvalidRequest::new(format!("invalid JSON: {}", syntax(&err, bytes))))?;
-    parser.end().map_err(|_| InvalidRequest::new("unexpected content after JSON"))?;
-    Ok(value)
+    let value = Value::deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
+    JsonDocument::of(&value.map_err(|error| malformed(&error, bytes))?).map_err(refusal)
+}
+
+fn malformed(error: &serde_json::Error, bytes: &[u8]) -> InvalidRequest {
+    if error.to_string().starts_with("trailing characters") {
+        return InvalidRequest::new("unexpected content after JSON");
+    }
+    InvalidRequest::new(format!("invalid JSON: {}", syntax(error, bytes)))
 }
 
 fn refusal(error: serde_json::Error) -> InvalidRequest {
@@ -58,17 +54,6 @@ fn syntax(error: &serde_json::Error, bytes: &[u8]) -> String {
             format!("invalid character '{}' {words} (line {line}, column {column})", char::from(*byte))
         }
         _ => text,
-    }
-}
-
-fn drop_nulls(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(drop_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
-        _ => {}
     }
 }
 
@@ -103,10 +88,10 @@ mod tests {
     }
 
     #[test]
-    fn null_is_treated_as_absent() {
+    fn null_is_absent_in_a_struct_and_empty_in_a_map() {
         let sample: SampleBody = parse(br#"{"list":null,"map":{"a":null,"b":[1]}}"#).unwrap();
         assert!(sample.list.is_empty());
-        assert_eq!(sample.map.len(), 1);
+        assert_eq!(sample.map, [("a".to_owned(), vec![]), ("b".to_owned(), vec![1])].into());
     }
 
     #[test]

@@ -63,8 +63,15 @@ impl JsonDocument {
         Ok(Self { tape, undecodable: String::new() })
     }
 
-    /// Ignores the case of field names, as Go's decoder does. Values without fixed fields, such as maps of labels, keep
-    /// their names.
+    /// Parses a document that was written for a Go program. In addition to [`Self::case_insensitive`], invalid Unicode
+    /// becomes U+FFFD, and objects with the same name are merged.
+    pub fn parse_like_go(bytes: &[u8]) -> Result<Self, Error> {
+        let tape = JsonTape::parse(bytes).or_else(|_| JsonTape::parse(&undecodable::replaced(bytes)))?;
+        Ok(Self::of(&tape.value(0))?.case_insensitive())
+    }
+
+    /// Reads fields as Go's decoder does: the case of their names is ignored, the last of several counts, and one that
+    /// is `null` is absent. Maps keep their keys as they are; there and in lists, `null` is the empty value.
     #[must_use]
     pub fn case_insensitive(mut self) -> Self {
         self.tape.any_case = true;

@@ -37,18 +37,20 @@ impl<'a> TapeDeserializer<'a> {
     }
 
     fn content(self, length: u32) -> RemainingItems<'a> {
-        RemainingItems { outer: self, next: self.at + 1, left: length as usize }
+        RemainingItems { outer: self, next: self.at + 1, left: length as usize, are_fields: false }
     }
 
     #[inline(never)]
     fn text(self, expected: &dyn Expected) -> Result<&'a str, Error> {
-        self.tape.text(self.at).ok_or_else(|| self.wrong(expected))
+        let empty = || self.tape.is_zero_value(self.at).then_some("");
+        self.tape.text(self.at).or_else(empty).ok_or_else(|| self.wrong(expected))
     }
 
     #[inline(never)]
     fn items(self, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.token() {
             JsonToken::Array { length, .. } => Ok(self.content(length)),
+            _ if self.tape.is_zero_value(self.at) => Ok(self.content(0)),
             _ => Err(self.wrong(expected)),
         }
     }
@@ -66,6 +68,7 @@ impl<'a> TapeDeserializer<'a> {
     fn entries(self, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.token() {
             JsonToken::Object { length, .. } => Ok(self.content(length)),
+            _ if self.tape.is_zero_value(self.at) => Ok(self.content(0)),
             _ => Err(self.wrong(expected)),
         }
     }
@@ -78,7 +81,7 @@ impl<'a> TapeDeserializer<'a> {
         }
         let entries = self.entries(expected)?;
         self.tape.correct_names(self.at, names);
-        Ok(entries)
+        Ok(RemainingItems { are_fields: true, ..entries })
     }
 
     /// Splits the value of an enum into the name of the variant and its content.
@@ -97,7 +100,7 @@ impl<'de> Deserializer<'de> for TapeDeserializer<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.token() {
-            JsonToken::Null => visitor.visit_unit(),
+            JsonToken::Null | JsonToken::Superseded => visitor.visit_unit(),
             JsonToken::Bool(truth) => visitor.visit_bool(truth),
             JsonToken::Unsigned(number) => visitor.visit_u64(number),
             JsonToken::Signed(number) => visitor.visit_i64(number),
@@ -204,6 +207,8 @@ struct RemainingItems<'a> {
     outer: TapeDeserializer<'a>,
     next: usize,
     left: usize,
+    /// Whether the entries are a struct's fields rather than a map's.
+    are_fields: bool,
 }
 
 impl<'a> RemainingItems<'a> {
@@ -218,10 +223,17 @@ impl<'a> RemainingItems<'a> {
 
     #[inline(never)]
     fn name(&mut self) -> Option<KeyDeserializer<'a>> {
-        self.has_more().then(|| {
+        let tape = self.outer.tape;
+        while self.has_more() {
+            let name = self.next;
+            if matches!(tape.token(name), JsonToken::Superseded) || self.are_fields && tape.is_zero_value(name + 1) {
+                self.next = tape.after(name + 1);
+                continue;
+            }
             self.next += 1;
-            KeyDeserializer(self.outer.tape.text(self.next - 1).unwrap_or_default())
-        })
+            return Some(KeyDeserializer(tape.text(name).unwrap_or_default()));
+        }
+        None
     }
 
     #[inline(never)]

@@ -24,6 +24,8 @@ pub(super) enum JsonToken {
     Undecodable,
     /// The name of an entry, after its case was corrected.
     Field(&'static &'static str),
+    /// The name of an entry that a later one for the same field replaces.
+    Superseded,
     Array {
         end: usize,
         length: u32,
@@ -101,7 +103,7 @@ impl JsonTape {
     pub(super) fn value(&self, at: usize) -> Value {
         let mut next = at + 1;
         match self.token(at) {
-            JsonToken::Null => Value::Null,
+            JsonToken::Null | JsonToken::Superseded => Value::Null,
             JsonToken::Bool(truth) => truth.into(),
             JsonToken::Unsigned(number) => number.into(),
             JsonToken::Signed(number) => number.into(),
@@ -118,7 +120,7 @@ impl JsonTape {
             JsonToken::Object { end, length } => {
                 let mut entries = Map::with_capacity(length as usize);
                 while next < end {
-                    entries.insert(self.text(next).unwrap_or_default().to_owned(), self.value(next + 1));
+                    merge_entry(&mut entries, self.text(next).unwrap_or_default().to_owned(), self.value(next + 1));
                     next = self.after(next + 1);
                 }
                 entries.into()
@@ -129,7 +131,7 @@ impl JsonTape {
     /// Describes the value at this index for an error message.
     pub(super) fn unexpected(&self, at: usize) -> Unexpected<'_> {
         match self.token(at) {
-            JsonToken::Null => Unexpected::Unit,
+            JsonToken::Null | JsonToken::Superseded => Unexpected::Unit,
             JsonToken::Bool(truth) => Unexpected::Bool(truth),
             JsonToken::Unsigned(number) => Unexpected::Unsigned(number),
             JsonToken::Signed(number) => Unexpected::Signed(number),
@@ -142,29 +144,31 @@ impl JsonTape {
         }
     }
 
-    /// Gives the entries of an object the names of the fields that they mean, if case is ignored. An exact match takes
-    /// precedence over one in another case, and the first of those over later ones.
+    /// Gives the entries of an object the names of the fields that they mean, if case is ignored. Of several entries for
+    /// one field, the last counts.
     pub(super) fn correct_names(&self, object: usize, fields: &'static [&'static str]) {
         if !self.any_case || fields.is_empty() {
             return;
         }
-        let (mut taken, mut others) = (vec![false; fields.len()], Vec::new());
+        let mut latest = vec![None::<usize>; fields.len()];
         let mut entry = object + 1;
         while entry < self.after(object) {
             let name = self.text(entry).unwrap_or_default();
-            match fields.iter().position(|field| *field == name) {
-                Some(field) => taken[field] = true,
-                None => others.push((entry, name)),
+            let exact = fields.iter().position(|field| *field == name);
+            let meant = exact.or_else(|| fields.iter().position(|field| field.eq_ignore_ascii_case(name)));
+            if let Some(field) = meant.filter(|_| !self.is_zero_value(entry + 1)) {
+                self.tokens[entry].set(JsonToken::Field(&fields[field]));
+                if let Some(earlier) = latest[field].replace(entry) {
+                    self.tokens[earlier].set(JsonToken::Superseded);
+                }
             }
             entry = self.after(entry + 1);
         }
-        for (entry, name) in others {
-            let meant = fields.iter().position(|field| field.eq_ignore_ascii_case(name));
-            if let Some(field) = meant.filter(|field| !taken[*field]) {
-                taken[field] = true;
-                self.tokens[entry].set(JsonToken::Field(&fields[field]));
-            }
-        }
+    }
+
+    /// Returns whether the value at this index is a `null` that stands for the empty value of any type, as in Go.
+    pub(super) fn is_zero_value(&self, at: usize) -> bool {
+        self.any_case && matches!(self.token(at), JsonToken::Null)
     }
 
     /// Returns the path of the value that was read last, such as `map.a[1]`. It is empty for the whole document.
@@ -194,6 +198,18 @@ impl JsonTape {
     fn push<E>(&mut self, token: JsonToken) -> Result<(), E> {
         self.tokens.push(Cell::new(token));
         Ok(())
+    }
+}
+
+/// Adds an entry to an object. It replaces one with the same name, unless both are objects.
+fn merge_entry(entries: &mut Map<String, Value>, name: String, value: Value) {
+    match (entries.entry(name).or_insert(Value::Null), value) {
+        (Value::Object(earlier), Value::Object(later)) => {
+            for (name, value) in later {
+                merge_entry(earlier, name, value);
+            }
+        }
+        (earlier, later) => *earlier = later,
     }
 }
 

@@ -42,8 +42,8 @@ fn fields_are_found_whatever_their_case() {
 }
 
 #[test]
-fn exact_field_name_takes_precedence() {
-    let mode = parsed(r#"{"replicated": {"Replicas": 1}, "Replicated": {"replicas": 2, "Replicas": 3}}"#).unwrap();
+fn last_entry_for_a_field_takes_precedence() {
+    let mode = parsed(r#"{"Replicated": {"Replicas": 1}, "replicated": {"Replicas": 2, "replicas": 3}}"#).unwrap();
     assert_eq!(mode.replicated.and_then(|mode| mode.replicas), Some(3));
     assert!(parsed(r#"{"list": {}}"#).is_err());
     assert!(parsed("3").is_err());

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::words;
+use super::{host_config::console_size, words};
 
 /// The body of `POST /containers/{id}/exec`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,6 +11,7 @@ pub struct ExecBody {
     pub attach_stdin: bool,
     pub attach_stdout: bool,
     pub attach_stderr: bool,
+    #[serde(deserialize_with = "console_size")]
     pub console_size: Option<(u16, u16)>,
     pub detach_keys: String,
     pub tty: bool,
@@ -34,6 +35,7 @@ pub struct ExecCreated {
 pub struct ExecStart {
     pub detach: bool,
     pub tty: bool,
+    #[serde(deserialize_with = "console_size")]
     pub console_size: Option<(u16, u16)>,
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{endpoint::PortMap, mount::Mount};
+use super::{endpoint::PortMap, mount::Mount, words};
 
 /// `HostConfig`. It is also the body of an update, of which only the resources and the restart policy are read. `None`
 /// in a list is Docker's `null`.
@@ -21,10 +21,13 @@ pub struct HostConfig {
     pub auto_remove: bool,
     pub volume_driver: String,
     pub volumes_from: Option<Vec<String>>,
+    #[serde(deserialize_with = "console_size")]
     pub console_size: (u16, u16),
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
+    #[serde(deserialize_with = "words")]
     pub cap_add: Option<Vec<String>>,
+    #[serde(deserialize_with = "words")]
     pub cap_drop: Option<Vec<String>>,
     pub cgroupns_mode: String,
     pub dns: Vec<String>,
@@ -99,6 +102,12 @@ pub struct HostConfig {
     pub readonly_paths: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
+}
+
+/// Parses `[height, width]` as Go parses an array: missing items are zero, and further ones are ignored.
+pub(super) fn console_size<'de, D: Deserializer<'de>, T: From<(u16, u16)>>(deserializer: D) -> Result<T, D::Error> {
+    let mut numbers = Vec::<u16>::deserialize(deserializer)?.into_iter();
+    Ok((numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)).into())
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -20,7 +20,9 @@ pub fn apply(spec: &mut ContainerSpec, config: &Config, host: &HostConfig) -> Re
         // An empty list is one binding to a port of the engine's choice.
         let unspecified = [PortBinding::default()];
         let bindings = match bindings.as_deref() {
-            None | Some([]) => &unspecified[..],
+            // Inspect shows a port that is only exposed in this way.
+            None => &[][..],
+            Some([]) => &unspecified[..],
             Some(list) => list,
         };
         for binding in bindings {
@@ -42,7 +44,7 @@ fn show((first, last): (u16, u16), protocol: Protocol) -> String {
 /// `80`, `80/tcp`, `8000-8010/udp`.
 fn container_ports(key: &str) -> Result<((u16, u16), Protocol), InvalidRequest> {
     let (ports, protocol) = key.split_once('/').unwrap_or((key, "tcp"));
-    let protocol = parsed("protocol of port", protocol, "tcp, udp or sctp")?;
+    let protocol = parsed("protocol of port", &protocol.to_ascii_lowercase(), "tcp, udp or sctp")?;
     let range = range("port", ports)?;
     if range.0 == 0 {
         return Err(InvalidRequest::new(format!("invalid port {key:?}: 0 is not a port")));
