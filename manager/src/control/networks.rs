@@ -188,6 +188,10 @@ fn users(tables: &Tables, id: &NetworkId) -> BTreeMap<String, bool> {
         let name = attachment.names.first().unwrap_or(&attachment.container);
         (format!("container {name}"), false)
     });
-    let tasks = tasks.map(|task| (format!("task {}", task.name), task.desired == TaskState::Remove));
+    // The orchestrator marks the tasks of a removed service a moment later.
+    let is_removed =
+        |id: &ServiceId| tables.services().get(id).is_some_and(|one| one.spec.lifecycle == ServiceLifecycle::Removed);
+    let tasks = tasks
+        .map(|task| (format!("task {}", task.name), task.desired == TaskState::Remove || is_removed(&task.service)));
     services.chain(by_hand).chain(tasks).collect()
 }
