@@ -48,16 +48,26 @@ pub async fn logs(
     };
     let details = params.flag("details").then(|| details(&attributes));
     let form = LogLineFormat { timestamps: params.flag("timestamps"), details };
+    // Long lines are stored in pieces. Programs that parse frames expect a time in each; users expect one in each line.
+    let whole_lines = params.flag("wholelines");
     let mut lines = state.engine.logs(&id, options).await?;
     let is_cut = lines.is_cut;
     let body = async_stream::stream! {
         let mut failed = None;
+        let mut is_line_open = [false; 2];
         while let Some(entry) = StreamExt::next(&mut lines).await {
             let mut batch = BytesMut::new();
             let mut next = Some(entry);
             while let Some(entry) = next.take() {
                 match entry {
-                    Ok(entry) => form.put(&mut batch, &entry, tty),
+                    Ok(entry) => {
+                        let is_open = &mut is_line_open[usize::from(matches!(entry.stream, StreamKind::Stderr))];
+                        if std::mem::replace(is_open, !entry.line.ends_with(b"\n")) && whole_lines {
+                            LogLineFormat::default().put(&mut batch, &entry, tty);
+                        } else {
+                            form.put(&mut batch, &entry, tty);
+                        }
+                    }
                     Err(err) => failed = Some(err),
                 }
                 if batch.len() < LOG_BATCH_BYTES && failed.is_none() {

@@ -3,6 +3,7 @@
 //! Archives from containers are not trusted: nothing is written outside the destination.
 
 use std::{
+    collections::{HashMap, hash_map::Entry},
     ffi::OsString,
     io::{self, Read, Write},
     os::unix::fs::{FileTypeExt, MetadataExt},
@@ -104,6 +105,8 @@ pub fn pack(packed: PackSource) -> (tokio::io::DuplexStream, tokio::task::JoinHa
 /// Appends a file, or a directory with its contents. Returns the files that were left out.
 fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: bool) -> io::Result<Vec<PathBuf>> {
     let mut left_out = Vec::new();
+    // The first name of each file that has several, by device and inode.
+    let mut first_names: HashMap<(u64, u64), PathBuf> = HashMap::new();
     // A stack, with the next entry at the end.
     let mut left = vec![(from.to_owned(), to.to_owned())];
     while let Some((path, name)) = left.pop() {
@@ -122,6 +125,19 @@ fn append<W: Write>(builder: &mut tar::Builder<W>, from: &Path, to: &Path, ids: 
         if !ids {
             header.set_uid(0);
             header.set_gid(0);
+        }
+        if kind.is_file() && meta.nlink() > 1 {
+            match first_names.entry((meta.dev(), meta.ino())) {
+                Entry::Occupied(first) => {
+                    header.set_entry_type(tar::EntryType::Link);
+                    header.set_size(0);
+                    builder.append_link(&mut header, name, first.get())?;
+                    continue;
+                }
+                Entry::Vacant(first) => {
+                    first.insert(name.clone());
+                }
+            }
         }
         if kind.is_file() {
             // Do not block if the file was replaced by a named pipe meanwhile.

@@ -30,6 +30,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
         .flag("stderr", true)
         .flag("follow", args.follow)
         .flag("timestamps", args.timestamps)
+        .flag("wholelines", true)
         .flag("details", args.details)
         .query("tail", tail)
         .query_opt("since", since)
