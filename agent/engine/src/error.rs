@@ -111,6 +111,7 @@ impl EngineError {
             Self::Start { exit_code: 126 | 127, .. } => K::InvalidParameter,
             Self::Image(error) => match error {
                 hoist_image::Error::NotFound(_)
+                | hoist_image::Error::UrlNotFound(_)
                 | hoist_image::Error::NotAtRegistry { .. }
                 | hoist_image::Error::NoPlatform { .. }
                 | hoist_image::Error::NoSearch { .. } => K::NotFound,

@@ -20,6 +20,9 @@ pub enum Error {
     /// No local image has this name or ID.
     #[error("no such image: {0}")]
     NotFound(String),
+    /// A web server has no file at this URL.
+    #[error("{0}: the server answered 404 Not Found")]
+    UrlNotFound(String),
     /// Several images have IDs with this prefix.
     #[error("image id prefix {0:?} is ambiguous: it matches {1} images")]
     Ambiguous(String, usize),

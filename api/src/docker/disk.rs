@@ -34,10 +34,10 @@ pub async fn usage(
     let wanted = |kind: &str| kinds.is_empty() || kinds.contains(kind);
     let containers = state.engine.list(ContainerListOptions { all: true, ..ContainerListOptions::default() }).await?;
     let mut answer = DiskUsage::default();
-    // Version 1.52 returns both forms, unless the request asks for the details of the newer one.
+    // Docker has dropped the older form after 1.52, but libraries that negotiate the newest version still read it. Only
+    // a request for the details of the newer form shows that the client knows it.
     let verbose = params.flag("verbose");
-    let (old, new) =
-        (version < ApiVersion(1, 53) && !(version == ApiVersion(1, 52) && verbose), version >= ApiVersion(1, 52));
+    let (old, new) = (version < ApiVersion(1, 52) || !verbose, version >= ApiVersion(1, 52));
     if wanted("image") {
         let (lines, sum) = images(&state, &containers, version).await?;
         // A single number costs nothing, and programs read it in all versions.

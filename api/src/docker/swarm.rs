@@ -82,6 +82,8 @@ pub async fn init(
     let mut record = blank();
     if let Some(spec) = &body.spec {
         translate::set(&mut record, spec)?;
+        // A later update rotates the root certificate if it has a higher number.
+        record.spec.force_rotate = spec.ca_config.as_ref().map_or(0, |ca| ca.force_rotate);
     }
     record.spec.autolock |= body.auto_lock_managers;
     let autolock = record.spec.autolock;

@@ -70,8 +70,9 @@ impl ImageStore {
         let snapshot = self.find_snapshot(container_id)?;
         let state = self.inner.state.view();
         let top = self.top_layer(container_id)?;
-        // The container's image is the one with exactly its layers.
-        let base = top.as_ref().and_then(|top| state.images.iter().find(|(_, i)| i.chain.last() == Some(top)));
+        let same_layers =
+            || top.as_ref().and_then(|top| state.images.iter().find(|(_, i)| i.chain.last() == Some(top)));
+        let base = state.images.iter().find(|(id, _)| options.base.as_ref() == Some(*id)).or_else(same_layers);
         let base_config = base.map(|(id, _)| self.config(id)).transpose()?;
         let mut layers: Vec<NewImageLayer> = Vec::new();
         if let Some(top) = &top {

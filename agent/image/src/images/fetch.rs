@@ -56,6 +56,7 @@ impl ImageStore {
         .map_err(|error| match error {
             Error::Unreachable { reason, .. } | Error::Interrupted { reason, .. } => Error::invalid(url, reason),
             Error::Protocol { message, .. } => Error::invalid(url, message),
+            Error::Registry { status: 404, .. } => Error::UrlNotFound(url.to_owned()),
             Error::Registry { status, .. } => Error::invalid(url, format!("the server answered {}", shown(status))),
             other => other,
         })

@@ -250,6 +250,8 @@ pub struct CommitOptions {
     pub config: Option<ContainerConfig>,
     /// Absolute paths of files that do not become part of the image as long as they are empty.
     pub left_out: Vec<String>,
+    /// The container's image. Without it, any image with the same layers is taken for the parent.
+    pub base: Option<ImageId>,
 }
 
 /// The directories of a container's file system: its own, and those of the image's layers.

@@ -23,14 +23,16 @@ pub async fn list(
         [value] => Ok(Some(value.clone())),
         _ => Err(ApiError::bad_request(format!("invalid filter '{key}': it was given more than once"))),
     };
+    let until = filters.get("until").iter().map(|text| parse_timestamp(text, "until", state.now()));
+    let until = until.collect::<Result<Vec<_>, _>>()?;
     let mut filter = ImageListFilter {
         dangling: filters.flag("dangling")?,
         reference: filters.get("reference").to_vec(),
         label: filters.get("label").to_vec(),
         before: one("before")?,
         since: one("since")?,
-        // If there are several, the last one counts.
-        until: filters.get("until").last().map(|text| parse_timestamp(text, "until", state.now())).transpose()?,
+        // An image must be older than all of them.
+        until: until.into_iter().min(),
     };
     // The older form of the reference filter.
     if version < ApiVersion(1, 41)

@@ -164,6 +164,12 @@ async fn import(state: ApiState, params: &QueryParams, source: ImportSource) -> 
         },
         platform: platform(params)?,
     };
+    if let Some(platform) = options.platform.as_ref().filter(|platform| platform.os != "linux") {
+        return Err(ApiError::bad_request(format!(
+            "operating system is not supported: {}; expected linux",
+            platform.os
+        )));
+    }
     let work = async move {
         let images = state.engine.images();
         let image = match source {
