@@ -58,7 +58,7 @@ pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Respon
     };
     let TranslatedContainer { spec, warnings } = match run.spec {
         Some(spec) => TranslatedContainer { spec, warnings: Vec::new() },
-        None => create::container(query, run.create, ApiVersion::NEWEST)?,
+        None => create::container_verbatim(query, run.create, ApiVersion::NEWEST)?,
     };
     let job = RunOperation {
         auth: run.auth.as_deref().map(auth::decode).transpose()?.flatten(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hoist_docker::translate::{create::UNLIMITED_STOP_TIMEOUT, verbatim::VerbatimSettings};
 use hoist_engine::Container;
 use hoist_proto::spec::{
     ContainerSpec, Mount, MountKind, NamespaceMode, NetworkMode, PortSpec, RestartPolicy, SeccompChoice,
@@ -49,12 +50,12 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         ..StoredClientSettings::default()
     };
     let noted = spec.noted.clone().unwrap_or_else(unsaid);
-    let volumes: BTreeMap<String, EmptyObject> = effective
-        .volumes
-        .iter()
-        .chain(spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| &mount.target))
-        .map(|path| (path.clone(), EmptyObject {}))
-        .collect();
+    let own_volumes = match VerbatimSettings::stored(spec) {
+        Some(verbatim) => verbatim.volumes,
+        None => spec.mounts.iter().filter(|mount| is_anonymous(mount)).map(|mount| mount.target.clone()).collect(),
+    };
+    let volumes: BTreeMap<String, EmptyObject> =
+        effective.volumes.iter().cloned().chain(own_volumes).map(|path| (path, EmptyObject {})).collect();
     Config {
         hostname: effective.hostname.clone(),
         domainname: spec.domainname.clone().unwrap_or_default(),
@@ -68,7 +69,8 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         stdin_once: spec.stdin_once,
         env: effective.own_env.as_ref().unwrap_or(&effective.env).clone(),
         cmd: Some(effective.command.clone()).filter(|command| !command.is_empty()),
-        healthcheck: effective.healthcheck.as_ref().map(HealthConfig::from),
+        // A check that is disabled is shown too, or a copy of the container would get the image's.
+        healthcheck: effective.healthcheck.as_ref().or(spec.healthcheck.as_ref()).map(HealthConfig::from),
         args_escaped: false,
         image: spec.image.clone(),
         volumes: (!volumes.is_empty()).then_some(volumes),
@@ -82,7 +84,9 @@ pub fn config(container: &Container, version: ApiVersion) -> Config {
         },
         labels: effective.labels.clone(),
         stop_signal: effective.stop_signal.clone(),
-        stop_timeout: spec.stop_grace_period.map(|span| i64::try_from(span.as_secs()).unwrap_or(i64::MAX)),
+        stop_timeout: spec
+            .stop_grace_period
+            .map(|span| if span == UNLIMITED_STOP_TIMEOUT { -1 } else { signed(span.as_secs()) }),
         shell: Some(effective.shell.clone()).filter(|shell| !shell.is_empty()),
         host_config: None,
         networking_config: None,
@@ -144,6 +148,9 @@ pub fn host_config(spec: &ContainerSpec) -> HostConfig {
     resources(&mut host, spec);
     mounts(&mut host, spec);
     paths(&mut host, spec);
+    if let Some(verbatim) = VerbatimSettings::stored(spec) {
+        verbatim.restore(&mut host);
+    }
     host
 }
 
@@ -403,6 +410,7 @@ fn security_opt(spec: &ContainerSpec) -> Option<Vec<String>> {
     }
     options.extend(security.apparmor.iter().map(|profile| format!("apparmor={profile}")));
     options.extend(security.selinux.iter().map(|label| format!("label={label}")));
+    options.extend(security.writable_cgroups.map(|writable| format!("writable-cgroups={writable}")));
     if security.unmasked_paths {
         options.push("systempaths=unconfined".to_owned());
     }

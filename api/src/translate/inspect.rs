@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use hoist_docker::translate::verbatim::VerbatimSettings;
 use hoist_engine::{Container, ContainerRunState, ContainerStatus, HealthStatus};
 use hoist_network::Endpoint;
 use hoist_proto::{
@@ -97,12 +98,14 @@ fn state(state: &ContainerRunState) -> dto::ContainerInspectState {
 
 /// Returns a container's mounts, except for the tmpfs mounts that `HostConfig.Tmpfs` shows.
 pub fn mounts(container: &Container) -> Vec<MountPoint> {
-    let asked = &container.spec.mounts;
+    let requested = |target: &str| container.spec.mounts.iter().find(|mount| mount.target == target);
+    let verbatim = if container.mounts.is_empty() { None } else { VerbatimSettings::stored(&container.spec) };
     container
         .mounts
         .iter()
-        .filter(|mount| {
-            !asked.iter().any(|asked| asked.target == mount.target && container_config::is_plain_tmpfs(asked))
+        .filter(|mount| match &verbatim {
+            Some(verbatim) => !verbatim.has_tmpfs(&mount.target),
+            None => !requested(&mount.target).is_some_and(container_config::is_plain_tmpfs),
         })
         .map(|mount| MountPoint {
             kind: container_config::kind_name(mount.kind).to_owned(),
@@ -110,13 +113,10 @@ pub fn mounts(container: &Container) -> Vec<MountPoint> {
             source: mount.source.clone(),
             destination: mount.target.clone(),
             driver: mount.driver.clone().unwrap_or_default(),
-            mode: container
-                .spec
-                .mounts
-                .iter()
-                .find(|asked| asked.target == mount.target)
-                .map(container_config::mount_mode)
-                .unwrap_or_default(),
+            mode: match verbatim.as_ref().and_then(|verbatim| verbatim.bind_options(&mount.target)) {
+                Some(options) => options.to_owned(),
+                None => requested(&mount.target).map(container_config::mount_mode).unwrap_or_default(),
+            },
             rw: mount.read_write,
             propagation: mount.propagation.clone(),
         })

@@ -32,6 +32,8 @@ fn apply(
     match (key, value) {
         ("no-new-privileges", None | Some("true")) => security.no_new_privileges = true,
         ("no-new-privileges", Some("false")) => security.no_new_privileges = false,
+        ("writable-cgroups", None | Some("true")) => security.writable_cgroups = Some(true),
+        ("writable-cgroups", Some("false")) => security.writable_cgroups = Some(false),
         ("seccomp", Some("unconfined")) => security.seccomp = SeccompChoice::Unconfined,
         ("seccomp", Some("builtin" | "default")) => security.seccomp = SeccompChoice::Default,
         ("seccomp", Some(profile)) if profile.trim_start().starts_with('{') => {

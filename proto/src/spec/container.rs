@@ -107,6 +107,9 @@ pub struct StoredClientSettings {
     pub volume_driver: String,
     /// Whether the client asked for no network, which overrides all other network settings.
     pub network_disabled: bool,
+    /// The settings that can be written in several ways, as the request had them. Only the API knows their form.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verbatim: Option<serde_json::Value>,
 }
 
 /// When an image is fetched.
@@ -276,6 +279,9 @@ pub struct Security {
     pub selinux: Vec<String>,
     /// Leaves `/proc` and `/sys` unmasked (`systempaths=unconfined`).
     pub unmasked_paths: bool,
+    /// Whether `/sys/fs/cgroup` is writable (`writable-cgroups`); by default only in privileged containers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writable_cgroups: Option<bool>,
     /// Explicit lists instead of the defaults.
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,

@@ -143,6 +143,7 @@ fn kernel(input: &OciSpecInput<'_>) -> Vec<Mount> {
     let spec = &input.record.spec;
     let host_net = matches!(input.namespaces.network, NamespaceChoice::Host) || spec.network_mode == NetworkMode::Host;
     let access = if spec.security.privileged { "rw" } else { "ro" };
+    let cgroup_access = if spec.security.writable_cgroups.unwrap_or(spec.security.privileged) { "rw" } else { "ro" };
     let mut terminals = vec!["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"];
     // The group `tty`, where this process may use it.
     if highest_group() >= 5 {
@@ -163,7 +164,7 @@ fn kernel(input: &OciSpecInput<'_>) -> Vec<Mount> {
         } else {
             mount("/sys", "sysfs", "sysfs", RESTRICTED_MOUNT_OPTIONS.into_iter().chain([access]))
         },
-        mount("/sys/fs/cgroup", "cgroup", "cgroup", [access].into_iter().chain(RESTRICTED_MOUNT_OPTIONS)),
+        mount("/sys/fs/cgroup", "cgroup", "cgroup", [cgroup_access].into_iter().chain(RESTRICTED_MOUNT_OPTIONS)),
     ];
     // It shows the queues of the container's IPC namespace, even if that is the host's.
     if !(matches!(spec.namespaces.ipc, NamespaceMode::Host) && AvailableIds::are_mapped()) {

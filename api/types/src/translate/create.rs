@@ -4,11 +4,14 @@ use std::{str::FromStr, time::Duration};
 
 use hoist_proto::spec::{ContainerSpec, Healthcheck, NetworkMode, StoredClientSettings};
 
-use super::{host, mounts, networks, ports};
+use super::{host, mounts, networks, ports, verbatim::VerbatimSettings};
 use crate::{
     ApiVersion, InvalidRequest,
     dto::config::{Config, HealthConfig},
 };
+
+/// What Docker's stop timeout of -1 is stored as.
+pub const UNLIMITED_STOP_TIMEOUT: Duration = Duration::from_secs(0xffff_ffff);
 
 /// The parameters of the request besides its body.
 #[derive(Debug, Clone, Copy, Default)]
@@ -52,6 +55,7 @@ pub fn container(
         id_file: host.container_id_file.clone(),
         volume_driver: host.volume_driver.clone(),
         network_disabled: body.network_disabled,
+        verbatim: None,
     };
     let mut spec = ContainerSpec {
         noted: Some(noted),
@@ -70,6 +74,22 @@ pub fn container(
     Ok(TranslatedContainer { spec, warnings })
 }
 
+/// Like [`container`], for a container that is created exactly as requested: inspect then returns the request's own
+/// spelling.
+///
+/// # Errors
+/// The same errors as [`container`].
+pub fn container_verbatim(
+    query: CreateContainerQuery<'_>,
+    body: Config,
+    version: ApiVersion,
+) -> Result<TranslatedContainer, InvalidRequest> {
+    let verbatim = VerbatimSettings::of_request(&body);
+    let mut translated = container(query, body, version)?;
+    verbatim.store(&mut translated.spec);
+    Ok(translated)
+}
+
 /// A container's name, without the slash that older clients put before it.
 fn name(text: &str) -> Result<String, InvalidRequest> {
     let name = text.strip_prefix('/').unwrap_or(text);
@@ -86,7 +106,7 @@ fn name(text: &str) -> Result<String, InvalidRequest> {
 
 fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) -> Result<(), InvalidRequest> {
     if body.image.is_empty() {
-        return Err(InvalidRequest::new("no image was given: Image is empty"));
+        return Err(InvalidRequest::new("config cannot be empty in order to create a container: Image is empty"));
     }
     if let Some(bad) = body.env.iter().find(|entry| entry.is_empty() || entry.starts_with('=')) {
         return Err(InvalidRequest::new(format!("invalid environment variable: {bad}")));
@@ -123,8 +143,7 @@ fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) ->
     spec.stdin_once = body.stdin_once;
     spec.stop_signal = text(body.stop_signal);
     spec.stop_grace_period = match body.stop_timeout {
-        // Docker's -1 waits without a limit.
-        Some(seconds) if seconds < 0 => Some(Duration::from_secs(u64::from(u32::MAX))),
+        Some(seconds) if seconds < 0 => Some(UNLIMITED_STOP_TIMEOUT),
         Some(seconds) => Some(Duration::from_secs(seconds.unsigned_abs())),
         None => None,
     };

@@ -11,5 +11,6 @@ pub mod networks;
 mod ports;
 pub mod resources;
 pub mod security;
+pub mod verbatim;
 
 pub use resources::{restart_policy, update_limits};

@@ -156,6 +156,14 @@ pub fn mount_object(asked: &dto::Mount) -> Result<Mount, InvalidRequest> {
     if let Some(options) = &asked.image_options {
         mount.subpath = text(options.subpath.clone());
     }
+    if let Some(subpath) = mount.subpath.as_deref().filter(|_| kind == MountKind::Volume) {
+        if mount.source.is_none() {
+            return Err(refuse("must not set Subpath when using anonymous volumes".to_owned()));
+        }
+        if !stays_below(subpath) {
+            return Err(refuse(format!("subpath must be a relative path within the volume, not {subpath:?}")));
+        }
+    }
     if let Some(options) = &asked.tmpfs_options {
         mount.tmpfs_size = u64::try_from(options.size_bytes)
             .map(|size| Some(size).filter(|size| *size > 0))
@@ -227,7 +235,7 @@ fn absolute(path: &str, whole: &str) -> Result<String, InvalidRequest> {
 }
 
 /// Removes `.`, `..`, and doubled and trailing slashes from a path, without looking at the file system.
-fn clean(path: &str) -> String {
+pub(super) fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -239,6 +247,16 @@ fn clean(path: &str) -> String {
         }
     }
     format!("/{}", parts.join("/"))
+}
+
+/// Returns whether a path is relative and never leads above the directory in which it starts.
+fn stays_below(path: &str) -> bool {
+    let step = |depth: usize, part| match part {
+        "" | "." => Some(depth),
+        ".." => depth.checked_sub(1),
+        _ => Some(depth + 1),
+    };
+    !path.starts_with('/') && path.split('/').try_fold(0, step).is_some()
 }
 
 fn volume_name(name: &str) -> Result<String, InvalidRequest> {

@@ -1,7 +1,7 @@
 //! Capabilities and `SecurityOpt`.
 
 use hoist_proto::spec::{SeccompChoice, Security};
-use hoist_toolbox::json;
+use hoist_toolbox::{json, parse_bool};
 
 use crate::{InvalidRequest, dto::host_config::HostConfig};
 
@@ -27,6 +27,10 @@ fn apply(security: &mut Security, option: &str) -> Result<(), InvalidRequest> {
         security.no_new_privileges = true;
         return Ok(());
     }
+    if option == "writable-cgroups" {
+        security.writable_cgroups = Some(true);
+        return Ok(());
+    }
     if option == "disable" {
         security.selinux.push("disable".to_owned());
         return Ok(());
@@ -39,8 +43,8 @@ fn apply(security: &mut Security, option: &str) -> Result<(), InvalidRequest> {
         (None, None) => return Err(refuse()),
     };
     match (key, value) {
-        ("no-new-privileges", "true") => security.no_new_privileges = true,
-        ("no-new-privileges", "false") => security.no_new_privileges = false,
+        ("no-new-privileges", value) => security.no_new_privileges = parse_bool(value).ok_or_else(refuse)?,
+        ("writable-cgroups", value) => security.writable_cgroups = Some(parse_bool(value).ok_or_else(refuse)?),
         ("label", value) if is_label(value) => security.selinux.push(value.to_owned()),
         ("apparmor", value) if !value.is_empty() => security.apparmor = Some(value.to_owned()),
         ("seccomp", "unconfined") => security.seccomp = SeccompChoice::Unconfined,

@@ -133,6 +133,7 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         (security.apparmor.is_some(), "--security-opt apparmor"),
         (!security.selinux.is_empty(), "--security-opt label"),
         (security.unmasked_paths, "--security-opt systempaths"),
+        (security.writable_cgroups == Some(true), "--security-opt writable-cgroups"),
         (given.user.as_ref().is_some_and(|user| !user.is_empty() && !own_user(user)), "--user for somebody else"),
         (!given.group_add.is_empty(), "--group-add"),
         (!given.volumes_from.is_empty(), "--volumes-from"),
