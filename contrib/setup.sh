@@ -83,6 +83,7 @@ clean_up() {
     done
     # The process that answers look-ups of names while there is no daemon ends with its file.
     rm -f /run/hoist/names.pid
+    [ "$(readlink /run/docker.sock)" != hoist/hoist.sock ] || rm /run/docker.sock
     profiles=/sys/kernel/security/apparmor/.remove
     [ ! -w $profiles ] || printf hoist-default 2> /dev/null > $profiles || true
     if [ -e /etc/apparmor.d/hoist ]; then

@@ -5,6 +5,7 @@
 //! them. They are stopped first only if the machine itself shuts down.
 
 mod build;
+mod docker_socket;
 mod error;
 mod facts;
 mod file;
@@ -150,10 +151,13 @@ async fn serve(
         job.watch(stop.clone()).map_err(DaemonError::Runtime)?;
     }
     // Bind first: a client that connects early then waits instead of being refused.
-    let (listeners, _bound) = listener::open_all(settings, roots).await?;
+    let (listeners, sockets) = listener::open_all(settings, roots).await?;
+    if let Some(socket) = &sockets.api {
+        docker_socket::provide(socket);
+    }
     let metrics = metrics::MetricsListener::bind(settings).await?;
     let rooms = tokio::select! {
-        rooms = build::build(settings, roots, stop.clone()) => rooms?,
+        rooms = build::build(settings, roots, sockets.api.clone(), stop.clone()) => rooms?,
         () = stop.cancelled() => return Ok(()),
     };
     let router = hoist_api::router(rooms.state.clone());

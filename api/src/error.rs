@@ -76,7 +76,7 @@ impl From<EngineError> for ApiError {
             ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::System => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        let mut message = error.message();
+        let mut message = engine_message(&error);
         // Docker's clients search the message for these words to determine the exit code.
         let words: Option<(&[&str], &str)> = match error.exit_code() {
             127 => Some((
@@ -91,15 +91,47 @@ impl From<EngineError> for ApiError {
         {
             message = format!("{message}: {added}");
         }
-        // Scripts look for Docker's messages, which begin with a capital letter.
-        if ["no such container", "no such image", "no such exec instance"]
-            .iter()
-            .any(|words| message.starts_with(words))
-        {
-            message.replace_range(..1, "N");
-        }
         Self::new(status, message)
     }
+}
+
+/// Returns the message of an error, with the phrase of Docker's that clients and scripts search for.
+pub(crate) fn engine_message(error: &EngineError) -> String {
+    let mut message = docker_wording(error).unwrap_or_else(|| error.message());
+    if CAPITALIZED_PHRASES.iter().any(|words| message.starts_with(words)) {
+        message[..1].make_ascii_uppercase();
+    }
+    message
+}
+
+/// Phrases that only differ from Docker's in their first letter.
+const CAPITALIZED_PHRASES: [&str; 7] = [
+    "could not find the file",
+    "invalid container name",
+    "no such container",
+    "no such exec instance",
+    "no such image",
+    "renaming a container with the same name",
+    "restart policy cannot be updated",
+];
+
+/// Returns the message with Docker's phrase for errors that clients recognise by their text, to try another port or
+/// subnet, or to ignore the error.
+fn docker_wording(error: &EngineError) -> Option<String> {
+    use hoist_network::Error as NetworkError;
+    let EngineError::Network(error) = error else { return None };
+    Some(match error {
+        NetworkError::InUse { name, containers } => {
+            format!("network {name} has active endpoints: it is in use by {}", containers.join(", "))
+        }
+        NetworkError::Overlap { .. } => format!("Pool overlaps with other one on this address space: {error}"),
+        NetworkError::PortInUse { address, protocol, holder } => {
+            format!(
+                "Bind for {address} failed: port is already allocated: this {protocol} port is already in use by {holder}"
+            )
+        }
+        _ => return None,
+    })
 }
 
 impl From<MemberError> for ApiError {

@@ -6,6 +6,7 @@ use axum::{
 };
 
 pub use hoist_docker::ApiVersion;
+use hoist_engine::OciRuntimes;
 
 use super::error::ApiError;
 
@@ -14,9 +15,10 @@ use super::error::ApiError;
 pub struct IsVersioned(pub bool);
 
 impl IsVersioned {
-    /// Returns a runtime's name as these clients know it: Docker's default runtime is `runc`.
-    pub fn runtime(self, name: &str) -> &str {
-        if self.0 && name == "hoist" { "runc" } else { name }
+    /// Returns a runtime's name as these clients know it: Docker's default runtime is `runc`. Clients send the name back
+    /// to recreate a container, so it is not used where it would select the real runc.
+    pub fn runtime<'a>(self, name: &'a str, runtimes: &OciRuntimes) -> &'a str {
+        if self.0 && name == "hoist" && !runtimes.list().contains_key("runc") { "runc" } else { name }
     }
 }
 

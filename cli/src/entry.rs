@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::{
-    CommandFactory, Parser,
+    CommandFactory, FromArgMatches,
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use hoist_toolbox::{parse_bool, suggest};
@@ -21,7 +21,7 @@ use super::{
     contexts::{self, ContextStore, DaemonSelection, env},
     failure::Failure,
     help, invalid_value,
-    preferences::ClientPreferences,
+    preferences::{ClientPreferences, fill_platform},
     printer::Printer,
 };
 
@@ -41,15 +41,28 @@ pub fn main(args: impl Iterator<Item = OsString>, daemon: DaemonEntryPoints) -> 
     // Scripts and programs call Slurm's commands by their names.
     let command =
         commands::job::slurm::SLURM_COMMAND_NAMES.iter().find(|name| program == OsStr::new(name)).map(OsString::from);
+    let command = command.or_else(|| (program == OsStr::new("docker-compose")).then(|| "compose".into()));
     // Help texts always use the name `hoist`, even if the binary has another name.
     let args: Vec<OsString> = std::iter::once("hoist".into()).chain(command).chain(args).collect();
-    match run(args, daemon, printer) {
+    let outcome = match &args[1..] {
+        // Installers read Docker's version from this line.
+        [flag] if program == OsStr::new("docker") && (flag == "-v" || flag == "--version") => {
+            print_docker_version(printer)
+        }
+        _ => run(args, daemon, printer),
+    };
+    match outcome {
         Ok(exit) => exit.into(),
         Err(failure) => {
             printer.failure(&failure);
             ExitCode::from(failure.code)
         }
     }
+}
+
+fn print_docker_version(printer: Printer) -> CommandResult {
+    printer.line(format!("Docker version {}, build hoist", hoist_docker::DOCKER_VERSION))?;
+    Ok(Exit::OK)
 }
 
 /// The name under which the binary acts only as an OCI runtime. It is meant for links, as some engines accept only a
@@ -119,6 +132,9 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
             let client = client(&global, for_queue)?.with_headers(preferences.headers()?);
             let client = if for_queue { client.for_queue() } else { client };
             preferences.fill(&mut command, &client.host().to_string());
+            if let Some(platform) = env("DOCKER_DEFAULT_PLATFORM") {
+                fill_platform(&mut command, platform);
+            }
             let proxies = preferences.proxies(&client.host().to_string());
             let name = contexts::current(&choice(&global), &ContextStore::in_config_dir(&config_dir))?;
             let context = Context { printer, client, name, config_dir, proxies };
@@ -137,12 +153,20 @@ fn run(args: Vec<OsString>, daemon: DaemonEntryPoints, printer: Printer) -> Comm
     }
 }
 
-/// Parses a command line. Flags without a value also accept `--flag=true` and `--flag=false`.
+/// Parses a command line by Docker's rules: the last of several values counts, the word after a flag is its value even
+/// if it begins with a dash, and flags without a value also accept `--flag=true` and `--flag=false`.
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let mut args = args;
+    // Allowing dashes builds all commands, so it is only done once parsing without them has failed.
+    let mut allows_dashes = false;
     loop {
-        let error = match Cli::try_parse_from(&args) {
-            Ok(cli) => return Ok(cli),
+        let mut command = Cli::command().args_override_self(true);
+        if allows_dashes {
+            command.build();
+            command = with_dashes_in_values(command);
+        }
+        let error = match command.try_get_matches_from_mut(&args) {
+            Ok(mut matches) => return Cli::from_arg_matches_mut(&mut matches).map_err(|err| err.format(&mut command)),
             Err(error) => error,
         };
         let switch = match error.kind() {
@@ -153,11 +177,33 @@ fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
         match switch {
             Some((index, Some(name))) => args[index] = name,
             Some((index, None)) => {
-                args.remove(index);
+                // `--rm --rm=false` is off.
+                let word = args.remove(index);
+                let name = word.to_str().and_then(|word| word.split('=').next()).unwrap_or_default();
+                let later = args.split_off(index);
+                args.retain(|earlier| earlier != name);
+                args.extend(later);
             }
+            None if !allows_dashes && may_have_dashed_value(&args, &error) => allows_dashes = true,
             None => return Err(error),
         }
     }
+}
+
+/// Returns whether the error may come from a flag's value that was taken for another flag.
+fn may_have_dashed_value(args: &[OsString], error: &clap::Error) -> bool {
+    let is_dashed = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidValue)
+        && args.windows(2).any(|pair| pair.iter().all(is_dashed))
+}
+
+/// Lets all flags that require exactly one value take one that begins with a dash. The command must be built.
+fn with_dashes_in_values(command: clap::Command) -> clap::Command {
+    let allow = |flag: clap::Arg| {
+        let needs_value = flag.get_num_args().is_some_and(|count| count.min_values() == 1 && count.max_values() == 1);
+        if needs_value && !flag.is_positional() { flag.allow_hyphen_values(true) } else { flag }
+    };
+    command.mut_args(allow).mut_subcommands(with_dashes_in_values)
 }
 
 /// Finds `--name=true`, to be replaced by `--name`, or `--name=false`, to be removed.
@@ -337,8 +383,11 @@ fn choice(global: &GlobalFlags) -> DaemonSelection {
         ca: global.tlscacert.clone().unwrap_or(usual.ca),
         cert: global.tlscert.clone().unwrap_or(usual.cert),
         key: global.tlskey.clone().unwrap_or(usual.key),
+        skip_verify: false,
     });
-    DaemonSelection { host: global.host.clone(), context: global.context.clone(), tls }
+    // Scripts pass variables that may be empty.
+    let context = global.context.clone().filter(|name| !name.is_empty());
+    DaemonSelection { host: global.host.clone(), context, tls }
 }
 
 /// Returns the client for `-H`, `--context`, `HOIST_HOST`, `DOCKER_HOST` or the current context. Without any of them it

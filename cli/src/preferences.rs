@@ -57,6 +57,28 @@ struct ProxySettings {
     all_proxy: String,
 }
 
+/// Sets the platform of a command that pulls, builds or runs an image, unless it has `--platform`.
+pub fn fill_platform(command: &mut Command, platform: String) {
+    use {Command as C, ContainerCommand as Containers, ImageCommand as Images};
+    let flag = match command {
+        C::Run(args) | C::Container { command: Containers::Run(args) } => &mut args.create.lifecycle.platform,
+        C::Create(args) | C::Container { command: Containers::Create(args) } => &mut args.create.lifecycle.platform,
+        C::Pull(args) | C::Image { command: Images::Pull(args) } => &mut args.platform,
+        C::Import(args) | C::Image { command: Images::Import(args) } => &mut args.platform,
+        C::Build(args)
+        | C::Builder { command: BuilderCommand::Build(args) }
+        | C::Buildx { command: BuildxCommand::Build(args) }
+        | C::Image { command: Images::Build(args) } => {
+            if args.platform.is_empty() {
+                args.platform = platform.split(',').map(str::to_owned).collect();
+            }
+            return;
+        }
+        _ => return,
+    };
+    flag.get_or_insert(platform);
+}
+
 impl ClientPreferences {
     /// Reads `config.json`, which may be missing.
     pub fn load(dir: &Path) -> Result<Self, Failure> {

@@ -1,13 +1,13 @@
 //! Builds the daemon's components from its settings: images, networks, volumes, the engine.
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
 use hoist_api::{ApiState, ApiStateParts, RemoteExecs, build::BuildApiState, history::AuditHistory};
 use hoist_cluster::Supervisor;
-use hoist_engine::{Engine, EngineOptions};
+use hoist_engine::{ContainerListOptions, Engine, EngineOptions};
 use hoist_image::ImageStore;
 use hoist_network::Networks;
 use hoist_proto::clock;
@@ -29,6 +29,7 @@ pub struct DaemonComponents {
 pub async fn build(
     settings: &DaemonSettings,
     roots: &DaemonRoots,
+    api_socket: Option<PathBuf>,
     stop: CancellationToken,
 ) -> Result<DaemonComponents, DaemonError> {
     let usual = hoist_image::ImageStoreOptions::default();
@@ -63,6 +64,7 @@ pub async fn build(
     let mut options = EngineOptions::new(&roots.data, &roots.run, images, networks, volumes);
     options.clock = clock.clone();
     options.heir = heir;
+    options.api_socket = api_socket;
     if !roots.instance.is_empty() {
         options.cgroup_parent = format!("hoist-{}", roots.instance);
     }
@@ -77,6 +79,10 @@ pub async fn build(
     options.devices = settings.devices()?;
     let engine = Engine::open(options).await.map_err(DaemonError::part("cannot start the engine"))?;
     tracing::debug!("the engine is open");
+    let running = engine.list(ContainerListOptions::default()).await.unwrap_or_default();
+    if let Some(warning) = engine.lost_socket_warning(&running) {
+        tracing::warn!("{warning}");
+    }
     // A full disk must not keep the daemon from starting: the image is also installed when it is first used.
     if let Err(error) = engine.images().install_builtin().await {
         tracing::warn!(%error, "cannot install the built-in image yet");

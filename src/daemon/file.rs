@@ -64,9 +64,18 @@ fn read(path: &Path, must_be: bool) -> Result<Map<String, Value>, DaemonError> {
     if text.trim().is_empty() {
         return Ok(Map::new());
     }
-    match json::from_str(&text).map_err(|err| fail(err.to_string()))? {
+    match json::from_str(&text).map_err(|err| fail(describe_syntax_error(&err, &text)))? {
         Value::Object(map) => Ok(map),
         _ => Err(fail("expected a JSON object".to_owned())),
+    }
+}
+
+/// Adds the reason to the parser's message if it stopped at a comment.
+fn describe_syntax_error(error: &serde_json::Error, text: &str) -> String {
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    match line.as_bytes().get(error.column().saturating_sub(1)) {
+        Some(b'/' | b'#') => format!("{error}: JSON has no comments, so remove this one"),
+        _ => error.to_string(),
     }
 }
 

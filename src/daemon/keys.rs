@@ -11,6 +11,7 @@ use super::DaemonError;
 /// Keys with the same meaning as in dockerd, and `devices` and `cluster-protocol`, which dockerd does not have.
 pub const SUPPORTED_KEYS: &[&str] = &[
     "bip",
+    "bip6",
     "bridge",
     "cdi-spec-dirs",
     "cgroup-parent",
@@ -25,6 +26,7 @@ pub const SUPPORTED_KEYS: &[&str] = &[
     "default-network-opts",
     "default-runtime",
     "default-shm-size",
+    "default-stop-timeout",
     "default-ulimits",
     "devices",
     "dns",
@@ -93,12 +95,11 @@ const UNSUPPORTED_KEYS: &[(&str, &str)] = &[
     ("cpu-rt-period", "real-time scheduling cannot be set for all containers"),
     ("cpu-rt-runtime", "real-time scheduling cannot be set for all containers"),
     ("init-path", "the init process of containers is part of Hoist"),
-    ("ip-forward-no-drop", "Hoist never changes the policy of the host's firewall"),
-    ("min-api-version", "all versions since 1.24 are supported"),
     ("network-control-plane-mtu", "the cluster's control plane uses TCP"),
+    ("network-diagnostic-port", "there is no diagnostic server for networks"),
+    ("nri-opts", "NRI plugins are not supported"),
     ("rootless", "the daemon needs root"),
     ("tls", "TLS without client certificates is not supported; use tlsverify"),
-    ("userland-proxy-path", "published ports do not need a proxy process"),
     ("userns-remap", "containers use the host's user ids"),
     ("validate", "it can only be given as a flag"),
 ];
@@ -110,9 +111,12 @@ const IGNORED_KEYS: &[(&str, &str)] = &[
     ("containerd-namespace", "Hoist does not use containerd"),
     ("containerd-plugins-namespace", "Hoist does not use containerd"),
     ("experimental", "all features are always available"),
+    ("ip-forward-no-drop", "Hoist never changes the policy of the host's firewall"),
     ("live-restore", "containers always keep running when the daemon stops"),
+    ("min-api-version", "all versions since 1.24 are supported"),
     ("shutdown-timeout", "containers keep running when the daemon stops"),
     ("storage-opts", "the storage has no options"),
+    ("userland-proxy-path", "published ports do not need a proxy process"),
 ];
 
 /// Returns whether a value is empty, as in a file that lists all existing keys.
@@ -124,6 +128,20 @@ fn is_empty_value(value: &Value) -> bool {
         Value::String(text) => text.is_empty(),
         Value::Array(values) => values.is_empty(),
         Value::Object(values) => values.is_empty(),
+    }
+}
+
+/// Returns whether a key that Hoist cannot honour in general asks for nothing but what it does anyway.
+fn is_fulfilled(key: &str, value: &Value, file: &Map<String, Value>) -> bool {
+    match key {
+        "tls" => *value == true && file.get("tlsverify").is_some_and(|verify| *verify == true),
+        // `overlayfs` is the name in containerd's image store.
+        "storage-driver" => value == "overlayfs" || value == "",
+        "firewall-backend" => value == "",
+        "nri-opts" => value.as_object().is_some_and(|options| {
+            !options.iter().any(|(name, on)| name.eq_ignore_ascii_case("enable") && *on == true)
+        }),
+        _ => false,
     }
 }
 
@@ -157,6 +175,7 @@ pub fn check(path: &Path, file: &Map<String, Value>) -> Result<(), DaemonError> 
         if SUPPORTED_KEYS.contains(&key.as_str())
             || IGNORED_KEYS.iter().any(|(known, _)| known == key)
             || is_foreign && is_empty_value(value)
+            || is_fulfilled(key, value, file)
         {
             continue;
         }

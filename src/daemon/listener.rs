@@ -19,11 +19,15 @@ const SOCKET_GROUPS: [&str; 2] = ["hoist", "docker"];
 /// The socket files that this daemon created, with their inodes. They are removed when it exits, so that a leftover
 /// socket is not mistaken for a running daemon.
 #[derive(Debug, Default)]
-pub struct BoundSockets(Vec<(PathBuf, u64)>);
+pub struct BoundSockets {
+    created: Vec<(PathBuf, u64)>,
+    /// The first Unix socket of the API, whoever created it.
+    pub api: Option<PathBuf>,
+}
 
 impl Drop for BoundSockets {
     fn drop(&mut self) {
-        for (path, inode) in &self.0 {
+        for (path, inode) in &self.created {
             // The service manager may have created its own socket there in the meantime.
             if fs_err::symlink_metadata(path).is_ok_and(|found| found.ino() == *inode) {
                 let _ = fs_err::remove_file(path);
@@ -84,14 +88,22 @@ pub async fn open_all(
             if !activated {
                 let (listener, inode) = bind(Path::new(path), group, 0o660).map_err(DaemonError::Files)?;
                 listeners.push(listener);
-                bound.0.push((PathBuf::from(path), inode));
+                bound.created.push((PathBuf::from(path), inode));
+                bound.api.get_or_insert_with(|| path.into());
             }
         } else {
-            for listener in inherited(host)? {
-                if let (Some(group), Ok(address)) = (group, listener.local_addr())
+            for listener in inherited(host, settings)? {
+                let ApiListener::Unix(listener) = listener else {
+                    others.push(listener);
+                    continue;
+                };
+                if let Ok(address) = listener.local_addr()
                     && let Some(path) = address.as_pathname()
                 {
-                    open_to(path, group, settings.group.is_some()).map_err(DaemonError::Files)?;
+                    bound.api.get_or_insert_with(|| path.into());
+                    if let Some(group) = group {
+                        open_to(path, group, settings.group.is_some()).map_err(DaemonError::Files)?;
+                    }
                 }
                 listeners.push(listener);
             }
@@ -100,7 +112,7 @@ pub async fn open_all(
     others.extend(listeners.into_iter().map(ApiListener::Unix));
     let path = roots.run.join(PUBLIC_QUEUE_SOCKET);
     let (listener, inode) = bind(&path, None, 0o666).map_err(DaemonError::Files)?;
-    bound.0.push((path, inode));
+    bound.created.push((path, inode));
     others.push(ApiListener::Everyone(listener));
     Ok((others, bound))
 }
@@ -140,7 +152,7 @@ fn open_to(path: &Path, group: u32, asked: bool) -> std::io::Result<()> {
 }
 
 /// Returns the sockets of `LISTEN_FDS` (sd_listen_fds(3)).
-fn inherited(host: &str) -> Result<Vec<UnixListener>, DaemonError> {
+fn inherited(host: &str, settings: &DaemonSettings) -> Result<Vec<ApiListener>, DaemonError> {
     let fail = |reason: &str| DaemonError::Host { host: host.to_owned(), reason: reason.to_owned() };
     let count: i32 = std::env::var("LISTEN_FDS")
         .ok()
@@ -152,8 +164,15 @@ fn inherited(host: &str) -> Result<Vec<UnixListener>, DaemonError> {
             let fd: OwnedFd =
                 hoist_runtime::inherit::take_fd(number).map_err(|err| DaemonError::Descriptor(number, err))?;
             let listener = std::os::unix::net::UnixListener::from(fd);
-            listener.set_nonblocking(true).map_err(|err| DaemonError::Descriptor(number, err))?;
-            UnixListener::from_std(listener).map_err(|err| DaemonError::Descriptor(number, err))
+            let unusable = |err| DaemonError::Descriptor(number, err);
+            listener.set_nonblocking(true).map_err(unusable)?;
+            // This fails for any other kind of socket.
+            if listener.local_addr().is_ok() {
+                return UnixListener::from_std(listener).map(ApiListener::Unix).map_err(unusable);
+            }
+            let listener = std::net::TcpListener::from(OwnedFd::from(listener));
+            check(&format!("tcp://{}", listener.local_addr().map_err(unusable)?), settings)?;
+            Ok(ApiListener::Tls(TcpListener::from_std(listener).map_err(unusable)?, tls::acceptor(settings)?))
         })
         .collect()
 }

@@ -23,8 +23,12 @@ pub fn apply(settings: &DaemonSettings, options: &mut NetworksConfig) -> Result<
 
 /// Sets the options of the default network.
 fn default_network(settings: &DaemonSettings, options: &mut NetworksConfig) -> Result<(), DaemonError> {
-    if let Some(bip) = &settings.bip {
-        let subnet = settings.subnet("bip", bip)?;
+    for (setting, bip, v6) in [("bip", &settings.bip, false), ("bip6", &settings.bip6, true)] {
+        let Some(bip) = bip else { continue };
+        let subnet = settings.subnet(setting, bip)?;
+        if v6 && !subnet.is_ipv6() {
+            return Err(invalid_setting(setting, bip, "it is not an IPv6 subnet"));
+        }
         options.default_subnets.push(subnet);
         // `bip` is the bridge's address, unless it is the subnet's own.
         let address: Option<IpAddr> = bip.split('/').next().and_then(|a| a.parse().ok());
@@ -38,7 +42,7 @@ fn default_network(settings: &DaemonSettings, options: &mut NetworksConfig) -> R
                 "the default network cannot be removed; run containers with --network none instead",
             ));
         }
-        Some(_) if settings.bip.is_some() => {
+        Some(_) if settings.bip.is_some() || settings.bip6.is_some() => {
             return Err(invalid_setting(
                 "bridge",
                 "with bip",

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use hoist_engine::{ContainerDefaults, OciRuntime, OciRuntimes};
@@ -13,7 +14,7 @@ use hoist_proto::{
     spec::{Logging, NamespaceMode, SeccompChoice, Ulimit},
     unit,
 };
-use hoist_toolbox::json;
+use hoist_toolbox::json::JsonDocument;
 use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -49,6 +50,7 @@ pub struct DaemonSettings {
     pub proxies: ProxySettings,
     pub default_address_pools: Vec<AddressPool>,
     pub bip: Option<String>,
+    pub bip6: Option<String>,
     pub bridge: Option<String>,
     pub fixed_cidr: Option<String>,
     pub fixed_cidr_v6: Option<String>,
@@ -69,6 +71,8 @@ pub struct DaemonSettings {
     pub log_opts: BTreeMap<String, String>,
     pub default_ulimits: BTreeMap<String, UlimitSetting>,
     pub default_shm_size: Option<SizeSetting>,
+    /// In seconds.
+    pub default_stop_timeout: Option<u32>,
     pub init: bool,
     pub no_new_privileges: bool,
     pub selinux_enabled: bool,
@@ -184,7 +188,8 @@ impl DaemonSettings {
     /// # Errors
     /// Describes the first invalid value.
     pub fn of(map: Map<String, Value>) -> Result<Self, String> {
-        let mut settings: Self = json::from_value(&Value::Object(map)).map_err(|err| err.to_string())?;
+        let read = JsonDocument::of(&Value::Object(map)).and_then(|document| document.case_insensitive().read());
+        let mut settings: Self = read.map_err(|err| err.to_string())?;
         let or_default = |path: &mut PathBuf, default: &Path| {
             if path.as_os_str().is_empty() {
                 *path = default.into();
@@ -346,6 +351,7 @@ impl DaemonSettings {
             logging: Logging { driver: self.log_driver.clone(), options: self.log_opts.clone() },
             ulimits: ulimits.collect::<Result<_, _>>()?,
             shm_size,
+            stop_timeout: self.default_stop_timeout.map(|seconds| Duration::from_secs(seconds.into())),
             init: self.init,
             dns_search: self.dns_search.clone(),
             dns_options: self.dns_opts.clone(),

@@ -18,6 +18,8 @@ use crate::support::{HOIST, TestHost, run};
 const DOCKER_API_PATHS: &str = include_str!("../data/docker-api.txt");
 const DOCKER_CLI_FLAGS: &str = include_str!("../data/docker-cli.txt");
 const DOCKER_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/docker.md");
+/// The test writes the rest of the page below this heading.
+const DOCKER_HEADING: &str = "## The Engine API\n";
 /// Uses each key of a service, in a service of the same name.
 const COMPOSE_KEYS_YAML: &str = include_str!("../data/compose-keys.yaml");
 const COMPOSE_SCHEMA: &str = include_str!("../../compose/src/load/schema/compose-spec.json");
@@ -198,10 +200,11 @@ fn docker_compatibility_table_is_up_to_date() {
     // Only a manager has services, nodes and secrets, so ask one.
     let manager = TestHost::new();
     manager.hoist(&["swarm", "init", "--advertise-addr", "127.0.0.1"]).ok();
+    let page = std::fs::read_to_string(DOCKER_PAGE).unwrap();
+    let (handwritten, _) = page.split_once(DOCKER_HEADING).expect("the page has the heading");
     let table = format!(
-        "# Support for Docker's interfaces\n\n\
-         Written by `tests/api/coverage.rs`, which asks the program itself and fails when this page is not current.\n\n\
-         ## The Engine API\n\n{}\n## The command line\n\n\
+        "{handwritten}{DOCKER_HEADING}\n\
+         From here on, this page is written by `tests/api/coverage.rs`, which fails when it is not current.\n\n{}\n## The command line\n\n\
          A flag that is refused ends the command with code 125 and the flag's name. Of some that are understood, not all \
          values are: see below.\n\n{}\n\
          ## Values\n\nSome flags are there and not all of their values; `hoist create` says of them:\n\n{}",
@@ -210,7 +213,6 @@ fn docker_compatibility_table_is_up_to_date() {
         values_table(&host)
     );
     if std::env::var_os("HOIST_UPDATE").is_some() {
-        std::fs::create_dir_all(std::path::Path::new(DOCKER_PAGE).parent().unwrap()).unwrap();
         std::fs::write(DOCKER_PAGE, &table).unwrap();
     }
     let kept = std::fs::read_to_string(DOCKER_PAGE).unwrap_or_default();

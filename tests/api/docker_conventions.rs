@@ -27,7 +27,7 @@ fn ask(host: &TestHost, method: &str, path: &str, kind: &str, body: &str) -> (u1
     (status, serde_json::from_str(body.trim()).unwrap_or_default())
 }
 
-fn json(host: &TestHost, method: &str, path: &str, body: &str) -> (u16, Value) {
+pub fn json(host: &TestHost, method: &str, path: &str, body: &str) -> (u16, Value) {
     ask(host, method, path, "application/json", body)
 }
 
@@ -89,9 +89,10 @@ fn invalid_requests_get_docker_error_messages() {
     // Fields that old and new clients look for.
     let old = json(&host, "GET", "/v1.49/info", "").1;
     assert!(old["BridgeNfIptables"].is_boolean() && old["BridgeNfIp6tables"].is_boolean());
-    assert_eq!((&old["DefaultRuntime"], old["Runtimes"]["runc"].is_object()), (&"runc".into(), true));
+    // The real runc is installed, so its name cannot stand for Hoist's runtime.
+    assert_eq!((&old["DefaultRuntime"], old["Runtimes"]["runc"].is_object()), (&"hoist".into(), true));
     assert!(json(&host, "GET", "/v1.50/info", "").1["BridgeNfIptables"].is_null());
-    assert_eq!(json(&host, "GET", "/v1.50/containers/opts/json", "").1["HostConfig"]["Runtime"], "runc");
+    assert_eq!(json(&host, "GET", "/v1.50/containers/opts/json", "").1["HostConfig"]["Runtime"], "hoist");
     assert!(json(&host, "GET", "/system/df", "").1["LayersSize"].as_u64().unwrap() > 0);
 }
 

@@ -135,8 +135,7 @@ fn terminal_size_hostname_and_working_directory_are_applied() {
         );
     }
     for user in ["nobody-here", "root:nogroup-here"] {
-        let id = exec(json!({"Cmd": ["true"], "User": user}));
-        let (status, said) = ask(&host, "POST", &format!("/exec/{id}/start"), &json!({"Detach": true}));
+        let (status, said) = ask(&host, "POST", "/containers/box/exec", &json!({"Cmd": ["true"], "User": user}));
         assert!(status == 400 && said["message"].as_str().unwrap().contains("-here"), "{user}: {status} {said}");
     }
 

@@ -205,7 +205,7 @@ fn start_failure_is_reported_to_both_clients() {
     let hoist = |args: &[&str]| host.hoist(args);
     let cases: &[(&[&str], &str)] = &[
         // As in Docker, this is only noticed at the start: the namespace of the other container is private.
-        (&["--ipc", "container:web"], "is private"),
+        (&["--ipc", "container:web"], "non-shareable IPC"),
         (&["--volumes-from", "nobody"], "No such container: nobody"),
         (&["--network", "container:nobody"], "No such container: nobody"),
         (&["--pid", "container:nobody"], "No such container: nobody"),

@@ -9,7 +9,7 @@ use crate::support::{HOIST, run};
 
 /// The options that install Hoist under other programs' names, each with those names.
 const ALIAS_OPTIONS: [(&str, &[&str]); 3] = [
-    ("docker", &["docker"]),
+    ("docker", &["docker", "docker-compose"]),
     ("slurm", &slurm::SLURM_COMMAND_NAMES),
     ("apptainer", &["apptainer", "singularity", "run-singularity"]),
 ];
@@ -127,7 +127,10 @@ fn check_installer(installer: &Path, root: &Path) {
     install(&[]).ok();
     assert!(!stale.exists() && stale.with_file_name("hoist-run.1.gz").exists());
     let version = |name: &str| run(Command::new(bin.join(name)).arg("--version")).ok();
-    assert_eq!(version("docker"), version("hoist"));
+    let own = env!("CARGO_PKG_VERSION");
+    assert_eq!(version("hoist"), format!("hoist {own}\n"));
+    assert!(version("docker").starts_with("Docker version ") && version("docker").contains(own));
+    assert!(version("docker-compose").starts_with("Hoist Compose version "));
     assert!(version("singularity").starts_with("apptainer version "));
     assert!(ALIAS_OPTIONS.iter().flat_map(|(_, names)| *names).all(|name| bin.join(name).exists()));
     let unit = fs::read_to_string(root.join("etc/systemd/system/hoist.service")).unwrap();

@@ -1,6 +1,6 @@
 //! The daemon's default settings for containers.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, time::Duration};
 
 use hoist_proto::spec::{ContainerSpec, Logging, NamespaceMode, SeccompChoice, Ulimit};
 
@@ -14,6 +14,8 @@ pub struct ContainerDefaults {
     pub ulimits: Vec<Ulimit>,
     /// The size of `/dev/shm` in bytes.
     pub shm_size: Option<u64>,
+    /// How long a container may take to stop before it is killed.
+    pub stop_timeout: Option<Duration>,
     pub init: bool,
     pub dns_search: Vec<String>,
     pub dns_options: Vec<String>,
@@ -57,6 +59,7 @@ impl ContainerDefaults {
             }
         }
         spec.shm_size = spec.shm_size.or(self.shm_size);
+        spec.stop_grace_period = spec.stop_grace_period.or(self.stop_timeout);
         if spec.dns_search.is_empty() {
             spec.dns_search.clone_from(&self.dns_search);
         }

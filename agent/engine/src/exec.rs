@@ -19,11 +19,15 @@ use crate::streams::{AttachedStreams, StreamKind};
 use crate::{EngineError, Result};
 
 impl EngineInner {
-    pub(crate) fn exec_create(&self, name: &str, spec: ExecSpec) -> Result<ExecId> {
+    pub(crate) async fn exec_create(&self, name: &str, spec: ExecSpec) -> Result<ExecId> {
         let handle = self.registry.find(name)?;
         check_running(&handle, name)?;
         if spec.command.is_empty() {
             return Err(EngineError::InvalidParameter("no exec command specified".into()));
+        }
+        // Once the exec is started, a client only sees this error as the command's output.
+        if let Some(user) = spec.user.as_deref().filter(|_| handle.record().spec.run_as.is_none()) {
+            resolve_user(&self.container_files(&handle).await?, user, &[])?;
         }
         let exec = Exec::new(handle.id.clone(), spec);
         let id = exec.id.clone();
@@ -31,6 +35,11 @@ impl EngineInner {
         self.execs.insert(Arc::new(exec));
         handle.cell().execs.push(id.clone());
         Ok(id)
+    }
+
+    async fn container_files(&self, handle: &ContainerHandle) -> Result<LayerUnion> {
+        let snapshot = self.options.images.snapshot(handle.id.as_str()).await?;
+        Ok(LayerUnion::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect()))
     }
 
     pub(crate) async fn exec_start(self: &Arc<Self>, id: &str, size: Option<TerminalSize>) -> Result<AttachedStreams> {
@@ -166,10 +175,7 @@ impl RunningExec {
         // The variables about linked containers are left out if one of those no longer exists.
         let record = handle.record();
         let record = engine.with_link_variables(&record).await.unwrap_or(record);
-        let root = {
-            let snapshot = engine.options.images.snapshot(handle.id.as_str()).await?;
-            LayerUnion::new(std::iter::once(snapshot.upper).chain(snapshot.lower).collect())
-        };
+        let root = engine.container_files(handle).await?;
         let user_text = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(&record.effective.user);
         let user = match &record.spec.run_as {
             Some(run_as) if spec.privileged || user_text != record.effective.user => {

@@ -50,6 +50,8 @@ pub struct EngineOptions {
     pub build_cache_limit: u64,
     /// The name and arguments with which Hoist's binary is started again when the daemon was killed; may be empty.
     pub heir: Vec<String>,
+    /// The daemon's socket, for containers that mount Docker's.
+    pub api_socket: Option<PathBuf>,
 }
 
 impl EngineOptions {
@@ -74,6 +76,7 @@ impl EngineOptions {
             runtimes: OciRuntimes::default(),
             build_cache_limit: 20 << 30,
             heir: Vec::new(),
+            api_socket: None,
         }
     }
 }

@@ -31,7 +31,7 @@ pub async fn info(
     let images = state.engine.images().list(&hoist_image::ImageListFilter::default()).await?;
     let facts = state.facts();
     let runtimes = state.engine.runtimes();
-    let default_runtime = versioned.runtime(runtimes.default_name()).to_owned();
+    let default_runtime = versioned.runtime(runtimes.default_name(), &runtimes).to_owned();
     let mut known_runtimes: BTreeMap<String, RuntimeInfo> =
         runtimes.list().into_iter().map(|(name, runtime)| (name, runtime_info(runtime))).collect();
     if let Some(own) = known_runtimes.get(runtimes.default_name()).cloned() {
@@ -102,7 +102,7 @@ pub async fn info(
         name: facts.host_name.clone(),
         labels: facts.labels.clone(),
         experimental_build: false,
-        server_version: env!("CARGO_PKG_VERSION").to_owned(),
+        server_version: hoist_docker::DOCKER_VERSION.to_owned(),
         runtimes: known_runtimes,
         default_runtime,
         swarm: super::swarm::swarm_info(&state),
@@ -132,6 +132,7 @@ pub async fn info(
             .await
             .into_iter()
             .chain(devices.warnings)
+            .chain(state.engine.lost_socket_warning(&containers))
             .chain(state.engine.selinux_warning().map(str::to_owned))
             .collect(),
     }))

@@ -46,10 +46,15 @@ pub async fn version() -> Json<SystemVersionResponse> {
         ("KernelVersion".to_owned(), kernel.clone()),
         ("Experimental".to_owned(), "false".to_owned()),
     ]);
-    let number = env!("CARGO_PKG_VERSION").to_owned();
+    let number = hoist_docker::DOCKER_VERSION.to_owned();
+    let own = ComponentVersion {
+        name: "Hoist".to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        details: BTreeMap::new(),
+    };
     Json(SystemVersionResponse {
         platform: PlatformName { name: "Hoist".to_owned() },
-        components: vec![ComponentVersion { name: "Engine".to_owned(), version: number.clone(), details }],
+        components: vec![ComponentVersion { name: "Engine".to_owned(), version: number.clone(), details }, own],
         version: number,
         api_version: ApiVersion::NEWEST.to_string(),
         min_api_version: ApiVersion::OLDEST.to_string(),

@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     dto::session::{ProcessSessionCommand, ProcessSessionEvent},
-    error::ApiError,
+    error::{ApiError, engine_message},
     stream::{frames, hijack::HijackedConnection, pump},
 };
 
@@ -24,7 +24,7 @@ const MAX_QUEUED_INPUT_CHUNKS: usize = 32;
 /// Returns a failure with the exit code that a command line returns for it.
 pub fn engine_error_event(error: EngineError) -> ProcessSessionEvent {
     // The exit code is sent separately, so the message does not need the words that Docker's clients look for.
-    let (exit_code, message) = (error.exit_code(), error.message());
+    let (exit_code, message) = (error.exit_code(), engine_message(&error));
     ProcessSessionEvent::Error { message, status: ApiError::from(error).status.as_u16(), exit_code }
 }
 

@@ -2,6 +2,13 @@ use std::{convert::Infallible, fmt, str::FromStr};
 
 use axum::{extract::FromRequestParts, http::request::Parts};
 
+/// The version for tools that require a minimum version of Docker: the release whose API and command line Hoist
+/// implements, with Hoist's own version as build metadata.
+pub const DOCKER_VERSION: &str = concat!("29.8.0+hoist.", env!("CARGO_PKG_VERSION"));
+
+/// The same for Docker Compose.
+pub const COMPOSE_VERSION: &str = concat!("5.5.1+hoist.", env!("CARGO_PKG_VERSION"));
+
 /// A version of the Docker Engine API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiVersion(pub u16, pub u16);

@@ -78,8 +78,9 @@ pub struct ProcessFlags {
     #[arg(long = "env-file", value_name = "FILE")]
     pub env_files: Vec<PathBuf>,
     /// Run an init process that forwards signals and reaps zombies
-    #[arg(long)]
-    pub init: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    pub init: Option<bool>,
     /// Keep standard input open
     #[arg(short, long)]
     pub interactive: bool,

@@ -79,6 +79,9 @@ pub struct DaemonFlags {
     /// IPv4 address and prefix length of the default network's bridge
     #[arg(long, value_name = "CIDR")]
     bip: Option<String>,
+    /// IPv6 address and prefix length of the default network's bridge
+    #[arg(long, value_name = "CIDR")]
+    bip6: Option<String>,
     /// Existing bridge to use for the default network
     #[arg(long, short = 'b', value_name = "NAME")]
     bridge: Option<String>,
@@ -136,6 +139,9 @@ pub struct DaemonFlags {
     /// Default size of /dev/shm in containers [default: 64m]
     #[arg(long, value_name = "BYTES")]
     default_shm_size: Option<String>,
+    /// Default time that a container has to stop before it is killed [default: 10]
+    #[arg(long, value_name = "SECONDS")]
+    default_stop_timeout: Option<u32>,
     /// By default, run an init process in containers that forwards signals and reaps zombies
     #[arg(long)]
     init: bool,
@@ -227,6 +233,7 @@ impl DaemonFlags {
             ("log-format", &self.log_format),
             ("metrics-addr", &self.metrics_addr),
             ("bip", &self.bip),
+            ("bip6", &self.bip6),
             ("bridge", &self.bridge),
             ("fixed-cidr", &self.fixed_cidr),
             ("fixed-cidr-v6", &self.fixed_cidr_v6),
@@ -245,6 +252,7 @@ impl DaemonFlags {
         given.extend(texts.into_iter().filter_map(|(key, text)| Some((key.to_owned(), json!(text.as_ref()?)))));
         let numbers = [
             ("mtu", self.mtu),
+            ("default-stop-timeout", self.default_stop_timeout),
             ("cluster-protocol", self.cluster_protocol),
             ("max-concurrent-uploads", self.max_concurrent_uploads),
             ("max-concurrent-downloads", self.max_concurrent_downloads),

@@ -76,7 +76,7 @@ impl ContainerRegistry {
         };
         if let Some(holder) = maps.by_name.get(&name) {
             return Err(EngineError::Conflict(format!(
-                "the container name {name:?} is already in use by container {holder}: \
+                "Conflict. The container name \"/{name}\" is already in use by container \"{holder}\": \
                  remove or rename that container to be able to use its name"
             )));
         }

@@ -14,7 +14,7 @@ impl Engine {
     /// `Conflict` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn exec_create(&self, name: &str, spec: ExecSpec) -> Result<ExecId> {
-        self.inner.exec_create(name, spec)
+        self.inner.exec_create(name, spec).await
     }
 
     /// Starts an exec; returns when its command is running.

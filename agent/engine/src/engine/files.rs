@@ -8,6 +8,11 @@ use crate::metrics::ContainerAction;
 use crate::model::{CopyOptions, PathStat};
 
 impl Engine {
+    /// Returns a warning if some of these containers have mounted the socket of an earlier daemon.
+    pub fn lost_socket_warning(&self, containers: &[crate::Container]) -> Option<String> {
+        crate::lifecycle::mounts::api_socket::lost_socket_warning(containers, self.inner.options.api_socket.as_deref())
+    }
+
     /// Returns the size in bytes of a container's own files, and of all files that it sees.
     ///
     /// # Errors

@@ -79,7 +79,7 @@ pub(crate) async fn copy_to(
     let stat = stat_at(&found.root, &found.path, true).map_err(|error| missing(place, path, error))?;
     if !FileType::from_raw_mode(stat.mode).is_dir() {
         return Err(EngineError::InvalidParameter(format!(
-            "{path} of container {}: not a directory: an archive is unpacked into one",
+            "extraction point is not a directory: {path} of container {}",
             place.name
         )));
     }

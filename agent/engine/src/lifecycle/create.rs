@@ -59,6 +59,7 @@ impl EngineInner {
             // A published port that cannot be reached looks fine otherwise, so the user needs a warning.
             warnings.extend(self.options.networks.warnings().await);
         }
+        warnings.extend(mounts::api_socket::other_engine_warning(&spec, self.options.api_socket.as_deref()));
         self.choose_runtime(&mut spec)?;
         let wanted = platform(&spec)?;
         let image = self.options.images.get_for(&spec.image, wanted.as_ref()).await?;

@@ -1,5 +1,7 @@
 //! A container's mounts: planned once at its creation, prepared at each start.
 
+pub(crate) mod api_socket;
+
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -104,8 +106,12 @@ fn check(mount: &Mount) -> Result<()> {
     }
     match mount.kind {
         MountKind::Bind if !source.starts_with('/') => refuse(format!("bind source {source:?} must be absolute")),
-        MountKind::Bind if !mount.create_host_path && !Path::new(source).exists() => {
-            refuse(format!("bind source path does not exist: {source}"))
+        MountKind::Bind
+            if !mount.create_host_path && !Path::new(source).exists() && !api_socket::is_requested(mount) =>
+        {
+            Err(EngineError::InvalidParameter(format!(
+                "invalid mount config for type \"bind\": bind source path does not exist: {source}"
+            )))
         }
         MountKind::Image if source.is_empty() => refuse("an image mount needs an image".into()),
         MountKind::Npipe | MountKind::Cluster => refuse(format!("mount type {:?} is not supported", mount.kind)),
@@ -219,6 +225,10 @@ pub(super) async fn prepare_sources(
                     let ready = file.mount(bind_options(mount))?;
                     opened.push(file);
                     ready
+                }
+                None if api_socket::is_requested(mount) && record.spec.run_as.is_none() => {
+                    let source = api_socket::source(engine.options.api_socket.as_deref())?;
+                    ReadyMount::Bind { source, target, options: bind_options(mount) }
                 }
                 None => from_host(mount, source, target, root)?,
             },

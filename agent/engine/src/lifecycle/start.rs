@@ -340,7 +340,11 @@ impl EngineInner {
     fn namespace_of(&self, name: &str, kind: &str) -> Result<PathBuf> {
         let other = self.registry.find(name)?;
         let pid = other.cell().state.pid.ok_or_else(|| {
-            EngineError::Conflict(format!("cannot join the {kind} namespace of a non running container: {name}"))
+            // Docker's clients know these two wordings.
+            EngineError::Conflict(match kind {
+                "net" => format!("cannot join network namespace of a non running container: {name}"),
+                _ => format!("failed to join {} namespace: container {name} is not running", kind.to_uppercase()),
+            })
         })?;
         Ok(PathBuf::from(format!("/proc/{pid}/ns/{kind}")))
     }
@@ -365,7 +369,7 @@ impl EngineInner {
                 let dir = other.run_dir.join("shm");
                 if !dir.exists() {
                     return Err(EngineError::Conflict(format!(
-                        "the IPC namespace of container {name} is private: create it with the mode \"shareable\""
+                        "failed to join IPC namespace: container {name} has non-shareable IPC; create it with --ipc shareable"
                     )));
                 }
                 Ok(Some(dir))

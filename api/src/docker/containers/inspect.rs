@@ -23,7 +23,7 @@ pub async fn inspect(
 ) -> Result<Json<ContainerInspectResponse>, ApiError> {
     let container = state.engine.inspect(&id).await?;
     let mut shown = inspect::inspect(&container, version);
-    shown.host_config.runtime = versioned.runtime(&shown.host_config.runtime).to_owned();
+    shown.host_config.runtime = versioned.runtime(&shown.host_config.runtime, &state.engine.runtimes()).to_owned();
     let links = state.engine.links().into_iter().filter(|link| link.holder == container.id);
     let links: Vec<String> =
         links.map(|link| format!("/{}:/{}/{}", link.to_name, link.holder_name, link.alias)).collect();

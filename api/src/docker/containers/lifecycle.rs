@@ -105,7 +105,9 @@ pub fn terminal_size(params: &QueryParams) -> Result<TerminalSize, ApiError> {
     let number = |name: &str, what: &str| {
         let text = params.raw(name).unwrap_or_default();
         text.parse::<u16>().map_err(|_| {
-            ApiError::bad_request(format!("invalid resize {what} {text:?}: expected a number from 0 to {}", u16::MAX))
+            let reason = if text.parse::<i128>().is_ok() { "value out of range" } else { "invalid syntax" };
+            let expected = format!("expected a number from 0 to {}", u16::MAX);
+            ApiError::bad_request(format!("invalid resize {what} {text:?}: {reason}: {expected}"))
         })
     };
     Ok(TerminalSize { rows: number("h", "height")?, columns: number("w", "width")? })

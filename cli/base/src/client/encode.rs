@@ -19,7 +19,7 @@ pub fn query_value(text: &str) -> String {
 /// Converts `--filter key=value` flags to the API's `filters` parameter. Returns `None` if there are none.
 pub fn filters(flags: &[String]) -> Result<Option<String>, Failure> {
     let mut map: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for flag in flags {
+    for flag in flags.iter().filter(|flag| !flag.is_empty()) {
         let (key, value) = flag
             .split_once('=')
             .ok_or_else(|| Failure::usage(format!("invalid filter {flag:?}: expected KEY=VALUE")))?;

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use hoist_toolbox::tls::AcceptAnyCertificate;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use tokio::net::TcpStream;
@@ -18,12 +19,14 @@ pub struct TlsFiles {
     pub ca: PathBuf,
     pub cert: PathBuf,
     pub key: PathBuf,
+    /// Whether any certificate of the daemon is accepted (`SkipTLSVerify` of a context). All files are optional then.
+    pub skip_verify: bool,
 }
 
 impl TlsFiles {
     /// Returns the paths of `ca.pem`, `cert.pem` and `key.pem` in a directory.
     pub fn in_dir(dir: &Path) -> Self {
-        Self { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem") }
+        Self { ca: dir.join("ca.pem"), cert: dir.join("cert.pem"), key: dir.join("key.pem"), skip_verify: false }
     }
 
     /// Connects and performs the TLS handshake.
@@ -43,16 +46,23 @@ impl TlsFiles {
         let read = |path: &Path| -> Result<Vec<CertificateDer<'static>>, ClientError> {
             CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|err| fail(path, err.to_string()))
         };
-        let mut authorities = RootCertStore::empty();
-        for certificate in read(&self.ca)? {
-            authorities.add(certificate).map_err(|err| fail(&self.ca, err.to_string()))?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(|err| fail(&self.ca, err.to_string()))?;
+        let builder = if self.skip_verify {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
+        } else {
+            let mut authorities = RootCertStore::empty();
+            for certificate in read(&self.ca)? {
+                authorities.add(certificate).map_err(|err| fail(&self.ca, err.to_string()))?;
+            }
+            builder.with_root_certificates(authorities)
+        };
+        if self.skip_verify && !self.cert.exists() {
+            return Ok(builder.with_no_client_auth());
         }
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|err| fail(&self.key, err.to_string()))?;
-        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(|err| fail(&self.ca, err.to_string()))?
-            .with_root_certificates(authorities)
-            .with_client_auth_cert(read(&self.cert)?, key)
-            .map_err(|err| fail(&self.cert, err.to_string()))
+        builder.with_client_auth_cert(read(&self.cert)?, key).map_err(|err| fail(&self.cert, err.to_string()))
     }
 }

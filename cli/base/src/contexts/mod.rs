@@ -54,7 +54,9 @@ pub fn client(choice: &DaemonSelection, store: &ContextStore) -> Result<Option<C
     if name != DEFAULT_CONTEXT {
         let meta = store.get(&name)?;
         let host = DaemonHost::parse(&meta.docker().host)?;
-        return Ok(Some(match store.tls(&name) {
+        let unverified = meta.docker().skip_tls_verify && matches!(host, DaemonHost::Tcp(_));
+        let unverified = unverified.then(|| TlsFiles { skip_verify: true, ..TlsFiles::in_dir(&store.tls_dir(&name)) });
+        return Ok(Some(match unverified.or_else(|| store.tls(&name)) {
             Some(files) => Client::over_tls(host, files),
             None => Client::new(host, None),
         }));

@@ -70,7 +70,8 @@ pub fn container(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Conf
             return Err(SpecError::conflict("rm", "cannot be combined with --restart"));
         }
     }
-    host.init = flags.process.init.then_some(true);
+    host.init = flags.process.init;
+    host.isolation = flags.windows.isolation.clone().unwrap_or_default();
     config.networking_config =
         config.networking_config.take().filter(|config: &NetworkingConfig| !config.endpoints_config.is_empty());
     config.host_config = Some(Box::new(host));

@@ -47,10 +47,10 @@ fn one_of(flag: &'static str, value: Option<&str>, modes: &[&str], container: bo
 fn option(text: &str, around: &CallerEnvironment) -> Result<String, SpecError> {
     let split = text.split_once('=').or_else(|| text.split_once(':'));
     let Some((key, value)) = split else {
-        return if text == "no-new-privileges" {
+        return if matches!(text, "no-new-privileges" | "writable-cgroups") {
             Ok(text.to_owned())
         } else {
-            Err(SpecError::value("security-opt", text, "expected KEY=VALUE or no-new-privileges"))
+            Err(SpecError::value("security-opt", text, "expected KEY=VALUE, no-new-privileges or writable-cgroups"))
         };
     };
     if key == "seccomp" && !matches!(value, "unconfined" | "builtin") {
@@ -60,5 +60,5 @@ fn option(text: &str, around: &CallerEnvironment) -> Result<String, SpecError> {
             .map_err(|err| file(format!("the seccomp profile {value:?} is not JSON: {err}")))?;
         return Ok(format!("seccomp={profile}"));
     }
-    Ok(format!("{key}={value}"))
+    Ok(text.to_owned())
 }

@@ -51,11 +51,11 @@ pub async fn ls(context: &Context, flags: &LsArgs) -> CommandResult {
 
 /// `hoist compose version`.
 pub fn version(context: &Context, flags: &VersionArgs) -> CommandResult {
-    const VERSION: &str = env!("CARGO_PKG_VERSION");
+    use hoist_docker::COMPOSE_VERSION;
     context.printer.line(match (flags.short, flags.format.as_str()) {
-        (true, _) => VERSION.to_owned(),
-        (false, "json") => json!({ "version": VERSION }).to_string(),
-        (false, "pretty" | "") => format!("Hoist Compose version {VERSION}"),
+        (true, _) => COMPOSE_VERSION.to_owned(),
+        (false, "json") => json!({ "version": COMPOSE_VERSION }).to_string(),
+        (false, "pretty" | "") => format!("Hoist Compose version {COMPOSE_VERSION}"),
         (false, other) => {
             return Err(Failure::new(format!("invalid format {other:?}")).hint("expected pretty or json"));
         }

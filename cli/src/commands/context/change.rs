@@ -45,12 +45,15 @@ fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), F
             "cert" => "cert.pem",
             "key" => "key.pem",
             "skip-tls-verify" => {
-                return Err(Failure::usage(
-                    "skip-tls-verify is not supported: the daemon's certificate is always checked",
-                ));
+                endpoint.skip_tls_verify = hoist_toolbox::parse_bool(value).ok_or_else(|| {
+                    Failure::usage(format!("invalid skip-tls-verify {value:?} in --docker: expected true or false"))
+                })?;
+                continue;
             }
             _ => {
-                return Err(Failure::usage(format!("unknown key {key:?} in --docker: expected host, ca, cert or key")));
+                return Err(Failure::usage(format!(
+                    "unknown key {key:?} in --docker: expected host, ca, cert, key or skip-tls-verify"
+                )));
             }
         };
         files.push((name, fs_err::read(value)?));
@@ -58,7 +61,8 @@ fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), F
     if endpoint.host.is_empty() {
         return Err(Failure::usage("--docker needs host=URL"));
     }
-    if !files.is_empty() && files.len() != 3 {
+    let has = |name: &str| files.iter().any(|(file, _)| *file == name);
+    if !files.is_empty() && !(has("cert.pem") && has("key.pem") && (has("ca.pem") || endpoint.skip_tls_verify)) {
         return Err(Failure::usage("TLS requires ca, cert and key"));
     }
     Ok((endpoint, Some(files)))

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use hoist_docker::ApiVersion;
+use hoist_docker::{ApiVersion, DOCKER_VERSION};
 
 use crate::{
     CommandResult, Context, Exit,
@@ -36,7 +36,7 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
     } else {
         let mut out = format!(
             "Client: Hoist\n Version:       {}\n OS/Arch:       {}/{}\n",
-            env!("CARGO_PKG_VERSION"),
+            DOCKER_VERSION,
             std::env::consts::OS,
             arch()
         );
@@ -74,7 +74,7 @@ pub async fn run(cx: &Context, args: VersionArgs) -> CommandResult {
 pub fn client(cx: &Context) -> Value {
     let newest = ApiVersion::NEWEST.to_string();
     json!({
-        "Version": env!("CARGO_PKG_VERSION"),
+        "Version": DOCKER_VERSION,
         "ApiVersion": newest,
         "DefaultAPIVersion": newest,
         "GitCommit": "",
