@@ -162,7 +162,7 @@ async fn serve(
     };
     let router = hoist_api::router(rooms.state.clone());
     rooms.state.member.set_node_api(hoist_api::node_api(router.clone()));
-    // It was not set before, so this cannot fail.
+    // The value was not set before, so setting it cannot fail.
     let _ =
         rooms.state.dashboard.set(Arc::new(hoist_dashboard::DashboardServer::new(rooms.state.clone(), router.clone())));
     let mut servers = tokio::task::JoinSet::new();

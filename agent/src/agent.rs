@@ -2,30 +2,17 @@
 
 use std::sync::Arc;
 
-use hoist_proto::{clock::SharedClock, id::NodeId, protocol::Protocol};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::{Dispatchers, Machine, progress::ProgressPublisher, records::NodeRecords, session, worker::Worker};
-
-/// The settings that do not depend on the machine.
-#[derive(Clone)]
-pub struct NodeConfig {
-    /// The id of this node: see [`crate::node_id`].
-    pub node: NodeId,
-    pub clock: SharedClock,
-    /// The newest version of the cluster's protocol that the node may use.
-    pub protocol: Protocol,
-    /// Connects to the leading dispatcher.
-    pub dispatchers: Arc<dyn Dispatchers>,
-}
+use crate::{Machine, config::NodeConfig, progress::ProgressPublisher, records::NodeRecords, session, worker::Worker};
 
 /// A running agent.
 pub struct Agent {
     machine: Arc<dyn Machine>,
     cancel: CancellationToken,
     loops: JoinSet<()>,
-    /// Ends everything when the agent is dropped without having been stopped.
+    /// Cancels all loops if the agent is dropped without being stopped.
     _ends: DropGuard,
 }
 

@@ -6,7 +6,7 @@ use hoist_proto::{spec::NodeTls, wire::SessionMessage};
 use tonic::{Status, body::Body, transport::Channel};
 use tower::{ServiceExt, util::BoxCloneSyncService};
 
-/// A connection for calls to a manager. A simulation has one without a network stack.
+/// A connection for calls to a manager. The simulation provides one that needs no network stack.
 pub type ManagerConnection = BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>;
 
 /// Wraps a gRPC channel.
@@ -22,7 +22,7 @@ pub trait Dispatchers: Send + Sync + 'static {
     /// Reports the end of a session. Returns whether another dispatcher should be tried at once.
     fn ended(&self, why: &Status) -> bool;
 
-    /// Returns whether there may be another dispatcher to turn to when one is slow.
+    /// Returns whether there may be another dispatcher to fall back to when one is slow.
     fn has_others(&self) -> bool {
         true
     }

@@ -68,7 +68,8 @@ pub fn forget_cluster(data_root: &Path) -> Result<(), IdentityError> {
     Ok(write(&path, serde_json::Value::Object(known).to_string().as_bytes())?)
 }
 
-/// Writes a file atomically. Skips a file that already has this content, because a full disk could not take another.
+/// Writes a file atomically. Skips the write if the file already has this content, because it would fail on a full
+/// disk.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     fs_err::create_dir_all(path.parent().expect("the agent's files lie below its data root"))?;
     AtomicWrite::PUBLIC.write_if_changed(path, bytes)

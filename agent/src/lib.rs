@@ -2,15 +2,16 @@
 //!
 //! - [`Agent`] keeps a session with a dispatcher, over any transport, and reconnects when it breaks.
 //! - Its assignments are saved on disk, so that the tasks continue while no manager answers.
-//! - Each task has a loop that drives it one step at a time: prepare, start, watch, shut down, remove. An event of the
-//!   engine only triggers the next look: the actual state is read from the engine.
-//! - [`Machine`] and [`task::Containers`] are all that these parts know of the machine. `engine` has them on the local
-//!   engine; the simulation in `manager/simulation` has them without processes.
+//! - Each task has a loop that drives it one step at a time: prepare, start, watch, shut down, remove. An engine event
+//!   only triggers the next check: the actual state is read from the engine.
+//! - [`Machine`] and [`task::Containers`] are these parts' only interface to the machine. `engine` implements them with
+//!   the local engine; the simulation in `manager/simulation` implements them without processes.
 //!
-//! It makes no decisions: the manager decides what should run. See [`task`] for the life cycle of a task.
+//! The agent makes no decisions: the manager decides what should run. See [`task`] for the life cycle of a task.
 #![forbid(unsafe_code)]
 
 mod agent;
+mod config;
 mod dispatchers;
 mod engine;
 mod identity;
@@ -27,7 +28,8 @@ mod testing;
 mod withdrawal;
 mod worker;
 
-pub use agent::{Agent, NodeConfig};
+pub use agent::Agent;
+pub use config::NodeConfig;
 pub use dispatchers::{Dispatchers, ManagerConnection, SingleDispatcher, connection};
 pub use engine::{AgentConfig, ImageNodes, NoImageNodes};
 pub use identity::{IdentityError, forget_cluster, node_id, set_node_id};

@@ -1,4 +1,4 @@
-//! What the agent needs from its machine, besides the containers of its tasks.
+//! The agent's interface to its machine, apart from the containers of its tasks.
 
 use std::io;
 
@@ -9,7 +9,8 @@ use hoist_proto::{
 
 use crate::{ManagerConnection, NetworkChanges, task::Containers};
 
-/// The machine that an agent runs on. The engine implements it, and the simulation, whose containers have no processes.
+/// The machine that an agent runs on. Implemented by the engine, and by the simulation, whose containers have no
+/// processes.
 #[hoist_toolbox::boxed]
 pub trait Machine: Containers {
     /// Called when the agent has loaded its assignments, before it looks for a manager.
@@ -41,13 +42,13 @@ pub trait Machine: Containers {
         Ok(None)
     }
 
-    /// Saves the secrets of the node's tasks for the time after a reboot; `None` removes them.
+    /// Saves the secrets of the node's tasks, so that they survive a reboot; `None` removes them.
     async fn save_secrets(&self, secrets: Option<Vec<u8>>) -> io::Result<()> {
         let _ = secrets;
         Ok(())
     }
 
-    /// Gives the containers of tasks the secrets that a reboot has erased, as far as these are known.
+    /// Restores the known secrets of task containers after a reboot has erased them.
     async fn restore_secrets(&self) {}
 
     /// Returns the machine's volumes and routes; `None` if they cannot be listed.
@@ -72,7 +73,7 @@ pub trait Machine: Containers {
 
     fn session_ended(&self) {}
 
-    /// Applies changes to the cluster's networks, as far as these exist on the machine.
+    /// Applies changes to those of the cluster's networks that exist on the machine.
     async fn change_networks(&self, changes: NetworkChanges) {
         let _ = changes;
     }

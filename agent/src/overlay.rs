@@ -12,8 +12,8 @@ use hoist_proto::{
 use hoist_toolbox::json;
 use serde::{Deserialize, Serialize};
 
-/// Everything that was reported. It is stored on disk, so that a daemon that starts while no manager is reachable knows
-/// it too.
+/// The network membership as reported by the dispatcher. It is stored on disk, so that it is available to a daemon that
+/// starts while no manager is reachable.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OverlayMembership {
@@ -80,7 +80,7 @@ impl OverlayMembership {
         }
     }
 
-    /// Removes everything that was not part of a complete set.
+    /// Removes the entries that were missing from a complete set of assignments.
     pub(crate) fn remove_unseen(&mut self, changes: &mut NetworkChanges) {
         let NetworkChanges { of, seen } = changes;
         self.members.retain(|key, member| {

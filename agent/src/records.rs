@@ -32,7 +32,7 @@ pub(crate) struct NodeRecordsState {
     pub(crate) assigned: SavedAssignments,
     pub(crate) secrets: BTreeMap<SecretId, Secret>,
     pub(crate) configs: BTreeMap<ConfigId, Config>,
-    /// Whether secrets may be saved, encrypted, on this node's disk; `None` until a manager has said so.
+    /// Whether secrets may be saved, encrypted, on this node's disk; `None` until a manager has sent this setting.
     pub(crate) may_save_secrets: Option<bool>,
     /// The ids of the secrets and configs on the disk; `None` if that is not known.
     pub(crate) saved_secrets: Option<Vec<String>>,

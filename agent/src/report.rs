@@ -21,7 +21,7 @@ use crate::ManagerConnection;
 /// within milliseconds, and each report costs the managers a write to their log.
 const STARTUP_COALESCE_DELAY: Duration = Duration::from_millis(50);
 
-/// Returns whether the status is soon followed by another one, if all goes well.
+/// Returns whether the status is transient, that is, normally followed soon by another one.
 fn is_on_its_way(status: &TaskStatus) -> bool {
     status.state < TaskState::Running && status.error.is_none()
 }
@@ -78,7 +78,7 @@ impl StatusReporter {
                 self.inner.news.notified().await;
             }
         };
-        // A start that takes longer, because an image is pulled, is reported as it stands.
+        // If a start takes longer, for example because an image is pulled, its current status is reported.
         let _ = tokio::time::timeout(STARTUP_COALESCE_DELAY, telling).await;
         std::mem::take(&mut self.state().untold)
     }

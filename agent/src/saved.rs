@@ -15,7 +15,7 @@ const SAVE_DEBOUNCE: Duration = Duration::from_millis(30);
 /// The whole file is written each time. Waiting this many times as long as the last write took keeps its cost a small
 /// part of the node's work, however many tasks there are.
 const SAVE_DELAY_FACTOR: u32 = 20;
-/// The longest wait; after a power failure, the dispatcher sends the changes of this time again.
+/// The maximum delay before writing; after a power failure, the dispatcher resends the changes that were not written.
 const MAX_SAVE_DEBOUNCE: Duration = Duration::from_secs(2);
 /// How soon a failed write is retried.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -74,7 +74,7 @@ impl Worker {
             let known = self.inner.records.lock_state();
             let Some(may_save) = known.may_save_secrets else { return true };
             let is_needed = may_save && !known.secrets.is_empty();
-            // The content that belongs to an id never changes.
+            // Comparing ids is enough, because the content of a secret or config never changes.
             let ids =
                 known.secrets.keys().map(ToString::to_string).chain(known.configs.keys().map(ToString::to_string));
             let ids: Vec<String> = ids.filter(|_| is_needed).collect();
@@ -106,8 +106,8 @@ impl Worker {
                 () = self.inner.cancel.cancelled() => break,
                 () = self.inner.changed.notified() => {}
             }
-            // A starting task changes the file about five times within a few milliseconds, and every write occupies the
-            // disk, which others need more: for example the log of a manager on the same machine.
+            // Debounce the writes: a starting task changes the file about five times within a few milliseconds, and
+            // each write competes for the disk, for example with the log of a manager on the same machine.
             tokio::select! {
                 biased;
                 () = self.inner.cancel.cancelled() => break,
@@ -115,7 +115,8 @@ impl Worker {
             }
             let began = tokio::time::Instant::now();
             while !self.write_file().await {
-                // The disk may be full. Keep trying: with an old file, the next agent would start ended tasks.
+                // The disk may be full. Keep retrying: with a stale file, the next agent would start tasks that have
+                // already finished.
                 tokio::select! {
                     biased;
                     () = self.inner.cancel.cancelled() => break,

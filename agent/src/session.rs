@@ -28,7 +28,7 @@ const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The identity with which the agent registers with the dispatcher.
 struct AgentIdentity {
     node: NodeId,
-    /// Differs between two machines with copies of one data root.
+    /// An id that distinguishes two machines with copies of the same data root.
     instance: SessionId,
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
         worker.inner.machine.session_ended();
         worker.inner.withdrawals.session_ended();
         if ended.code() == Code::Aborted {
-            // The node ended it, to register again with what has changed.
+            // The node ended the session itself, to register again with its changed details.
             tracing::info!("{}", ended.message());
         } else {
             tracing::warn!(code = ?ended.code(), "the session with the dispatcher ended: {}", ended.message());
@@ -55,7 +55,7 @@ pub(crate) async fn run(dispatchers: Arc<dyn Dispatchers>, node: NodeId, worker:
         if let Some(reason) = ended.metadata().get(EXPELLED) {
             worker.stop_all().await;
             if reason == EXPELLED_DUPLICATE {
-                // At the next change of leaders, this machine could take the other one's place.
+                // Do not reconnect: after the next leader change, this machine could take the other one's place.
                 cancel.cancelled().await;
                 break;
             }
@@ -105,7 +105,7 @@ async fn run_session(
         let mut messages = client.session(request).await?.into_inner();
         match messages.next().await {
             Some(first) => Ok((first?, messages)),
-            None => Err(Status::unavailable("the dispatcher closed the session at once")),
+            None => Err(Status::unavailable("the dispatcher closed the session immediately")),
         }
     };
     let (first, mut messages) = match tokio::time::timeout(SESSION_OPEN_TIMEOUT, opening).await {
@@ -168,7 +168,7 @@ async fn report_inventory(
         let request = ReportInventoryRequest { session_id: session.to_owned(), inventory: inventory.clone() };
         match client.report_inventory(request).await {
             Ok(_) => reported = inventory,
-            // An older manager does not know this call.
+            // Older managers do not implement this call.
             Err(error) if error.code() == Code::Unimplemented => break,
             Err(error) => return error,
         }

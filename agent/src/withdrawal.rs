@@ -40,7 +40,7 @@ impl WithdrawalClient {
                 if let Some((mut client, session_id)) = session {
                     let request = WaitForWithdrawalRequest { session_id, task_id: task.to_string() };
                     match client.wait_for_withdrawal(request).await {
-                        // An older manager does not know this call.
+                        // Older managers do not implement this call.
                         Err(error) if error.code() != Code::Unimplemented => {}
                         _ => return,
                     }

@@ -56,8 +56,8 @@ pub(crate) struct WorkerInner {
     tasks: Mutex<TaskLoops>,
     /// Signals that the saved assignments are older than the records.
     pub(crate) changed: Notify,
-    /// Whether a manager has said which tasks belong here, since this agent started.
-    /// Not a `watch` channel, which wakes its receivers in a random order: the simulation must be repeatable.
+    /// Whether a manager has sent this node's assignments since the agent started. Not a `watch` channel, which wakes
+    /// its receivers in a random order: the simulation must be repeatable.
     confirmed: CancellationToken,
     started: Instant,
     loops: TaskTracker,
@@ -115,7 +115,8 @@ impl Worker {
         let saved = worker.read_secrets().await;
         {
             let mut tasks = worker.tasks();
-            // Held until all is known: the tasks' loops need the records of their networks and volumes.
+            // Hold the lock until everything is loaded: the tasks' loops need the records of their networks and
+            // volumes.
             let mut known = worker.inner.records.lock_state();
             known.assigned = assigned;
             (known.secrets, known.configs) = (saved.secrets, saved.configs);
@@ -318,7 +319,9 @@ impl Worker {
                     known.configs.insert(config.id.clone(), config);
                 }
             }
-            Item::NetworkMember(_) | Item::VirtualService(_) => unreachable!("the caller takes them"),
+            Item::NetworkMember(_) | Item::VirtualService(_) => {
+                unreachable!("the caller handles network members and services")
+            }
         }
         Ok(())
     }

@@ -65,10 +65,10 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for NullPreservingBody<T> {
 pub async fn read(body: Body) -> Result<Bytes, ApiError> {
     axum::body::to_bytes(body, MAX_JSON_BODY_BYTES).await.map_err(|err| {
         if std::error::Error::source(&err).is_some_and(|cause| cause.is::<http_body_util::LengthLimitError>()) {
-            let message = format!("the request's body is too large: the limit is {} MiB", MAX_JSON_BODY_BYTES >> 20);
+            let message = format!("the request body is too large: the limit is {} MiB", MAX_JSON_BODY_BYTES >> 20);
             return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message);
         }
-        ApiError::bad_request(format!("cannot read the request's body: {err}"))
+        ApiError::bad_request(format!("cannot read the request body: {err}"))
     })
 }
 

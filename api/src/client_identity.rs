@@ -26,7 +26,7 @@ const UNPRIVILEGED_PATH_PREFIX: &str = "/hoist/v1/unprivileged";
 pub struct ClientIdentity {
     /// The uid of a client on the unix socket; root for clients with a certificate from the daemon's authority.
     uid: Option<u32>,
-    /// Whether it is another manager, which names the caller in its requests.
+    /// Whether the client is another manager, which names the caller in its requests.
     speaks_for_others: bool,
     /// Set for users who may only use the queue, and only as themselves.
     run_as: Option<Arc<RunAs>>,
@@ -200,7 +200,7 @@ mod tests {
             strip_unprivileged(&mut request);
             request
         };
-        // A client cannot use this path, whatever it says in the headers.
+        // A client cannot use this path, whatever headers it sends.
         let of_client = from(ClientIdentity { uid: Some(7), ..ClientIdentity::default() }, request.clone());
         assert!(of_client.uri().path().starts_with(UNPRIVILEGED_PATH_PREFIX));
         let passed = from(ClientIdentity { speaks_for_others: true, ..ClientIdentity::default() }, request);

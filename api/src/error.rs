@@ -22,22 +22,22 @@ impl ApiError {
         Self { status, message: message.into() }
     }
 
-    /// 400: the request is invalid, or asks for something that is not supported.
+    /// 400: the request is invalid, or uses an unsupported feature.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// 404
+    /// 404: the object does not exist.
     pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// 409: the object is in a state that forbids it.
+    /// 409: the object's state does not allow the operation.
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, message)
     }
 
-    /// 500
+    /// 500: an internal error.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, message)
     }
@@ -180,9 +180,12 @@ impl From<hoist_volume::Error> for ApiError {
 
 impl From<hoist_image::ReferenceError> for ApiError {
     fn from(error: hoist_image::ReferenceError) -> Self {
-        let text = error.to_string();
-        let known = text.starts_with("invalid reference format");
-        Self::bad_request(if known { text } else { format!("invalid reference format: {text}") })
+        use hoist_image::ReferenceError::{Algorithm, Identifier, Tag, TooLong};
+        // Clients search for this phrase, with which the other messages already begin.
+        Self::bad_request(match error {
+            Identifier(_) | TooLong | Tag(_) | Algorithm => format!("invalid reference format: {error}"),
+            _ => error.to_string(),
+        })
     }
 }
 

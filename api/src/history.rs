@@ -74,12 +74,12 @@ pub struct AuditEntry {
     pub what: AuditAction,
 }
 
-/// What was changed.
+/// The action and its object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AuditAction {
-    /// `stopped`
+    /// The action in the past tense, such as `stopped`.
     pub done: &'static str,
-    /// `container`
+    /// The kind of object, such as `container`.
     pub kind: &'static str,
     /// A name or an id, as in the request; empty if it had none.
     pub name: String,
@@ -108,7 +108,7 @@ impl AuditHistory {
     }
 }
 
-/// Remembers requests that have changed something.
+/// Records requests that have changed something.
 pub async fn record_change(With(state): With<ApiState>, request: Request, next: Next) -> Response {
     let Some(what) = what(request.method(), request.uri()) else { return next.run(request).await };
     let peer = ClientIdentity::of_request(request.extensions(), request.headers());
@@ -119,7 +119,7 @@ pub async fn record_change(With(state): With<ApiState>, request: Request, next: 
     response
 }
 
-/// Returns what a request changes, if it is worth recording.
+/// Returns the action that a request performs, or `None` if it is not recorded.
 fn what(method: &Method, uri: &Uri) -> Option<AuditAction> {
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return None;
@@ -130,7 +130,7 @@ fn what(method: &Method, uri: &Uri) -> Option<AuditAction> {
     let kind = OBJECT_KINDS_BY_PATH.iter().find(|(known, _)| *known == place.rsplit('/').next().unwrap_or(place))?.1;
     let done = |verb: &str| ACTIONS_BY_PATH.iter().find(|(known, _)| *known == verb).map(|(_, done)| *done);
     let (done, name) = match (method, rest.rsplit_once('/')) {
-        // Names of images have slashes.
+        // Image names may contain slashes.
         (&Method::DELETE, _) => ("removed", decoded(&format!("name={rest}"), "name")),
         (_, Some((name, verb))) => (done(verb)?, decoded(&format!("name={name}"), "name")),
         (_, None) if rest.is_empty() => ("created", String::new()),

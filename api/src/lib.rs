@@ -6,7 +6,7 @@
 //!   types of the engine and the cluster.
 //! - [`docker`]: the handlers of the Docker Engine API. [`hoist`]: those of `/hoist/v1/`.
 //! - `routes`: the table of all routes, each with the node that answers it. `proxy`: how a request gets to that node.
-//! - [`history`]: who has changed what.
+//! - [`history`]: the audit history of changes.
 //! - [`peers`]: the images of this node that other nodes may fetch.
 //! - [`stream`]: upgraded connections, frames, JSON lines.
 //!

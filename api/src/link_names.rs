@@ -4,7 +4,7 @@ use axum::http::{Method, Request, Uri};
 
 use super::routes;
 
-/// Escapes the slash in such a name, so that it is a single part of the path.
+/// Escapes the slash in a link name, so that the name is a single path segment.
 pub fn escape<B>(request: &mut Request<B>) {
     let parts: Vec<&str> = request.uri().path().split('/').collect();
     let path = match parts.as_slice() {

@@ -88,7 +88,7 @@ pub async fn text(state: &ApiState) -> Result<String, ApiError> {
     page.one(
         "hoist_build_cache_bytes",
         "gauge",
-        "The size of the build cache in bytes, without what images share",
+        "The size of the build cache in bytes, excluding data shared with images",
         cache.iter().filter(|entry| !entry.shared).map(|entry| entry.size).sum::<u64>(),
     );
     devices::write(&mut page, state).await?;

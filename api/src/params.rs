@@ -54,7 +54,7 @@ impl QueryParams {
         self.text(name)
             .map(|text| {
                 text.parse()
-                    .map_err(|_| ApiError::bad_request(format!("invalid value {text:?} of {name}: expected a number")))
+                    .map_err(|_| ApiError::bad_request(format!("invalid value {text:?} for {name}: expected a number")))
             })
             .transpose()
     }
@@ -78,7 +78,7 @@ fn truth(text: &str) -> bool {
 pub fn parse_timestamp(text: &str, name: &str, now: Timestamp) -> Result<Timestamp, ApiError> {
     let fail = || {
         ApiError::bad_request(format!(
-            "invalid value {text:?} of {name}: expected seconds since the epoch, RFC 3339 or a duration"
+            "invalid value {text:?} for {name}: expected seconds since the epoch, RFC 3339 or a duration"
         ))
     };
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.' || byte == b'-')
@@ -146,7 +146,7 @@ impl QueryFilters {
         }
     }
 
-    /// Returns the values of a filter, which are none if it was not given.
+    /// Returns the values of a filter; empty if the filter is absent.
     pub fn get(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }
@@ -162,14 +162,14 @@ impl QueryFilters {
         values.is_empty() || values.iter().any(fits)
     }
 
-    /// Parses the filter as a boolean; rejects contradicting values.
+    /// Parses the filter as a boolean; rejects conflicting values.
     pub fn flag(&self, key: &str) -> Result<Option<bool>, ApiError> {
         let mut answer = None;
         for value in self.get(key) {
             let this = hoist_toolbox::parse_bool(value)
                 .ok_or_else(|| ApiError::bad_request(format!("invalid filter '{key}={value}'")))?;
             if answer.is_some_and(|answer| answer != this) {
-                return Err(ApiError::bad_request(format!("invalid filter '{key}': contradicting values")));
+                return Err(ApiError::bad_request(format!("invalid filter '{key}': conflicting values")));
             }
             answer = Some(this);
         }

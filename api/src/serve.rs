@@ -1,4 +1,4 @@
-//! Accepts connections, serves each in a separate task, and ends all of them with the daemon.
+//! Accepts connections, serves each in a separate task, and closes all of them when the daemon stops.
 
 use std::{convert::Infallible, panic::AssertUnwindSafe, time::Duration};
 
@@ -38,7 +38,7 @@ const SHUTDOWN_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a client may take for the TLS handshake.
 const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a client may take until its first request's head is complete. Between two requests it may take any time.
+/// How long a client may take to send the headers of its first request. There is no time limit between requests.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of concurrent connections of unprivileged users. Those of root and its group are not limited.

@@ -45,7 +45,7 @@ pub struct DaemonFacts {
     pub data_root: PathBuf,
     /// How the user ids of an unprivileged user's daemon are mapped; `None` if the daemon runs as root.
     pub rootless: Option<String>,
-    /// Does not change as long as the data root is the same.
+    /// The daemon's id, which does not change as long as the data root is the same.
     pub id: String,
     pub host_name: String,
     pub labels: Vec<String>,

@@ -219,7 +219,7 @@ fn switch_with_value(args: &[OsString], error: &clap::Error) -> Option<(usize, O
     })
 }
 
-/// The exit code for too few or too many arguments. Invalid flags have another one.
+/// The exit code for too few or too many arguments. Invalid flags have a different exit code.
 const EXIT_WRONG_ARGUMENT_COUNT: u8 = 1;
 
 /// Finds `-i=true` or `-it=false`, in which the value applies only to the last letter, and returns the replacement.

@@ -14,7 +14,7 @@ const COMMAND_GROUPS: [(usize, &str); 6] = [
     (6, "Hoist itself"),
 ];
 
-/// Returns whether a command line asks for the help of `hoist` itself.
+/// Returns whether a command line requests the top-level help.
 pub fn is_requested(words: &[std::ffi::OsString]) -> bool {
     match words {
         [] => true,

@@ -1,5 +1,5 @@
-//! Says which value of a flag is invalid and what was expected. The parsers of the standard library, which most flags
-//! use, only say what went wrong inside them, such as "invalid digit found in string".
+//! Reports which value of a flag is invalid and what was expected. The standard library's parsers, which most flags
+//! use, only report low-level errors such as "invalid digit found in string".
 
 use std::{
     error::Error,
@@ -20,7 +20,7 @@ pub fn describe(error: &clap::Error) -> Option<String> {
     let allowed = text(ContextKind::ValidValue);
     let expected = match (error.kind(), error.source()) {
         (ErrorKind::ValueValidation, Some(why)) => expected(why),
-        // A missing value is an invalid one without text, for which clap's own message is right.
+        // clap reports a missing value as an empty invalid value, and its own message is correct for that case.
         (ErrorKind::InvalidValue, _) if !value.is_empty() && !allowed.is_empty() => {
             format!("expected one of {allowed}")
         }
@@ -51,7 +51,7 @@ fn expected(why: &(dyn Error + 'static)) -> String {
     }
     let text = why.to_string();
     if why.is::<AddrParseError>() {
-        // The type does not say which kind of address was expected, only its text: "invalid IPv4 address syntax".
+        // Only the error's text, not its type, identifies the expected kind of address: "invalid IPv4 address syntax".
         let kind = text.strip_prefix("invalid ").and_then(|rest| rest.strip_suffix(" syntax"));
         return format!("expected an {}", kind.unwrap_or("IP address"));
     }

@@ -8,6 +8,7 @@ use super::{
     args::{
         Command, ListFormat,
         build::{BuilderCommand, BuildxCommand},
+        compose::ComposeCommand,
         container::ContainerCommand,
         file::{ConfigCommand, SecretCommand},
         image::ImageCommand,
@@ -119,6 +120,11 @@ impl ClientPreferences {
         match command {
             C::Ps(args) | C::Container { command: Containers::Ls(args) } => {
                 list(&mut args.format, args.quiet, &self.ps_format);
+            }
+            C::Compose(args) => {
+                if let Some(ComposeCommand::Ps(ps)) = &mut args.command {
+                    ps.format = ps.format.take().or_else(|| some(&self.ps_format));
+                }
             }
             C::Images(args) | C::Image { command: Images::Ls(args) } => {
                 list(&mut args.format, args.quiet, &self.images_format);

@@ -1,6 +1,6 @@
 //! hoist-compose: loads compose files into a [`Project`](model::Project).
 //!
-//! It knows the whole Compose Specification, but nothing about where a project is deployed: no daemon, no network, no
+//! It implements the whole Compose Specification, independently of where a project is deployed: no daemon, no network, no
 //! clock. [`load()`] finds and reads the files, replaces variables, resolves `include` and `extends`, merges the files,
 //! checks the result and fills in defaults; [`LoadError`] lists everything that is wrong, each with its file, line and
 //! column. [`model`] is the result, which can be printed as by `config`.

@@ -42,7 +42,7 @@ fn copies_of_long_texts_are_bounded() {
     let expand = |uses: usize| load_str(&file(&vec!["$LONG"; uses]), &options).map_err(|error| error.to_string());
     assert!(expand(20).is_ok());
     let error = expand(100).unwrap_err();
-    assert!(error.contains("the variables of all texts expand to more than 64 MiB together"), "{error}");
+    assert!(error.contains("interpolated values expand to more than 64 MiB in total"), "{error}");
 }
 
 #[test]
@@ -264,7 +264,7 @@ proptest! {
     #[test]
     fn generated_documents_that_load_round_trip(text in document()) {
         if let Ok(project) = load(&text) {
-            // Whatever loads can be printed, and loads again as the same project.
+            // Any project that loads can be printed, and the output loads as the same project.
             let printed = project.to_yaml();
             let again = load(&printed).map(|again| again.to_yaml());
             prop_assert_eq!(again, Ok(printed));

@@ -95,7 +95,7 @@ impl InProcessApi {
     /// Starts a previously created exec process, and returns the connection to its terminal.
     ///
     /// # Errors
-    /// When the process cannot be reached.
+    /// Returns an error if the process cannot be reached.
     pub async fn attach(&self, exec: &str, body: &Value) -> Result<TerminalConnection, ApiError> {
         let lost = |error: hyper::Error| ApiError::unavailable(format!("lost the connection to the terminal: {error}"));
         let (ours, theirs) = tokio::io::duplex(EXEC_BUFFER_BYTES);
@@ -104,7 +104,7 @@ impl InProcessApi {
         self.state.tasks.spawn(server);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(ours)).await.map_err(lost)?;
         self.state.tasks.spawn(async move {
-            // The connection's user notices when it closes.
+            // Ignore errors: the user of the connection notices when it closes.
             let _ = connection.with_upgrades().await;
         });
         let mut request = request(Method::POST, &format!("/exec/{exec}/start"), Some(body))?;

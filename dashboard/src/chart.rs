@@ -22,7 +22,7 @@ pub struct Chart {
     pub spans: ChartTimeRanges,
     /// The highest value, formatted.
     pub most: String,
-    /// From 0 to 1 in equal steps of time; `None` where nothing was measured.
+    /// The values, from 0 to 1, at equal time intervals; `None` where nothing was measured.
     pub points: Vec<Option<f32>>,
 }
 
@@ -33,7 +33,7 @@ pub type ChartTimeRanges = &'static [(usize, &'static str)];
 #[template(path = "chart.html")]
 struct ChartTemplate<'a> {
     chart: &'a Chart,
-    /// Empty until there is data.
+    /// The formatted highest value; empty until there is data.
     most: &'a str,
     span: &'static str,
     line: String,
@@ -98,7 +98,7 @@ pub struct BarChart {
 pub struct ChartBar {
     pub name: String,
     pub value: String,
-    /// From 0 to 100.
+    /// The bar's length, from 0 to 100.
     pub percent: u8,
 }
 

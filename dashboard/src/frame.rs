@@ -31,7 +31,7 @@ const MENU_ITEMS: [&[(&str, &str)]; 3] = [
 #[derive(Debug, Default)]
 pub struct PageContent {
     pub title: String,
-    /// The entry of the menu that it belongs to.
+    /// The menu entry that the page belongs to.
     pub menu: &'static str,
     /// HTML rendered by templates.
     pub body: String,
@@ -90,7 +90,7 @@ impl IntoResponse for PageError {
     }
 }
 
-/// Renders a template. All that can fail is writing to memory.
+/// Renders a template. Only writing to memory can fail.
 pub fn render(template: &impl Template) -> String {
     template.render().unwrap_or_else(|error| format!("this part cannot be shown: {error}"))
 }

@@ -24,7 +24,7 @@ const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 pub struct DashboardEndpoint {
     pub app: DashboardApp,
     pub port: u16,
-    /// For other machines: with TLS, and with passwords instead of links.
+    /// Whether the port serves other machines, with TLS and with passwords instead of links.
     pub is_public: bool,
     /// The user who opened the port. Users who sign in with a password act as this user.
     pub peer: ClientIdentity,
@@ -57,7 +57,7 @@ pub fn acceptor(certificate: &str, key: &str) -> Result<TlsAcceptor, ApiError> {
         |path: &str, error: &dyn std::fmt::Display| ApiError::bad_request(format!("cannot use {path}: {error}"));
     for path in [certificate, key] {
         if !Path::new(path).is_absolute() {
-            return Err(ApiError::bad_request("a port for other machines needs a certificate and its key"));
+            return Err(ApiError::bad_request("remote access requires a certificate and its key"));
         }
     }
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_file_iter(certificate)

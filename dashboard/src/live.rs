@@ -1,5 +1,5 @@
-//! `GET /live`: one event stream for each visible page. `change` says that the page should be fetched again; `log` brings
-//! new lines of the container that the page shows.
+//! `GET /live`: one event stream for each visible page. A `change` event means that the page should be fetched again; a
+//! `log` event carries new lines from the container that the page shows.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -38,7 +38,7 @@ pub async fn live(
     wish: PageQuery,
     headers: HeaderMap,
 ) -> Response {
-    // After a broken connection, the browser names the last event that it has received.
+    // After a broken connection, the browser sends the ID of the last event that it received.
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok()).unwrap_or(wish.text("since"));
     let last = last.parse().unwrap_or_else(|_| app.state.now());
     let events = events(app, session, wish.text("log").to_owned(), last).map(Ok::<_, Infallible>);
@@ -101,7 +101,7 @@ async fn next(log: &mut Option<LogLineStream>) -> Option<DisplayLogLine> {
     }
 }
 
-/// Opens a container's log after a time. There is none if the container does not exist any more.
+/// Opens a container's log from a given time. Returns `None` if the container no longer exists.
 async fn follow(
     app: &DashboardApp,
     session: &BrowserSession,

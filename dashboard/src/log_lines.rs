@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DisplayLogLine {
     pub time: Timestamp,
-    /// Whether it was written to standard error.
+    /// Whether the line was written to standard error.
     pub is_error: bool,
     pub pieces: Vec<StyledSpan>,
 }
@@ -30,7 +30,7 @@ pub struct DisplayLogLine {
 /// Reads a part of a container's log, on any node. `what` selects it, as a query of the API: `tail=100`.
 ///
 /// # Errors
-/// When there is no such container, or when its logs are not kept.
+/// Returns an error if the container does not exist or its logs are not stored.
 pub async fn read(
     app: &DashboardApp,
     session: &BrowserSession,
@@ -68,7 +68,7 @@ fn parsed(body: Body, is_framed: bool) -> impl Stream<Item = DisplayLogLine> + S
     }
 }
 
-/// Takes a frame, or a line of a terminal, off the buffer.
+/// Removes one frame, or one line of terminal output, from the buffer.
 fn take(buffer: &mut BytesMut, is_framed: bool) -> Option<(u8, Bytes)> {
     if is_framed {
         return frames::take(buffer).ok().flatten();

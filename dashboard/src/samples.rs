@@ -33,9 +33,9 @@ pub const HOUR_CHART_RANGES: ChartTimeRanges =
 /// One sample of a container's or the machine's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct UsageSample {
-    /// In CPUs: 1.5 is one and a half CPUs.
+    /// The CPU usage as a number of CPUs, such as 1.5.
     pub cpu: f32,
-    /// Bytes.
+    /// The memory usage in bytes.
     pub memory: u64,
     /// Bytes per second, in both directions.
     pub network: f32,
@@ -174,7 +174,7 @@ impl MetricsSampler {
         lock(&self.seen).is_some_and(|seen| seen.elapsed() < VIEWER_TIMEOUT)
     }
 
-    /// Returns what each container used last, by its id.
+    /// Returns each container's latest usage sample, by ID.
     pub fn containers(&self) -> HashMap<String, UsageSample> {
         lock(&self.data).containers.iter().map(|(id, (_, track))| (id.clone(), track.now)).collect()
     }
@@ -221,7 +221,7 @@ async fn measure_once(app: &DashboardApp) {
     let running = engine.summaries(ContainerListOptions::default(), |container| container.id.to_string()).await;
     let mut measured = Vec::with_capacity(running.len());
     for id in running {
-        // It may have exited in the meantime.
+        // The container may have exited in the meantime.
         if let Ok(Some(stats)) = engine.stats(&id).await {
             let network = stats.networks.values().map(|one| one.rx_bytes + one.tx_bytes).sum();
             let counters = UsageCounters { at: Instant::now(), cpu: stats.cgroup.cpu.usage, network };
@@ -297,7 +297,7 @@ fn busy(stat: &str) -> Option<u64> {
     Some((ticks.iter().take(7).sum::<u64>() - idle) * 10_000_000)
 }
 
-/// Returns the machine's memory and what is available, in bytes.
+/// Returns the machine's total and available memory, in bytes.
 pub fn machine_memory(meminfo: &str) -> (u64, u64) {
     let field = |name: &str| {
         let line = meminfo.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Opens and closes the ports. Without `hoist dashboard` there are none.
+//! Opens and closes the dashboard's ports. No port is open until `hoist dashboard` is run.
 
 use std::{net::Ipv4Addr, pin::Pin, sync::Arc, time::Duration};
 
@@ -145,7 +145,7 @@ impl DashboardControl for DashboardServer {
         Box::pin(async move {
             if asked.address.is_some() && self.users.list().is_empty() {
                 return Err(ApiError::conflict(
-                    "nobody could sign in from another machine: run \"hoist dashboard user add NAME\" first",
+                    "no users are configured for remote sign-in: run \"hoist dashboard user add NAME\" first",
                 ));
             }
             let mut running = self.running.lock().await;
@@ -156,7 +156,7 @@ impl DashboardControl for DashboardServer {
             let port = open.port;
             if asked.port.is_some_and(|asked| asked != port) {
                 return Err(ApiError::conflict(format!(
-                    "the dashboard already listens on port {port}: leave out --port, or run \"hoist dashboard --stop\" first"
+                    "the dashboard already listens on port {port}: omit --port, or run \"hoist dashboard --stop\" first"
                 )));
             }
             if let Some(address) = &asked.address {

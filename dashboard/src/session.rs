@@ -1,4 +1,4 @@
-//! Who is signed in. Only hashes of secrets are kept, in memory: all sessions end with the daemon.
+//! Browser sessions. Only hashes of secrets are kept, in memory, so all sessions end when the daemon exits.
 
 use std::{
     collections::HashMap,
@@ -29,7 +29,7 @@ pub struct BrowserSessions {
 
 /// A browser that is signed in.
 pub struct BrowserSession {
-    /// The user on this machine for whom it acts: the one who ran `hoist dashboard`.
+    /// The local user on whose behalf the session acts: the user who ran `hoist dashboard`.
     pub peer: ClientIdentity,
     /// The user who signed in with a password, and their role.
     pub user: Option<(String, DashboardRole)>,
@@ -115,7 +115,7 @@ impl BrowserSession {
         Instant::now() >= self.ends
     }
 
-    /// Returns whether it may change something.
+    /// Returns whether the session may make changes.
     pub fn may_act(&self) -> bool {
         self.user.as_ref().is_none_or(|(_, role)| *role == DashboardRole::Act)
     }

@@ -58,7 +58,7 @@ pub struct TableCell {
     pub link: String,
     /// The full text, if the page may truncate it.
     pub title: String,
-    /// For states.
+    /// The status tone, for cells that show a state.
     pub tone: Option<StatusTone>,
     /// The sort key, if the cell is not sorted by its text.
     order: Option<f64>,
@@ -164,7 +164,7 @@ struct ColumnHeading {
     place: usize,
     title: &'static str,
     class: &'static str,
-    /// Whether its cells need their heading on narrow screens, where rows become cards.
+    /// Whether the column's cells need their heading on narrow screens, where rows become cards.
     is_named: bool,
     link: String,
     /// The value of `aria-sort`.
@@ -210,7 +210,7 @@ struct TableControls {
     after: String,
     /// Whether headings sort the rows.
     is_sorted: bool,
-    /// Whether there are so many rows that a field to filter them helps.
+    /// Whether the table has enough rows to need a filter field.
     is_long: bool,
 }
 

@@ -60,7 +60,7 @@ pub struct WebTerminal {
     pub name: String,
     pub container: String,
     exec: String,
-    /// Only the session that opened it may use it.
+    /// The session that opened the terminal; no other session may use it.
     owner: Arc<BrowserSession>,
     screen: Mutex<TerminalScreen>,
     /// Counts changes of the screen.
@@ -90,7 +90,7 @@ impl OpenTerminals {
     /// Starts a shell in a container on any node.
     ///
     /// # Errors
-    /// When the container does not run, or too many terminals are open.
+    /// Returns an error if the container is not running, or if too many terminals are open.
     pub async fn open(
         &self,
         app: &DashboardApp,
@@ -211,7 +211,7 @@ impl WebTerminal {
         let (rows, columns) = size(rows, columns);
         lock(&self.screen).resize((rows, columns));
         let path = format!("/exec/{}/resize?h={rows}&w={columns}", self.exec);
-        // It may have exited in the meantime.
+        // The process may have exited in the meantime.
         let _ = app.api.call(self.owner.peer.clone(), Method::POST, &path, None).await;
         self.drawn.send_modify(|count| *count += 1);
     }

@@ -22,7 +22,7 @@ pub struct StyledSpan {
     pub text: String,
 }
 
-/// Returns a text as [`plain`] does, but with the colours that its codes ask for.
+/// Sanitizes text as [`plain`] does, but keeps the colours that its escape codes specify.
 pub fn coloured(text: &str) -> Vec<StyledSpan> {
     let mut pieces = vec![StyledSpan::default()];
     let mut style = AnsiStyle::default();

@@ -24,7 +24,7 @@ const USERS_FILE_VERSION: u32 = 1;
 const FAILED_LOGIN_DELAY: Duration = Duration::from_secs(1);
 /// How long a sign-in attempt waits for its turn.
 const LOGIN_QUEUE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Shorter passwords are refused.
+/// The minimum length of a password.
 const MIN_PASSWORD_LENGTH: usize = 10;
 
 /// A user's permissions.
@@ -58,7 +58,7 @@ fn hash_of(password: &str) -> argon2::password_hash::Result<PasswordHash> {
 pub struct DashboardUsers {
     path: PathBuf,
     file: Mutex<UsersFile>,
-    /// Passwords are checked one after the other.
+    /// Serializes password checks.
     turn: Semaphore,
 }
 
@@ -88,7 +88,7 @@ impl DashboardUsers {
     /// Adds a user, or changes the role and password of an existing one.
     ///
     /// # Errors
-    /// For an unknown role, a short password, and if the file cannot be written.
+    /// Returns an error if the role is unknown, the password is too short, or the file cannot be written.
     pub async fn add(&self, user: dashboard::DashboardUser) -> Result<(), ApiError> {
         let role = match user.role.as_str() {
             "look" => DashboardRole::Look,
@@ -140,7 +140,7 @@ impl DashboardUsers {
         let _turn = tokio::time::timeout(LOGIN_QUEUE_TIMEOUT, self.turn.acquire()).await.ok()?.ok()?;
         let user = self.file().users.get(name).cloned();
         let (hash, password) = (user.as_ref().map(|user| user.hash.clone()), password.to_owned());
-        // An unknown name takes as long as a wrong password.
+        // Rejecting an unknown name takes as long as rejecting a wrong password.
         let is_right = blocking(move || match hash.as_deref().map(PasswordHash::new) {
             Some(Ok(hash)) => Argon2::default().verify_password(password.as_bytes(), &hash).is_ok(),
             _ => {

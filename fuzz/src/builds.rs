@@ -7,9 +7,9 @@ use super::directories;
 const MAX_REPETITIONS: usize = 1000;
 const MAX_DOCKERFILE_BYTES: usize = 256 << 10;
 
-/// A Dockerfile with a part that is repeated: how often, the lines before, `---`, and the lines to repeat, in which `{n}`
-/// is the number of the repetition and `{p}` the one before. It is built with a small stack, and when it is built again,
-/// everything is cached and the image is the same.
+/// Fuzzes a Dockerfile with a repeated part. The input has the repeat count, the leading lines, `---`, and the lines to
+/// repeat, in which `{n}` is the repetition's number and `{p}` the previous number. The Dockerfile is built with a
+/// small stack; a second build must be fully cached and produce the same image.
 pub fn builds(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     // ADD could fetch something from the network.

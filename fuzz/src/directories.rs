@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use hoist_build::*;
 use tokio_util::sync::CancellationToken;
 
-/// Smaller than the stacks of the daemon's threads.
+/// The stack size for builds, which is smaller than that of the daemon's threads.
 const BUILD_STACK_BYTES: usize = 512 << 10;
 
 /// The result of a build.
@@ -17,13 +17,13 @@ const BUILD_STACK_BYTES: usize = 512 << 10;
 pub struct FuzzBuildResult {
     /// The image's configuration.
     pub config: serde_json::Value,
-    /// The number of its layers.
+    /// The number of layers in the image.
     pub layers: usize,
     /// The number of commands that were run.
     pub ran: usize,
 }
 
-/// Builds with a small stack. The next build in the same directory finds what is cached.
+/// Builds with a small stack. Later builds in the same directory reuse the cache.
 ///
 /// # Errors
 /// Returns the builder's errors.

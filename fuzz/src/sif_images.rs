@@ -10,7 +10,7 @@ use hoist_image::unpack::remove_tree;
 
 use super::archives::directory;
 
-/// A squashfs file system. Nothing outside of the directory that it is unpacked to changes.
+/// Fuzzes a squashfs file system. Nothing outside the destination directory may change.
 pub fn squashfs(data: &[u8]) {
     let place = directory();
     let path = place.path().join("image");

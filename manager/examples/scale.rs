@@ -185,7 +185,7 @@ async fn start(dir: &Path, node: &NodeId, cluster: Option<ClusterMembership>) ->
     .unwrap()
 }
 
-/// The data that turns the manager into one that others can join.
+/// The data that the manager needs so that other nodes can join it.
 struct ClusterMembershipSetup {
     link: NodeLink,
     own: ManagerAddress,

@@ -32,10 +32,10 @@ impl std::fmt::Debug for ClusterBackup {
 }
 
 impl ClusterBackup {
-    /// Opens a snapshot that [`ControlApi::save`] made.
+    /// Opens a snapshot that [`ControlApi::save`] created.
     ///
     /// # Errors
-    /// Fails with another key, if the snapshot was changed or truncated, and if a newer version wrote it.
+    /// Fails if the key is wrong, if the snapshot was modified or truncated, or if a newer version wrote it.
     pub fn open(sealed: &[u8], key: &UnlockKey, clock: SharedClock) -> Result<Self, ControlError> {
         if !UnlockKey::is_locked(sealed) {
             return Err(ControlError::invalid(
@@ -43,7 +43,9 @@ impl ClusterBackup {
             ));
         }
         let bytes = key.unlock(SNAPSHOT_SEAL_CONTEXT, sealed).ok_or_else(|| {
-            ControlError::invalid("cannot decrypt the snapshot: it has another key, or was changed since it was saved")
+            ControlError::invalid(
+                "cannot decrypt the snapshot: the key is wrong, or the snapshot was changed since it was saved",
+            )
         })?;
         // Only this value uses the store, until its tables become the log of a manager.
         let store = InMemoryProposer::store(clock.clone());

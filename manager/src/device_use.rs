@@ -1,4 +1,4 @@
-//! How much tasks use their devices, according to their agents. This is only kept in the leader's memory: agents report
+//! The device utilization of tasks, as reported by their agents. It is kept only in the leader's memory: agents report
 //! it repeatedly, and the total of an attempt is stored when it ends.
 
 use std::{
@@ -43,7 +43,7 @@ impl DeviceUsageTracker {
             return;
         }
         let Ok(all) = json::from_slice::<Vec<(TaskId, DeviceUsageTotals)>>(said) else {
-            tracing::warn!("ignoring an agent's report on device usage: it is invalid");
+            tracing::warn!("ignoring an invalid device usage report from an agent");
             return;
         };
         let mut known = self.known();

@@ -11,7 +11,7 @@ pub enum ManagerError {
     /// The log cannot be used any longer.
     #[error("cannot apply the cluster's log: {0}")]
     Log(RaftFailure),
-    #[error("cannot write the cluster's first records")]
+    #[error("cannot write the cluster's initial records")]
     Bootstrap(#[source] StoreError),
     #[error("the {0} ended")]
     Loop(&'static str, #[source] StoreError),

@@ -1,4 +1,5 @@
-//! What must be on the machine before containers are created or replaced: images, and external networks and volumes.
+//! Ensures that images, external networks and external volumes exist on the machine before containers are created or
+//! replaced.
 
 use std::{future::Future, pin::Pin};
 
@@ -11,20 +12,20 @@ use tokio::sync::mpsc::Sender;
 /// An image that a service needs.
 #[derive(Debug, Clone, Copy)]
 pub struct RequiredImage<'a> {
-    /// As the service names it.
+    /// The image reference, as the service specifies it.
     pub image: &'a str,
-    /// `os/arch[/variant]`; the machine's own when `None`.
+    /// The platform as `os/arch[/variant]`; `None` means the machine's own platform.
     pub platform: Option<&'a str>,
     pub policy: PullPolicy,
-    /// For its registry: a value of Docker's `X-Registry-Auth` header.
+    /// The registry credentials, in the format of Docker's `X-Registry-Auth` header.
     pub credentials: Option<&'a str>,
 }
 
 /// Finds and fetches images on the machine that the project is brought up from.
 pub trait ImageSource: Send + Sync + 'static {
-    /// Makes sure that the image is here, as the policy says, and returns its id.
+    /// Ensures that the image is on this machine, according to the pull policy, and returns its id.
     ///
-    /// Progress goes to `events` as [`ProjectEvent::ImagePullArgs`]. The error is for users.
+    /// Progress goes to `events` as [`ProjectEvent::Pull`]. The error is for users.
     fn ensure<'a>(
         &'a self,
         wanted: RequiredImage<'a>,
@@ -34,8 +35,8 @@ pub trait ImageSource: Send + Sync + 'static {
     /// Returns the id of an image that is on this machine; `None` when it is not.
     fn find<'a>(&'a self, image: &'a str) -> Pin<Box<dyn Future<Output = Option<String>> + Send + 'a>>;
 
-    /// Does the same for an image that was built: by the manager `at`, if one is given, and otherwise here or by any
-    /// other.
+    /// Returns the id of an image that was built: by the manager `at`, if one is given, and otherwise by this or any
+    /// other manager.
     fn find_built<'a>(
         &'a self,
         image: &'a str,

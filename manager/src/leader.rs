@@ -1,4 +1,4 @@
-//! Whether this manager leads, and the work that only the leader does.
+//! Tracks whether this manager is the leader, and runs the work that only the leader does.
 
 use std::{
     sync::{
@@ -27,14 +27,14 @@ const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Finds a manager's node and address by its raft id.
 pub(crate) type ManagerLookup = Arc<dyn Fn(u64) -> Option<(NodeId, String)> + Send + Sync>;
 
-/// Knows whether this manager leads. Clones share the same state.
+/// Tracks whether this manager is the leader. Clones share the same state.
 #[derive(Clone)]
 pub struct Leadership {
     raft: Raft,
     status: watch::Receiver<RaftStatus>,
     /// Whether the last read timed out.
     is_cut_off: Arc<AtomicBool>,
-    /// Holds a token while this manager leads; it is cancelled when that ends.
+    /// Holds a token while this manager is the leader; the token is cancelled when leadership is lost.
     token: Arc<watch::Sender<Option<CancellationToken>>>,
     lookup: ManagerLookup,
 }
@@ -56,19 +56,19 @@ impl Leadership {
         }
     }
 
-    /// Whether this manager leads and its loops are running.
+    /// Whether this manager is the leader and its loops are running.
     pub fn leads(&self) -> bool {
         self.token().is_some()
     }
 
-    /// Waits until this manager leads and its loops are running.
+    /// Waits until this manager is the leader and its loops are running.
     pub(crate) async fn wait_until_leading(&self) {
         // The sender lives as long as `self`.
         let _ = self.token.subscribe().wait_for(Option::is_some).await;
     }
 
-    /// Returns true when this manager knows everything that was acknowledged before the call, whether it leads or not.
-    /// Returns false when no leader could confirm that: what it knows may then be out of date.
+    /// Returns true when this manager, leader or not, has applied everything that was acknowledged before the call.
+    /// Returns false if no leader could confirm that, in which case its state may be out of date.
     #[hoist_toolbox::boxed]
     pub async fn caught_up(&self) -> bool {
         // Once a read has timed out, others do not wait as long as no leader is known.
@@ -85,18 +85,18 @@ impl Leadership {
         *self.status.borrow()
     }
 
-    /// Returns the leader's node and address, if another manager leads.
+    /// Returns the leader's node and address, if another manager is the leader.
     pub fn remote_leader(&self) -> Option<(NodeId, String)> {
         let status = self.status();
         if status.leader == 0 || status.leader == status.id { None } else { (self.lookup)(status.leader) }
     }
 
-    /// Returns the token that is cancelled when this manager stops leading; `None` when it does not lead.
+    /// Returns the token that is cancelled when this manager loses leadership; `None` if it is not the leader.
     pub(crate) fn token(&self) -> Option<CancellationToken> {
         self.token.borrow().clone()
     }
 
-    /// Returns the leader's token, or a refusal that says who leads.
+    /// Returns the leader's token, or an error that identifies the current leader.
     pub(crate) fn require(&self) -> Result<CancellationToken, Status> {
         if let Some(token) = self.token() {
             return Ok(token);
@@ -116,10 +116,10 @@ impl Leadership {
         self.token.send_replace(token);
     }
 
-    /// Starts the loops with `begin` whenever this manager becomes the leader, and ends them when it no longer is; runs
-    /// until cancelled.
+    /// Starts the loops with `begin` whenever this manager becomes the leader, and stops them when it loses leadership;
+    /// runs until cancelled.
     ///
-    /// A loop that learns from a write that this manager no longer leads ends at once; that is not an error.
+    /// A loop exits immediately when a write shows that this manager is no longer the leader; that is not an error.
     pub(crate) async fn run<B, F>(&self, begin: B, cancel: CancellationToken) -> Result<(), ManagerError>
     where
         B: Fn(CancellationToken) -> F + Send,
@@ -138,7 +138,7 @@ impl Leadership {
             let token = cancel.child_token();
             let work = async {
                 let mut loops = begin(token.clone()).await?;
-                tracing::info!(term = led.term, "this manager leads");
+                tracing::info!(term = led.term, "this manager is now the leader");
                 self.set(Some(token.clone()));
                 let ended = loop {
                     match loops.join_next().await {
@@ -173,23 +173,23 @@ impl Leadership {
             if cancel.is_cancelled() {
                 return Ok(());
             }
-            tracing::info!("this manager no longer leads");
+            tracing::info!("this manager is no longer the leader");
             // A loop may fail on its own while raft sees nothing wrong: do not start over without a pause.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     }
 }
 
-/// Waits until this manager no longer leads in that term.
+/// Waits until this manager is no longer the leader in the given term.
 async fn over(status: &mut watch::Receiver<RaftStatus>, term: u64) {
     let _ = status.wait_for(|status| !status.leads || status.term != term).await;
 }
 
-/// Whether a loop ended because its manager no longer leads. Loops wait for a log that cannot be written; if it cannot
-/// be written before they have begun, the next term has to try again.
+/// Whether a loop exited because its manager is no longer the leader. Running loops wait for an unwritable log; if the
+/// log is unwritable before they have started, the next term has to try again.
 fn is_deposed(error: &ManagerError) -> bool {
     if let ManagerError::Bootstrap(StoreError::Propose(ProposeError::Storage(why))) = error {
-        tracing::error!("this manager cannot begin to lead: {why}");
+        tracing::error!("this manager cannot take over as the leader: {why}");
         return true;
     }
     let (ManagerError::Loop(_, error) | ManagerError::Bootstrap(error)) = error else { return false };

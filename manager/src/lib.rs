@@ -1,18 +1,19 @@
 //! The control plane: requests become services, services become tasks, and tasks are assigned to nodes.
 //!
-//! [`Manager`] starts everything and gives access to it. From above to below:
+//! [`Manager`] starts all components and gives access to them. From top to bottom:
 //!
 //! - [`control`] is the API for clients: it validates a request, plans the change, writes it, and reports progress.
 //! - [`dispatcher`] talks to the agents: sessions, assignments, statuses, progress.
 //! - `orchestrator`, `queue`, `allocator` and `scheduler` are loops that share only the store: each reads it, decides,
 //!   and writes in one transaction. None of them calls another, and [`control`] calls none of them. They follow the
 //!   store's changes; `sweep` makes them look at everything from time to time.
-//! - `tasks`, `jobs`, `networks` and `placement` answer questions about the tables that several of these ask.
-//! - `peers`, `leader` and `members` make several managers act as one: raft's messages, who leads, who has a vote.
-//!   `protocol_version` is the version that they use while some of them run an older program.
-//! - [`ca`] lets nodes in and issues their certificates.
+//! - `tasks`, `jobs`, `networks` and `placement` contain the queries on the tables that several of these loops share.
+//! - `peers`, `leader` and `members` make several managers act as one: they handle raft's messages, leadership and
+//!   voting membership. `protocol_version` is the version that the managers use while some of them run an older binary.
+//! - [`ca`] admits nodes and issues their certificates.
 //!
-//! It runs no containers and pulls no images: the agents do. `tests/repository/modules/manager.rs` has the table of who uses whom.
+//! This crate runs no containers and pulls no images: the agents do. `tests/repository/modules/manager.rs` lists the
+//! dependencies between its modules.
 #![forbid(unsafe_code)]
 
 mod allocator;

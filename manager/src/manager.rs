@@ -38,7 +38,7 @@ pub struct ManagerConfig {
     pub dir: PathBuf,
     /// The log's key; when it is `None`, the key is read from its file in `dir`, or created there.
     pub log_key: Option<[u8; 32]>,
-    /// The tables with which a new log begins ([`crate::ClusterBackup::into_tables_of`]).
+    /// The tables from which a new log is initialized ([`crate::ClusterBackup::into_tables_of`]).
     pub restore: Option<Vec<u8>>,
     /// This machine's own node.
     pub node: NodeId,
@@ -48,16 +48,16 @@ pub struct ManagerConfig {
     pub protocol: Protocol,
     /// Fetches images before containers that exist are replaced.
     pub images: Arc<dyn ImageSource>,
-    /// How it reaches the other managers; `None` for a cluster of one, which has no port.
+    /// The settings for reaching the other managers; `None` for a single-node cluster, which has no port.
     pub cluster: Option<ClusterMembership>,
 }
 
 /// The settings of a manager in a cluster with several nodes.
 pub struct ClusterMembership {
     pub link: NodeLink,
-    /// How a log that does not exist yet begins.
+    /// How the log is initialized if it does not exist yet.
     pub begin: LogBootstrap,
-    /// Managers that are known before the log names them.
+    /// The managers that are known before the log lists them.
     pub managers: Vec<ManagerAddress>,
 }
 
@@ -72,7 +72,7 @@ pub struct Manager {
     /// The loops; the first error ends the control plane.
     running: JoinSet<Result<(), ManagerError>>,
     cancel: CancellationToken,
-    /// Ends everything when the manager is dropped without having been stopped.
+    /// Cancels all work if the manager is dropped without having been stopped.
     _ends: DropGuard,
 }
 
@@ -99,9 +99,9 @@ impl std::fmt::Debug for Manager {
 }
 
 impl Manager {
-    /// Opens the log, creates a cluster of one if there is none, and starts the loops.
+    /// Opens the log, creates a single-node cluster if no cluster exists, and starts the loops.
     ///
-    /// A single manager returns once it leads; one of several as soon as its log is open.
+    /// For a single manager, returns once it is the leader; with several managers, returns as soon as the log is open.
     #[hoist_toolbox::boxed]
     pub async fn start(config: ManagerConfig) -> Result<Self, ManagerError> {
         let store = Store::with_protocol(config.clock.clone(), config.protocol);
@@ -217,7 +217,7 @@ impl Manager {
         Routes::new(raft.server()).add_service(membership.server()).add_service(self.dispatcher.server())
     }
 
-    /// Returns the handle that knows whether this manager leads.
+    /// Returns the handle that tracks whether this manager is the leader.
     pub fn leadership(&self) -> &Leadership {
         &self.leadership
     }
@@ -244,7 +244,7 @@ impl Manager {
         }
     }
 
-    /// Hands over if this manager leads, ends the loops and closes the log.
+    /// Transfers leadership if this manager is the leader, stops the loops and closes the log.
     #[hoist_toolbox::boxed]
     pub async fn stop(mut self) {
         self.hand_over().await;
@@ -285,7 +285,7 @@ struct LeaderLoopContext {
 }
 
 impl LeaderLoopContext {
-    /// Starts everything that only the leader does.
+    /// Starts the loops that run only on the leader.
     async fn begin(&self, token: CancellationToken) -> Result<JoinSet<Result<(), ManagerError>>, ManagerError> {
         bootstrap(&self.store, &self.node, &self.hostname).await.map_err(ManagerError::Bootstrap)?;
         let mut loops = JoinSet::new();
@@ -330,7 +330,7 @@ async fn bootstrap(store: &Store, node: &NodeId, hostname: &str) -> Result<(), S
                     task_history_limit: DEFAULT_TASK_HISTORY,
                     spec: ClusterSpec::default(),
                     pki: None,
-                    // No other manager is there that could be older.
+                    // A new cluster has no other manager that could run an older version.
                     protocol: store.supported_protocol(),
                     mesh_by_hand: false,
                 })?;

@@ -26,16 +26,16 @@ const MEMBERSHIP_FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 enum MembershipStep {
     /// A node's role follows its spec.
     Role(NodeId, bool),
-    /// A manager gets the log, but no vote yet.
+    /// A manager becomes a learner: it receives the log, but has no vote yet.
     Learn(u64),
-    /// A manager that has the log gets a vote, and the members that are in no record lose theirs: if it lost its log,
-    /// its earlier vote would still count although nobody casts it.
+    /// A manager that has the log becomes a voter, and members without a node record lose their votes: if the manager
+    /// lost its log, its earlier vote would otherwise still count although nobody casts it.
     Vote(u64, Vec<u64>),
     /// A manager is removed from raft.
     Remove(u64),
     /// The leader itself is to be removed, so another one takes over first.
     HandOver(u64),
-    /// A node is no longer a manager, and its place in raft is deleted from its record.
+    /// A node is no longer a manager, and its raft membership is deleted from its record.
     Forget(NodeId),
     Reachable(NodeId, bool),
 }
@@ -85,11 +85,11 @@ pub(crate) async fn run(store: Store, raft: Raft, cancel: CancellationToken) -> 
 
 /// Records the raft id of a running manager, and the address at which the others reach it.
 ///
-/// Returns the reason if it may not take part because its binary is too old; `cluster` stands in for a record that
-/// does not exist yet.
+/// Returns the reason if the manager may not take part because its binary is too old; `cluster` is used if the
+/// cluster's record does not exist yet.
 ///
 /// # Errors
-/// When the node is not in this cluster, or another one has that raft id.
+/// Fails if the node is not in this cluster, or if another node has that raft id.
 pub fn register_raft_member(
     tx: &mut Tx<'_>,
     cluster: &Cluster,
@@ -111,7 +111,7 @@ pub fn register_raft_member(
     if !tx.get::<Node>(id).is_some_and(|node| is_known(node)) {
         tx.modify::<Node>(id, |node| {
             if !has_number(node) {
-                // It does not count as reachable until it has a vote.
+                // The manager does not count as reachable until it is a voter.
                 node.raft = Some(RaftMember { id: raft_id, reachable: false });
             }
             node.status.address = host;
@@ -121,7 +121,7 @@ pub fn register_raft_member(
     Ok(Ok(()))
 }
 
-/// Returns what has to be done: at most one change of raft's members, as raft makes them one at a time.
+/// Returns the next steps, with at most one membership change, because raft applies those one at a time.
 fn plan(tables: &Tables, members: &[RaftMemberStatus], me: u64) -> Vec<MembershipStep> {
     let mut steps = Vec::new();
     let mut change = None;
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(planned(&world, &[&members[..], &[fills]].concat()), [MembershipStep::Remove(2)]);
         let filled = RaftMemberStatus { voter: false, ..member(9) };
         assert_eq!(planned(&world, &[&members[..], &[filled]].concat()), [MembershipStep::Vote(9, vec![2])]);
-        // It does not count as reachable before.
+        // The manager does not count as reachable until it is a voter.
         assert!(world.store.view(|tables| !tables.get::<Node>(&nodes[1]).unwrap().raft.as_ref().unwrap().reachable));
         let rest = [member(1), member(3), member(9)];
         assert_eq!(planned(&world, &rest), [MembershipStep::Reachable(nodes[1].clone(), true)]);

@@ -1,4 +1,4 @@
-//! Progress that agents report for users to watch: pulls, networks and volumes. None of it is stored.
+//! Progress events that agents report for display: pulls, networks and volumes. They are not stored.
 
 use hoist_proto::{id::TaskId, spec::ProjectEvent};
 use tokio::sync::broadcast;
@@ -9,13 +9,13 @@ const PROGRESS_CHANNEL_CAPACITY: usize = 1024;
 /// A progress event from an agent.
 #[derive(Debug, Clone)]
 pub struct ProgressEvent {
-    /// The task that it is done for, if any.
+    /// The task that the event relates to, if any.
     pub task: Option<TaskId>,
-    /// [`ProjectEvent::ImagePullArgs`] or [`ProjectEvent::Resource`].
+    /// [`ProjectEvent::Pull`] or [`ProjectEvent::Resource`].
     pub event: ProjectEvent,
 }
 
-/// Distributes progress to those who watch. Clones share the same channel.
+/// Distributes progress events to subscribers. Clones share the same channel.
 #[derive(Debug, Clone)]
 pub struct ProgressBroadcaster {
     sender: broadcast::Sender<ProgressEvent>,

@@ -1,4 +1,4 @@
-//! The version of the cluster's protocol that all managers use, and which nodes may take part with it.
+//! Negotiates the cluster's protocol version among the managers, and checks which nodes are compatible with it.
 //!
 //! All managers use the highest version that each of them supports. Every node's agent reports which versions its
 //! binary supports; once the last manager runs a newer binary, the leader raises the version in the cluster's record.
@@ -24,7 +24,7 @@ pub(crate) struct SupportedProtocols {
 /// Checks whether a node's binary may take part in a cluster whose leader supports versions up to `leader`.
 ///
 /// # Errors
-/// Reports which of the two binaries is too old, and what to do.
+/// The error states which of the two binaries is too old, and what to do.
 pub(crate) fn may_take_part(
     cluster: &Cluster,
     leader: Protocol,
@@ -50,7 +50,7 @@ pub(crate) fn may_take_part(
 /// Checks whether a node may be a manager.
 ///
 /// # Errors
-/// When its binary does not support the version that the managers use.
+/// Fails if the node's binary does not support the version that the managers use.
 pub(crate) fn may_manage(cluster: &Cluster, node: &Node) -> Result<(), String> {
     manages(cluster, node.description.protocol)
 }
@@ -68,7 +68,7 @@ fn manages(cluster: &Cluster, newest: Protocol) -> Result<(), String> {
 /// Refuses a feature that needs a later protocol version than the one the managers have agreed on.
 ///
 /// # Errors
-/// Names the managers that do not support it yet.
+/// The error names the managers that do not support the version yet.
 pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(), String> {
     if tables.protocol() >= needed {
         return Ok(());
@@ -80,7 +80,7 @@ pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(
     let behind: Vec<String> = behind.collect();
     let who = match behind.as_slice() {
         [] => "the managers have not agreed on it yet".to_owned(),
-        [one] => format!("manager {one} has an older hoist"),
+        [one] => format!("manager {one} runs an older version of Hoist"),
         several => format!("managers {} have an older hoist", several.join(", ")),
     };
     Err(format!(
@@ -89,7 +89,7 @@ pub(crate) fn require(tables: &Tables, needed: Protocol, what: &str) -> Result<(
     ))
 }
 
-/// Returns the nodes that have a vote, or are to get one.
+/// Returns the nodes that are voters, or are about to become voters.
 fn managers(tables: &Tables) -> impl Iterator<Item = &Node> {
     let manages = |node: &&Node| node.spec.role == Role::Manager || node.manager || node.raft.is_some();
     tables.nodes().iter().map(|node| &**node).filter(manages)
@@ -174,7 +174,7 @@ mod tests {
             let refusal = require(tables, Protocol::new(2), "a thing").unwrap_err();
             assert_eq!(
                 refusal,
-                "a thing needs version 2 of the cluster's protocol, but the cluster uses version 1: manager v1 has an older hoist"
+                "a thing needs version 2 of the cluster's protocol, but the cluster uses version 1: manager v1 runs an older version of Hoist"
             );
         });
         let cancel = CancellationToken::new();

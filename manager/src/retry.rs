@@ -6,8 +6,8 @@ use hoist_store::{ProposeError, StoreError};
 
 const LOG_WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Passes an outcome on. When the log could not be written, waits a little and returns `None`: nothing was changed, and
-/// the pass has to be repeated.
+/// Returns the outcome of a pass. If the log could not be written, waits briefly and returns `None`: nothing was
+/// changed, and the pass has to be repeated.
 pub(crate) async fn wait_for_log<T>(outcome: Result<T, StoreError>, who: &str) -> Result<Option<T>, StoreError> {
     match outcome {
         Ok(value) => Ok(Some(value)),

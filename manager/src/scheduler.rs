@@ -18,7 +18,7 @@ use crate::{
     tasks::{PredecessorState, is_lost, predecessor, unreachable_hint},
 };
 
-/// The most tasks in one transaction: more might not fit into one entry of the log.
+/// The maximum number of tasks in one transaction: more might not fit into one log entry.
 const MAX_TASKS_PER_TRANSACTION: usize = 2000;
 
 /// The loop's state between passes, so that the cost of a pass depends on what has changed.
@@ -27,7 +27,7 @@ struct SchedulerLoopState {
     snapshot: SchedulerSnapshot,
     /// Tasks that wait for a node and have not been looked at since something changed, oldest first.
     fresh: BTreeSet<PendingTaskKey>,
-    /// Tasks that no node would take; they are tried again when room is freed or a node changes.
+    /// Tasks for which no node was suitable; they are retried when resources are freed or a node changes.
     waiting: BTreeSet<PendingTaskKey>,
     /// Tasks that wait for another task to be created, or to stop.
     followers: BTreeSet<PendingTaskKey>,
@@ -73,7 +73,7 @@ impl SchedulerLoopState {
                 // The data may be on other nodes now.
                 roomier = true;
             } else if let Some((Some(before), Some(after))) = event.of::<Service>() {
-                // Its tasks may now be allowed to start without their volumes.
+                // The service's tasks may now be allowed to start without their volumes.
                 roomier |= before.spec.labels != after.spec.labels;
             }
         }
@@ -136,7 +136,7 @@ async fn place_fresh(store: &Store, memory: &mut SchedulerLoopState, sweep: &mut
     }
     let mut fresh = std::mem::take(&mut memory.fresh);
     if let Some(first) = fresh.iter().nth(MAX_TASKS_PER_TRANSACTION).cloned() {
-        // The rest is for the next transaction.
+        // The remaining tasks are placed in the next transaction.
         memory.fresh = fresh.split_off(&first);
     }
     store
@@ -197,11 +197,11 @@ fn place(
         }
         NodeAffinity::Nowhere(why) => Err(why),
         NodeAffinity::With { node, container } => {
-            on(node).map_err(|why| format!("must be where container {container} is: {why}"))
+            on(node).map_err(|why| format!("must run on the node of container {container}: {why}"))
         }
         NodeAffinity::Waits(why) => {
             memory.followers.insert(by_age(task));
-            // This is not a failure, and will soon pass.
+            // This is a temporary condition, not a failure.
             return match *task.status.message == *why && task.status.error.is_none() {
                 true => Ok(()),
                 false => {
@@ -220,7 +220,7 @@ fn place(
                 task.devices = placed.devices;
                 task.status.state = TaskState::Assigned;
                 task.status.at = now;
-                task.status.message = "waits for the node's agent".into();
+                task.status.message = "waiting for the node's agent".into();
                 task.status.error = None;
             })
         }
@@ -237,7 +237,7 @@ fn place(
 /// Returns why a task has to wait because of the one that it replaces, if it has to.
 fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
     if task.node.is_none() && task.spec.container.labels.contains_key(label::JOB) {
-        return Some(NodeAffinity::Waits("waits for the queue, which starts the whole job again".into()));
+        return Some(NodeAffinity::Waits("waiting for the queue to restart the whole job".into()));
     }
     match predecessor(tables, task) {
         PredecessorState::NoObstacle => None,
@@ -247,12 +247,13 @@ fn wait_for_predecessor(tables: &Tables, task: &Task) -> Option<NodeAffinity> {
                 "must not run twice, and may still be running on {}",
                 unreachable_hint(tables, node)
             )),
-            None => NodeAffinity::Waits("waits until its predecessor has stopped".into()),
+            None => NodeAffinity::Waits("waiting until its predecessor has stopped".into()),
         }),
     }
 }
 
-/// Places a task on any node, but if possible not on those that have just rejected its predecessors, least of all the last.
+/// Places a task on any node, avoiding if possible the nodes that have just rejected its predecessors, especially the
+/// most recent one.
 fn place_anywhere(snapshot: &mut SchedulerSnapshot, task: &Task) -> Result<TaskPlacement, String> {
     for first in 0..task.rejected_on.len() {
         let mut elsewhere = task.clone();

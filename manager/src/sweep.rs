@@ -1,4 +1,4 @@
-//! Makes each loop check everything from time to time.
+//! Makes each loop run a full pass periodically.
 //!
 //! The loops follow the store's changes, so that the cost of a pass depends on what has changed. If a loop misses a
 //! change, or wrongly ignores it, nothing would ever correct this. So a slow timer runs the same pass over everything.
@@ -9,9 +9,9 @@ use std::time::Duration;
 use hoist_store::{CommitWatch, Store, Tx};
 use tokio::time::{Instant, sleep_until};
 
-/// The shortest time between two passes over everything.
+/// The minimum time between two full passes.
 pub(crate) const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// In a large cluster, a pass over everything takes longer. The next one follows after this many times that duration.
+/// A full pass takes longer in a large cluster, so the delay before the next one is this multiple of its duration.
 const SWEEP_BACKOFF_FACTOR: u32 = 1000;
 
 /// The slow timer of one loop.
@@ -20,14 +20,14 @@ pub(crate) struct SweepTimer {
     /// The loop's name, for the log.
     who: &'static str,
     next: Instant,
-    /// The pass over everything that is under way.
+    /// The full pass that is in progress.
     pass: Option<ActiveSweep>,
 }
 
 #[derive(Debug)]
 struct ActiveSweep {
     began: Instant,
-    /// The store's index at that time, if the loop had processed all changes up to then.
+    /// The store's index at the start of the pass, if the loop had processed all changes up to then.
     heard: Option<u64>,
 }
 
@@ -55,7 +55,7 @@ impl SweepTimer {
         self.end_with(tx.committed(), !tx.is_clean());
     }
 
-    /// Does the same for a loop that determines itself whether it has `found` work, in the tables as of this index.
+    /// Like `end`, for a loop that determines itself whether it has `found` work, in the tables as of this index.
     pub(crate) fn end_with(&mut self, index: Option<u64>, found: bool) {
         let Some(ActiveSweep { began, heard }) = self.pass.take() else { return };
         self.next = Instant::now() + MIN_SWEEP_INTERVAL.max(began.elapsed() * SWEEP_BACKOFF_FACTOR);

@@ -1,4 +1,4 @@
-//! A whole control plane in simulated time, with an agent that does what a test says.
+//! A whole control plane in simulated time, with an agent that the test controls.
 
 use std::{sync::Arc, time::Duration};
 
@@ -61,7 +61,7 @@ impl TestControlPlane {
         Self { store, clock, known: PlanningFacts::default() }
     }
 
-    /// Does what `hoist swarm init` does to the records.
+    /// Changes the records as `hoist swarm init` does.
     pub(crate) async fn become_swarm(&self) {
         let id: ClusterId = self.store.view(|tables| tables.cluster().map(|cluster| cluster.id.clone())).unwrap();
         let pki = Pki {
@@ -108,7 +108,8 @@ impl TestControlPlane {
         panic!("the loops do not come to rest:\n{}", self.describe());
     }
 
-    /// Has the agent report one step of each task, as `step` says; returns whether there was any.
+    /// Makes the agent report the next status of each task, as returned by `step`; returns whether any status was
+    /// reported.
     pub(crate) async fn agent(&self, mut step: impl FnMut(&Task) -> Option<TaskStatus>) -> bool {
         let tasks: Vec<_> = self.store.view(|tables| {
             tables.tasks().iter().filter(|task| !crate::tasks::is_unreachable(tables, task)).cloned().collect()

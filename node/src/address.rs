@@ -82,8 +82,8 @@ pub fn advertise(text: &str, listen: SocketAddr) -> Result<Option<SocketAddr>, M
 /// Returns the address on which a first manager listens, and the one at which others reach it.
 ///
 /// # Errors
-/// Fails if either is unavailable. The port is opened and closed again, so that this is known before anything is
-/// changed.
+/// Fails if either address is unavailable. The port is opened and closed again, so that a failure is detected before
+/// anything is changed.
 #[hoist_toolbox::boxed]
 pub async fn first_manager_addresses(listen: &str, advertise: &str) -> Result<(SocketAddr, SocketAddr), MemberError> {
     let listen = self::listen(listen)?;
@@ -95,7 +95,7 @@ pub async fn first_manager_addresses(listen: &str, advertise: &str) -> Result<(S
     Ok((listen, advertise))
 }
 
-/// Returns the address from which this machine reaches others, or its only one.
+/// Returns the address from which this machine reaches other hosts, or its only address.
 fn detect_local_address(port: u16) -> Result<SocketAddr, MemberError> {
     // Connecting a datagram socket sends nothing; it only looks up the route.
     let routed = UdpSocket::bind("0.0.0.0:0").and_then(|socket| {

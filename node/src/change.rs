@@ -263,7 +263,7 @@ async fn request_admission(
         // A certificate that does not match the token will not match it later either.
         if last.contains("UnknownIssuer") {
             return Err(MemberError::Refused(format!(
-                "the manager's certificate belongs to another cluster than the join token ({last})"
+                "the manager's certificate and the join token belong to different clusters ({last})"
             )));
         }
         tokio::time::sleep(pause).await;
@@ -303,8 +303,7 @@ pub(super) async fn leave(supervisor: &mut Supervisor, force: bool) -> Result<()
         }
     }
     if place.role == Role::Manager && !last {
-        // Give up the vote while this manager still responds; its silence afterwards could cost the others their
-        // majority.
+        // Give up the vote while this manager still responds; otherwise its absence could cost the others their quorum.
         give_up_vote(&member).await;
     } else if place.role == Role::Worker {
         let told = renew::call_leader(&place.remotes, Duration::from_secs(5), |mut client| async move {

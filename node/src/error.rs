@@ -40,7 +40,7 @@ pub enum MemberError {
     Link(#[from] LinkError),
     #[error(transparent)]
     Control(#[from] ControlError),
-    #[error("invalid id of this node")]
+    #[error("this node's id is invalid")]
     Identity(#[from] hoist_agent::IdentityError),
     #[error("{}: {reason}", path.display())]
     File { path: std::path::PathBuf, reason: String },

@@ -1,4 +1,4 @@
-//! The file that tells a node after a restart which cluster it belongs to.
+//! The file that records which cluster a node belongs to, across restarts.
 
 use std::path::Path;
 

@@ -27,7 +27,7 @@ use super::{
     tunnel::{self, MAX_MESSAGE},
 };
 
-/// A manager that is running responds within this time.
+/// The timeout for an image lookup; a running manager responds within this time.
 const IMAGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sockets of one daemon, below `<run_root>/peers`.

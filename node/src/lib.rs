@@ -1,4 +1,4 @@
-//! hoist-cluster: this machine's role (standalone, worker or manager), and its connections to other nodes.
+//! This machine's role (standalone, worker or manager), and its connections to other nodes.
 //!
 //! [`Member`] is the API's handle: it reports the current state, and accepts commands. Behind it, a supervisor owns the
 //! manager, the agent and the port, and restarts them when the role changes. Containers are not affected.
@@ -46,7 +46,7 @@ use remotes::Remotes;
 /// The default port on which cluster nodes listen.
 pub const DEFAULT_CLUSTER_PORT: u16 = 2377;
 
-/// The resources that the supervisor passes to what it starts.
+/// The resources that the supervisor passes to the components that it starts.
 pub struct NodeDependencies {
     pub engine: Engine,
     pub images: Arc<dyn ImageSource>,
@@ -139,7 +139,7 @@ impl Member {
         self.now().place.is_some()
     }
 
-    /// Returns the leader, if this node is a manager and another one leads.
+    /// Returns the leader, if this node is a manager but not the leader.
     pub fn other_leader(&self) -> Option<NodeId> {
         let now = self.now();
         now.place?;
@@ -203,7 +203,7 @@ impl Member {
     /// Makes this machine the first manager of a cluster.
     ///
     /// # Errors
-    /// Fails if it is already in a cluster, or cannot be reached at the given address.
+    /// Fails if this machine is already in a cluster, or cannot be reached at the given address.
     #[hoist_toolbox::boxed]
     pub async fn init(&self, init: SwarmInitOptions) -> Result<NodeId, MemberError> {
         self.ask(|done| MembershipCommand::Init(Box::new(init), done)).await
@@ -212,8 +212,8 @@ impl Member {
     /// Makes this machine the only manager of a saved cluster.
     ///
     /// # Errors
-    /// Fails if it is in a cluster, if the snapshot cannot be opened, or if others cannot reach it at the given
-    /// address.
+    /// Fails if this machine is in a cluster, if the snapshot cannot be opened, or if other nodes cannot reach it at
+    /// the given address.
     #[hoist_toolbox::boxed]
     pub async fn restore(&self, restore: SnapshotRestoreOptions) -> Result<NodeId, MemberError> {
         self.ask(|done| MembershipCommand::Restore(Box::new(restore), done)).await
@@ -222,7 +222,7 @@ impl Member {
     /// Adds this machine to a cluster.
     ///
     /// # Errors
-    /// Fails if it is already in a cluster, or is refused.
+    /// Fails if this machine is already in a cluster, or if the cluster rejects it.
     #[hoist_toolbox::boxed]
     pub async fn join(&self, join: SwarmJoinOptions) -> Result<(), MemberError> {
         self.ask(|done| MembershipCommand::Join(Box::new(join), done)).await
@@ -231,7 +231,7 @@ impl Member {
     /// Removes this machine from its cluster.
     ///
     /// # Errors
-    /// Fails if it is not in a cluster, or is a manager and `force` is not set.
+    /// Fails if this machine is not in a cluster, or is a manager and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn leave(&self, force: bool) -> Result<(), MemberError> {
         self.ask(|done| MembershipCommand::Leave { force, done }).await

@@ -19,7 +19,7 @@ use super::MemberError;
 
 const NODE_KEY_FILE: &str = "node.key";
 const LOG_KEY_FILE: &str = "key";
-/// How often the cluster's record is checked for another unlock key.
+/// How often the cluster's record is checked for a new unlock key.
 const UNLOCK_KEY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The unlock key, if this daemon knows it.
@@ -54,7 +54,7 @@ impl Autolock {
     /// Returns the bytes of a file, and unlocks them if necessary.
     ///
     /// # Errors
-    /// [`MemberError::LockedCacheMount`] without the key, [`MemberError::WrongKey`] with another.
+    /// Fails if the file is locked and no unlock key is set, and with [`MemberError::WrongKey`] if the key is wrong.
     fn open(&self, name: &str, bytes: Vec<u8>) -> Result<Vec<u8>, MemberError> {
         if !UnlockKey::is_locked(&bytes) {
             return Ok(bytes);
@@ -80,8 +80,8 @@ impl Autolock {
     }
 
     /// Unlocks the file of the node's key.
-    pub fn open_node(&self, bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-        self.open(NODE_KEY_FILE, bytes).map_err(|error| error.to_string())
+    pub fn open_node(&self, bytes: Vec<u8>) -> Result<Vec<u8>, MemberError> {
+        self.open(NODE_KEY_FILE, bytes)
     }
 
     /// Returns the log's key if its file exists and is valid. The log cannot read the file itself, which may be locked,

@@ -1,7 +1,7 @@
-//! Follows a machine whose address changes.
+//! Handles changes of this machine's address.
 //!
-//! The node's file keeps the address that it joined with, and the node returns to it as soon as it can: an interface such as
-//! a VPN's may only be late.
+//! The node's file keeps the address that the node joined with, and the node returns to it as soon as possible: an
+//! interface such as a VPN's may just come up late.
 
 use std::{
     net::{SocketAddr, UdpSocket},

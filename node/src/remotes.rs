@@ -42,7 +42,7 @@ struct RemotesState {
     next: usize,
     /// The address of the latest connection.
     current: String,
-    /// How many managers have been tried since one last responded.
+    /// How many managers have been tried since the last response.
     tried: usize,
     /// Why the managers permanently reject this node, if they do.
     expelled: Option<String>,

@@ -1,4 +1,4 @@
-//! Recovers a cluster that has lost its managers: this machine starts it again from a saved state.
+//! Recovers a cluster that has lost its managers, by restarting it on this machine from a snapshot.
 
 use hoist_link::{NodeKey, UnlockKey};
 use hoist_manager::{ClusterBackup, ca};

@@ -37,7 +37,8 @@ pub fn remove_raft_log(member: &Member) -> Result<(), MemberError> {
     remove(&dir(member), &RAFT_LOG_FILES)
 }
 
-/// Moves an unusable log aside if other managers have a copy, so that this one fetches theirs. Returns whether it did.
+/// Moves an unusable log aside if other managers have a copy, so that this manager fetches it from them. Returns
+/// whether the log was moved.
 pub fn set_log_aside(member: &Member, why: &ManagerError) -> Result<bool, MemberError> {
     let dir = dir(member);
     let Some(file) = NodeFile::load(&dir)?.filter(|_| why.is_log_unusable()) else { return Ok(false) };
@@ -83,9 +84,9 @@ fn remove(dir: &std::path::Path, names: &[&str]) -> Result<(), MemberError> {
 
 /// The data with which a manager starts.
 pub enum ManagerStartMode {
-    /// Its own log, or the data that the leader sends.
+    /// The manager starts from its own log, or from the data that the leader sends.
     Log,
-    /// Its own log, but without the other managers.
+    /// The manager starts from its own log, but without the other managers.
     Forced,
     /// The tables from a backup.
     Restored(Vec<u8>),
@@ -101,7 +102,7 @@ impl RunningNode {
     ) -> Result<(Self, MemberSnapshot), MemberError> {
         match NodeFile::load(&dir(member))? {
             Some(file) if file.restoring && !matches!(with, ManagerStartMode::Restored(_)) => {
-                tracing::warn!("the daemon was stopped while it restored a swarm: restore it again");
+                tracing::warn!("the daemon was stopped while restoring a swarm: restore it again");
                 remove_cluster_data(member).await?;
                 Self::start_standalone(member).await
             }
@@ -214,7 +215,8 @@ impl RunningNode {
                 Some(id) => id,
                 // A manager without its log does not know how it has voted, so it must not vote again with the same ID.
                 None => {
-                    // A log from an earlier time as manager is useless, as its ID has been removed from the cluster.
+                    // A log from this node's earlier time as a manager is useless, because its ID has been removed from
+                    // the cluster.
                     remove_raft_log(member)?;
                     let id = new_raft_id();
                     file.raft_id = Some(id);
@@ -249,7 +251,7 @@ impl RunningNode {
         match listener {
             Ok(listener) => tasks.spawn(serve::port(listener, link.clone(), routes, cancel.clone())),
             Err(error) => {
-                tracing::error!("other nodes cannot reach this one yet: {}", hoist_toolbox::chain(&error));
+                tracing::error!("other nodes cannot reach this node yet: {}", hoist_toolbox::chain(&error));
                 tasks.spawn(serve::port_when_free(listen, link.clone(), routes, cancel.clone()))
             }
         };

@@ -41,7 +41,7 @@ pub async fn port_when_free(address: String, link: NodeLink, routes: Routes, can
         }
     };
     if let Some(listener) = cancel.run_until_cancelled(bound).await {
-        tracing::info!(address, "the node's port is open now");
+        tracing::info!(address, "the node's port is now open");
         port(listener, link, routes, cancel).await;
     }
 }

@@ -14,7 +14,7 @@ use super::{
     running::{ManagerStartMode, RunningNode, set_log_aside},
 };
 
-/// Owns everything that runs. [`Member`] is its handle.
+/// Owns the node's running components. [`Member`] is its handle.
 pub struct Supervisor {
     pub(super) member: Member,
     running: Option<RunningNode>,
@@ -88,7 +88,7 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Stops everything that runs.
+    /// Stops the node's running components.
     pub(super) async fn stop_node(&mut self) {
         self.member.set(MemberSnapshot { node: self.member.node(), ..MemberSnapshot::default() });
         if let Some(running) = self.running.take() {

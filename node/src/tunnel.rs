@@ -129,7 +129,7 @@ impl TunnelService {
     }
 }
 
-/// Writes the contents of messages to a writer, until either ends.
+/// Writes the contents of messages to a writer, until the stream ends or the writer is closed.
 pub async fn copy_to_writer(mut from: Streaming<TunnelBytes>, mut to: impl tokio::io::AsyncWrite + Unpin) {
     while let Some(Ok(part)) = from.next().await {
         if to.write_all(&part.data).await.is_err() {

@@ -1,4 +1,4 @@
-//! Labels that say what a container, network or volume belongs to.
+//! Labels that identify what a container, network or volume belongs to.
 
 /// The Compose project.
 pub const PROJECT: &str = "com.docker.compose.project";

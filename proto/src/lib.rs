@@ -2,7 +2,7 @@
 //!
 //! - [`id`]: one type for each kind of identifier, so that a task's id cannot be mistaken for a service's.
 //! - [`unit`]: byte sizes and durations in Docker's and Go's formats.
-//! - [`label`]: labels that say what a container, network or volume belongs to.
+//! - [`label`]: labels that identify what a container, network or volume belongs to.
 //! - [`clock`]: the only access to the wall clock.
 //! - [`protocol`]: the version of the protocol, and the features that came with each version.
 //! - [`signal`]: parses signals by name and number.
@@ -11,7 +11,7 @@
 //! - [`wire`]: the gRPC messages between managers and agents, generated from `proto/hoist.proto`.
 //!
 //! There is no logic here: a type may check whether it is well-formed, but never decides what to do about it. All types
-//! implement `serde`'s traits with defaults for missing fields, so that a newer program can read older records.
+//! implement `serde`'s traits with defaults for missing fields, so that a newer binary can read older records.
 #![forbid(unsafe_code)]
 
 pub mod clock;

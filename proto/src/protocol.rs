@@ -78,7 +78,7 @@ impl std::fmt::Display for Protocol {
 /// A protocol version that this binary does not support.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "version {number} of the cluster's protocol is not supported by this program: expected {} to {}",
+    "version {number} of the cluster's protocol is not supported by this binary: expected {} to {}",
     Protocol::OLDEST,
     Protocol::NEWEST
 )]
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(Protocol::try_supported(1), Ok(Protocol::FIRST));
         assert_eq!(
             Protocol::try_supported(9).unwrap_err().to_string(),
-            "version 9 of the cluster's protocol is not supported by this program: expected 1 to 7"
+            "version 9 of the cluster's protocol is not supported by this binary: expected 1 to 7"
         );
         assert!(Protocol::try_supported(0).is_err());
     }

@@ -13,7 +13,7 @@ impl Text {
         &self.0
     }
 
-    /// Returns how many clones of it exist.
+    /// Returns how many clones of this string exist.
     pub fn ref_count(&self) -> usize {
         Arc::strong_count(&self.0)
     }

@@ -53,12 +53,12 @@ pub async fn build(
     super::network::apply(settings, &mut networks_options)?;
     let heir = names::zygote_fallback_args(&roots.run, &networks_options.dns);
     let pools = networks_options.pools.iter().map(|pool| (pool.base.to_string(), pool.size)).collect();
-    // They are independent, so open them at the same time.
+    // The image store and the networks are independent, so open them concurrently.
     let (images, networks) =
         tokio::join!(ImageStore::open(&roots.data, images_options), Networks::open(networks_options));
     let images = images.map_err(DaemonError::part("cannot open the image store"))?;
     let networks = networks.map_err(DaemonError::part("cannot initialize networking"))?;
-    tracing::debug!("images and networks are open");
+    tracing::debug!("opened the image store and networks");
     let volumes = VolumeStore::open(&roots.data).map_err(DaemonError::part("cannot open the volume store"))?;
     let clock = clock::system();
     let mut options = EngineOptions::new(&roots.data, &roots.run, images, networks, volumes);
@@ -78,7 +78,7 @@ pub async fn build(
     options.runtimes = settings.runtimes();
     options.devices = settings.devices()?;
     let engine = Engine::open(options).await.map_err(DaemonError::part("cannot start the engine"))?;
-    tracing::debug!("the engine is open");
+    tracing::debug!("opened the engine");
     let running = engine.list(ContainerListOptions::default()).await.unwrap_or_default();
     if let Some(warning) = engine.lost_socket_warning(&running) {
         tracing::warn!("{warning}");
@@ -103,7 +103,7 @@ pub async fn build(
     })
     .await
     .map_err(DaemonError::part("cannot start the control plane"))?;
-    // It was not set before, so this cannot fail.
+    // The member was not set before, so setting it cannot fail.
     let _ = member.set(supervisor.member().clone());
     tracing::debug!("the control plane is running");
     let builds = BuildApiState::open(&roots.data.join("build-contexts"), Arc::new(engine.clone()))

@@ -19,7 +19,7 @@ pub fn request_exit(pid: i32) -> Result<bool, DaemonError> {
     // Open the process first: from now on the descriptor means this process, even if its id is used again.
     let opened = match pidfd_open(process, PidfdFlags::empty()) {
         Ok(opened) => opened,
-        // It has just exited.
+        // The process has just exited.
         Err(rustix::io::Errno::SRCH) => return Ok(true),
         Err(_) => return Ok(false),
     };

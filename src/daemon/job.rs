@@ -27,7 +27,7 @@ impl HostBatchJob {
     /// Returns the batch job that this daemon runs in, if it is a rootless daemon inside one.
     ///
     /// # Errors
-    /// If the job for which the daemon was started has ended meanwhile.
+    /// Fails if the job for which the daemon was started has already ended.
     pub fn find() -> std::io::Result<Option<Self>> {
         let open = |pid| pidfd_open(pid, PidfdFlags::empty()).map(Self);
         if !rootless_daemon::is_rootless() || !hoist_toolbox::user_roots::is_in_job() {
@@ -84,7 +84,7 @@ pub fn remove_temporary_roots() {
     let roots = std::env::var_os(hoist_cli::client::TEMPORARY_ROOTS_ENV).unwrap_or_default();
     for root in std::env::split_paths(&roots).filter_map(|root| root.canonicalize().ok()) {
         if has_named_volumes(&root) {
-            tracing::warn!(root = %root.display(), "keeping the job's files, because there are volumes among them");
+            tracing::warn!(root = %root.display(), "keeping the job's files, because they include volumes");
             continue;
         }
         // A volume may be a mount of one of the user's directories, whose files must be kept.

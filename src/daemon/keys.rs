@@ -98,10 +98,10 @@ const UNSUPPORTED_KEYS: &[(&str, &str)] = &[
     ("network-control-plane-mtu", "the cluster's control plane uses TCP"),
     ("network-diagnostic-port", "there is no diagnostic server for networks"),
     ("nri-opts", "NRI plugins are not supported"),
-    ("rootless", "the daemon needs root"),
+    ("rootless", "a daemon is rootless whenever a user other than root starts it"),
     ("tls", "TLS without client certificates is not supported; use tlsverify"),
     ("userns-remap", "containers use the host's user ids"),
-    ("validate", "it can only be given as a flag"),
+    ("validate", "it can only be passed as a flag"),
 ];
 
 /// Keys that installers, Docker Desktop and cloud images write for dockerd. They are accepted, but have no effect.
@@ -159,7 +159,7 @@ pub fn ignored_key_warnings(file: &Map<String, Value>) -> Vec<String> {
     };
     let runtimes = file.get("runtimes").and_then(Value::as_object).into_iter().flatten();
     said.extend(runtimes.filter(|(_, runtime)| is_shim(runtime)).map(|(name, _)| {
-        format!("runtimes.{name} has no effect: runtimeType is a containerd shim; give the path of an OCI runtime")
+        format!("runtimes.{name} has no effect: runtimeType is a containerd shim; specify the path of an OCI runtime")
     }));
     said
 }

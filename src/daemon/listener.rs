@@ -42,7 +42,7 @@ const PUBLIC_QUEUE_SOCKET: &str = "jobs.sock";
 /// Checks the syntax of a host, and whether the settings allow it.
 ///
 /// # Errors
-/// [`DaemonError::TestHost`]
+/// Fails if the host is malformed or not allowed.
 pub fn check(host: &str, settings: &DaemonSettings) -> Result<(), DaemonError> {
     let fail = |reason: &str| Err(DaemonError::Host { host: host.to_owned(), reason: reason.to_owned() });
     if let Some(address) = host.strip_prefix("tcp://") {
@@ -134,7 +134,7 @@ fn bind(path: &Path, group: Option<u32>, mode: u32) -> std::io::Result<(UnixList
         .map_err(|err| std::io::Error::new(err.kind(), format!("cannot listen on {}: {err}", path.display())))?;
     fs_err::set_permissions(&fresh, std::fs::Permissions::from_mode(mode))?;
     if let Some(group) = group {
-        std::os::unix::fs::chown(&fresh, None, Some(group))?;
+        fs_err::os::unix::fs::chown(&fresh, None, Some(group))?;
     }
     let inode = fs_err::symlink_metadata(&fresh)?.ino();
     fs_err::rename(&fresh, path)?;
@@ -146,7 +146,7 @@ fn bind(path: &Path, group: Option<u32>, mode: u32) -> std::io::Result<(UnixList
 fn open_to(path: &Path, group: u32, asked: bool) -> std::io::Result<()> {
     let found = fs_err::symlink_metadata(path)?;
     if found.gid() != group && (asked || found.gid() == 0) {
-        std::os::unix::fs::chown(path, None, Some(group))?;
+        fs_err::os::unix::fs::chown(path, None, Some(group))?;
     }
     Ok(())
 }

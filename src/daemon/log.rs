@@ -58,7 +58,7 @@ pub fn install(settings: &DaemonSettings) -> Result<(), DaemonError> {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.event_format(JsonLogFormatter).boxed(),
     };
-    // A second daemon in one process exists only in tests; the first one's subscriber serves both.
+    // Only tests run a second daemon in one process; the first daemon's subscriber serves both.
     if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
         let _ = LOG_FILTER.set(handle);
     }

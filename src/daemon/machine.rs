@@ -36,7 +36,7 @@ pub fn check_file_types(data: &Path) -> Result<(), DaemonError> {
     }
     if types.contains(&FileType::Unknown) {
         return Err(DaemonError::Machine(format!(
-            "the file system of {} does not store file types, which images need: use another one, or recreate an XFS \
+            "the file system of {} does not store file types, which images need: use another file system, or recreate XFS \
              with \"mkfs.xfs -n ftype=1\"",
             data.display()
         )));

@@ -1,8 +1,8 @@
 //! Keeps container names resolvable while no daemon runs: a small helper process answers the containers' DNS queries
 //! from the daemon's last state, until the next daemon stops it.
 //!
-//! A daemon that shuts down starts this process and passes it the names. One that was killed cannot, so its zygote
-//! becomes the process, and reads them from the run root.
+//! A daemon that shuts down starts the helper and passes it the names. A daemon that was killed cannot, so its zygote
+//! becomes the helper and reads the names from the run root.
 
 use std::{
     ffi::OsStr,
@@ -33,14 +33,14 @@ const RUN_ROOT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the exiting daemon waits for the process to start.
 const DNS_HELPER_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts the process, and waits until it answers. Does nothing if no container looks up names.
+/// Starts the DNS helper, and waits until it responds. Does nothing if no container looks up names.
 pub async fn start_dns_helper(run_root: &Path) {
     let Some(names) = DnsSnapshot::capture() else { return };
     let path = run_root.join(DNS_HELPER_PID_FILE);
     let started = tokio::task::spawn_blocking(move || start(&names, &path));
     match tokio::time::timeout(DNS_HELPER_START_TIMEOUT, started).await {
-        Ok(Ok(Ok(()))) => tracing::info!("container names resolve until the next daemon starts"),
-        Ok(Ok(Err(error))) => tracing::warn!(%error, "container names do not resolve until the next daemon starts"),
+        Ok(Ok(Ok(()))) => tracing::info!("container names will keep resolving until the next daemon starts"),
+        Ok(Ok(Err(error))) => tracing::warn!(%error, "container names will not resolve until the next daemon starts"),
         _ => tracing::warn!("container names may not resolve until the next daemon starts"),
     }
 }
@@ -66,7 +66,7 @@ fn start(names: &DnsSnapshot, path: &Path) -> io::Result<()> {
     if let Some(mut stdout) = child.stdout.take() {
         stdout.read_to_string(&mut answer)?;
     }
-    // The process outlives this one; its new parent reaps it.
+    // The helper outlives this process; its new parent reaps it.
     if answer == "ready" { Ok(()) } else { Err(io::Error::other(answer)) }
 }
 
@@ -170,7 +170,7 @@ fn serve(names: DnsSnapshot, path: &Path, ready: impl FnOnce() -> io::Result<()>
         fs_err::write(path, format!("{}\n", std::process::id()))?;
         let inode = fs_err::metadata(path)?.ino();
         ready()?;
-        // It needs no signal handler, because there is nothing to clean up.
+        // The helper needs no signal handler, because there is nothing to clean up.
         while std::fs::metadata(path).is_ok_and(|found| found.ino() == inode) {
             tokio::time::sleep(RUN_ROOT_POLL_INTERVAL).await;
         }

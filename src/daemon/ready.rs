@@ -4,7 +4,7 @@ use std::{fs::File, io::Write};
 
 use super::DaemonError;
 
-/// The write end of that process's pipe, if there is one.
+/// The write end of the starting process's readiness pipe, if there is one.
 #[derive(Debug)]
 pub struct ReadyPipe(Option<File>);
 
@@ -38,7 +38,7 @@ impl ReadyPipe {
 
     fn say(&mut self, line: &str) {
         if let Some(mut pipe) = self.0.take() {
-            // Ignore the error if that process has exited.
+            // Ignore the error if the waiting process has exited.
             let _ = writeln!(pipe, "{line}");
         }
     }

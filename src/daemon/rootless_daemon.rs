@@ -8,7 +8,7 @@ use hoist_toolbox::{AtomicWrite, ids::AvailableIds, user_roots};
 
 use super::{DaemonError, file, job};
 
-/// Set for a daemon that runs in such a namespace: describes its user ids.
+/// The variable that is set for a daemon in a user namespace; it describes the user id mapping.
 const ROOTLESS_VARIABLE: &str = "HOIST_ROOTLESS";
 
 /// Returns how an ordinary user's ids are mapped, and why; `None` if the daemon runs as root.

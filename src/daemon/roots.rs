@@ -33,7 +33,8 @@ const PRIVATE_DATA_DIRS: [&str; 11] = [
     "snapshots",
     "volumes",
 ];
-/// The same for a run root. The run root itself stays accessible, because the socket's group must reach the socket.
+/// Directories in a run root that only root may enter. The run root itself stays accessible, because the socket's group
+/// must reach the socket.
 const PRIVATE_RUN_DIRS: [&str; 6] = ["build", "containers", "endpoints", "netns", "peers", "secrets"];
 /// Other names that can occur in a data root that contains only Hoist's files.
 const OTHER_DATA_ENTRIES: [&str; 5] = ["daemon.lock", "engine-id", IDS_FILE, "lab", "lost+found"];
@@ -146,7 +147,7 @@ fn is_ours(data: &Path) -> std::io::Result<bool> {
 fn own(path: &Path, mode: u32) -> std::io::Result<()> {
     let look = fs_err::metadata(path)?;
     if (look.uid(), look.gid()) != (0, 0) {
-        std::os::unix::fs::chown(path, Some(0), Some(0))?;
+        fs_err::os::unix::fs::chown(path, Some(0), Some(0))?;
     }
     if look.mode() & 0o7777 != mode {
         fs_err::set_permissions(path, std::fs::Permissions::from_mode(mode))?;

@@ -6,7 +6,7 @@ use tokio::process::Command;
 
 /// How long the service manager may take to report the machine's state.
 const SYSTEM_STATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval at which the service manager is asked for more time while containers are being stopped, and how much.
+/// Interval at which a timeout extension is requested from the service manager while containers are being stopped.
 const TIMEOUT_EXTENSION_INTERVAL: Duration = Duration::from_secs(5);
 const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 

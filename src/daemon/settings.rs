@@ -186,7 +186,7 @@ impl DaemonSettings {
     /// Creates the settings from their names and values, and checks every value.
     ///
     /// # Errors
-    /// Describes the first invalid value.
+    /// The error describes the first invalid value.
     pub fn of(map: Map<String, Value>) -> Result<Self, String> {
         let read = JsonDocument::of(&Value::Object(map)).and_then(|document| document.case_insensitive().read());
         let mut settings: Self = read.map_err(|err| err.to_string())?;

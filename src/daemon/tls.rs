@@ -45,5 +45,5 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, DaemonError
     let fail = |reason: String| DaemonError::Tls(format!("cannot read certificates: {}: {reason}", path.display()));
     let found: Vec<_> =
         CertificateDer::pem_file_iter(path).and_then(Iterator::collect).map_err(|err| fail(err.to_string()))?;
-    if found.is_empty() { Err(fail("it does not contain any".to_owned())) } else { Ok(found) }
+    if found.is_empty() { Err(fail("the file contains no certificates".to_owned())) } else { Ok(found) }
 }

@@ -143,7 +143,7 @@ fn bollard_attaches_by_upgrade_and_by_websocket() {
             }
             assert_eq!(said, "got this\n", "websocket: {websocket}");
             let removed = query::WaitContainerOptionsBuilder::new().condition("removed").build();
-            // It may already be removed, which is what the test waits for.
+            // The container may already be removed, which is what the test waits for.
             let _ = docker.wait_container(&id, Some(removed)).next().await;
         }
     });

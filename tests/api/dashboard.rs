@@ -44,7 +44,7 @@ fn link(host: &TestHost) -> String {
     host.hoist(&["dashboard"]).ok().trim().to_owned()
 }
 
-/// A browser's requests, without a browser.
+/// An HTTP client that sends the same requests as a browser.
 struct DashboardClient<'a> {
     host: &'a TestHost,
     /// `http://hoist.localhost:PORT`
@@ -322,7 +322,7 @@ fn others_sign_in_with_a_password() {
         ask(name, "/enter", &format!("--data-urlencode name={name} --data-urlencode 'password={password}'"))
     };
     assert!(ask("anna", "/", "").starts_with("HTTP/1.1 401"));
-    assert!(enter("anna", "another password").contains("is wrong"));
+    assert!(enter("anna", "another password").contains("Incorrect name or password"));
     let answer = enter("anna", "a long password");
     assert!(answer.contains("__Host-hoist") && answer.contains("Secure"), "{answer}");
     assert!(ask("anna", "/", "").contains("Nothing needs attention"));

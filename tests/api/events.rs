@@ -65,7 +65,7 @@ fn none_and_host_networks_and_anonymous_volumes_emit_events() {
     host.hoist(&["run", "--rm", "--network", "none", "busybox", "true"]).ok();
     host.hoist(&["run", "--name", "two", "--network", "host", "-v", "/anonymous", "busybox", "true"]).ok();
     host.hoist(&["network", "create", "back"]).ok();
-    // A container that does not run is connected when it starts.
+    // A stopped container is connected when it starts.
     host.hoist(&["create", "--name", "three", "busybox", "sleep", "1000"]).ok();
     host.hoist(&["network", "connect", "back", "three"]).ok();
     host.hoist(&["start", "three"]).ok();

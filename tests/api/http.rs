@@ -71,7 +71,7 @@ fn api_handles_versions_errors_and_bad_input() {
         ("PATCH", "/containers/json", "", 404, "page not found"),
         ("GET", "/v1.41/containers/none/json", "", 404, "No such container: none"),
         ("GET", "/containers/json?filters=%7B%22x%22%3A%5B%22y%22%5D%7D", "", 400, "invalid filter 'x'"),
-        ("GET", "/containers/json?limit=many", "", 400, "invalid value \\\"many\\\" of limit"),
+        ("GET", "/containers/json?limit=many", "", 400, "invalid value \\\"many\\\" for limit"),
         ("POST", "/containers/create", "", 400, "got EOF while reading request body"),
         ("POST", "/containers/create", "{", 400, "invalid JSON"),
         ("POST", "/containers/create", "{\"Image\":\"a\",\"HostConfig\":{\"Memory\":\"b\"}}", 400, "HostConfig.Memory"),

@@ -46,7 +46,7 @@ fn health_checks_leave_no_processes_behind() {
     let run = ["run", "-d", "--name", "box", "--health-interval", "200ms", "--health-timeout", "300ms"];
     host.hoist(&[&run[..], &["--health-cmd", check, "busybox", "sleep", "1000"]].concat()).ok();
     let log = || host.hoist(&["inspect", "-f", "{{json .State.Health.Log}}", "box"]).ok();
-    // The output until then follows the reason.
+    // The check's output so far follows the reason.
     assert!(wait_until(|| log().contains("Health check exceeded timeout (300ms): before\\n")), "{}", log());
     assert!(wait_until(|| log().matches("exceeded").count() >= 3));
     let sleeping = || host.hoist(&["top", "box"]).ok().matches("sleep 99").count();
@@ -66,7 +66,7 @@ fn common_container_mistakes_are_explained() {
     host.write("crlf/Dockerfile", "FROM busybox\nCOPY --chmod=755 entry.sh /\nENTRYPOINT [\"/entry.sh\"]\n");
     host.hoist(&["build", "-q", "-t", "crlf", "crlf"]).ok();
     let said = host.hoist(&["run", "--rm", "crlf"]).fails(127);
-    let why = r#"/entry.sh is there, its interpreter "/bin/sh\r" is not: the file has Windows line ends"#;
+    let why = r#"/entry.sh exists, but its interpreter "/bin/sh\r" does not: the file has Windows line endings"#;
     assert!(said.contains(why), "{said}");
 
     // The user has forgotten a file: nothing is created in its place.
@@ -232,8 +232,8 @@ fn archives_have_the_names_that_clients_expect() {
         let line = format!("curl -s --unix-socket {socket} '{url}' | tar -tP | sort | head -2 | tr '\\n' ' '");
         host.other("sh", &["-c", &line]).ok()
     };
-    assert_eq!(first("/"), "/ /bin/ ");
-    assert_eq!(first("/."), "./ ./bin/ ");
+    assert_eq!(first("/"), "/ /.dockerenv ");
+    assert_eq!(first("/."), "./ ./.dockerenv ");
     assert_eq!(first("/bin"), "bin/ bin/[ ");
     for path in ["/etc/passwd/", "/etc/passwd/."] {
         let (status, said) = ask(&host, "GET", &format!("/containers/box/archive?path={path}"), &json!({}));

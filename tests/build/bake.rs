@@ -63,7 +63,7 @@ fn bake_builds_the_targets_of_a_file() {
     host.hoist(&["bake", "-f", "compose.yaml"]).ok();
     assert_eq!(read(&host, "web:baked", "/v"), "vc\n");
     for (args, words) in [
-        (vec!["bake", "ap"], "there is no target or group \"ap\""),
+        (vec!["bake", "ap"], "unknown target or group \"ap\""),
         (vec!["bake", "-f", "nothing.hcl"], "nothing.hcl"),
         (vec!["bake", "--set", "app1.output=type=nonsense"], "unknown type 'nonsense'"),
     ] {

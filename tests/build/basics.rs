@@ -44,12 +44,12 @@ fn directory_context_builds_and_only_changed_steps_rerun() {
     assert!(first.stderr.contains("RUN echo \"hello $WHO\""), "{}", first.stderr);
     first.ok();
     assert_eq!(host.hoist(&["run", "--rm", "--network", "none", "app"]).ok(), "hello you\none\n");
-    // The same again, with a change that no step reads: every step is cached.
+    // Build again with a change that no step reads: every step is cached.
     let id = build(&host, &["-q", "-t", "app", "--build-arg", "WHO=you"]).ok();
     put(&host, "unused.txt", "2");
     let again = build(&host, &["-q", "-t", "app", "--build-arg", "WHO=you"]).ok();
     assert_eq!(id, again);
-    // Changes in files that a step reads count.
+    // A change in a file that a step reads invalidates the cache.
     put(&host, "a.txt", "two\n");
     let changed = build(&host, &["-q", "-t", "app", "--build-arg", "WHO=you"]).ok();
     assert_ne!(id, changed);

@@ -10,7 +10,7 @@ use crate::{
     support::{CommandOutput, TestHost, run},
 };
 
-/// Newer versions have this client in a separate plugin, which is not packaged.
+/// Debian's Docker CLI. Newer versions have the BuildKit client in a separate plugin, which is not packaged.
 const DOCKER_CLI: &str = "/usr/bin/docker";
 
 fn put(host: &TestHost, name: &str, text: &str) -> PathBuf {

@@ -122,7 +122,7 @@ async fn credentials_are_requested_when_a_registry_is_accessed() {
     let mut pushed = build(&app, "s", &[("build-arg:REGISTRY", registry.as_str())]);
     pushed.exporters[0].attributes.insert("push".to_owned(), "true".to_owned());
     ask::<SolveResponse>(&host, SOLVE_METHOD, pushed).await.expect("it is built and pushed");
-    // Once for the base image, and again when the push starts.
+    // Credentials are requested once for the base image, and again when the push starts.
     assert_eq!(*client.registries.lock().expect("nobody panics"), [registry.as_str(), registry.as_str()]);
     assert_eq!(host.leftovers(), [] as [String; 0]);
 }

@@ -46,7 +46,7 @@ fn build_cache_round_trips_through_a_registry() {
     let (to, from) = (format!("type=registry,ref={cache},mode=max"), format!("type=registry,ref={cache}"));
     // The cache does not exist yet, so the build continues without it.
     let first = build(&host, &["-t", "app", "--cache-from", &from, "--cache-to", &to]);
-    assert!(first.stderr.contains("there is none yet"), "{}", first.stderr);
+    assert!(first.stderr.contains("it does not exist yet"), "{}", first.stderr);
     assert!(first.stderr.contains(&format!("exporting cache to {cache}")), "{}", first.stderr);
     first.ok();
     let (whole, out, own) = (id(&host, "app"), read(&host, "app", "/out"), read(&host, "app", "/own"));

@@ -25,7 +25,7 @@ fn build_shown(host: &TestHost, how: &str, args: &[&str]) -> CommandOutput {
 
 /// Invalid Dockerfiles, and the expected messages for each.
 const INVALID_DOCKERFILES: [(&str, &[&str]); 23] = [
-    // What was found, where, and what was expected.
+    // Each message states what was found, where, and what was expected.
     (
         "FROM busybox\nRNU true\n",
         &["Dockerfile:2:1: found unknown instruction \"RNU\", expected one of ADD", "did you mean RUN?"],
@@ -77,7 +77,7 @@ const INVALID_DOCKERFILES: [(&str, &[&str]); 23] = [
     ("FROM busybox\nCOPY Src /\n", &["\"Src\" was not found; did you mean \"src\"?"]),
     (
         "FROM busybox\nCOPY out/passwd /\n",
-        &["Dockerfile:2", "\"out\" is a link to \"/nowhere/etc\"", "never out of it"],
+        &["Dockerfile:2", "\"out\" is a link to \"/nowhere/etc\"", "cannot point outside it"],
     ),
     (
         "FROM busybox\nRUN --mount=type=bind,source=out,target=/x true\n",
@@ -195,7 +195,7 @@ fn build_secrets_are_never_stored() {
     assert!(host.daemon_log().contains("/hoist/v1/build"));
     assert_eq!(holding("containerimage.digest", &host.path().join("metadata.json")).lines().count(), 1);
     assert_eq!(holding(value, host.path()), "");
-    // It must not be in the daemon's arguments and variables either, which others could read.
+    // The secret must not be in the daemon's arguments or environment either, which other users could read.
     let daemon = host.daemon_pid();
     assert_eq!(holding(value, Path::new(&format!("/proc/{daemon}/environ"))), "");
     // Check the contents of compressed files as well.

@@ -244,7 +244,7 @@ impl SessionClient {
     }
 }
 
-/// Answers a call of any kind: on the wire, all are streams.
+/// Serves a gRPC call of any kind; on the wire, all calls are streams.
 async fn serve<Q, A, S>(
     request: Request,
     answer: impl FnOnce(tonic::Request<Streaming<Q>>) -> S + Send + 'static,

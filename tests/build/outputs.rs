@@ -85,7 +85,7 @@ fn pushed_images_have_the_requested_names_and_compression() {
     let digest = metadata["containerimage.digest"].as_str().unwrap();
     assert_eq!(raw(&host, &format!("docker://{registry}/parts@{digest}"))["manifests"].as_array().unwrap().len(), 2);
     let text = build(&host, &[&format!("type=registry,name={registry}/parts:1,push-by-digest=true")], &[]).fails(125);
-    assert!(text.contains("push-by-digest=true pushes no tag"), "{text}");
+    assert!(text.contains("push-by-digest=true does not push a tag"), "{text}");
 }
 
 #[test]

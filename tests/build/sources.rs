@@ -88,7 +88,7 @@ fn add_fetches_git_repositories() {
     let date = host.hoist(&["run", "--rm", "--network", "none", "app", "stat", "-c", "%Y", "/main/file"]).ok();
     assert_eq!(date, "1577836800\n");
     assert_eq!(build(&host, &["-q", "-t", "app", "context"]).ok(), id);
-    // The same with queries, which have more options.
+    // Repeat the build with the query syntax, which has more options.
     host.write(
         "context/Dockerfile",
         &format!(
@@ -109,7 +109,7 @@ fn add_fetches_git_repositories() {
     assert_eq!(read(&host, "app", "/next/file"), "three\n");
     for (add, words) in [
         (format!("ADD {url}#nxt /x"), "no branch or tag \"nxt\"; did you mean next?"),
-        (format!("ADD --checksum=0123 {url} /x"), "--checksum says 0123"),
+        (format!("ADD --checksum=0123 {url} /x"), "--checksum requires 0123"),
         (format!("ADD {url}?checksum=0123 /x"), "its address requires 0123"),
         (format!("ADD {url}?subdr=sub /x"), "did you mean subdir?"),
         (format!("ADD {url}#main:nowhere /x"), "has no directory \"nowhere\""),
@@ -320,7 +320,7 @@ fn builds_enforce_limits_and_entitlements() {
     .ok();
     assert_eq!((read(&host, "app", "/limit"), read(&host, "app", "/cpus")), ("67108864\n".into(), "1\n".into()));
     let text = build(&host, &["-m", "64m", "--memory-swap", "32m", "context"]).fails(1);
-    assert!(text.contains("--memory-swap is memory and swap together"), "{text}");
+    assert!(text.contains("--memory-swap is the total of memory and swap"), "{text}");
     for (flag, words) in [
         ("--squash", "a stage that uses COPY --from"),
         ("--rm=false", "intermediate containers are never kept"),

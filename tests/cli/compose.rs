@@ -61,7 +61,7 @@ services:
     let id = || host.hoist(&["inspect", "-f", "{{.Id}}", "again-job-1"]).ok();
     host.hoist(&["up", "-d"]).ok();
     let first = id();
-    // More often than the task history limit.
+    // Repeat more times than the task history limit.
     for _ in 0..7 {
         let done = host.hoist(&["up", "-d"]);
         assert!(done.stderr.contains("job-1  Starting") && !done.stderr.contains("Creating"), "{}", done.stderr);
@@ -380,5 +380,5 @@ services:
     assert_eq!(calls[1], up, "{calls:?}");
     assert_eq!(calls.last().unwrap(), &up.replace(" up ", " down "), "{calls:?}");
     let missing = host.hoist(&["up", "-d"]).fails(1);
-    assert!(missing.contains("provider \"awesomecloud\": there is no such program"), "{missing}");
+    assert!(missing.contains("provider \"awesomecloud\": executable not found"), "{missing}");
 }

@@ -36,7 +36,7 @@ fn run_forwards_the_container_exit_code_and_streams() {
         insta::assert_snapshot!("run_not_executable", said(&host, &["run", "--rm", "busybox", "/etc/passwd"]));
         insta::assert_snapshot!("run_no_image", said(&host, &["run", "--rm", "--pull", "never", "busybx", "true"]));
     });
-    // Whatever has failed, nothing is left behind.
+    // None of the failed commands leaves a container behind.
     assert_eq!(host.hoist(&["ps", "-aq"]).ok(), "");
     assert_eq!(host.leftovers(), [] as [String; 0]);
     // Flags after the image belong to the command.
@@ -57,7 +57,7 @@ fn stdin_is_forwarded_until_eof() {
         .spawn()
         .unwrap();
     let mut stdin = child.stdin.take().unwrap();
-    // More than any pipe can buffer.
+    // Write more data than any pipe can buffer.
     let writer = std::thread::spawn(move || stdin.write_all(&vec![b'x'; 3 << 20]));
     let output = child.wait_with_output().unwrap();
     writer.join().unwrap().unwrap();
@@ -213,7 +213,7 @@ fn start_failure_is_reported_to_both_clients() {
         (&["--cpus", "100000"], "CPUs available"),
         (&["--platform", "linux/s390x", "--pull", "never"], "linux/s390x"),
         (&["--userns", "private"], "user"),
-        (&["--storage-opt", "colour=red"], "there is only \"size\""),
+        (&["--storage-opt", "colour=red"], "the only option is \"size\""),
     ];
     for (flags, why) in cases {
         let args = [&["run", "--rm"], *flags, &["busybox", "true"]].concat();

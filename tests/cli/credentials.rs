@@ -42,7 +42,7 @@ fn build_calls_the_credential_helper_of_each_registry() {
     let before = asked();
     let flags = ["--network", "none", "--build-arg", &argument, "--build-context", &other, "--cache-to", &cache];
     hoist(&host, &[&["build", "--push", "-t", &app], flags.as_slice(), &["context"]].concat()).ok();
-    // For the base images, again when the push starts, and for the cache.
+    // The helper is called for the base images, again when the push starts, and for the cache.
     assert_eq!(asked() - before, 3);
     assert_eq!(host.leftovers(), [] as [String; 0]);
 }

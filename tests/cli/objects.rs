@@ -85,7 +85,7 @@ fn networks_and_volumes_are_created_used_and_removed() {
     });
     let format = "{{range .Containers}}{{.Name}} {{.IPv4Address}}{{end}}";
     assert_eq!(host.hoist(&["network", "inspect", "-f", format, "back"]).ok(), "db 10.77.0.9/24\n");
-    // Disconnected from the network, and connected again with an additional name.
+    // Disconnect the container from the network, and reconnect it with an additional name.
     host.hoist(&["network", "disconnect", "back", "db"]).ok();
     let alone = host.hoist(&["run", "--rm", "--network", "back", "busybox", "ping", "-c", "1", "-W", "1", "db"]);
     assert_ne!(alone.code, 0, "{}", alone.stdout);

@@ -9,7 +9,7 @@ use std::fs;
 /// A line of the table "Use it", identified by its first column.
 struct UsageTableRow {
     to: &'static str,
-    /// Everything in backticks in its second column, in order.
+    /// The texts in backticks in the row's second column, in order.
     says: &'static [&'static str],
     typed: RowRunner,
 }
@@ -17,16 +17,16 @@ struct UsageTableRow {
 /// The way in which the commands are run; the functions get the texts from the page.
 #[derive(Clone, Copy)]
 enum RowRunner {
-    /// On a machine with a daemon.
+    /// The commands run on a machine with a daemon.
     At(fn(&ShellUser<'_>, &[&str])),
-    /// In a lab on that machine.
+    /// The commands run in a lab on that machine.
     Lab(fn(&TestLab, &[&str])),
 }
 use RowRunner::{At, Lab as InLab};
 
 use crate::support::{CommandOutput, HOIST, TestHost, lab::TestLab, run, wait_until};
 
-/// In the order in which they are run.
+/// The rows of the table, in the order in which they are run.
 const USAGE_TABLE_ROWS: &[UsageTableRow] = &[
     UsageTableRow {
         to: "run a compose file",

@@ -141,7 +141,7 @@ fn daemon_is_reachable_over_mutual_tls_and_through_contexts() {
     assert_ne!(host.other("curl", &["-sS", "-k", "https://127.0.0.1:2376/_ping"]).code, 0);
     assert_ne!(host.other("curl", &["-sS", "http://127.0.0.1:2376/_ping"]).code, 0);
 
-    // The same daemon by the name of a context, which both programs know.
+    // Reach the same daemon through a named context, which both clients can use.
     let local = |program: &str, args: &[&str]| {
         run(host.command(program).env_remove("HOIST_HOST").env_remove("DOCKER_HOST").args(args))
     };
@@ -269,10 +269,10 @@ fn macvlan_and_config_from_networks_work() {
     let form = "{{.Driver}} {{.Options.parent}} {{(index .IPAM.Config 0).Gateway}}";
     assert_eq!(host.hoist(&["network", "inspect", "-f", form, "lan"]).ok(), "macvlan wire 192.0.2.1\n");
     let text = host.hoist(&["run", "--rm", "--network", "lan", "-p", "80", "busybox", "true"]).fails(125);
-    assert!(text.contains("no bridge network"), "{text}");
+    assert!(text.contains("not on a bridge network"), "{text}");
     let text = host.hoist(&["network", "create", "-d", "macvlan", "-o", "parent=none0", "x"]).fails(1);
     assert!(text.contains("there is no such interface"), "{text}");
-    // With Docker's own command line.
+    // Repeat the check with Docker's own command line.
     let docker = |args: &[&str]| host.other("docker", &[&["-H", &host.docker_host()], args].concat());
     docker(&["network", "create", "--config-only", "--subnet", "10.99.0.0/24", "config"]).ok();
     docker(&["network", "create", "--config-from", "config", "made"]).ok();

@@ -88,7 +88,8 @@ impl Shell<'_> {
             (succeeded, output) = self.run(line);
             succeeded && expected.iter().all(|pattern| output.lines().any(|line| matches(pattern, line)))
         };
-        // A reader who looks at the state too early looks again; a command that changes it runs once.
+        // Read-only commands are retried, as a reader would if the state is not ready yet; commands that change the
+        // state run once.
         let only_reads = line.starts_with("curl ") || line.split(' ').any(|word| ["ls", "ps", "logs"].contains(&word));
         let passed = if only_reads { wait_until(attempt) } else { attempt() };
         assert!(passed, "$ {line}\nexpected {expected:#?} in:\n{output}");

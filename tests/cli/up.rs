@@ -16,7 +16,7 @@ fn the_hello_example_comes_up_answers_and_goes_down() {
     assert!(page.contains("visits:    1"), "{page}");
     let ps = host.hoist(&["compose", "-f", &hello(), "ps"]).ok();
     assert!(ps.contains("hello-web-1") && ps.contains("hello-store-1") && ps.contains("(healthy)"), "{ps}");
-    // Nothing has changed, so nothing happens.
+    // Nothing has changed, so `up` does nothing.
     let before = host.hoist(&["ps", "-q", "--no-trunc"]).ok();
     let plan = host.hoist(&["up", "--dry-run", "-f", &hello()]).ok();
     assert!(!plan.contains("create ") && !plan.contains("recreate"), "{plan}");

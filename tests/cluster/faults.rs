@@ -91,8 +91,8 @@ impl SharedClientState {
         }
     }
 
-    /// Replaces the value that it has read, through any manager; the version ensures that the value has not changed in
-    /// between.
+    /// Reads a register and replaces its value, through any manager; the version ensures that the value has not changed
+    /// in between.
     fn swap(&self, client: usize, register: u32, node: &str, value: u64) {
         let Some((200, service)) = self.ask(node, "GET", &format!("/services/register{register}"), None) else {
             return;
@@ -238,8 +238,16 @@ fn acknowledged_writes_survive_crashes_and_partitions() {
     assert!(operations.len() - changes > 10, "{told}: few reads were answered");
     linear::check(&operations).unwrap_or_else(|error| panic!("{told}: {error}"));
     for node in MANAGER_NODES {
-        let there = lab.on(node, &["config", "ls", "--format", "{{.Name}}"]).ok();
-        let there: BTreeSet<&str> = there.lines().collect();
+        // A manager that is still catching up marks its answers as stale. The first one that is not must be complete.
+        let mut answer = None;
+        let is_current = until(|| {
+            answer = clients.ask(node, "GET", "/configs", None).filter(|(status, _)| *status == 200);
+            answer.is_some()
+        });
+        assert!(is_current, "{told}: {node} does not catch up");
+        let (_, configs) = answer.unwrap();
+        let there: BTreeSet<&str> =
+            configs.as_array().unwrap().iter().map(|config| config["Spec"]["Name"].as_str().unwrap()).collect();
         let lost: Vec<_> =
             clients.made.lock().unwrap().iter().filter(|name| !there.contains(name.as_str())).cloned().collect();
         assert!(lost.is_empty(), "{told}: {node} has lost {lost:?}");

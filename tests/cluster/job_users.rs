@@ -48,11 +48,11 @@ fn three_users_share_one_queue_by_priority() {
     let queue = host.hoist(&["queue", "--format", "{{.Job}} {{.User}} {{.Priority}} {{.Reason}}"]).ok();
     let owners: Vec<&str> = queue.lines().map(|line| line.split(' ').nth(1).unwrap()).collect();
     assert_eq!(owners, [vec!["sys"; 3], vec!["bin"; 8], vec!["daemon"; 8]].concat(), "{queue}");
-    assert!(queue.lines().all(|line| line.contains("waits for") || line.contains("behind")), "{queue}");
+    assert!(queue.lines().all(|line| line.contains("waiting for") || line.contains("behind")), "{queue}");
 
     // Users can change only their own jobs.
     let told = by("daemon", &["job", "cancel", "2"]).fails(1);
-    assert!(told.contains("is bin's"), "{told}");
+    assert!(told.contains("belongs to user bin"), "{told}");
     assert_eq!(by("bin", &["job", "cancel", "2_8"]).ok(), "2_8\n");
     assert_eq!(by("sys", &["job", "hold", "3_4"]).ok(), "3_4\n");
     // The owner can change a waiting job, within the rules.

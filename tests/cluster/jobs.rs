@@ -40,8 +40,8 @@ fn jobs_wait_for_each_other_and_survive_daemon_restart() {
     assert_eq!(host.hoist(&["job", "submit", "--after", "failure:1", "busybox", "true"]).ok(), "3\n");
     assert!(wait_until(|| host.job_state("1") == "running" && !host.hoist(&["ps", "-q"]).ok().is_empty()));
     let queue = host.hoist(&["queue", "--format", "{{.Job}} {{.Reason}}"]).ok();
-    assert!(queue.contains(&format!("2 waits for {all} CPUs: 1 node has too little free")), "{queue}");
-    assert!(queue.contains("3 waits for the failure of job 1"), "{queue}");
+    assert!(queue.contains(&format!("2 waiting for {all} CPUs: 1 node has insufficient free resources")), "{queue}");
+    assert!(queue.contains("3 waiting for the failure of job 1"), "{queue}");
     host.kill_daemon();
     host.start_daemon();
     assert_eq!(host.job_state("1"), "running");
@@ -90,7 +90,7 @@ fn multi_task_job_shares_a_network_and_compose_service_runs_as_job() {
     assert_eq!(host.hoist(&["job", "wait", "gang"]).ok(), "1 completed (0)\n");
     assert_eq!(host.hoist(&["job", "logs", "--rank", "1", "gang"]).ok(), "hello\n");
     host.hoist(&["job", "rm", "gang"]).ok();
-    // The output of all tasks is shown, each line with the task's rank, and a failure of one is the job's.
+    // The output of all tasks is shown, each line with the task's rank, and the job fails if one task fails.
     let both = "echo here; echo there >&2; exit $RANK";
     let done = host.hoist(&["job", "run", "--tasks", "2", "--name", "both", "busybox", "sh", "-c", both]);
     let mut lines: Vec<&str> = done.stdout.lines().collect();
@@ -244,7 +244,7 @@ fn invalid_submissions_are_refused_with_the_reason() {
     };
     refused(&["--cpus", "9999", "busybox", "true"], "no node has 9999 CPUs");
     refused(&["--gpus", "999", "busybox", "true"], "no node has");
-    refused(&["--partition", "fast", "busybox", "true"], "there are default");
+    refused(&["--partition", "fast", "busybox", "true"], "available partitions: default");
     refused(&["--after", "77", "busybox", "true"], "no such job: 77");
     refused(&["--restart", "always", "busybox", "true"], "--restart is not supported for jobs");
     refused(&["--array", "3-1", "busybox", "true"], "--array");
@@ -267,7 +267,7 @@ fn a_preempted_job_continues_from_its_checkpoint() {
     assert_ne!(first_line, "1");
     // The manager learns of the restore shortly after the processes have resumed.
     let show = || host.hoist(&["job", "show", "1"]).ok();
-    assert!(wait_until(|| show().contains("the job continued from it")), "{}", show());
+    assert!(wait_until(|| show().contains("the job resumed from the checkpoint")), "{}", show());
     host.hoist(&["job", "cancel", "1"]).ok();
     assert!(host.hoist(&["job", "wait", "1"]).stdout.starts_with("1 cancelled"));
 }
@@ -433,7 +433,7 @@ fn job_ports_on_another_node_are_forwarded_to_the_client() {
     assert_eq!(page, "hello from notebook\n");
     let on = |host: &TestHost| host.hoist(&["ps", "-q", "--filter", "label=hoist.job.number=1"]).ok().lines().count();
     assert_eq!((on(caller), on(worker)), (0, 1), "it runs there");
-    // Another connection to it, made later.
+    // Open another connection to the job later.
     let (mut forward, page) = forwarded(&["job", "forward", "1", "0:8888"]);
     assert_eq!(page, "hello from notebook\n");
     caller.hoist(&["job", "cancel", "1"]).ok();

@@ -153,7 +153,7 @@ fn unreachable_machine_is_detected_sooner_than_a_stopped_daemon() {
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Ready") == 3), "{:?}", nodes(&lab, "m1"));
     lab.lab(&["kill", "w2"]).ok();
     assert!(wait_until(|| count(&nodes(&lab, "m1"), "Down") == 1), "{:?}", nodes(&lab, "m1"));
-    // Missed heartbeats would be another reason.
+    // Missed heartbeats would be reported with a different reason.
     let ids = lab.on("m1", &["node", "ls", "-q"]).ok();
     let ids: Vec<&str> = ids.split_whitespace().collect();
     let reasons = lab.on("m1", &[&["node", "inspect", "-f", "{{.Status.Message}}"][..], &ids].concat()).ok();

@@ -51,10 +51,10 @@ fn invalid_join_and_leave_requests_are_refused() {
     assert!(wrong.contains("a valid join token is necessary"), "{wrong}");
     let (prefix, secret) = ("SWMTKN-1", token.rsplit_once('-').unwrap().1);
     let wrong = join(1, &format!("{prefix}-{}-{secret}", "0".repeat(50)));
-    assert!(wrong.contains("belongs to another cluster than the join token"), "{wrong}");
+    assert!(wrong.contains("and the join token belong to different clusters"), "{wrong}");
     assert!(join(1, "SWMTKN-1-x").contains("invalid join token"));
 
-    // A token that has been replaced.
+    // A token that has been rotated is rejected.
     cluster.hosts[0].hoist(&["swarm", "join-token", "--rotate", "-q", "worker"]).ok();
     assert!(join(1, &old).contains("a valid join token is necessary"));
     cluster.join(1, "worker");
@@ -245,7 +245,7 @@ fn manager_that_lost_its_log_rejoins_as_a_new_voter() {
     assert_ne!(raft_id(&cluster), before);
     cluster.wait_for(1, 3, 3);
     assert_eq!(cluster.node_id(1), gone);
-    // Its vote counts: the other two need one of them for a majority.
+    // The manager's vote counts: it is needed for a majority once another manager is down.
     cluster.hosts[2].kill_daemon();
     cluster.hosts[1].hoist(&["node", "update", "--label-add", "kept=1", &gone]).ok();
     let label = cluster.hosts[0].hoist(&["node", "inspect", "-f", "{{.Spec.Labels.kept}}", &gone]).ok();

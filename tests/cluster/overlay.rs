@@ -177,7 +177,7 @@ services:
         manager.hoist(&["network", "inspect", "-f", "{{.Driver}} {{.Options.encrypted}}", "quiet_default"]).ok();
     assert_eq!(shown.trim(), "overlay true");
     let (near, far) = (container(&cluster, 0, "quiet_near"), container(&cluster, 1, "quiet_far"));
-    // By the service's address and by the task's own, each from the other machine.
+    // Connect by the service's address and by the task's own, each from the other machine.
     let talk = |cluster: &TestCluster| {
         [(0, &near, "far", &far), (1, &far, "near", &near)].into_iter().all(|(at, from, name, to)| {
             [name.to_owned(), format!("tasks.{name}")].iter().all(|name| {

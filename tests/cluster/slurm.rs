@@ -105,7 +105,7 @@ fn steps_accept_pyxis_container_options() {
     assert_eq!(read("out"), "content\ncontent\nrefused\nrefused\n", "{}", read("err"));
     assert!(read("err").contains("whose image is registry.example/lab/tool:1"), "{}", read("err"));
     assert!(read("err").contains("/1 was not known when the job was submitted"), "{}", read("err"));
-    // Outside of a job.
+    // Run the command outside of a job.
     let mount = format!("--container-mounts={}/input:/data", host.path().display());
     let image = "--container-image=registry.example#lab/tool:1";
     assert_eq!(slurm(&host, "srun", &[image, &mount, "--container-workdir=/data", "cat", "file"]).ok(), "content\n");
@@ -248,7 +248,7 @@ fn slurm_commands_print_output_that_scripts_can_parse() {
     lines.sort_unstable();
     assert_eq!(lines, ["0: 0", "1: 1"], "{}", done.stderr);
     assert!(slurm(&host, "squeue", &["-o", "%@"]).fails(125).contains("%@"));
-    // As Nextflow submits and asks.
+    // Submit and query a job in the same way as Nextflow.
     let text = "#!/bin/sh\n#SBATCH -J nf-align_(1)\n#SBATCH -o .command.log\n#SBATCH --no-requeue\n\
                 #SBATCH --signal B:USR2@30\n#SBATCH -c 1\n#SBATCH -t 01:00:00\n#SBATCH --mem 64M\necho ran\n";
     host.write(".command.run", text);

@@ -17,7 +17,7 @@ fn earlier() -> (String, &'static [&'static str]) {
     }
 }
 
-/// Returns the protocol version that the managers have agreed on, as a host with this program shows it.
+/// Returns the protocol version that the managers have agreed on, as a host with this binary shows it.
 fn agreed(host: &TestHost) -> String {
     let shown = host.other("curl", &["-s", "--unix-socket", host.socket().to_str().unwrap(), "http://x/swarm"]).ok();
     let shown: serde_json::Value = serde_json::from_str(&shown).unwrap();
@@ -94,13 +94,13 @@ fn cluster_is_upgraded_node_by_node_while_services_run() {
     }
     assert!(until(|| (0..3).all(|at| agreed(&cluster.hosts[at]) == "7")), "{}", agreed(&cluster.hosts[0]));
     assert_eq!(containers(&cluster, "web"), before, "the upgrade has stopped a task");
-    // The worker still runs the older program, and works as before.
+    // The worker still runs the older binary, and works as before.
     cluster.hosts[0].hoist(&["service", "update", "-d", "--env-add", "A=1", "--force", "web"]).ok();
     assert!(until(|| running(&cluster.hosts[0], "web") == 4 && containers(&cluster, "web").len() == 4));
     let after = containers(&cluster, "web");
     assert!(after.iter().all(|container| !before.contains(container)), "the update reached all: {after:?}");
 
-    // Older programs are now refused with a clear message: as a new manager, on promotion, and on a former manager.
+    // Older binaries are now refused with a clear message: as a new manager, on promotion, and on a former manager.
     cluster.add_host(TestHost::of(&program, flags));
     let (token, manager) = (cluster.token("manager"), format!("{}:2377", address(0)));
     let refused = cluster.hosts[4].hoist(&["swarm", "join", "--token", &token, &manager]).fails(1);
@@ -128,15 +128,15 @@ fn older_binary_refuses_state_that_it_cannot_read() {
     host.kill_daemon();
     let refusal = host.try_start_daemon_with(program, &flags).unwrap_err();
     assert!(
-        refusal.contains("version 7 of the cluster's protocol, and this program supports versions up to 1"),
+        refusal.contains("version 7 of the cluster's protocol, but this binary supports versions up to 1"),
         "{refusal}"
     );
     assert!(refusal.contains("install a newer hoist here"), "{refusal}");
-    // With its own program the node works as before.
+    // With the current binary, the node works as before.
     host.replace_daemon(HOIST, &[]);
     (0..2).for_each(|at| cluster.wait_for(at, 2, 2));
 
-    // A cluster that is limited to the older version can go back to the older program.
+    // A cluster that is limited to the older version can go back to the older binary.
     let mut kept = TestCluster::new(0);
     kept.add_with(&flags);
     kept.init(&[]);

@@ -210,7 +210,7 @@ fn images_are_pulled_from_registries_and_readable_by_other_tools() {
     );
 
     plain.says(&format!("apptainer pull docker://{name}")).ok();
-    // As Nextflow, Snakemake and cwltool write it.
+    // Use the command lines that Nextflow, Snakemake and cwltool generate.
     plain
         .says(&format!(
             "APPTAINER_PULLFOLDER=.. singularity pull --name named.img docker://{name}; test -f ../named.img"
@@ -231,7 +231,7 @@ fn images_are_pulled_from_registries_and_readable_by_other_tools() {
         "{others}"
     );
 
-    // An image that was not made by Hoist: the same layout, and a file system of squashfs-tools.
+    // An image that Hoist did not create: the same layout, with a file system from squashfs-tools.
     let image = fs::read(plain.path("home/project/tool_1.sif")).unwrap();
     let start: usize = offset.parse().unwrap();
     for compression in ["gzip", "xz", "zstd", "lz4"] {
@@ -340,13 +340,13 @@ fn image_apps_are_built_and_run() {
     for (line, wanted) in cases {
         assert_eq!(plain.says(&format!("apptainer {line}")).ok(), wanted, "{line}");
     }
-    // Saved on Windows, for an image without a shell.
+    // A definition file saved on Windows, for an image without a shell.
     let text = "\u{feff}Bootstrap: scratch\r\n%apprun plot\r\n    exec /plot\r\n";
     fs::write(plain.path("home/project/bare.def"), text).unwrap();
     plain.says("apptainer build bare.sif bare.def").ok();
     assert_eq!(plain.says("apptainer inspect --list-apps bare.sif").ok(), "plot\n");
     let missing = plain.says("apptainer run --app plto apps.sif").fails(1);
-    assert!(missing.contains("no app \"plto\": it has other-one, plot"), "{missing}");
+    assert!(missing.contains("no app \"plto\": available apps: other-one, plot"), "{missing}");
     let all: serde_json::Value = serde_json::from_str(&plain.says("apptainer inspect --all apps.sif").ok()).unwrap();
     assert_eq!(all["data"]["attributes"]["apps"]["plot"]["labels"]["Kind"], "chart");
 }

@@ -18,7 +18,7 @@ fn killing_the_daemon_loses_no_containers_log_lines_or_exit_codes() {
         host.hoist(&args.concat()).ok();
     };
 
-    // These write about one line per millisecond. Some end while no daemon is running, the others later.
+    // These containers write about one line per millisecond. Some exit while no daemon is running, the others later.
     for (number, until) in [(0, "/ctl/killed"), (1, "/ctl/killed"), (2, "/ctl/back"), (3, "/ctl/back")] {
         let script = format!(
             "i=0; while [ $i -lt 30000 ] && [ ! -e {until} ]; do echo $i; i=$((i+1)); usleep 1000; done; echo last $i; exit {}",

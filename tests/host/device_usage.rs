@@ -102,13 +102,13 @@ fn device_usage_is_measured_and_accounted_to_its_users() {
         "per task"
     );
     host.hoist(&["job", "cancel", "1"]).ok();
-    // It ends like a cancelled job.
+    // The job ends like a cancelled job.
     host.hoist(&["job", "wait", "1"]).fails(1);
     let shown: Value = serde_json::from_str(&host.hoist(&["job", "show", "--format", "json", "1"]).ok()).unwrap();
     let used = &shown[0]["status"]["used"];
     let (all, busy) = (used["MeasuredMillis"].as_f64().unwrap(), used["BusyMillis"].as_f64().unwrap());
     assert!((busy / all - 0.25).abs() < 0.01, "{used}");
-    // 200 watts for the same time.
+    // The energy corresponds to 200 watts over the measured time.
     let energy = used["EnergyMillijoules"].as_f64().unwrap();
     assert!((energy / all - 200.0).abs() < 20.0, "{used}");
     let csv = host.hoist(&["usage", "--format", "csv"]).ok();
@@ -135,7 +135,7 @@ fn job_moves_off_a_faulty_device_and_the_device_recovers() {
     // Nobody gets the device, not even by an explicit request.
     let told = host.hoist(&["run", "--rm", "--gpus", "1", "busybox", "true"]).fails(125);
     assert!(told.contains("0 is set aside: fan stands still") || told.contains("held by"), "{told}");
-    // It is used again once it has been healthy for a while.
+    // The device is used again once it has been healthy for a while.
     std::fs::remove_file(dir.path().join("0.health")).unwrap();
     assert!(until(|| top(host)[0].contains("|free|")), "{:?}", top(host));
     // A command can also drain a device; its current user keeps it.
@@ -164,7 +164,7 @@ fn a_manager_shows_the_devices_of_all_nodes_and_services_leave_faulty_ones() {
     };
     assert!(until(|| list(&[]).contains("80%")), "{}", list(&[]));
     assert_eq!(list(&[]).lines().count(), 4, "{}", list(&[]));
-    // A worker knows only its own devices, and says so.
+    // A worker lists only its own devices, and prints a note about that.
     let own = worker.hoist(&["gpu", "ls", "-q"]);
     assert!(own.stderr.contains("showing only this node"), "{}", own.stderr);
     assert_eq!(own.ok().lines().count(), 2);

@@ -76,7 +76,7 @@ fn two_containers_get_both_devices_and_a_third_is_told_the_holders() {
     lab.host.kill_daemon();
     lab.host.start_daemon();
     let told = lab.refused(&["--gpus", "device=1"]);
-    assert!(told.contains("lab.example/gpu=1 was asked for: 1 of 1 is held by train-b"), "{told}");
+    assert!(told.contains("lab.example/gpu=1 was requested: 1 of 1 is held by train-b"), "{told}");
 
     // A container that ends releases its device, and needs a free one when it starts again.
     lab.host.hoist(&["stop", "-t", "0", "train-a"]).ok();
@@ -92,7 +92,7 @@ fn two_containers_get_both_devices_and_a_third_is_told_the_holders() {
 fn unsatisfiable_device_requests_are_refused_at_create() {
     let lab = DeviceHost::new();
     for (flags, words) in [
-        (&["--gpus", "3"][..], "3 devices of lab.example/gpu were asked for, and this machine has 2"),
+        (&["--gpus", "3"][..], "3 devices of lab.example/gpu were requested, but this machine has 2"),
         (&["--gpus", "device=7"], "no such device: 7 (there are lab.example/gpu=0, lab.example/gpu=1)"),
         (&["--gpus", "driver=nvidia"], "could not select device driver \"nvidia\""),
         (&["--gpus", "\"options=colour=red\""], "option colour is not supported"),
@@ -146,7 +146,7 @@ fn cdi_files_are_reloaded_and_their_errors_reported() {
     );
     lab.start("holder", &["--device", "vendor.com/card=all"]);
     let told = lab.refused(&["--device", "vendor.com/card=two"]);
-    assert!(told.contains("device vendor.com/card=two was asked for: 1 of 1 is held by holder"), "{told}");
+    assert!(told.contains("device vendor.com/card=two was requested: 1 of 1 is held by holder"), "{told}");
 
     let listed = lab.host.hoist(&["device", "cdi", "list"]).ok();
     assert!(listed.contains("vendor.com/card=one\nvendor.com/card=two\n"), "{listed}");
@@ -374,7 +374,7 @@ fn jobs_request_devices_by_model_share_and_name() {
     let holders = lab.holders();
     let shared = holders.split(" lab.example").next().unwrap();
     assert_eq!(shared.matches("(1/2)").count(), 2, "both shares are of the first device: {holders}");
-    assert!(wait_until(|| show("4").contains("1 node has too little free")), "{}", show("4"));
+    assert!(wait_until(|| show("4").contains("1 node has insufficient free resources")), "{}", show("4"));
     let told = submit(&["--gpus", r#""options=model=lab 10""#]).fails(125);
     assert!(told.contains("2 devices of lab.example/gpu") || told.contains("matching, out of 2"), "{told}");
     assert!(told.contains("the nearest that can be met is 1 gpu"), "{told}");
@@ -408,7 +408,7 @@ fn build_steps_get_only_allowed_devices() {
     };
     let show = "echo $(ls /dev | grep -E 'one|two|three|lab') $(env | grep -c CARD_) > /seen";
     let seen = || lab.host.hoist(&["run", "--rm", "made", "sh", "-c", "test ! -e /specs && cat /seen"]).stdout;
-    // Its annotation opens the first device to every build; the others must be allowed, by name, kind or class.
+    // The first device's annotation opens it to every build; the others must be allowed by name, kind or class.
     build(&format!("RUN --device=vendor.com/card {show} && head -c 1 /dev/one && ls /specs"), &[]).ok();
     assert_eq!(seen(), "one 1\n");
     let two = format!("RUN --device=vendor.com/card=two,required {show}");

@@ -105,7 +105,7 @@ impl SmallDiskHost {
         let _ = fs::remove_dir_all(host.data_root());
         fs::create_dir(host.data_root()).unwrap();
         let place = host.data_root().display().to_string();
-        // It is unmounted together with everything else below the host's directory.
+        // The disk is unmounted together with everything else below the host's directory.
         run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m,nr_inodes=6000", "small", &place])).ok();
         host.start_daemon();
         host.busybox();

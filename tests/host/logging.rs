@@ -45,7 +45,7 @@ fn lines_are_sent_to_syslog_and_kept() {
     let done = host.hoist(&["logs", "box"]);
     assert_eq!((done.stdout.as_str(), done.stderr.as_str()), ("first\n", "last\n"));
     assert_eq!(host.hoist(&["logs", "--details", "--tail", "1", "box"]).stderr, "tag=box last\n");
-    // Without its cache, nothing can be read back.
+    // Without the local log cache, `logs` cannot read anything back.
     let more = ["--log-opt", "cache-disabled=true"];
     host.hoist(&[&["run", "--name", "blind"], &options[..], &more[..], &["busybox", "echo", "seen"]].concat()).ok();
     assert!(receive().ends_with("]: seen\n"));

@@ -31,7 +31,7 @@ fn binary_uses_only_symbols_of_the_oldest_supported_glibc() {
     let libraries = run(Command::new("ldd").arg(HOIST)).ok();
     let libraries = libraries.split_whitespace().filter(|word| word.starts_with('/'));
     let old: Vec<_> = libraries.flat_map(symbols).filter(|(_, minor)| *minor <= 28).map(|(name, _)| name).collect();
-    // Older libraries provide these in their headers or in their static part.
+    // Older C libraries provide these symbols in their headers or in their static part.
     let is_elsewhere = |name: &str| {
         name.starts_with("__isoc23_")
             || ["stat", "fstat", "lstat", "fstatat", "mknod", "mknodat"].contains(&name.trim_end_matches("64"))
@@ -42,7 +42,7 @@ fn binary_uses_only_symbols_of_the_oldest_supported_glibc() {
     assert_eq!(missing, []);
 }
 
-/// One test, as making the packages takes most of the time.
+/// This is a single test, because building the packages takes most of the time.
 #[test]
 fn packages_contain_binary_units_completions_and_man_pages() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,7 +142,7 @@ fn check_installer(installer: &Path, root: &Path) {
 
 fn check_man_pages(pages: &Path) {
     let shell = |line: &str| run(Command::new("sh").args(["-c", line]).env("LC_ALL", "C.UTF-8").current_dir(pages));
-    // All at once, as starting man for each of them takes too long.
+    // Render all pages at once, because starting man for each of them takes too long.
     let all = shell("zcat *.gz | MANWIDTH=80 man --warnings=w -l -");
     assert_eq!((all.code, all.stderr.as_str()), (0, ""));
     assert!(!all.stdout.contains("/of/the/packager"));

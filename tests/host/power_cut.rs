@@ -280,7 +280,8 @@ fn refused(shapes: &[&str]) -> Vec<String> {
     for shape in shapes {
         for damage in [FileDamage::Half, FileDamage::Gone] {
             if (*shape, damage) == ("agent/node-id", FileDamage::Gone) {
-                // The machine would become another node, and tasks wait for the lost one as long as nodes may be away.
+                // Skip this case: the machine would become a new node, and its tasks would wait for the lost node for
+                // as long as nodes may be away.
                 continue;
             }
             cut.restore();

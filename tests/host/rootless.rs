@@ -121,7 +121,7 @@ fn networks_resolve_names_and_published_ports_preserve_client_address() {
     let page = run(&mut there(&ask("198.51.100.1 8080"))).ok();
     assert!(page.lines().any(|line| line.starts_with("client:") && line.contains(" 198.51.100.7:")), "{page}");
 
-    // Outgoing connections.
+    // Containers can open outgoing connections.
     let mut server = there("echo outside | nc -l -p 90").spawn().unwrap();
     let ask = "for i in $(seq 50); do nc 198.51.100.7 90 </dev/null && exit; sleep 0.1; done; exit 1";
     assert_eq!(user.hoist(&["run", "--rm", "busybox", "sh", "-c", ask]).ok(), "outside\n");
@@ -217,7 +217,7 @@ fn delegated_cgroup_limits_containers() {
     let pure = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     let root = Path::new(if pure { "/sys/fs/cgroup" } else { "/sys/fs/cgroup/unified" });
     if pure {
-        // A service manager has done this already.
+        // A service manager may have enabled the controllers already.
         let _ = fs::write(root.join("cgroup.subtree_control"), "+memory +pids");
     }
     let given = root.join(format!("hoist-test-{}", std::process::id()));
@@ -289,7 +289,7 @@ fn package_managers_work_with_one_id() {
     );
     let built = user.hoist(&["build", "-t", "tools", "build"]);
     assert!(built.code == 0 && built.stderr.contains("Setting up own"), "{built:?}");
-    // Like a server that starts as root: it gives up its groups, its group and its user, and goes on.
+    // Act like a server that starts as root: drop the supplementary groups, the group and the user, and continue.
     let drops = ["run", "--rm", "tools", "setpriv", "--reuid=33", "--regid=33", "--clear-groups", "echo", "works"];
     assert_eq!(user.hoist(&drops).ok(), "works\n");
 }

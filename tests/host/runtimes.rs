@@ -91,7 +91,7 @@ fn external_runtime_containers_survive_a_daemon_crash() {
         assert_eq!(run(std::process::Command::new("kill").args(["-9", &parent])).code, 0);
         host.start_daemon();
         assert_eq!(host.hoist(&["exec", "box", "echo", "in"]).ok(), "in\n");
-        // Not with `exec`, whose process would be killed when the container ends.
+        // Do not use `exec` here, because its process would be killed when the container exits.
         host.hoist(&["cp", &host.write("end", "").display().to_string(), "box:/end"]).ok();
         assert_eq!(host.hoist(&["wait", "box"]).ok(), "9\n", "{runtime}");
         let lines = host.hoist(&["logs", "box"]).ok();

@@ -97,7 +97,7 @@ fn when_the_machine_shuts_down_containers_stop_in_order() {
     end(daemon);
     assert_eq!(fs::read_to_string(order.join("log")).unwrap(), "web\ndb\n");
     assert!(fs::read_dir(host.run_root().join("containers")).unwrap().next().is_none());
-    // Both were running, so both start again.
+    // Both containers were running, so both start again.
     host.start_daemon();
     let names = || host.hoist(&["ps", "--format", "{{.Names}}"]).stdout;
     assert!(wait_until(|| names().lines().count() == 2), "{}", names());

@@ -81,7 +81,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-device",
         ],
     ),
-    // It displays data from the API's handlers, and reloads compose files to bring projects up.
+    // The dashboard displays data from the API's handlers, and reloads compose files to bring projects up.
     (
         "hoist-dashboard",
         &[
@@ -162,7 +162,7 @@ const ALLOWED_CRATE_DEPENDENCIES: &[(&str, &[&str])] = &[
             "hoist-runtime",
         ],
     ),
-    // It runs the real agent on machines without an engine.
+    // The simulation runs the real agent on machines without an engine.
     ("hoist-simulation", &["hoist-proto", "hoist-store", "hoist-raft", "hoist-manager", "hoist-agent"]),
 ];
 
@@ -243,7 +243,7 @@ fn dependencies_are_used() {
         let directory = Path::new(package["manifest_path"].as_str().unwrap()).parent().unwrap();
         let code = |places: &[&str]| places.iter().map(|place| sources(&directory.join(place))).collect::<String>();
         let product = code(&["src"]);
-        // Only generated code uses these.
+        // Only generated code uses these dependencies.
         let generated = if product.contains("include_proto!") { "prost tonic_prost" } else { "" };
         for dependency in package["dependencies"].as_array().unwrap() {
             let name = dependency["name"].as_str().unwrap();

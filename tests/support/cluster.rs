@@ -100,7 +100,7 @@ impl TestCluster {
         lines
     }
 
-    /// Returns the leading host, as one of them sees it.
+    /// Returns the host that is the leader, according to the host `at`.
     pub fn leader(&self, at: usize) -> Option<usize> {
         let lines = self.nodes(at);
         let id = lines.iter().find(|line| line.ends_with(" Leader"))?.split(' ').next()?.to_owned();

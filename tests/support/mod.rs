@@ -333,7 +333,7 @@ impl TestHost {
         REGISTRY_ADDRESS.to_owned()
     }
 
-    /// Returns what is left behind when nothing should run any more: interfaces, mounts, namespaces, processes.
+    /// Returns the leftovers that exist although nothing should be running: interfaces, mounts, namespaces, processes.
     ///
     /// The kernel removes a namespace's interfaces with a delay after its last process has ended.
     pub fn leftovers(&self) -> Vec<String> {

@@ -100,7 +100,7 @@ pub fn processes(user: u32) -> Vec<String> {
     own.map(|entry| entry.file_name().to_string_lossy().into_owned()).filter(|pid| pid.parse::<u32>().is_ok()).collect()
 }
 
-/// Starts a process in new namespaces, which exist as long as it; returns once `script` says that it is ready.
+/// Starts a process that holds new namespaces open; returns once `script` reports that it is ready.
 pub fn machine(dir: &Path, script: &str) -> Child {
     let script = format!("ip link set lo up; {script}; echo ready; exec sleep 3600");
     let mut command = Command::new("unshare");

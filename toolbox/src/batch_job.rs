@@ -5,8 +5,9 @@ use std::os::unix::fs::MetadataExt;
 
 use rustix::process::{Pid, geteuid, getpid, getppid};
 
-/// Returns the topmost of the user's processes among this one and its ancestors: the batch system's own process above
-/// them belongs to root. For a task of Slurm's step it is the one above, because the step's other tasks may run longer.
+/// Returns the topmost of the user's processes among this process and its ancestors: the batch system's own process
+/// above them belongs to root. For a task of a Slurm step, returns the process above that, because the step's other
+/// tasks may run longer.
 pub fn last_process() -> Pid {
     let (mut top, mut next) = (getpid(), getppid());
     while let Some(pid) = next.filter(|pid| !pid.is_init() && is_users(*pid)) {

@@ -1,4 +1,4 @@
-/// Runs blocking work, such as file operations, on a thread for such work. A panic in it continues in the caller.
+/// Runs blocking work, such as file operations, on the blocking thread pool. A panic is propagated to the caller.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(value) => value,

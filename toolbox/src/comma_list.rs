@@ -13,7 +13,8 @@ pub fn split_quoted_paths(text: &str) -> Vec<String> {
     split(text, str::is_empty).0
 }
 
-/// `opens` says whether a quote after this beginning of a field starts a quotation.
+/// Splits text at commas. `opens` receives the field so far, and returns whether a quote at that point starts a quoted
+/// section.
 fn split(text: &str, opens: fn(&str) -> bool) -> (Vec<String>, bool) {
     let (mut fields, mut field, mut quoted) = (Vec::new(), String::new(), false);
     let mut chars = text.chars().peekable();

@@ -21,7 +21,7 @@ pub enum AvailableIds {
     All,
     /// Several ids of a user namespace.
     Some,
-    /// Only root's, which is an ordinary user outside of the namespace.
+    /// Only root's id, which maps to an ordinary user outside of the namespace.
     One,
 }
 

@@ -35,7 +35,7 @@ impl AtomicWrite {
     /// Writes the new content to a temporary file, and renames that to `path`.
     ///
     /// # Errors
-    /// Errors of the file system. The file then still has its old content.
+    /// Fails on file system errors, in which case the file keeps its old content.
     pub fn write(self, path: &Path, content: &[u8]) -> io::Result<()> {
         let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let temporary = directory.join(format!("{TEMP_FILE_PREFIX}{}", hex(&random::<8>())));
@@ -57,7 +57,7 @@ impl AtomicWrite {
     /// another file.
     ///
     /// # Errors
-    /// The same as [`write`](Self::write).
+    /// Fails in the same cases as [`write`](Self::write).
     pub fn write_if_changed(self, path: &Path, content: &[u8]) -> io::Result<()> {
         if std::fs::read(path).is_ok_and(|there| there == content) { Ok(()) } else { self.write(path, content) }
     }

@@ -18,7 +18,7 @@ pub struct TextEncodingError {
 /// Reads a file; `-` is standard input.
 ///
 /// # Errors
-/// Errors of the file system; `InvalidData` with the line if the file is not text.
+/// Fails on file system errors, and with `InvalidData` and the line number if the file is not text.
 pub fn read(path: &Path) -> io::Result<String> {
     if path == Path::new("-") {
         return read_stdin();
@@ -29,7 +29,7 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Reads a file of any name: `-` is a file too.
 ///
 /// # Errors
-/// The same as [`read`].
+/// Fails in the same cases as [`read`].
 pub fn read_at(path: &Path) -> io::Result<String> {
     decode(&fs_err::read(path)?).map_err(|error| invalid(&path.display().to_string(), &error))
 }
@@ -37,7 +37,7 @@ pub fn read_at(path: &Path) -> io::Result<String> {
 /// Reads standard input to its end.
 ///
 /// # Errors
-/// The same as [`read`].
+/// Fails in the same cases as [`read`].
 pub fn read_stdin() -> io::Result<String> {
     let mut bytes = Vec::new();
     io::stdin().lock().read_to_end(&mut bytes)?;

@@ -31,7 +31,7 @@ const UNSUITABLE_FILE_SYSTEMS: [(u32, &str); 15] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootlessDataRoot {
     pub path: PathBuf,
-    /// Why it is not in the user's home directory, if it is not.
+    /// Why the data root is not in the user's home directory, if it is not.
     pub reason: Option<String>,
 }
 
@@ -114,7 +114,7 @@ pub fn config_file() -> PathBuf {
 /// have created it.
 ///
 /// # Errors
-/// Fails if it cannot be created, or belongs to another user.
+/// Fails if the directory cannot be created, or belongs to another user.
 pub fn make_private(dir: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new()
         .recursive(true)

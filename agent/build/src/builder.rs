@@ -175,7 +175,7 @@ fn platforms(request: &BuildRequest) -> Result<Vec<Platform>, BuildError> {
         && swap.cast_unsigned() < memory
     {
         return Err(BuildError::Request(
-            "--memory-swap is memory and swap together: it cannot be less than --memory".into(),
+            "--memory-swap is the total of memory and swap, so it cannot be less than --memory".into(),
         ));
     }
     let mut found = Vec::new();
@@ -183,7 +183,7 @@ fn platforms(request: &BuildRequest) -> Result<Vec<Platform>, BuildError> {
         let platform = text
             .trim()
             .parse()
-            .map_err(|_| BuildError::Request(format!("{text:?} is not a platform: expected os/arch")))?;
+            .map_err(|_| BuildError::Request(format!("{text:?} is not a valid platform: expected os/arch")))?;
         if !found.contains(&platform) {
             found.push(platform);
         }
@@ -196,7 +196,7 @@ fn platforms(request: &BuildRequest) -> Result<Vec<Platform>, BuildError> {
     let image = |output: &BuildOutput| matches!(output, BuildOutput::Image(_) | BuildOutput::Oci(..));
     if request.attestations.any() && !(request.outputs.is_empty() || request.outputs.iter().any(image)) {
         return Err(BuildError::Request(
-            "attestations (--provenance, --sbom) are kept with an image: use type=image, registry or oci".into(),
+            "attestations (--provenance, --sbom) require an image output: use type=image, registry or oci".into(),
         ));
     }
     if found.is_empty() {

@@ -22,7 +22,7 @@ pub enum BuildError {
         instruction: String,
         /// 137 for a command that was killed, as in shells.
         exit_code: i32,
-        /// The last lines of its output.
+        /// The last lines of the command's output.
         last_lines: Vec<String>,
     },
     /// A step failed.
@@ -53,7 +53,6 @@ pub enum BuildError {
     Io {
         /// The operation, as a verb.
         action: &'static str,
-        /// The file.
         path: String,
         /// The underlying I/O error.
         #[source]
@@ -62,9 +61,8 @@ pub enum BuildError {
     /// The cache's database failed.
     #[error("the build cache {path}: {message}")]
     Cache {
-        /// The file.
+        /// The path of the database file.
         path: String,
-        /// The reason.
         message: String,
     },
     /// The engine returned an error.

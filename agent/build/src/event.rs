@@ -26,7 +26,7 @@ pub struct StepInfo {
     pub stage: Option<String>,
     /// The instruction's position in the Dockerfile.
     pub span: Option<Span>,
-    /// The steps whose results it needs.
+    /// The steps whose results this step needs.
     pub inputs: Vec<StepId>,
 }
 
@@ -49,7 +49,7 @@ pub enum BuildEvent {
     Started { step: StepId },
     /// The step's result was taken from the cache.
     Cached { step: StepId },
-    /// The step's command has written a line, given here without its end.
+    /// The step's command wrote a line; the line ending is stripped.
     Output { step: StepId, stream: StepOutputStream, line: String },
     /// The progress of one part of a step.
     Progress {
@@ -70,5 +70,5 @@ pub enum BuildEvent {
     Warning { message: String, span: Option<Span> },
 }
 
-/// The receiver of events. Sending never blocks; the builder truncates output that is too long for anyone to read.
+/// The sending end of the event channel. Sending never blocks; the builder truncates excessively long output.
 pub type BuildEventSender = tokio::sync::mpsc::UnboundedSender<BuildEvent>;

@@ -33,7 +33,7 @@ type CachedCredentials = Arc<OnceCell<Option<RegistryCredentials>>>;
 /// A build's credentials: each registry is looked up once, until [`RegistryLogins::clear_cache`]. Clones share the results.
 #[derive(Clone, Default)]
 pub struct RegistryLogins {
-    /// Without one, the build is anonymous everywhere.
+    /// Without a keychain, the build accesses all registries anonymously.
     keychain: Option<Arc<dyn Keychain>>,
     known: Arc<Mutex<HashMap<String, CachedCredentials>>>,
 }
@@ -59,8 +59,8 @@ impl RegistryLogins {
         answer.get_or_try_init(|| keychain.credentials(registry.to_owned())).await.cloned()
     }
 
-    /// Forgets what was looked up. Called before a push: passwords of cloud registries may expire within minutes, and
-    /// a build can take longer.
+    /// Clears the cached credentials. Called before a push: passwords of cloud registries may expire within minutes,
+    /// and a build can take longer.
     pub fn clear_cache(&self) {
         self.known().clear();
     }

@@ -95,7 +95,7 @@ impl BuildRequest {
     /// Returns whether an argument that configures the builder is switched on.
     ///
     /// # Errors
-    /// A value that is not a boolean.
+    /// If the value is not a boolean.
     pub(crate) fn bool_setting(&self, name: &str) -> Result<bool, BuildError> {
         match self.setting(name) {
             None => Ok(false),
@@ -109,12 +109,11 @@ impl BuildRequest {
 /// build. Files that `.dockerignore` excludes are either absent or matched by `ignore`.
 #[derive(Debug, Clone, Default)]
 pub struct LocalContext {
-    /// The directory.
     pub root: PathBuf,
     /// The lines of a `.dockerignore` that has not been applied yet; empty when nothing is excluded.
     pub ignore: Vec<String>,
-    /// Whether its files are only ever replaced and never modified, not even after the build, so that layers may share
-    /// them.
+    /// Whether the context's files are only ever replaced and never modified in place, even after the build, so that
+    /// layers may share them.
     pub lasting: bool,
 }
 
@@ -135,7 +134,7 @@ pub enum NetworkChoice {
     Default,
     /// No network at all.
     None,
-    /// The host's; needs [`Entitlement::NetworkHost`] when a Dockerfile asks for it.
+    /// The host's network; requires [`Entitlement::NetworkHost`] when a Dockerfile requests it.
     Host,
     /// A network of the engine, by name.
     Named(String),
@@ -167,7 +166,7 @@ pub struct ProvenanceOptions {
     pub max: bool,
     /// Uses SLSA 0.2 instead of 1.
     pub v02: bool,
-    /// The builder that is named as its author, a URI.
+    /// The URI of the builder that the provenance names as its author.
     pub builder_id: String,
 }
 
@@ -222,7 +221,7 @@ impl fmt::Debug for BuildSecret {
 /// there.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BuildOutput {
-    /// The engine's images.
+    /// The engine's image store.
     Image(ImageOutput),
     /// The file tree in a directory, which is created if it does not exist.
     Local(PathBuf),
@@ -244,13 +243,13 @@ pub struct ImageOutput {
     pub oci: bool,
     /// Names for this output only, in addition to [`BuildRequest::tags`].
     pub names: Vec<String>,
-    /// Annotations of its manifests, in addition to [`BuildRequest::annotations`].
+    /// Annotations of the image's manifests, in addition to [`BuildRequest::annotations`].
     pub annotations: BTreeMap<String, String>,
-    /// Annotations of its index, in addition to [`BuildRequest::index_annotations`].
+    /// Annotations of the image's index, in addition to [`BuildRequest::index_annotations`].
     pub index_annotations: BTreeMap<String, String>,
-    /// The compression of its layers when they are sent or written.
+    /// The compression of the image's layers when they are pushed or written.
     pub layers: LayerCompressionOptions,
-    /// Whether it is also pushed to the registries in its names, and how.
+    /// Whether and how the image is also pushed to the registries in its names.
     pub push: Option<PushMode>,
 }
 

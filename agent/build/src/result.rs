@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct BuildResult {
     /// The image's id (the digest of its configuration), if the build has created an image.
     pub image: Option<String>,
-    /// The digest of its manifest.
+    /// The digest of the image's manifest.
     pub manifest: Option<String>,
-    /// The names that it was given, in their short form.
+    /// The image's names, in their short form.
     pub names: Vec<String>,
     /// The contents of `--metadata-file`: `containerimage.digest`, `containerimage.config.digest`, `image.name`, ….
     pub metadata: BTreeMap<String, serde_json::Value>,
@@ -20,11 +20,11 @@ pub struct BuildResult {
 /// An entry of the build cache.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheEntry {
-    /// Does not change as long as the entry exists.
+    /// An ID that is stable as long as the entry exists.
     pub id: String,
-    /// The entries that it depends on.
+    /// The entries that this entry depends on.
     pub parents: Vec<String>,
-    /// Docker's name for it: `regular`, `source.local`, `exec.cachemount`.
+    /// Docker's record type: `regular`, `source.local`, `exec.cachemount`.
     pub kind: String,
     /// The instruction.
     pub description: String,
@@ -35,9 +35,9 @@ pub struct CacheEntry {
     /// In seconds since 1970.
     pub last_used_at: i64,
     pub usage_count: u64,
-    /// Whether an image also contains it, so that removing it frees no space.
+    /// Whether an image also contains the entry, so that removing it frees no space.
     pub shared: bool,
-    /// Whether a build is using it.
+    /// Whether a build is using the entry.
     pub in_use: bool,
 }
 
@@ -46,9 +46,9 @@ pub struct CacheEntry {
 pub struct PruneOptions {
     /// Removes everything that is not in use, including what images share with it.
     pub all: bool,
-    /// The number of bytes that may always stay.
+    /// The cache size in bytes that is always allowed.
     pub keep: Option<u64>,
-    /// The maximum number of bytes that may stay.
+    /// The maximum size of the cache in bytes after pruning.
     pub max_used: Option<u64>,
     /// The number of bytes that must be free on the cache's disk afterwards.
     pub min_free: Option<u64>,
@@ -61,8 +61,8 @@ pub struct PruneOptions {
 }
 
 impl PruneOptions {
-    /// Returns how many bytes may stay if the cache has `total` and the disk has `free`; `None` if there is no limit to
-    /// keep to.
+    /// Returns how many bytes the cache may keep, given its size `total` and the free disk space `free`; `None` if
+    /// there is no limit.
     pub(crate) fn allowed_bytes(&self, total: u64, free: u64) -> Option<u64> {
         if (self.keep, self.max_used, self.min_free) == (None, None, None) {
             return None;

@@ -17,16 +17,16 @@ use crate::{BuildError, BuildSecret, NetworkChoice, PushMode, RegistryLogins, St
 /// The image on which a stage is based.
 #[derive(Clone)]
 pub struct BaseImage {
-    /// The digest of its configuration.
+    /// The digest of the image's configuration.
     pub id: String,
     /// `docker.io/library/alpine:3.20@sha256:…`, for progress.
     pub name: String,
-    /// Digests of its uncompressed layers, oldest first.
+    /// The digests of the image's uncompressed layers, oldest first.
     pub diff_ids: Vec<Digest>,
-    /// Its layers' directories, top first, in overlayfs' format.
+    /// The directories of the image's layers, top first, in overlayfs format.
     pub dirs: Vec<PathBuf>,
     pub config: Arc<ImageConfig>,
-    /// Keeps its layers from being removed.
+    /// A guard that keeps the image's layers from being removed.
     pub hold: Arc<dyn Any + Send + Sync>,
 }
 
@@ -47,11 +47,11 @@ pub type ProgressCallback = Arc<dyn Fn(String, u64, Option<u64>) + Send + Sync>;
 
 /// A layer that is being created: a directory in overlayfs' format. It is removed if dropped without [`BuildBackend::keep`].
 pub trait DraftLayer: Send + Sync {
-    /// Returns the name that it has once it is kept.
+    /// Returns the name that the layer has once it is kept.
     fn name(&self) -> &str;
-    /// Returns its directory.
+    /// Returns the layer's directory.
     fn path(&self) -> PathBuf;
-    /// Returns overlayfs' work directory for it.
+    /// Returns the layer's overlayfs work directory.
     fn work(&self) -> PathBuf;
 }
 
@@ -71,7 +71,7 @@ pub enum MountSource {
     Path(PathBuf),
     /// A part of a tree of layers, top first. Changes are discarded.
     Tree { lower: Vec<PathBuf>, subpath: String },
-    /// Memory; the kernel's default size when `None`.
+    /// A tmpfs; `None` means the kernel's default size.
     Tmpfs { size: Option<u64> },
     /// A file in memory.
     Secret { bytes: BuildSecret, uid: u32, gid: u32, mode: u32 },
@@ -106,9 +106,9 @@ pub struct RunRequest {
 /// The devices that a Dockerfile requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NamedDevices {
-    /// Their full names.
+    /// The full names of the devices.
     pub names: Vec<String>,
-    /// Whether their owner lets every build use them.
+    /// Whether every build is allowed to use the devices.
     pub allowed: bool,
 }
 
@@ -124,7 +124,7 @@ pub struct LayerDigest {
     pub archive: u64,
     /// Total size of the files in bytes.
     pub files: u64,
-    /// The blobs that it was compressed to for external caches.
+    /// The layer's compressed blobs, created for external caches.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub blobs: BTreeMap<Compression, LayerBlob>,
 }
@@ -152,7 +152,7 @@ pub struct CacheDocument {
     /// The media type of the configuration.
     pub kind: String,
     pub config: Vec<u8>,
-    /// Oldest first.
+    /// The layers, oldest first.
     pub layers: Vec<LayerBlob>,
 }
 
@@ -161,7 +161,7 @@ pub struct CacheDocument {
 pub struct NewImage {
     /// The configuration blob, complete.
     pub config: Vec<u8>,
-    /// The image on which it is based, if any.
+    /// The base image, if any.
     pub base: Option<BaseImage>,
     /// Names of kept layers, oldest first, with their archives.
     pub layers: Vec<(String, LayerDigest)>,
@@ -203,34 +203,34 @@ pub trait BuildBackend: Send + Sync + 'static {
         report: ProgressCallback,
     ) -> impl Future<Output = Result<BaseImage, BuildError>> + Send;
 
-    /// Creates an empty layer on top of these, top first.
+    /// Creates an empty layer on top of the `lower` layers, which are listed top first.
     ///
     /// # Errors
-    /// A full disk.
+    /// If the disk is full.
     fn draft(&self, lower: &[PathBuf]) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
 
     /// Creates a layer with the combined content of several kept layers, oldest first.
     ///
     /// # Errors
-    /// A full disk.
+    /// If the disk is full.
     fn join(&self, layers: Vec<String>) -> impl Future<Output = Result<Self::Draft, BuildError>> + Send;
 
     /// Keeps a layer until [`BuildBackend::release`].
     ///
     /// # Errors
-    /// A full disk.
+    /// If the disk is full.
     fn keep(&self, draft: Self::Draft) -> impl Future<Output = Result<(), BuildError>> + Send;
 
     /// Releases kept layers; returns the number of bytes freed.
     ///
     /// # Errors
-    /// Files that cannot be removed.
+    /// If files cannot be removed.
     fn release(&self, layers: Vec<String>) -> impl Future<Output = Result<u64, BuildError>> + Send;
 
     /// Returns the names of all kept layers.
     ///
     /// # Errors
-    /// A directory that cannot be listed.
+    /// If a directory cannot be listed.
     fn kept(&self) -> Result<Vec<String>, BuildError>;
 
     /// Returns the names of the layers that images also use.
@@ -242,7 +242,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Computes the digests and sizes of a kept layer's archive without writing it.
     ///
     /// # Errors
-    /// Files that cannot be read.
+    /// If files cannot be read.
     fn describe(&self, name: &str) -> impl Future<Output = Result<LayerDigest, BuildError>> + Send;
 
     /// Mounts layers, top first, without attaching them to a path. With a draft, the mount is writable.
@@ -255,11 +255,11 @@ pub trait BuildBackend: Send + Sync + 'static {
         draft: Option<&Self::Draft>,
     ) -> impl Future<Output = Result<OwnedFd, BuildError>> + Send;
 
-    /// Runs a command that writes to a draft; returns its exit code. After a cancellation, nothing of it is left
-    /// running.
+    /// Runs a command that writes to a draft; returns its exit code. After a cancellation, none of its processes are
+    /// left running.
     ///
     /// # Errors
-    /// `Canceled`; a command that cannot be started.
+    /// If the build is canceled (`Canceled`), or the command cannot be started.
     fn run(
         &self,
         request: RunRequest,
@@ -272,7 +272,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// file must be at its beginning, and is rewound before it is returned.
     ///
     /// # Errors
-    /// A file that cannot be read.
+    /// If the file cannot be read.
     fn beginning(
         &self,
         file: std::fs::File,
@@ -281,7 +281,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Unpacks a tar archive, compressed or not, below a directory of an open tree.
     ///
     /// # Errors
-    /// A file that is not an archive; entries that lead out of the tree.
+    /// If the file is not an archive, or an entry escapes the tree.
     fn unpack(
         &self,
         tree: OwnedFd,
@@ -293,21 +293,21 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Records an image; returns its id and its manifest's digest.
     ///
     /// # Errors
-    /// Layers that no longer exist.
+    /// If a layer no longer exists.
     fn store(&self, image: NewImage) -> impl Future<Output = Result<(String, String), BuildError>> + Send;
 
     /// Records an index of images under its names. Locally, a name refers to the index's image for this machine, or
     /// else to the first one; a push sends all of them. Returns that image's id and the index's digest.
     ///
     /// # Errors
-    /// Layers that no longer exist.
+    /// If a layer no longer exists.
     fn store_index(&self, index: NewIndex) -> impl Future<Output = Result<(String, String), BuildError>> + Send;
 
     /// Writes an index and its images as an OCI layout to a file, and records nothing; returns the same as
     /// [`BuildBackend::store_index`].
     ///
     /// # Errors
-    /// Layers that no longer exist; a file that cannot be written.
+    /// If a layer no longer exists, or the file cannot be written.
     fn save_index(
         &self,
         index: NewIndex,
@@ -317,7 +317,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Returns the devices that match a name or pattern of `RUN --device`, whether they are in use or not.
     ///
     /// # Errors
-    /// `NotFound`, with the devices that exist.
+    /// `NotFound` if nothing matches; the message lists the existing devices.
     fn devices(&self, pattern: String) -> impl Future<Output = Result<NamedDevices, BuildError>> + Send;
 
     /// Returns why commands of a platform cannot run on this machine, and how to change that; `None` if they can.
@@ -339,7 +339,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// The archive contains these names.
     ///
     /// # Errors
-    /// A file that cannot be written.
+    /// If the file cannot be written.
     fn save(
         &self,
         image: String,
@@ -351,7 +351,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Writes an open tree as a plain tar archive to a file.
     ///
     /// # Errors
-    /// A tree that cannot be read; a file that cannot be written.
+    /// If the tree cannot be read, or the file cannot be written.
     fn archive(&self, tree: OwnedFd, to: PathBuf) -> impl Future<Output = Result<(), BuildError>> + Send;
 
     /// Reads a cache's document; `None` if there is none at that location. From an index, the platform's image is read.
@@ -367,7 +367,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Fetches a layer of a cache; `below` are the layers under it, top first.
     ///
     /// # Errors
-    /// A location that cannot be read; a layer whose uncompressed archive does not have the digest `diff_id`.
+    /// If the location cannot be read, or the layer's uncompressed archive does not have the digest `diff_id`.
     fn fetch_layer(
         &self,
         place: ExternalCache,
@@ -381,7 +381,7 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// The level is on the compression's own scale.
     ///
     /// # Errors
-    /// A location that cannot be written.
+    /// If the location cannot be written.
     fn put_layer(
         &self,
         place: ExternalCache,
@@ -394,14 +394,14 @@ pub trait BuildBackend: Send + Sync + 'static {
     /// Writes a cache's document, whose layers must already be there; returns the digest of its manifest.
     ///
     /// # Errors
-    /// A location that cannot be written.
+    /// If the location cannot be written.
     fn put_cache(
         &self,
         place: ExternalCache,
         document: CacheDocument,
     ) -> impl Future<Output = Result<String, BuildError>> + Send;
 
-    /// Removes a recorded image again, unless it has a name.
+    /// Removes a recorded image, unless it has a name.
     fn forget(&self, image: String) -> impl Future<Output = ()> + Send;
 
     /// Downloads a file; returns the time of its last change (in seconds since 1970) if the server sends it. `auth` is

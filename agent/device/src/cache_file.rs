@@ -49,7 +49,7 @@ pub fn add_to_loader_cache(root: &OwnedFd, libraries: &[LoaderLibrary]) -> io::R
 }
 
 fn write(etc: std::os::fd::BorrowedFd<'_>, bytes: &[u8]) -> io::Result<()> {
-    // A start that was interrupted may have left one.
+    // An interrupted container start may have left the temporary file behind.
     let _ = unlinkat(etc, LOADER_CACHE_TEMP_FILE, AtFlags::empty());
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     let mut file = std::fs::File::from(openat(etc, LOADER_CACHE_TEMP_FILE, flags, Mode::from_raw_mode(0o644))?);

@@ -26,7 +26,7 @@ fn link(dev: &Path, node: &Path) -> io::Result<()> {
     }
     let (major, minor) = numbers(metadata.rdev());
     let links = dev.join("char");
-    std::fs::create_dir_all(&links)?;
+    fs_err::create_dir_all(&links)?;
     match symlink(Path::new("..").join(below), links.join(format!("{major}:{minor}"))) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         other => other,

@@ -34,7 +34,7 @@ pub struct DeviceOptions {
     pub declared: BTreeMap<String, DeclaredDevices>,
     /// Plain counters in dockerd's form: `NAME=number`, `NAME=id`.
     pub generic: Vec<String>,
-    /// Whether to ask drivers and sysfs for devices.
+    /// Whether to query drivers and sysfs for devices.
     pub hardware: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct DeviceManager {
 
 struct DeviceManagerInner {
     nvidia: NvidiaGpus,
-    /// Whether to ask drivers at all.
+    /// Whether drivers are queried.
     hardware: bool,
     state: Mutex<InventoryState>,
     books: Mutex<DeviceAccounting>,
@@ -115,7 +115,7 @@ impl DeviceManager {
         Self::with(DeviceOptions { spec_dirs: Vec::new(), ..DeviceOptions::default() }, Vec::new(), nvidia)
     }
 
-    /// Locks the list of devices, and updates it with everything that is known by now.
+    /// Locks the list of devices, and updates it with the latest information.
     fn state(&self) -> MutexGuard<'_, InventoryState> {
         let mut state = self.inner.state.lock().unwrap_or_else(PoisonError::into_inner);
         let nvidia = Some(&self.inner.nvidia).filter(|_| self.inner.hardware);
@@ -134,8 +134,8 @@ impl DeviceManager {
         }
     }
 
-    /// Determines whether containers that request no share use GPUs together, as with Docker. This is only for a
-    /// machine outside a cluster, where nothing else relies on exclusive GPUs. Jobs always get exclusive ones.
+    /// Sets whether containers that request no share use GPUs concurrently, as with Docker. This is only for a machine
+    /// outside a cluster, where nothing else relies on exclusive GPUs. Jobs always get exclusive GPUs.
     pub fn share_gpus(&self, share: bool) {
         if self.inner.side_by_side.swap(share, Ordering::Relaxed) != share {
             self.changed();
@@ -189,7 +189,7 @@ impl DeviceManager {
     /// Checks that requests are valid, and that they could be met if all devices were free.
     ///
     /// # Errors
-    /// The message says what exists instead.
+    /// If a request is invalid or can never be met; the message lists the existing devices.
     pub fn check(&self, requests: &[DeviceRequest]) -> Result<()> {
         self.refresh_nvidia_if_needed(requests);
         let state = self.state();
@@ -323,7 +323,7 @@ impl DeviceManager {
         Ok(())
     }
 
-    /// Makes a device available again that was set aside.
+    /// Makes a device that was set aside available again.
     ///
     /// # Errors
     /// `NoSuchDevice`
@@ -352,7 +352,7 @@ impl DeviceManager {
     /// Measures the devices, and sets aside the faulty ones. Must be called every [`MEASURE_INTERVAL`]. Returns whether
     /// there is anything to watch. Reads files, so do not call it on a thread that must not block.
     ///
-    /// [`MEASURE_INTERVAL`]: crate::MEASURE_EVERY
+    /// [`MEASURE_INTERVAL`]: crate::MEASURE_INTERVAL
     pub fn poll_devices(&self) -> bool {
         let mut state = self.state();
         self.update_watch_state(&state);
@@ -404,7 +404,7 @@ impl DeviceManager {
         let mut measured = self.books().figures.clone();
         for device in state.inventory.kinds.iter().filter(|kind| kind.is_nvidia()).flat_map(|kind| &kind.devices) {
             let key = (nvidia::NVIDIA_GPU_KIND.to_owned(), device.name.clone());
-            // Use the driver's latest measurements, as `look` may not have been called since.
+            // Use the driver's latest measurements, as `poll_devices` may not have been called since.
             if let (false, Some(figures)) =
                 (measured.contains_key(&key), self.inner.nvidia.check_device(device).figures)
             {
@@ -426,7 +426,7 @@ impl DeviceManager {
         self.books().uses.of(holder)
     }
 
-    /// Returns the same for all current and former holders that are `interesting`, and forgets the others.
+    /// Returns the device usage of all current and former holders that are `interesting`, and forgets the others.
     pub fn usage_by_holder(&self, interesting: impl Fn(&str) -> bool) -> Vec<(String, DeviceUsageTotals)> {
         let mut books = self.books();
         books.uses.retain_holders(interesting);
@@ -469,7 +469,7 @@ fn may_be_nvidia(request: &DeviceRequest) -> bool {
 }
 
 impl InventoryKind {
-    /// Returns whether its devices are queried through the driver's library.
+    /// Returns whether the kind's devices are queried through NVIDIA's driver library.
     pub(crate) fn is_nvidia(&self) -> bool {
         self.source == Source::Nvidia
     }

@@ -9,11 +9,10 @@ pub enum DeviceError {
     /// A CDI specification is invalid.
     #[error("CDI file {}: {key}: {reason}", path.display())]
     Cdi {
-        /// The file.
         path: PathBuf,
         /// The key within it, such as `devices[0].containerEdits.env[1]`.
         key: String,
-        /// What is wrong there.
+        /// Why the value is invalid.
         reason: String,
     },
     /// No device has this name.
@@ -27,26 +26,24 @@ pub enum DeviceError {
     /// Several CDI files of equal precedence describe the device.
     #[error("CDI device {name} is described more than once: in {}", listed(.paths))]
     Conflict {
-        /// The name.
         name: String,
-        /// The files.
+        /// The files that describe the device.
         paths: Vec<PathBuf>,
     },
     /// The request is invalid.
     #[error("invalid device request: {0}")]
     Request(String),
-    /// It could not be met here even if all devices were free.
+    /// The request could not be met on this machine even if all devices were free.
     #[error("{0}")]
     Impossible(String),
-    /// Others hold the requested devices.
+    /// The requested devices are in use by other holders.
     #[error("{0}")]
     Held(String),
     /// A setting of the node is invalid.
     #[error("{key}: {reason}")]
     Setting {
-        /// The setting.
         key: String,
-        /// What is wrong with it.
+        /// Why the setting is invalid.
         reason: String,
     },
     /// A device's node or file does not exist.

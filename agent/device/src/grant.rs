@@ -17,7 +17,7 @@ pub struct DeviceGrant {
     pub assigned: Vec<Assigned>,
     /// The changes to the container.
     pub edits: ContainerEdits,
-    /// Libraries that its loader must find in addition to the image's, for `/etc/ld.so.cache`.
+    /// Libraries that the container's loader must find in addition to the image's, for `/etc/ld.so.cache`.
     pub libraries: Vec<LoaderLibrary>,
     /// The host's directory with the driver's libraries. They are mounted where the image has its libraries.
     library_dir: Option<String>,
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(of(&[]).unwrap(), ["utility", "compute"]);
         assert_eq!(of(&["NVIDIA_DRIVER_CAPABILITIES="]).unwrap(), ["utility", "compute"]);
         assert_eq!(of(&["NVIDIA_DRIVER_CAPABILITIES=all"]).unwrap(), DRIVER_CAPABILITIES);
-        // The last one counts, as in a process's environment.
+        // The last value of a variable wins, as in a process's environment.
         let twice = ["NVIDIA_DRIVER_CAPABILITIES=all", "NVIDIA_DRIVER_CAPABILITIES=video, compute,"];
         assert_eq!(of(&twice).unwrap(), ["video", "compute"]);
         // The capabilities of a request replace those of the image.

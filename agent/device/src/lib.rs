@@ -7,8 +7,8 @@
 //! This crate starts no containers and stores no state on disk. When an engine starts, it reports the current holders
 //! again.
 //!
-//! The measurements and faults of devices are updated by regular calls of [`DeviceManager::look`] (`measure/`). NVIDIA's
-//! driver is queried in a separate thread (`nvidia/`), as it may not answer.
+//! The measurements and faults of devices are updated by regular calls of [`DeviceManager::poll_devices`] (`measure/`).
+//! NVIDIA's driver is queried in a separate thread (`nvidia/`), as it may hang.
 //!
 //! The entry point is [`DeviceManager`]. Start reading at `inventory/` (which devices exist), then hoist-choice (which of
 //! them a request gets: a pure function) and `cdi/` (how specifications are read and applied).
@@ -17,6 +17,7 @@
 mod cache_file;
 pub mod cdi;
 mod char_links;
+mod check_result;
 mod devices;
 mod error;
 mod grant;
@@ -39,7 +40,7 @@ pub use inventory::{
 pub use loader_cache::{LoaderCache, LoaderLibrary};
 pub use measure::{MEASURE_INTERVAL, MeasuredDevice};
 pub use nvidia::{DriverFiles, driver_files};
-pub use pattern::MatchedDevices;
+pub use pattern::{MatchedDevices, NoMatchingDevice};
 
 /// The result of this crate's functions.
 pub type Result<T, E = DeviceError> = std::result::Result<T, E>;

@@ -40,7 +40,7 @@ struct LoaderCacheEntry {
 pub struct LoaderLibrary {
     /// The path in the container.
     pub path: String,
-    /// Whether it is for 32-bit programs.
+    /// Whether the library is for 32-bit programs.
     pub narrow: bool,
 }
 

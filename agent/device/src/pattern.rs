@@ -12,10 +12,18 @@ const AUTOALLOW_ANNOTATION: &str = "org.mobyproject.buildkit.device.autoallow";
 /// The devices that match a pattern.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MatchedDevices {
-    /// Their full names.
+    /// The full names of the devices.
     pub names: Vec<String>,
-    /// Whether all of them are available to every build, according to their specifications.
+    /// Whether all the devices are available to every build, according to their specifications.
     pub allowed: bool,
+}
+
+/// No device matches a pattern.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("no such device: there are {existing}{problems}")]
+pub struct NoMatchingDevice {
+    existing: String,
+    problems: String,
 }
 
 impl DeviceManager {
@@ -24,8 +32,8 @@ impl DeviceManager {
     /// devices that are annotated with that class.
     ///
     /// # Errors
-    /// If nothing matches: a message with the names that exist.
-    pub fn matching(&self, pattern: &str) -> Result<MatchedDevices, String> {
+    /// If nothing matches; the message lists the existing devices.
+    pub fn matching(&self, pattern: &str) -> Result<MatchedDevices, NoMatchingDevice> {
         let inventory = self.inventory();
         named(&inventory, pattern).ok_or_else(|| {
             let there: Vec<String> = inventory
@@ -35,7 +43,7 @@ impl DeviceManager {
                 .collect();
             let there = if there.is_empty() { "none".to_owned() } else { there.join(", ") };
             let problems: String = inventory.warnings.iter().map(|warning| format!("; {warning}")).collect();
-            format!("there are {there}{problems}")
+            NoMatchingDevice { existing: there, problems }
         })
     }
 }
@@ -51,7 +59,7 @@ fn named(inventory: &DeviceInventory, pattern: &str) -> Option<MatchedDevices> {
             let kind = of_kind(kind)?;
             kind.devices.iter().map(|device| (kind, device, device.name.clone())).collect()
         }
-        // NVIDIA's guides use this name, which its specifications define. Without one, it has the same meaning.
+        // NVIDIA's guides use the name `all`, which its specifications define. It also works without a specification.
         Some((kind, "all")) if of_kind(kind).is_some_and(has_all) => {
             let kind = of_kind(kind)?;
             kind.devices.iter().map(|device| (kind, device, "all".to_owned())).collect()

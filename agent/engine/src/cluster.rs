@@ -1,4 +1,4 @@
-//! What the engine asks the cluster before it creates or deletes data.
+//! Queries that the engine sends to the cluster before it creates or deletes data.
 
 use std::{fmt, path::PathBuf};
 

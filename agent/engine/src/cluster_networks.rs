@@ -29,7 +29,7 @@ pub struct NetworkJoinRequest {
     pub network: String,
     pub container: String,
     pub labels: BTreeMap<String, String>,
-    /// The names under which other containers find it there.
+    /// The names under which other containers find this container on the network.
     pub names: Vec<String>,
     pub ipv4: Option<Ipv4Addr>,
     pub ipv6: Option<Ipv6Addr>,

@@ -18,7 +18,7 @@ impl EngineInner {
         let mut frozen = pause && can_freeze && handle.status() == ContainerStatus::Running;
         if frozen {
             match self.set_frozen(&handle, true).await {
-                // It has just exited, so nothing changes its files any more.
+                // The container has just exited, so nothing changes its files any more.
                 Err(EngineError::Conflict(_)) => frozen = false,
                 done => done?,
             }
@@ -36,11 +36,11 @@ impl EngineInner {
         let name = options.reference.as_ref().map(hoist_image::Reference::familiar).unwrap_or_default();
         let mut left_out = handle.cell().state.device_places.clone();
         left_out.push(CONTAINER_MARKER_FILE.to_owned());
-        let options = CommitOptions { config, left_out, ..options };
+        let options = CommitOptions { config, left_out, base: record.image_id.parse().ok(), ..options };
         let image = self.options.images.commit(handle.id.as_str(), options).await;
         if frozen {
             match self.set_frozen(&handle, false).await {
-                // It was already exiting when it was paused.
+                // The container was already exiting when it was paused.
                 Err(EngineError::Conflict(_)) => {}
                 done => done?,
             }

@@ -152,7 +152,7 @@ impl Engine {
     /// `nvidia.com/gpu`), for a scheduler. Devices that are set aside, or that must be requested by name, are not
     /// counted.
     ///
-    /// May wait for a driver.
+    /// May block on a GPU driver.
     pub fn device_counts(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         for kind in self.devices().inventory().kinds.iter().filter(|kind| !kind.open) {
@@ -167,7 +167,7 @@ impl Engine {
     /// Returns the machine's devices for a scheduler. The scheduler itself has assigned the devices of containers with
     /// the label `known`, so only other holders are listed.
     ///
-    /// May wait for a driver.
+    /// May block on a GPU driver.
     pub fn describe_devices(&self, known: &str) -> Vec<DeviceKind> {
         self.devices().describe_for_scheduler(&|holder| {
             let Ok(container) = self.inner.registry.find(holder) else { return Some(holder.to_owned()) };
@@ -179,7 +179,7 @@ impl Engine {
     /// Returns how much containers with the label `known` have used their devices so far, by the label's value. A
     /// container is included until it is removed.
     ///
-    /// May wait while the devices are measured.
+    /// May block while the devices are measured.
     pub fn device_usage_by_label(&self, known: &str) -> Vec<(String, DeviceUsageTotals)> {
         let uses = self.devices().usage_by_holder(|holder| self.inner.registry.find(holder).is_ok());
         let labelled = |(holder, used): (String, DeviceUsageTotals)| {
@@ -221,7 +221,7 @@ impl Engine {
     /// Creates a container from an image that exists locally. If this fails, nothing is left behind.
     ///
     /// # Errors
-    /// Names the invalid part of the spec; `Conflict` if the name is taken; the image's `NotFound`.
+    /// If the spec is invalid; `Conflict` if the name is taken; `NotFound` if the image does not exist.
     #[hoist_toolbox::boxed]
     pub async fn create(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
@@ -237,7 +237,7 @@ impl Engine {
     /// container.
     ///
     /// # Errors
-    /// Those of [`create`](Self::create).
+    /// The same as for [`create`](Self::create).
     #[hoist_toolbox::boxed]
     pub async fn create_to_start(&self, mut spec: ContainerSpec) -> Result<CreatedContainer> {
         self.inner.options.defaults.fill(&mut spec);
@@ -251,7 +251,7 @@ impl Engine {
     /// Starts a container; returns when its command is running.
     ///
     /// # Errors
-    /// `NotModified` if it is already running; `Start` with the exit code 125, 126 or 127.
+    /// `NotModified` if the container is already running; `Start` with the exit code 125, 126 or 127.
     #[hoist_toolbox::boxed]
     pub async fn start(&self, name: &str) -> Result<()> {
         self.inner.metrics.time(ContainerAction::Start, self.inner.start(name)).await
@@ -272,7 +272,7 @@ impl Engine {
     /// not match its memory.
     ///
     /// # Errors
-    /// Those of [`checkpoint`](Self::checkpoint).
+    /// The same as for [`checkpoint`](Self::checkpoint).
     #[hoist_toolbox::boxed]
     pub async fn checkpoint_with_files(&self, name: &str, options: CheckpointOptions) -> Result<()> {
         self.inner.checkpoint(name, options, true).await
@@ -290,7 +290,7 @@ impl Engine {
     /// Removes a checkpoint.
     ///
     /// # Errors
-    /// `NoSuchCheckpoint`.
+    /// Fails with `NoSuchCheckpoint`.
     #[hoist_toolbox::boxed]
     pub async fn remove_checkpoint(&self, name: &str, checkpoint: &str, dir: Option<&Path>) -> Result<()> {
         self.inner.remove_checkpoint(name, checkpoint, dir).await
@@ -299,7 +299,7 @@ impl Engine {
     /// Starts a container from a checkpoint.
     ///
     /// # Errors
-    /// `NoSuchCheckpoint`; those of [`start`](Self::start).
+    /// `NoSuchCheckpoint`, and the errors of [`start`](Self::start).
     #[hoist_toolbox::boxed]
     pub async fn restore(&self, name: &str, checkpoint: &str, dir: Option<&Path>) -> Result<()> {
         self.inner.metrics.time(ContainerAction::Start, self.inner.restore(name, checkpoint, dir)).await
@@ -308,7 +308,7 @@ impl Engine {
     /// Stops a container: runs its `pre_stop` hooks, sends its stop signal, and sends SIGKILL if it takes too long.
     ///
     /// # Errors
-    /// `NotModified` if it is not running.
+    /// `NotModified` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn stop(&self, name: &str, options: StopOptions) -> Result<()> {
         self.inner.stop(name, &options).await
@@ -317,7 +317,7 @@ impl Engine {
     /// Stops a container if it is running, and starts it again.
     ///
     /// # Errors
-    /// Those of [`stop`](Self::stop) and [`start`](Self::start).
+    /// The same as for [`stop`](Self::stop) and [`start`](Self::start).
     #[hoist_toolbox::boxed]
     pub async fn restart(&self, name: &str, options: StopOptions) -> Result<()> {
         self.inner.restart(name, &options).await
@@ -326,7 +326,7 @@ impl Engine {
     /// Sends a signal (`KILL`, `SIGTERM`, `9`; `None` is SIGKILL) to the first process of a container.
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn kill(&self, name: &str, signal: Option<&str>) -> Result<()> {
         self.inner.kill(name, signal).await
@@ -335,7 +335,7 @@ impl Engine {
     /// Freezes all processes of a container.
     ///
     /// # Errors
-    /// `Conflict` if it is not running, or already paused.
+    /// `Conflict` if the container is not running, or already paused.
     #[hoist_toolbox::boxed]
     pub async fn pause(&self, name: &str) -> Result<()> {
         self.inner.pause(name).await
@@ -344,7 +344,7 @@ impl Engine {
     /// Resumes the processes of a paused container.
     ///
     /// # Errors
-    /// `Conflict` if it is not paused.
+    /// `Conflict` if the container is not paused.
     #[hoist_toolbox::boxed]
     pub async fn unpause(&self, name: &str) -> Result<()> {
         self.inner.unpause(name).await
@@ -362,7 +362,7 @@ impl Engine {
     /// Waits until a container meets a condition, such as having exited.
     ///
     /// # Errors
-    /// `NoSuchContainer`.
+    /// Fails with `NoSuchContainer`.
     #[hoist_toolbox::boxed]
     pub async fn wait(&self, name: &str, condition: WaitCondition) -> Result<WaitResult> {
         self.inner.wait(name, condition).await
@@ -371,7 +371,7 @@ impl Engine {
     /// Removes a container.
     ///
     /// # Errors
-    /// `Conflict` if it is running and `force` is not set.
+    /// `Conflict` if the container is running and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn remove(&self, name: &str, options: ContainerRemoveOptions) -> Result<()> {
         self.inner.metrics.time(ContainerAction::Delete, self.inner.remove(name, options)).await
@@ -380,7 +380,7 @@ impl Engine {
     /// Changes the limits and the restart policy of a container; returns warnings.
     ///
     /// # Errors
-    /// Names the limit that cannot be set.
+    /// If a limit cannot be set; the message names it.
     #[hoist_toolbox::boxed]
     pub async fn update(&self, name: &str, options: UpdateOptions) -> Result<Vec<String>> {
         self.inner.update(name, options).await
@@ -389,7 +389,7 @@ impl Engine {
     /// Connects to the streams of a container's first process. If this happens before the start, no output is missed.
     ///
     /// # Errors
-    /// `Conflict` if it is paused.
+    /// `Conflict` if the container is paused.
     #[hoist_toolbox::boxed]
     pub async fn attach(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
         self.inner.attach(name, options, false).await
@@ -398,7 +398,7 @@ impl Engine {
     /// Connects to the streams of a container that is already running, and never waits for a start.
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn attach_running(&self, name: &str, options: AttachOptions) -> Result<AttachedStreams> {
         self.inner.attach(name, options, true).await
@@ -413,7 +413,7 @@ impl Engine {
     /// Sets the size that a container's terminal will have when it starts.
     ///
     /// # Errors
-    /// `NoSuchContainer`.
+    /// Fails with `NoSuchContainer`.
     pub fn set_initial_terminal_size(&self, name: &str, size: TerminalSize) -> Result<()> {
         self.inner.set_initial_terminal_size(name, size)
     }
@@ -421,7 +421,7 @@ impl Engine {
     /// Sets the size of a running container's terminal.
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn resize(&self, name: &str, size: TerminalSize) -> Result<()> {
         self.inner.resize(name, size).await
@@ -430,7 +430,7 @@ impl Engine {
     /// Returns the output of a container.
     ///
     /// # Errors
-    /// `InvalidParameter` if its logging driver does not store the output.
+    /// `InvalidParameter` if the container's logging driver does not store the output.
     #[hoist_toolbox::boxed]
     pub async fn logs(&self, name: &str, options: LogOptions) -> Result<LogStream> {
         self.inner.logs(name, options).await
@@ -457,7 +457,7 @@ impl Engine {
     /// Returns the processes of a container; `columns` are `ps` options (`-ef` when empty).
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the container is not running.
     #[hoist_toolbox::boxed]
     pub async fn top(&self, name: &str, columns: &str) -> Result<ProcessTable> {
         self.inner.top(name, columns).await
@@ -476,7 +476,7 @@ impl Engine {
     /// Returns the details of several containers, newest first.
     ///
     /// # Errors
-    /// None at present.
+    /// This function currently never fails.
     #[hoist_toolbox::boxed]
     pub async fn list(&self, options: ContainerListOptions) -> Result<Vec<Container>> {
         Ok(self.inner.list(&options).await)
@@ -535,7 +535,7 @@ impl Engine {
     /// Removes containers that are not running.
     ///
     /// # Errors
-    /// If one of them cannot be removed.
+    /// If a container cannot be removed.
     #[hoist_toolbox::boxed]
     pub async fn prune(&self, options: PruneOptions) -> Result<PruneReport> {
         self.inner.prune(&options).await

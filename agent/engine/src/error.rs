@@ -26,7 +26,7 @@ pub enum EngineError {
         checkpoint: String,
     },
     /// The prefix matches several ids.
-    #[error("{0} is ambiguous: several container ids begin with it")]
+    #[error("{0} is ambiguous: it is a prefix of several container IDs")]
     Ambiguous(String),
     /// The current state does not allow this operation.
     #[error("{0}")]
@@ -45,16 +45,16 @@ pub enum EngineError {
         /// 127 when the command was not found, 126 when it cannot be executed, else 125.
         exit_code: i32,
     },
-    /// An error from the images.
+    /// An error from the image store.
     #[error(transparent)]
     Image(#[from] hoist_image::Error),
-    /// An error from the networks.
+    /// A networking error.
     #[error(transparent)]
     Network(#[from] hoist_network::Error),
-    /// An error from the volumes.
+    /// An error from the volume store.
     #[error(transparent)]
     Volume(#[from] hoist_volume::Error),
-    /// An error from the devices.
+    /// An error from the device manager.
     #[error(transparent)]
     Device(#[from] hoist_device::DeviceError),
     /// An error from a checkpoint.
@@ -66,7 +66,7 @@ pub enum EngineError {
     /// An error from a cgroup.
     #[error(transparent)]
     Cgroup(#[from] hoist_runtime::cgroup::CgroupError),
-    /// An error from a file; it names the path.
+    /// An I/O error; the message includes the path.
     #[error(transparent)]
     Io(#[from] std::io::Error),
     /// An internal error.
@@ -77,26 +77,26 @@ pub enum EngineError {
 /// The category of an error, by what a caller can do about it. The API maps it to a status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// 404
+    /// HTTP status 404.
     NotFound,
-    /// 409
+    /// HTTP status 409.
     Conflict,
-    /// 400
+    /// HTTP status 400.
     InvalidParameter,
-    /// 304
+    /// HTTP status 304.
     NotModified,
-    /// 403
+    /// HTTP status 403.
     Forbidden,
-    /// 401
+    /// HTTP status 401.
     Unauthorized,
-    /// 503: another server does not respond.
+    /// HTTP status 503: another server does not respond.
     Unavailable,
-    /// 500
+    /// HTTP status 500.
     System,
 }
 
 impl EngineError {
-    /// Returns what a caller can do about the error.
+    /// Returns the error's category.
     pub fn kind(&self) -> ErrorKind {
         use ErrorKind as K;
         match self {

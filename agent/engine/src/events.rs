@@ -13,14 +13,14 @@ const EVENT_HISTORY_LEN: usize = 1024;
 /// The usual size of the event history's text in bytes.
 const EVENT_HISTORY_BYTES: usize = 256 << 10;
 
-/// Something happened to an object.
+/// An event about a container, image, network, volume or the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// `container`, `image`, `network`, `volume`, `daemon`.
     pub kind: &'static str,
     /// `create`, `start`, `die`, `health_status: healthy`, …
     pub action: String,
-    /// The object that it happened to.
+    /// The object that the event is about.
     pub actor: EventActor,
     /// The time of the event.
     pub time: Timestamp,
@@ -29,7 +29,7 @@ pub struct Event {
 /// The object that an event is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EventActor {
-    /// Its id (a volume's or an image's name).
+    /// The object's ID, or the name of a volume or image.
     pub id: String,
     /// `name`, `image`, labels, `exitCode`, …
     pub attributes: BTreeMap<String, String>,
@@ -64,7 +64,7 @@ struct EventHistory {
 struct EventHistoryEntry {
     kind: &'static str,
     time: Timestamp,
-    /// The length of its part of the text.
+    /// The length of the event's part of the history text.
     length: usize,
 }
 
@@ -154,7 +154,7 @@ impl EventSubscription {
             match self.receiver.recv().await {
                 Ok(event) => return Some(event),
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "a subscriber is too slow and misses events");
+                    tracing::warn!(missed, "dropping events for a slow subscriber");
                 }
                 Err(broadcast::error::RecvError::Closed) => return None,
             }

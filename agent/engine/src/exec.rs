@@ -249,15 +249,15 @@ impl RunningExec {
         Ok(Self { channel: Arc::new(channel), pid, attached, terminal: None })
     }
 
-    /// Waits for the end; returns the exit code and the beginning of the output.
+    /// Waits for the process to exit; returns the exit code and the beginning of the output.
     pub(crate) async fn finish(&mut self, limit: usize) -> Result<(i32, String)> {
         let mut output = Vec::new();
         let code = self.finish_into(&mut output, limit).await?;
         Ok((code, String::from_utf8_lossy(&output).into_owned()))
     }
 
-    /// Waits for the end and returns the exit code. The beginning of the output is in `output`, even if the caller
-    /// stops waiting.
+    /// Waits for the process to exit and returns the exit code. The beginning of the output is in `output`, even if the
+    /// caller stops waiting.
     pub(crate) async fn finish_into(&mut self, output: &mut Vec<u8>, limit: usize) -> Result<i32> {
         let read = async {
             while let Some(chunk) = self.attached.output.next().await? {
@@ -267,7 +267,7 @@ impl RunningExec {
             }
             Ok::<_, EngineError>(())
         };
-        // The command has ended once it exits, even if a child of it still holds its streams.
+        // The command is finished once it exits, even if one of its children still holds its streams open.
         let exit = exit_code(&self.channel);
         tokio::pin!(read, exit);
         tokio::select! {
@@ -289,9 +289,9 @@ async fn heard(channel: &SupervisorChannel) -> Result<(i32, Vec<OwnedFd>)> {
         Some(received) => match received.message {
             SupervisorReply::Started { pid, .. } => Ok((pid, received.fds)),
             SupervisorReply::Failed { message, exit_code } => Err(EngineError::Start { message, exit_code }),
-            _ => Err(EngineError::Internal("unexpected answer from the container's supervisor".into())),
+            _ => Err(EngineError::Internal("unexpected reply from the container's supervisor".into())),
         },
-        None => Err(EngineError::Conflict("the container has just ended".into())),
+        None => Err(EngineError::Conflict("the container has just exited".into())),
     }
 }
 

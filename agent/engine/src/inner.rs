@@ -42,7 +42,7 @@ pub struct EngineOptions {
     pub clock: SharedClock,
     /// The parent of all containers' cgroups.
     pub cgroup_parent: String,
-    /// Apply where a container does not set its own.
+    /// The defaults for settings that a container does not specify.
     pub defaults: ContainerDefaults,
     /// The OCI runtimes besides Hoist's own; see [`Engine::set_runtimes`].
     pub runtimes: OciRuntimes,
@@ -124,7 +124,7 @@ impl EngineInner {
         self.wide.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Writes the container states that a full disk has refused, until the engine closes.
+    /// Retries writing the container states that failed on a full disk, until the engine closes.
     pub(crate) async fn retry_state_writes(self: Arc<Self>) {
         loop {
             tokio::select! {

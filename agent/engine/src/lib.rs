@@ -58,5 +58,5 @@ pub use model::*;
 pub use runtimes::{OciRuntime, OciRuntimes};
 pub use streams::{AttachedStreams, ContainerStdin, LogEntry, LogStream, OutputChunk, ProcessOutput, StreamKind};
 
-/// The result of every call.
+/// The result type of this crate's functions.
 pub type Result<T, E = EngineError> = std::result::Result<T, E>;

@@ -152,7 +152,7 @@ fn describe(alias: &str, name: &str, address: IpAddr, other: &ContainerRecord) -
         variables.push(format!("{prefix}_PROTO={protocol}"));
     }
     variables.push(format!("{prefix}_NAME={name}"));
-    // Without those that Hoist has added, such as HOSTNAME.
+    // Leave out the variables that Hoist has added, such as HOSTNAME.
     let theirs = other
         .effective
         .own_env

@@ -36,7 +36,7 @@ const SYSLOG_FACILITIES: [&str; 24] = [
 pub(crate) struct LogDestination {
     /// The file on this machine, for `logs`.
     pub log: Option<LogFileSettings>,
-    /// The server that also receives it.
+    /// The server to which the output is forwarded.
     pub send: Option<LogForwardSettings>,
 }
 
@@ -234,7 +234,7 @@ impl LogDriverOptions {
             return refuse("log option \"max-buffer-size\" requires mode=non-blocking".into());
         }
         if options.file.compress && (options.file.max_files < 2 || options.file.max_size.is_none()) {
-            return refuse("log option \"compress\" needs a max-size, and a max-file of more than 1".into());
+            return refuse("log option \"compress\" requires max-size, and max-file greater than 1".into());
         }
         Ok(options)
     }
@@ -274,7 +274,7 @@ impl LogDriverOptions {
             }
             Some("max-file") => {
                 let count = value.parse().ok().filter(|count| *count > 0);
-                self.file.max_files = count.ok_or("expected a number above 0")?;
+                self.file.max_files = count.ok_or("expected a number greater than 0")?;
             }
             Some("compress") => self.file.compress = boolean(value)?,
             Some("disabled") if sends => self.cache = !boolean(value)?,
@@ -356,7 +356,7 @@ fn address(text: &str) -> Result<SyslogAddress, String> {
         "unixgram" => Ok(SyslogAddress::Datagram(path()?)),
         "udp" => Ok(SyslogAddress::Udp(host()?)),
         "tcp" => Ok(SyslogAddress::Tcp(host()?)),
-        // Its certificates have separate options.
+        // The TLS certificates are set by separate options.
         "tcp+tls" => Ok(SyslogAddress::Tls(host()?, SyslogTls::default())),
         _ => Err("expected unix, unixgram, udp, tcp or tcp+tls".into()),
     }

@@ -123,7 +123,7 @@ async fn follow(
             }
         };
         if !matches!(heard, Ok(Some(_))) {
-            // The container has ended; its last output is still to be read.
+            // The container has exited, but its last output still has to be read.
             watch = None;
         }
     }
@@ -216,7 +216,8 @@ impl LogReader {
             return Ok(false);
         }
         let inode = current.inode;
-        // From the newest back to the one that was read; if that is gone, all that are left.
+        // List the files from the newest back to the one that was being read; if that one is gone, list all remaining
+        // files.
         let newer = LogSegment::list(&self.path, |file| file.inode == inode)?;
         self.files.extend(newer.into_iter().rev().filter(|file| file.inode != inode));
         if self.files.is_empty() { Ok(false) } else { self.next_file() }

@@ -75,14 +75,14 @@ pub struct ContainerRunState {
     pub finished_at: Option<Timestamp>,
     /// The number of restarts by the restart policy.
     pub restart_count: u32,
-    /// Whether a user has stopped it, in which case `unless-stopped` does not restart it.
+    /// Whether a user has stopped the container, in which case `unless-stopped` does not restart it.
     pub stopped_by_hand: bool,
-    /// Whether its last run ended because the machine went down.
+    /// Whether the container's last run ended because the machine went down.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
     /// `None` without a health check.
     pub health: Option<ContainerHealth>,
-    /// The devices that it holds while it runs, or held when it last ran.
+    /// The devices that the container holds while it runs, or held when it last ran.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<hoist_device::Assigned>,
     /// The empty files that were created in the container to mount the devices' own files there.
@@ -185,7 +185,7 @@ pub struct MountPoint {
     pub anonymous: bool,
 }
 
-/// Everything about one container.
+/// The full details of a container.
 #[derive(Debug, Clone)]
 pub struct Container {
     pub id: ContainerId,
@@ -217,7 +217,7 @@ pub struct Container {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SelinuxLabels {
     pub process: String,
-    /// The label of its files.
+    /// The label of the container's files.
     pub mount: String,
 }
 
@@ -238,7 +238,7 @@ pub struct ContainerPaths {
     pub resolv_conf: PathBuf,
 }
 
-/// The containers to list. An empty set does not restrict.
+/// Filters for listing containers. An empty set matches all containers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ContainerListOptions {
     /// Also lists containers that do not run.
@@ -279,7 +279,7 @@ pub enum WaitCondition {
     Removed,
 }
 
-/// How a container ended.
+/// The result of waiting for a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WaitResult {
     pub exit_code: i32,
@@ -312,9 +312,9 @@ pub struct ExecSpec {
     pub tty: bool,
     pub privileged: bool,
     pub attach: AttachOptions,
-    /// Only stored, for inspection.
+    /// The detach key sequence, which is only stored for inspection.
     pub detach_keys: String,
-    /// The size of its terminal, unless the start specifies another.
+    /// The size of the exec's terminal, unless the start request specifies another.
     pub size: Option<TerminalSize>,
 }
 
@@ -409,7 +409,7 @@ pub struct PruneOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneReport {
     pub removed: Vec<ContainerId>,
-    /// The number of bytes.
+    /// The number of bytes that were freed.
     pub reclaimed: u64,
 }
 

@@ -111,7 +111,8 @@ impl EngineInner {
                 WaitCondition::NextExit => cell.exits > exits || cell.removed,
                 WaitCondition::Removed => cell.gone || cell.state.status == ContainerStatus::Dead,
             };
-            // A caller that waits for the removal only learns of what prevents that, not of an earlier failed start.
+            // A caller that waits for the removal only gets errors that prevent the removal, not that of an earlier
+            // failed start.
             let removed = condition == WaitCondition::Removed && cell.state.status != ContainerStatus::Dead;
             let error = if removed { String::new() } else { cell.state.error.clone() };
             // The container was removed while the caller waited for something else.

@@ -100,7 +100,7 @@ impl OciRuntimes {
         let Some(other) = known.or_else(usual) else {
             let names = self.list().into_keys().collect::<Vec<_>>().join(", ");
             return Err(EngineError::InvalidParameter(format!(
-                "unknown or invalid runtime name: {name} (this daemon knows {names})"
+                "unknown or invalid runtime name: {name} (available runtimes: {names})"
             )));
         };
         match find_executable(&other.path) {
@@ -108,7 +108,7 @@ impl OciRuntimes {
             // Docker's clients know the default runtime by this name.
             None if name == DOCKER_DEFAULT_RUNTIME && !self.others.contains_key(name) => Ok(None),
             None => Err(EngineError::InvalidParameter(format!(
-                "runtime {name:?} cannot be used: program {} not found",
+                "runtime {name:?} cannot be used: executable {} not found",
                 other.path.display()
             ))),
         }

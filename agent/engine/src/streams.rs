@@ -158,10 +158,10 @@ enum StdinSink {
 }
 
 impl ContainerStdin {
-    /// Writes bytes to the process; waits while it does not read.
+    /// Writes bytes to the process; waits while the process is not reading.
     ///
     /// # Errors
-    /// If the process has closed its input or ended.
+    /// If the process has closed its input or exited.
     #[hoist_toolbox::boxed]
     pub async fn write(&mut self, data: &[u8]) -> Result<()> {
         match &mut self.sink {
@@ -239,7 +239,7 @@ impl AttachedStreams {
     }
 }
 
-/// A line of a container's log, with its line end if it had one.
+/// A line of a container's log, including its newline if it had one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
     pub time: Timestamp,

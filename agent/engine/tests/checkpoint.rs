@@ -44,7 +44,7 @@ fn break_criu() {
     }
 }
 
-/// Counts until it is told to stop.
+/// A script that counts until it is told to stop.
 const COUNTER_SCRIPT: &str = "i=0; while true; do i=$((i+1)); echo $i; [ -e /ctl/stop ] && exit 7; sleep 0.05; done";
 
 fn counter(m: &EngineTestHost, name: &str) -> ContainerSpec {

@@ -52,7 +52,7 @@ pub enum Error {
         /// The registry's message.
         message: String,
     },
-    /// The credentials are valid, but do not allow this.
+    /// The credentials are valid, but do not grant access to the resource.
     #[error("access to {resource} denied by {registry}: {message}")]
     Denied {
         registry: String,
@@ -87,7 +87,7 @@ pub enum Error {
         what: String,
         /// The registry's message.
         message: String,
-        /// How long it asked to wait before the next request.
+        /// How long the registry asked the client to wait before the next request.
         retry_after: Option<Duration>,
     },
     /// The registry's response is invalid.
@@ -181,7 +181,7 @@ pub enum Error {
     },
     /// A size limit was requested for a container's files, but the file system has no project quotas.
     #[error(
-        "storage option size: the file system of {} keeps no project quotas; it must be ext4 or xfs, mounted with \
+        "storage option size: the file system of {} does not have project quotas enabled; it must be ext4 or xfs, mounted with \
          prjquota", path.display()
     )]
     NoQuota {
@@ -210,7 +210,7 @@ pub enum Error {
     #[error("cannot apply change {instruction:?}: {message}")]
     Change {
         instruction: String,
-        /// The reason.
+        /// Why the instruction cannot be applied.
         message: String,
     },
     /// A credential helper failed.
@@ -224,7 +224,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Returns the error for a failed file operation; a full disk has a variant for itself.
+    /// Returns the error for a failed file operation; a full disk has its own variant.
     pub(crate) fn io(action: &'static str, path: impl AsRef<Path>, source: io::Error) -> Error {
         let path = path.as_ref().to_owned();
         let source = bare(source);
@@ -234,7 +234,7 @@ impl Error {
         Error::Io { action, path, source }
     }
 
-    /// Returns the error for a layer that could not be unpacked; a full disk has a variant for itself.
+    /// Returns the error for a layer that could not be unpacked; a full disk has its own variant.
     pub(crate) fn unpack(layer: impl Into<String>, root: &Path, source: crate::unpack::UnpackError) -> Error {
         if source.is_disk_full() {
             return Error::DiskFull { path: root.to_owned() };
@@ -254,7 +254,7 @@ impl Error {
 
 /// Returns the two possible reasons why an image was not found; registries do not say which one it is.
 fn not_at(registry: &str, logged_in: bool) -> String {
-    let or = if logged_in { "your login does not give access to it" } else { "it requires a login" };
+    let or = if logged_in { "your credentials do not grant access" } else { "it requires a login" };
     format!("{registry} has no such repository or tag, or {or}")
 }
 

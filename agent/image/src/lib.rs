@@ -36,11 +36,11 @@ pub mod fuzz {
             Ok(AnyManifest::Index(index)) => {
                 let _ = (index.choose(&crate::Platform::host()), index.platforms());
                 let written = serde_json::to_vec(&index).expect("an index can be written");
-                assert_eq!(json::from_slice::<crate::Index>(&written).expect("and read"), index);
+                assert_eq!(json::from_slice::<crate::Index>(&written).expect("it can be read back"), index);
             }
             Ok(AnyManifest::Image(manifest)) => {
                 let written = serde_json::to_vec(&manifest).expect("a manifest can be written");
-                assert_eq!(json::from_slice::<crate::Manifest>(&written).expect("and read"), *manifest);
+                assert_eq!(json::from_slice::<crate::Manifest>(&written).expect("it can be read back"), *manifest);
             }
             Err(error) => drop(error.to_string()),
         }
@@ -62,7 +62,7 @@ pub mod fuzz {
         if let Ok(config) = json::from_slice::<crate::ImageConfig>(bytes) {
             let _ = (config.platform(), config.created_at());
             let written = serde_json::to_vec(&config).expect("a configuration can be written");
-            json::from_slice::<crate::ImageConfig>(&written).expect("and read again");
+            json::from_slice::<crate::ImageConfig>(&written).expect("a written configuration can be read again");
         }
     }
 }

@@ -42,9 +42,9 @@ pub struct ImageStoreOptions {
 /// The proxies through which registries are reached; `None` means that the environment variable applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RegistryProxies {
-    /// Used for `http://`.
+    /// The proxy for `http://` URLs.
     pub http: Option<String>,
-    /// Used for `https://`.
+    /// The proxy for `https://` URLs.
     pub https: Option<String>,
     /// Hosts that are reached directly, separated by commas.
     pub none_for: Option<String>,
@@ -114,7 +114,7 @@ pub struct ImagePeer {
 /// The name of the built-in image, and the function that creates it.
 #[derive(Debug, Clone, Copy)]
 pub struct BuiltinImageSource {
-    /// Its name with its only tag, such as `hoist/hello:latest`.
+    /// The image's name with its only tag, such as `hoist/hello:latest`.
     pub reference: &'static str,
     /// Creates the image; its layer is in memory only during that time.
     pub make: fn() -> Result<BuiltinImage, Error>,
@@ -129,10 +129,10 @@ impl BuiltinImageSource {
 /// An image that is compiled into the binary: one layer and a configuration.
 #[derive(Debug, Clone)]
 pub struct BuiltinImage {
-    /// Its name, such as `hoist/hello:latest`.
+    /// The image's name, such as `hoist/hello:latest`.
     pub reference: Reference,
     /// The layer, an uncompressed tar archive.
     pub layer: Vec<u8>,
-    /// The default settings of its containers.
+    /// The default settings of the image's containers.
     pub config: ContainerConfig,
 }

@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use hoist_toolbox::ids::AvailableIds;
+use hoist_toolbox::ids::{AvailableIds, opaque_attribute};
 use rustix::fs::{CWD, Mode, OFlags};
 use rustix::mount::{MountFlags, MountPropagationFlags, OpenTreeFlags};
 use rustix::thread::UnshareFlags;
@@ -93,7 +93,7 @@ fn options(merge: &OverlayDirs<'_>) -> io::Result<(CString, PathBuf)> {
     Ok((CString::new(text)?, base))
 }
 
-/// Returns whether the kernel supports this, which it does since 5.10.
+/// Returns whether the kernel supports volatile overlay mounts, which it does since 5.10.
 fn can_be_volatile() -> bool {
     let name = rustix::system::uname();
     let release = name.release().to_string_lossy();
@@ -114,4 +114,10 @@ fn mount(options: &CString, base: &Path, scratch: &Path) -> io::Result<OwnedFd> 
     let open =
         rustix::fs::openat(tree.as_fd(), ".", OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
     Ok(open)
+}
+
+/// Returns whether a directory hides the contents that it has in lower layers.
+pub(crate) fn is_opaque(dir: &OwnedFd) -> bool {
+    let mut value = [0u8; 1];
+    matches!(rustix::fs::fgetxattr(dir, opaque_attribute(), &mut value[..]), Ok(1) if value == *b"y")
 }

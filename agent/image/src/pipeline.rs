@@ -13,7 +13,7 @@ use crate::unpack::{UnpackError, UnpackOptions, UnpackSummary, unpack};
 
 const BUFFER_BYTES: usize = 256 * 1024;
 const BUFFER_COUNT: usize = 8;
-/// More than xz's highest preset needs; an archive that requires more is refused.
+/// The memory limit for xz, which is more than its highest preset needs; an archive that requires more is refused.
 const XZ_MEMORY_KIB: u32 = 256 << 10;
 
 /// The compression of a stream, detected from its first bytes, because the media type is sometimes wrong.
@@ -21,15 +21,15 @@ const XZ_MEMORY_KIB: u32 = 256 << 10;
 pub(crate) enum Compression {
     /// No compression.
     None,
-    /// RFC 1952.
+    /// The gzip format (RFC 1952).
     Gzip,
-    /// RFC 8878.
+    /// The Zstandard format (RFC 8878).
     Zstd,
     /// The bzip2 format.
     Bzip2,
     /// The xz format.
     Xz,
-    /// The older format of the same tools, which has no reliable magic number.
+    /// The legacy LZMA format of the xz tools, which has no reliable magic number.
     Lzma,
 }
 
@@ -50,12 +50,12 @@ impl Compression {
 /// Decompresses a stream (gzip, zstd, bzip2, xz, lzma or none), detecting the compression from its first bytes.
 ///
 /// # Errors
-/// Those of the reader.
+/// If the reader fails.
 pub fn decompress<'r>(reader: impl BufRead + Send + 'r) -> io::Result<Box<dyn Read + Send + 'r>> {
     decompress_boxed(Box::new(reader))
 }
 
-/// Not generic, so that the decompressors are compiled once and not for every kind of reader.
+/// This function is not generic, so that the decompressors are compiled once and not for every kind of reader.
 fn decompress_boxed<'r>(mut reader: Box<dyn BufRead + Send + 'r>) -> io::Result<Box<dyn Read + Send + 'r>> {
     // A single read may return too few bytes for the detection; archives and compressed streams have at least six.
     let start = reader.fill_buf()?.to_vec();

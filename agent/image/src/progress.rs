@@ -75,7 +75,7 @@ pub enum PullEvent {
         /// The layer's short ID (twelve digits of its blob's digest); the tag for a request about the whole image.
         id: String,
         phase: LayerPhase,
-        /// Bytes that are done.
+        /// The number of bytes processed so far.
         current: u64,
         /// Total number of bytes; 0 if unknown.
         total: u64,

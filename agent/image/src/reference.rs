@@ -99,7 +99,7 @@ impl Reference {
     /// Refuses a name that cannot be distinguished from an id.
     ///
     /// # Errors
-    /// [`ReferenceError::Algorithm`].
+    /// Fails with [`ReferenceError::Algorithm`].
     pub fn check_name(&self) -> Result<(), ReferenceError> {
         let algorithm = DIGEST_ALGORITHMS.contains(&self.familiar_name().as_str());
         if algorithm { Err(ReferenceError::Algorithm) } else { Ok(()) }

@@ -17,12 +17,11 @@ pub enum ResourceHolder {
     Container(String),
     /// A process of the host.
     Process {
-        /// Its process id.
         pid: i32,
-        /// Its command name.
+        /// The command name of the process.
         name: String,
     },
-    /// The kernel reports that it is in use, but not by whom.
+    /// The kernel reports that the resource is in use, but not by whom.
     Unknown,
 }
 
@@ -50,7 +49,7 @@ pub enum Error {
     #[error("network {0} not found")]
     NotFound(String),
     /// The prefix matches several ids.
-    #[error("network {0} is ambiguous: several ids begin with it")]
+    #[error("network {0} is ambiguous: it is a prefix of several network IDs")]
     Ambiguous(String),
     /// A network with this name already exists.
     #[error("network with name {0} already exists")]
@@ -58,12 +57,11 @@ pub enum Error {
     /// The operation is not possible for `bridge`, `host` and `none`.
     #[error("{0} is a pre-defined network and cannot be {1}: operation is not permitted on predefined {0} network")]
     Predefined(String, &'static str),
-    /// Containers are connected to it.
+    /// Containers are still connected to the network.
     #[error("network {name} is in use by {}", containers.join(", "))]
     InUse {
-        /// The network.
         name: String,
-        /// The names (or ids) of its containers.
+        /// The names (or IDs) of the connected containers.
         containers: Vec<String>,
     },
     /// The name is invalid.
@@ -77,7 +75,6 @@ pub enum Error {
     Config {
         /// The requested network.
         network: String,
-        /// The reason.
         reason: String,
     },
     /// Containers cannot be connected to a configuration-only network.
@@ -85,25 +82,13 @@ pub enum Error {
     ConfigOnly(String),
     /// This machine cannot take part in an overlay network.
     #[error("network {network} cannot span machines here: {reason}")]
-    Overlay {
-        /// The network.
-        network: String,
-        /// The reason.
-        reason: String,
-    },
+    Overlay { network: String, reason: String },
     /// The IPAM driver does not exist.
     #[error("address management driver {0:?} is not supported: use default")]
     IpamDriver(String),
     /// A driver option is unknown or has an invalid value.
     #[error("driver option {option}={value:?}: {reason}")]
-    DriverOption {
-        /// The option.
-        option: String,
-        /// Its value.
-        value: String,
-        /// The reason.
-        reason: String,
-    },
+    DriverOption { option: String, value: String, reason: String },
     /// A subnet, range, gateway or other part of the address plan is invalid.
     #[error("invalid address plan: {0}")]
     Plan(String),
@@ -114,7 +99,7 @@ pub enum Error {
         subnet: Subnet,
         /// The existing subnet.
         other: Subnet,
-        /// Its network.
+        /// The network that uses the existing subnet.
         network: String,
     },
     /// The host uses the subnet.
@@ -122,21 +107,19 @@ pub enum Error {
     OverlapRoute {
         /// The requested subnet.
         subnet: Subnet,
-        /// The route.
         route: Subnet,
         /// The interface of the route.
         interface: String,
     },
     /// All default pools are in use.
     #[error(
-        "no free {0} subnet is left in the default address pools: give one, remove unused networks, or set \
+        "no free {0} subnet is left in the default address pools: specify one, remove unused networks, or set \
          default-address-pools"
     )]
     PoolsExhausted(&'static str),
     /// All addresses of a network are in use.
     #[error("network {network} has no free address left in {range}")]
     AddressesExhausted {
-        /// The network.
         network: String,
         /// The range from which addresses are taken.
         range: Subnet,
@@ -144,51 +127,26 @@ pub enum Error {
     /// The requested address is already in use.
     #[error("address {address} on network {network} is already in use by {holder}")]
     AddressInUse {
-        /// The address.
         address: IpAddr,
-        /// The network.
         network: String,
-        /// The container that has it.
+        /// The container that has the address.
         holder: String,
     },
     /// The requested address is outside the subnet, or the network does not have its family.
     #[error("address {address} cannot be used on network {network}: {reason}")]
-    Address {
-        /// The address.
-        address: IpAddr,
-        /// The network.
-        network: String,
-        /// The reason.
-        reason: String,
-    },
+    Address { address: IpAddr, network: String, reason: String },
     /// The container is already connected to the network.
     #[error("container {container} is already connected to network {network}")]
-    AlreadyConnected {
-        /// The container.
-        container: String,
-        /// The network.
-        network: String,
-    },
+    AlreadyConnected { container: String, network: String },
     /// The container is not connected to the network.
     #[error("container {container} is not connected to network {network}")]
-    NotConnected {
-        /// The container.
-        container: String,
-        /// The network.
-        network: String,
-    },
+    NotConnected { container: String, network: String },
     /// `host` and `none` cannot be combined with other networks.
     #[error("network {network} cannot be combined with another network ({container})")]
-    Exclusive {
-        /// The container.
-        container: String,
-        /// The network.
-        network: String,
-    },
+    Exclusive { container: String, network: String },
     /// The network existed before the daemon was started, and could not be restored.
     #[error("network {network} is not usable: {reason}")]
     Unusable {
-        /// The network.
         network: String,
         /// The reason, as found when the daemon started.
         reason: String,
@@ -203,49 +161,32 @@ pub enum Error {
     NoSandbox(String),
     /// The interface name is invalid or already exists.
     #[error("interface name {name:?} cannot be used: {reason}")]
-    Interface {
-        /// The name.
-        name: String,
-        /// The reason.
-        reason: String,
-    },
+    Interface { name: String, reason: String },
     /// The port is already in use.
     #[error("port {address}/{protocol} is already in use by {holder}")]
     PortInUse {
         /// Address and port.
         address: SocketAddr,
-        /// Protocol.
         protocol: Protocol,
         /// The holder of the port.
         holder: ResourceHolder,
     },
     /// All ports of the range are in use.
     #[error("no port is free in {range}/{protocol}")]
-    PortsExhausted {
-        /// The range.
-        range: PortRange,
-        /// Protocol.
-        protocol: Protocol,
-    },
+    PortsExhausted { range: PortRange, protocol: Protocol },
     /// The ranges of host and container ports have different lengths.
     #[error("host ports {host} do not match container ports {container}: ranges must have the same length")]
-    PortRanges {
-        /// Host ports.
-        host: PortRange,
-        /// Container ports.
-        container: PortRange,
-    },
+    PortRanges { host: PortRange, container: PortRange },
     /// A port cannot be published on an address that the host does not have.
     #[error("address {0} is not an address of this host")]
     HostAddress(IpAddr),
     /// A port cannot be published on an address of a family that the container does not have.
     #[error("a port of container {container} cannot be published on {host}: the container has no {family} address")]
     NoAddressOfFamily {
-        /// The container.
         container: String,
         /// The host's address.
         host: IpAddr,
-        /// The family.
+        /// The name of the address family.
         family: &'static str,
     },
     /// The kernel drops responses for `::1`, and there is no relay for this protocol.
@@ -261,7 +202,7 @@ pub enum Error {
         source: io::Error,
     },
     /// There can only be one network with the driver `host` or `none`.
-    #[error("there is only one network of driver {0}")]
+    #[error("only one network with driver {0} can exist")]
     Single(String),
     /// The instance's name cannot be part of an interface name.
     #[error("invalid instance {0:?}: at most 8 letters, digits and _ are allowed")]
@@ -270,7 +211,7 @@ pub enum Error {
     #[error("invalid container id {0:?}")]
     ContainerId(String),
     /// The container has no network through which ports can be published.
-    #[error("ports of container {0} cannot be published: it is on no bridge network with external access")]
+    #[error("ports of container {0} cannot be published: it is not on a bridge network with external access")]
     NotPublishable(String),
     /// Not a valid unicast MAC address.
     #[error(transparent)]
@@ -290,7 +231,7 @@ pub enum Error {
     /// A namespace could not be created, entered or pinned.
     #[error("network namespace {path}: {action}")]
     Namespace {
-        /// The namespace.
+        /// The path of the namespace.
         path: PathBuf,
         /// The attempted operation.
         action: &'static str,
@@ -313,9 +254,8 @@ pub enum Error {
     /// The content of a state file is invalid.
     #[error("network state {path}: {reason}")]
     Corrupt {
-        /// The file.
+        /// The path of the state file.
         path: PathBuf,
-        /// The reason.
         reason: String,
     },
 }

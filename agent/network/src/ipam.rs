@@ -69,8 +69,8 @@ impl UsedSubnets {
         Some(free)
     }
 
-    /// Checks a subnet that the user chose. It may lie inside a wider route of the host: the more specific one wins,
-    /// which is surely intended. It must not hide a route that is as specific or more.
+    /// Checks a subnet that the user chose. It may lie inside a wider route of the host, since the more specific route
+    /// wins. It must not hide a route that is equally or more specific.
     fn check(&self, subnet: Subnet) -> Result<(), Error> {
         if let Some((other, network)) = self.networks.iter().find(|(s, _)| s.overlaps(subnet)) {
             return Err(Error::Overlap { subnet, other: *other, network: network.clone() });
@@ -84,7 +84,7 @@ impl UsedSubnets {
     }
 }
 
-/// Completes the address plan of a specification, and rejects values that do not fit.
+/// Completes the address plan of a specification, and rejects inconsistent values.
 ///
 /// # Errors
 /// [`Error::Plan`], [`Error::Overlap`], [`Error::OverlapRoute`], [`Error::PoolsExhausted`].
@@ -179,8 +179,8 @@ pub(crate) fn family_name(v6: bool) -> &'static str {
     if v6 { "IPv6" } else { "IPv4" }
 }
 
-/// Returns the private IPv6 range (RFC 4193) from which this machine takes its subnets: always the same for the same
-/// `seed`, and hardly ever another machine's.
+/// Returns the private IPv6 range (RFC 4193) for this machine's subnets. The range is derived from `seed`, so it is
+/// stable and unlikely to collide with another machine's.
 pub(crate) fn unique_local_pool(seed: &[u8]) -> SubnetPool {
     let hash = fnv(seed);
     let base = (0xfd_u128 << 120) | (u128::from(hash & 0xff_ffff_ffff) << 80);
@@ -214,7 +214,7 @@ impl AddressAllocator {
         self.subnet.prefix()
     }
 
-    /// Takes the lowest free address of the range.
+    /// Allocates the lowest free address of the range.
     pub(crate) fn take(&mut self, holder: &str) -> Result<IpAddr, Error> {
         while let Some(address) = self.range.nth(self.lowest) {
             if self.subnet.is_usable(address) && !self.held.contains_key(&address) {
@@ -226,14 +226,14 @@ impl AddressAllocator {
         Err(Error::AddressesExhausted { network: self.network.clone(), range: self.range })
     }
 
-    /// Takes a specific address, which may lie outside the range.
+    /// Allocates a specific address, which may lie outside the range.
     pub(crate) fn take_static(&mut self, address: IpAddr, holder: &str) -> Result<IpAddr, Error> {
         let refuse = |reason: String| Err(Error::Address { address, network: self.network.clone(), reason });
         if !self.subnet.contains(address) {
             return refuse(format!("it is not in subnet {}", self.subnet));
         }
         if !self.subnet.is_usable(address) {
-            return refuse("it is the subnet's own or broadcast address".into());
+            return refuse("it is the subnet's network or broadcast address".into());
         }
         match self.held.get(&address) {
             Some(holder) => {
@@ -304,7 +304,7 @@ mod tests {
         taken.routes.push(route("192.168.0.0/16", "eth0"));
         assert_eq!(
             planned(&spec(&[]), &taken).unwrap_err(),
-            "no free IPv4 subnet is left in the default address pools: give one, remove unused networks, or set \
+            "no free IPv4 subnet is left in the default address pools: specify one, remove unused networks, or set \
              default-address-pools"
         );
     }
@@ -406,7 +406,7 @@ mod tests {
         address 10.0.0.3 on network n is already in use by db
         address 10.0.0.1 on network n is already in use by the gateway
         address 10.0.1.1 cannot be used on network n: it is not in subnet 10.0.0.0/29
-        address 10.0.0.7 cannot be used on network n: it is the subnet's own or broadcast address
+        address 10.0.0.7 cannot be used on network n: it is the subnet's network or broadcast address
         ");
     }
 }

@@ -17,16 +17,17 @@ pub struct Network {
     /// 64 hexadecimal digits.
     pub id: String,
     pub created: jiff::Timestamp,
-    /// Its definition. Only a template's address pools are there; those of other networks are in `subnets`.
+    /// The network's definition. It contains address pools only for a template; the pools of other networks are in
+    /// `subnets`.
     #[serde(flatten)]
     pub spec: NetworkSpec,
-    /// At most one per address family.
+    /// The network's subnets, at most one per address family.
     #[serde(default)]
     pub subnets: Vec<NetworkSubnet>,
     /// The bridge's interface name; `None` for `host` and `none`.
     pub bridge: Option<String>,
-    /// The addresses that the bridge had before, if it was not created by us. It keeps them, and is not removed with
-    /// the network.
+    /// The bridge's original addresses, if Hoist did not create the bridge. Such a bridge keeps these addresses, and is
+    /// not removed with the network.
     #[serde(default)]
     pub existing: Option<Vec<IpAddr>>,
     /// Set if the network spans machines.
@@ -41,7 +42,7 @@ pub struct NetworkSubnet {
     /// The range from which containers get their addresses, unless they request a specific one.
     #[serde(default)]
     pub ip_range: Option<Subnet>,
-    /// The host's own address.
+    /// The host's address in this subnet.
     pub gateway: IpAddr,
     /// Addresses that containers never get, by name.
     #[serde(default)]
@@ -66,7 +67,7 @@ pub struct Overlay {
     pub vni: u32,
     /// The UDP port of the tunnels; the same on all machines.
     pub port: u16,
-    /// This machine's own end of the tunnels.
+    /// This machine's tunnel endpoint.
     pub local: IpAddr,
     /// Whether this is the routing mesh's network: the gateway address belongs to this machine only, and other machines
     /// know it as a peer.
@@ -77,33 +78,34 @@ pub struct Overlay {
 /// A container on another machine that is connected to a network that spans machines.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlayPeer {
-    /// Unique within its network.
+    /// The peer's id, which is unique within its network.
     pub id: String,
-    /// The address of its machine. `None` for this machine, whose containers are already known.
+    /// The address of the peer's machine. `None` for this machine, whose containers are already known.
     pub node: Option<IpAddr>,
-    /// The key of its machine. Without one, nothing is sent there on an encrypted network.
+    /// The public key of the peer's machine. On an encrypted network, nothing is sent to a peer without a key.
     #[serde(default)]
     pub key: Option<NodeKey>,
-    /// Its MAC address, if that is not derived from its IP address as usual.
+    /// The peer's MAC address, if it is not the default one derived from the IP address.
     #[serde(default)]
     pub mac: Option<MacAddress>,
-    /// Its addresses on the network, at most one per family.
+    /// The peer's addresses on the network, at most one per family.
     pub addresses: Vec<IpAddr>,
-    /// Its names in the name service; the first one is used for reverse lookups.
+    /// The peer's DNS names; the first one is used for reverse lookups.
     pub names: Vec<String>,
-    /// The id of the [`VirtualService`](spec::VirtualService) that it is a member of.
+    /// The id of the [`VirtualService`](spec::VirtualService) that the peer belongs to.
     #[serde(default)]
     pub service: Option<String>,
-    /// On the routing mesh's network: its machine's address there, through which packets for it must pass.
+    /// On the routing mesh's network: the mesh address of the peer's machine, through which packets for the peer must
+    /// pass.
     #[serde(default)]
     pub via: Option<IpAddr>,
-    /// Whether it accepts new connections. In the name service, such members come before the others.
+    /// Whether the peer accepts new connections. DNS prefers such members to the others.
     #[serde(default)]
     pub serving: bool,
-    /// Whether it is not healthy yet. It gets connections to the virtual address while no member serves.
+    /// Whether the peer is not healthy yet. It receives connections to the virtual IP only while no member is serving.
     #[serde(default)]
     pub starting: bool,
-    /// Whether its machine is gone, so that balanced connections to it are reset.
+    /// Whether the peer's machine is gone, in which case load-balanced connections to the peer are reset.
     #[serde(default)]
     pub lost: bool,
 }
@@ -160,7 +162,7 @@ pub struct Sandbox {
 /// The network connections of a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetworkConnections {
-    /// In the order of connection.
+    /// The container's endpoints, in the order in which they were connected.
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<PublishedPort>,
     /// The pinned namespace.
@@ -179,7 +181,7 @@ pub struct ConnectRequest {
     pub ipv6: Option<Ipv6Addr>,
     /// Additional addresses for the interface (`link_local_ips`), with the prefix length of a single host.
     pub link_local: Vec<IpAddr>,
-    /// Such as `02:42:…`; by default derived from the address.
+    /// The MAC address, such as `02:42:…`; by default it is derived from the IP address.
     pub mac: Option<MacAddress>,
     /// Additional names on this network only. Several containers can share one; the addresses of all healthy ones are
     /// then returned in rotation.
@@ -213,7 +215,6 @@ pub struct Endpoint {
     pub host_interface: Option<String>,
     /// The interface in the container; `None` on `host` and `none`.
     pub interface: Option<String>,
-    /// The MAC address.
     pub mac: Option<MacAddress>,
     /// Address and prefix length.
     pub ipv4: Option<(Ipv4Addr, u8)>,
@@ -223,13 +224,13 @@ pub struct Endpoint {
     pub gateway4: Option<Ipv4Addr>,
     /// The gateway, if the network has access to other networks.
     pub gateway6: Option<Ipv6Addr>,
-    /// All its names on this network.
+    /// All of the container's names on this network.
     pub names: Vec<String>,
     /// The original request.
     pub request: ConnectRequest,
 }
 
-/// Everything that a start needs from the networks. It is set up in one call, and undone completely if a part fails.
+/// The network setup for a container's start. It is applied in one call, and rolled back completely if a part fails.
 #[derive(Debug, Clone, Default)]
 pub struct AttachRequest {
     /// The networks to connect to. Without any, the sandbox only has a loopback interface.
@@ -243,9 +244,9 @@ pub struct AttachRequest {
 /// The result of an [`AttachRequest`].
 #[derive(Debug, Clone)]
 pub struct AttachResult {
-    /// The namespace.
+    /// The container's network namespace.
     pub sandbox: Sandbox,
-    /// One per requested network, in the order of connection.
+    /// One endpoint per requested network, in the order in which they were connected.
     pub endpoints: Vec<Endpoint>,
     /// The ports as they were actually published.
     pub ports: Vec<PublishedPort>,

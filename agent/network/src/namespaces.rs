@@ -1,8 +1,8 @@
 //! Selects the network namespace of the networks: the host's, or in rootless mode, where the host's cannot be changed,
 //! a separate one.
 //!
-//! The daemon itself stays in the host's namespace, so that pulls and the like are as fast as for root. As a thread that
-//! has entered another namespace cannot return, each side has threads that do its work.
+//! The daemon itself stays in the host's namespace, so that pulls and other traffic are as fast as for root. A thread
+//! that has entered another namespace cannot return, so each namespace has dedicated worker threads.
 
 use std::fs::File;
 use std::io;
@@ -21,17 +21,17 @@ use tokio::runtime::Handle;
 use crate::netns;
 use crate::uplink;
 
-/// The namespaces in which the work is done.
+/// Runs network operations in the correct namespace.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NetworkNamespaces(Option<Arc<RootlessWorkers>>);
 
 #[derive(Debug)]
 struct RootlessWorkers {
-    /// Changes networks.
+    /// The worker that changes networks.
     inside: NamespaceWorker,
-    /// Opens sockets towards containers, also while networks are being changed.
+    /// The worker that opens sockets to containers, even while networks are being changed.
     callers: NamespaceWorker,
-    /// Binds host ports.
+    /// The worker that binds host ports.
     outside: NamespaceWorker,
 }
 
@@ -74,8 +74,8 @@ impl NetworkNamespaces {
         }
     }
 
-    /// Connects to a container on behalf of `caller`. In the user's own namespace, the container sees the caller's own
-    /// address, unless that address means something else there.
+    /// Connects to a container on behalf of `caller`. In the rootless namespace, the container sees the caller's
+    /// address as the source, unless that address has another meaning there.
     pub(crate) async fn dial(&self, target: SocketAddr, caller: SocketAddr) -> io::Result<TcpStream> {
         let Some(own) = &self.0 else { return TcpStream::connect(target).await };
         let socket = own.callers.run(move || calling(SockType::Stream, target, caller))?;
@@ -141,7 +141,7 @@ impl NamespaceWorker {
     fn run<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> T {
         let (sender, result) = channel();
         let work = move || drop(sender.send(catch_unwind(AssertUnwindSafe(f))));
-        self.0.send(Box::new(work)).expect("the thread runs as long as this exists");
+        self.0.send(Box::new(work)).expect("the thread runs as long as its handle exists");
         match result.recv().expect("the worker thread always replies") {
             Ok(value) => value,
             Err(panic) => resume_unwind(panic),

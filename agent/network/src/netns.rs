@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 /// Runs `f` in a separate thread that has entered `namespace`.
 ///
-/// The thread ends with `f`, so that no shared thread is ever in the wrong namespace.
+/// The thread exits when `f` returns, so that no shared thread is ever in the wrong namespace.
 pub(crate) fn run_in_namespace<T: Send>(
     namespace: BorrowedFd<'_>,
     f: impl FnOnce() -> io::Result<T> + Send,
@@ -25,7 +25,7 @@ pub(crate) fn run_in_namespace<T: Send>(
 /// Blocks.
 ///
 /// # Errors
-/// Fails if nothing listens there.
+/// Fails if nothing is listening on the port.
 pub fn connect(pinned: &Path, port: u16) -> io::Result<std::net::TcpStream> {
     let namespace = File::open(pinned)?;
     run_in_namespace(namespace.as_fd(), || connect_local(port))
@@ -34,7 +34,7 @@ pub fn connect(pinned: &Path, port: u16) -> io::Result<std::net::TcpStream> {
 /// Connects to a port in this process's own namespace. Blocks.
 ///
 /// # Errors
-/// Fails if nothing listens there.
+/// Fails if nothing is listening on the port.
 pub fn connect_local(port: u16) -> io::Result<std::net::TcpStream> {
     use std::net::{Ipv4Addr, Ipv6Addr, TcpStream};
     TcpStream::connect((Ipv4Addr::LOCALHOST, port))
@@ -60,7 +60,7 @@ fn in_thread<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T>
 
 /// Pins a namespace to a path, so that it exists without any process.
 ///
-/// Replaces an existing file, which a crash has left behind.
+/// Replaces any existing file, such as one left behind by a crash.
 pub(crate) fn pin(namespace: impl AsFd, path: &Path) -> io::Result<()> {
     File::create(path)?;
     let source = format!("/proc/self/fd/{}", namespace.as_fd().as_raw_fd());

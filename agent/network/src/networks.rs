@@ -26,19 +26,19 @@ use crate::uplink::Uplink;
 
 /// The networks of one daemon. Clones share them.
 ///
-/// Changes run one after the other, each in a few system calls; queries only wait for the current one. All need a tokio
-/// runtime, which also runs the containers' name servers.
+/// Changes run one at a time, each in a few system calls; queries only wait for the current change. All methods need a
+/// tokio runtime, which also runs the containers' name servers.
 #[derive(Clone)]
 pub struct Networks {
     core: Arc<Mutex<NetworkCore>>,
-    /// The changes that wait for their turn. They wait here rather than for `core`, where each would occupy a thread: a
-    /// thousand containers that start together would leave none for other work.
+    /// Serializes changes. They wait on this lock rather than on `core`, where each would block a thread: a thousand
+    /// containers starting together would leave no threads for other work.
     turn: Arc<tokio::sync::Mutex<()>>,
     place: NetworkNamespaces,
     _keeper: Arc<BackgroundTaskGuard>,
 }
 
-/// Where the namespace of an ordinary user's networks is pinned, in the run root.
+/// The file in the run root to which the rootless network namespace is pinned.
 const ROOTLESS_NAMESPACE_FILE: &str = "networks";
 /// How often the host's settings are checked if no notification arrives.
 const HOST_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -92,8 +92,8 @@ async fn keep(core: Weak<Mutex<NetworkCore>>, place: NetworkNamespaces, notes: O
 }
 
 impl Networks {
-    /// Restores what an earlier daemon left and creates what is missing: predefined networks, bridges, rules, name
-    /// servers of running containers.
+    /// Restores the state of an earlier daemon and creates any missing objects: predefined networks, bridges, rules,
+    /// and the name servers of running containers.
     ///
     /// # Errors
     /// [`Error::State`], [`Error::Corrupt`] for its files, [`Error::Netlink`] from the kernel.
@@ -113,7 +113,7 @@ impl Networks {
             let directory = Arc::new(DnsDirectory::new(options.dns.clone()));
             let mut core = NetworkCore::open(options, directory, here)?;
             core.restore()?;
-            // Opened here, in the namespace of the networks.
+            // The sockets must be opened here, in the namespace of the networks.
             let notes = NotificationSockets::open().map(|notes| (notes, core.firewall_table()));
             Ok::<_, Error>((core, notes.ok()))
         };
@@ -143,8 +143,8 @@ impl Networks {
         self.with(move |core| core.create(spec)).await
     }
 
-    /// Returns the public key with which other machines encrypt their traffic to this one, see [`OverlayPeer::key`]. It stays
-    /// the same until [`renew_node_key`](Self::renew_node_key) or the end of the daemon.
+    /// Returns the public key with which other machines encrypt their traffic to this one, see [`OverlayPeer::key`].
+    /// The key stays the same until [`renew_node_key`](Self::renew_node_key) is called or the daemon exits.
     #[hoist_toolbox::boxed]
     pub async fn node_key(&self) -> NodeKey {
         self.ask(|core| core.node_key()).await
@@ -153,7 +153,7 @@ impl Networks {
     /// Replaces this machine's [`node_key`](Self::node_key) after it has left the machines that know the old one.
     ///
     /// # Errors
-    /// Fails if the old key's tunnel cannot be removed; the key is replaced all the same.
+    /// Fails if the old key's tunnel cannot be removed; the key is still replaced.
     #[hoist_toolbox::boxed]
     pub async fn renew_node_key(&self) -> Result<(), Error> {
         self.with(NetworkCore::renew_node_key).await
@@ -163,14 +163,14 @@ impl Networks {
     /// machine, the gateways are that machine's own addresses on the network.
     ///
     /// # Errors
-    /// As [`create`](Self::create).
+    /// The same errors as [`create`](Self::create).
     #[hoist_toolbox::boxed]
     pub async fn create_overlay(&self, spec: NetworkSpec, overlay: Overlay) -> Result<Network, Error> {
         self.with(move |core| core.create_overlay(spec, overlay)).await
     }
 
-    /// Tries again to create a network that could not be created when the daemon started. Returns true if that worked,
-    /// and false if the network works already.
+    /// Retries creating a network that could not be created when the daemon started. Returns true on success, and false
+    /// if the network was already working.
     ///
     /// # Errors
     /// [`Error::NotFound`], or the reason why it still cannot be created.
@@ -194,7 +194,7 @@ impl Networks {
     /// Replaces all containers on other machines; those not in `all` are removed.
     ///
     /// # Errors
-    /// As [`change_peers`](Self::change_peers).
+    /// The same errors as [`change_peers`](Self::change_peers).
     #[hoist_toolbox::boxed]
     pub async fn replace_peers(&self, network: &str, all: Vec<OverlayPeer>) -> Result<(), Error> {
         let network = network.to_owned();
@@ -205,7 +205,7 @@ impl Networks {
     /// ones. New connections to a service's address go to its serving peers in turn; existing ones stay where they are.
     ///
     /// # Errors
-    /// As [`change_peers`](Self::change_peers).
+    /// The same errors as [`change_peers`](Self::change_peers).
     #[hoist_toolbox::boxed]
     pub async fn change_services(
         &self,
@@ -220,7 +220,7 @@ impl Networks {
     /// Replaces all services; those not in `all` are removed.
     ///
     /// # Errors
-    /// As [`change_peers`](Self::change_peers).
+    /// The same errors as [`change_peers`](Self::change_peers).
     #[hoist_toolbox::boxed]
     pub async fn replace_services(&self, network: &str, all: Vec<VirtualService>) -> Result<(), Error> {
         let network = network.to_owned();
@@ -292,7 +292,7 @@ impl Networks {
     /// undone. Leftovers of an earlier run of the container are released first.
     ///
     /// # Errors
-    /// Those of the individual steps.
+    /// Returns the error of the step that failed.
     #[hoist_toolbox::boxed]
     pub async fn attach(&self, container: &str, request: AttachRequest) -> Result<AttachResult, Error> {
         let container = container.to_owned();
@@ -302,7 +302,7 @@ impl Networks {
     /// Returns the network namespace that a container got from [`attach`](Self::attach), so that others can share it.
     ///
     /// # Errors
-    /// [`Error::NoSandbox`].
+    /// Fails with [`Error::NoSandbox`].
     #[hoist_toolbox::boxed]
     pub async fn sandbox(&self, container: &str) -> Result<Sandbox, Error> {
         let container = container.to_owned();
@@ -323,14 +323,14 @@ impl Networks {
     /// published ports.
     ///
     /// # Errors
-    /// [`Error::NotConnected`].
+    /// Fails with [`Error::NotConnected`].
     #[hoist_toolbox::boxed]
     pub async fn disconnect(&self, container: &str, network: &str) -> Result<(), Error> {
         let (container, network) = (container.to_owned(), network.to_owned());
         self.with(move |core| core.disconnect(&container, &network)).await
     }
 
-    /// Publishes ports, all or none.
+    /// Publishes either all of the ports or none of them.
     ///
     /// # Errors
     /// [`Error::PortInUse`] names the holder.
@@ -340,10 +340,10 @@ impl Networks {
         self.with(move |core| core.publish(&container, &ports)).await
     }
 
-    /// Releases everything that the container has: ports, names, addresses, namespace. Succeeds if it has nothing.
+    /// Releases all of a container's network resources: ports, names, addresses and namespace. Succeeds if it has none.
     ///
     /// # Errors
-    /// The first failure; everything else is released all the same.
+    /// Returns the first error; the remaining resources are still released.
     #[hoist_toolbox::boxed]
     pub async fn release(&self, container: &str) -> Result<(), Error> {
         let container = container.to_owned();
@@ -354,7 +354,7 @@ impl Networks {
     /// name.
     ///
     /// # Errors
-    /// [`Error::State`] if it could not be saved.
+    /// [`Error::State`] if the change could not be saved.
     #[hoist_toolbox::boxed]
     pub async fn set_healthy(&self, container: &str, healthy: bool) -> Result<(), Error> {
         let container = container.to_owned();
@@ -364,7 +364,7 @@ impl Networks {
     /// Updates the name service after a container was renamed: answers `new` instead of `old`.
     ///
     /// # Errors
-    /// [`Error::State`] if it could not be saved.
+    /// [`Error::State`] if the change could not be saved.
     #[hoist_toolbox::boxed]
     pub async fn rename(&self, container: &str, old: &str, new: &str) -> Result<(), Error> {
         let (container, old, new) = (container.to_owned(), old.to_owned(), new.to_owned());
@@ -374,7 +374,7 @@ impl Networks {
     /// Changes the settings of a container's name server.
     ///
     /// # Errors
-    /// [`Error::NoSandbox`].
+    /// Fails with [`Error::NoSandbox`].
     #[hoist_toolbox::boxed]
     pub async fn set_resolver(&self, container: &str, dns: DnsConfig) -> Result<(), Error> {
         let container = container.to_owned();
@@ -390,7 +390,7 @@ impl Networks {
     /// once after [`open`](Self::open).
     ///
     /// # Errors
-    /// The first failure; everything else is released all the same.
+    /// Returns the first error; the remaining resources are still released.
     #[hoist_toolbox::boxed]
     pub async fn reconcile(&self, live: &[String]) -> Result<(), Error> {
         let live = live.to_vec();
@@ -407,7 +407,7 @@ impl Networks {
     /// the addresses of its name servers.
     ///
     /// # Errors
-    /// Fails if the kernel does not list them.
+    /// Fails if the routes cannot be read from the kernel.
     #[hoist_toolbox::boxed]
     pub async fn host_routes(&self) -> Result<Vec<Subnet>, Error> {
         let taken = self.with(|core| core.used_subnets("")).await?;
@@ -417,7 +417,7 @@ impl Networks {
     /// Runs a change on the core, after those that were requested earlier.
     async fn with<T: Send + 'static>(&self, f: impl FnOnce(&mut NetworkCore) -> T + Send + 'static) -> T {
         let turn = self.turn.clone().lock_owned().await;
-        // A change continues if the caller is dropped, so it must keep its turn until its end.
+        // A change continues even if the caller is dropped, so it must hold the lock until it finishes.
         self.run(move |core| {
             let _turn = turn;
             f(core)

@@ -52,7 +52,7 @@ pub struct NetworksConfig {
     /// Whether the networks are in a separate network namespace, whose traffic goes through this process. An ordinary
     /// user cannot change the host's namespace.
     pub own_namespace: bool,
-    /// Name service.
+    /// The settings of the containers' DNS service.
     pub dns: DnsOptions,
 }
 

@@ -20,8 +20,8 @@ use crate::dns::{ResolverSockets, socket};
 use crate::netlink::{NetlinkBatch, Rtnl, VethEnd};
 use crate::netns;
 
-/// Preparing a sandbox takes several milliseconds of CPU time. While others are ready, this waits until none was taken
-/// for this long, so that a starting container gets the CPU first.
+/// Preparing a sandbox takes several milliseconds of CPU time. While other sandboxes are ready, the pool is only
+/// refilled after none has been taken for this long, so that a starting container gets the CPU first.
 const REFILL_DELAY: Duration = Duration::from_millis(30);
 
 /// The temporary name of the interface in the sandbox.
@@ -161,7 +161,7 @@ impl SandboxPool {
     }
 
     /// Returns a prepared sandbox, if there is one. It is only replaced by [`refill`](Self::refill), because the caller
-    /// is about to need the same locks of the kernel.
+    /// is about to need the same kernel locks.
     pub(crate) fn take(&self) -> Option<PreparedSandbox> {
         self.shared.lock().ready.pop()
     }
@@ -204,7 +204,7 @@ fn fill(shared: &SandboxPoolShared, host: &mut Rtnl) {
         match PreparedSandbox::prepare(Some(host)) {
             Ok(prepared) => shared.lock().ready.push(prepared),
             Err(error) => {
-                // The next start creates its own sandbox, and reports the error if there is one. Then try again.
+                // The next container start creates its own sandbox and reports any error. The pool retries after that.
                 tracing::warn!(%error, "cannot prepare a network namespace");
                 let state = shared.lock();
                 if !state.stop {

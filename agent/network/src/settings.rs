@@ -114,14 +114,14 @@ impl EndpointSettings {
                             ["net", "ipv4" | "ipv6" | "mpls", "conf" | "neigh" | "input", "IFNAME", ref rest @ ..]
                                 if !rest.is_empty() && rest.iter().all(|p| !p.is_empty() && !p.contains('/')));
                         if !of_interface {
-                            return Err(wrong("expected net.ipv4.conf.IFNAME.… or the like"));
+                            return Err(wrong("expected a per-interface sysctl, such as net.ipv4.conf.IFNAME.…"));
                         }
                         settings.sysctls.push((parts.join("/"), to.to_owned()));
                     }
                 }
                 // Options for other drivers are kept and shown, but have no effect, as in Docker.
                 option if !option.starts_with("com.docker.network.endpoint.") => {}
-                _ => return Err(wrong("unknown option of an endpoint")),
+                _ => return Err(wrong("unknown endpoint option")),
             }
         }
         Ok(settings)
@@ -136,7 +136,7 @@ pub(crate) fn check_interface_name(name: &str) -> Result<(), Error> {
     } else if name == "." || name == ".." || name == "all" || name == "default" {
         refuse("it is reserved")
     } else if !name.bytes().all(|b| b.is_ascii_graphic() && !matches!(b, b'/' | b':' | b'%')) {
-        refuse("it has a character that is not allowed")
+        refuse("it contains an invalid character")
     } else {
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The state on disk: networks are kept permanently, endpoints until the machine reboots.
 //!
 //! Every file has a version and is replaced as a whole. A network's file is synced, so that it survives a power
-//! failure. An endpoint's file is not: its namespace ends with the machine too, and a damaged file is recognised
+//! failure. An endpoint's file is not: its namespace does not survive one either, and a damaged file is recognised
 //! because it cannot be parsed.
 
 use std::io;
@@ -33,7 +33,7 @@ struct VersionedFile<T> {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerNetworkRecord {
     pub(crate) container: String,
-    /// Whether it has a network namespace; a container on the host's network has none.
+    /// Whether the container has a network namespace; a container on the host's network has none.
     pub(crate) sandbox: bool,
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) ports: Vec<PublishedPort>,
@@ -121,7 +121,7 @@ impl NetworkStore {
         remove(&self.endpoints, container).map_err(Error::State)
     }
 
-    /// Loads all records; deletes those that cannot be parsed, which a power failure has damaged.
+    /// Loads all records, and deletes those that cannot be parsed because a power failure damaged them.
     pub(crate) fn load_records(&self) -> Result<Vec<ContainerNetworkRecord>, Error> {
         let mut all = Vec::new();
         for name in names(&self.endpoints).map_err(Error::State)? {
@@ -200,7 +200,7 @@ fn names(directory: &Path) -> io::Result<impl Iterator<Item = String>> {
 mod tests {
     use super::*;
 
-    /// Daemons of earlier versions have written these, and may read them again.
+    /// Earlier versions of the daemon wrote these files, and may read them again.
     #[test]
     fn state_file_format_is_stable() {
         let network = r#"{"id":"1","created":"2026-01-02T03:04:05Z","name":"n","driver":"bridge","internal":false,

@@ -1,4 +1,4 @@
-//! An address range of either family, and calculations with it.
+//! An IPv4 or IPv6 subnet, and address arithmetic on it.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -83,7 +83,7 @@ impl Subnet {
             .map(move |n| Self { base: from_number(base + n.checked_shl(step).unwrap_or(0), v6), prefix })
     }
 
-    /// Returns whether an interface can have this address. The subnet's own address is excluded, and in IPv4 the
+    /// Returns whether an interface can have this address. The network address is excluded, and in IPv4 also the
     /// broadcast address.
     pub fn is_usable(self, address: IpAddr) -> bool {
         let room = self.width() - self.prefix;

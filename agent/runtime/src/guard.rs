@@ -26,7 +26,7 @@ pub fn guard() {
 /// mount.
 ///
 /// # Errors
-/// If neither can be created.
+/// Fails if neither the mount nor the copy can be created.
 pub fn sealed_self() -> io::Result<OwnedFd> {
     read_only_mount().or_else(|_| sealed_copy())
 }
@@ -52,7 +52,7 @@ fn sealed_copy() -> io::Result<OwnedFd> {
     Ok(copy.into())
 }
 
-/// Returns whether this process already runs from such a descriptor, or from a read-only file system.
+/// Returns whether this process already runs from a sealed descriptor, or from a read-only file system.
 fn is_sealed() -> bool {
     let Ok(own) = rustix::fs::openat(CWD, SELF_EXE_PATH, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()) else {
         return false;
@@ -61,7 +61,7 @@ fn is_sealed() -> bool {
         || rustix::fs::fcntl_get_seals(&own).is_ok_and(|seals| seals.contains(SealFlags::WRITE))
 }
 
-/// Executes this program again from a sealed descriptor, with the same arguments and environment. Returns only if it
+/// Re-executes this binary from a sealed descriptor, with the same arguments and environment. Returns only if it
 /// already runs from one, or on failure.
 pub(crate) fn reexec_sealed() -> io::Result<()> {
     if is_sealed() {
@@ -88,7 +88,8 @@ mod tests {
     fn cannot_be_written(program: OwnedFd) {
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&program));
         let error = std::fs::OpenOptions::new().write(true).open(&path).unwrap_err();
-        // A running program is busy; one that is sealed or on a read-only mount can never be written to.
+        // Writing to a running binary only fails because it is busy; a sealed binary, or one on a read-only mount, is
+        // never writable.
         assert!(matches!(error.raw_os_error(), Some(libc::EROFS | libc::ETXTBSY | libc::EPERM)), "{error}");
         let code = std::fs::read(&path).unwrap();
         assert_eq!(code[..4], *b"\x7fELF");

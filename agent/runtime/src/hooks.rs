@@ -45,9 +45,7 @@ pub(crate) fn check(hooks: &Hooks) -> Result<(), LaunchError> {
             }
             let words = hook.args().iter().flatten().chain(hook.env().iter().flatten());
             if words.into_iter().any(|word| word.contains('\0')) {
-                return Err(LaunchError::Invalid(format!(
-                    "hooks.{kind}: an argument of {path:?} has a zero byte in it"
-                )));
+                return Err(LaunchError::Invalid(format!("hooks.{kind}: an argument of {path:?} contains a NUL byte")));
             }
         }
     }
@@ -129,7 +127,8 @@ fn run_one((kind, index): (&str, usize), hook: &Hook, state: &[u8], env: Option<
     Err(HookError::Failed { name, status, output: read_stderr(&mut child) })
 }
 
-/// Returns what the hook wrote to its standard error, shortened. Does not wait for more: a grandchild may hold it open.
+/// Returns the hook's standard error output, truncated. Does not wait for EOF, because a grandchild may hold the pipe
+/// open.
 fn read_stderr(child: &mut Child) -> String {
     let Some(stderr) = child.stderr.take() else {
         return String::new();
@@ -151,7 +150,7 @@ fn wait(child: &mut Child, limit: Option<Duration>) -> io::Result<Option<ExitSta
     let Some(limit) = limit else {
         return child.wait().map(Some);
     };
-    let pid = i32::try_from(child.id()).expect("process numbers are positive and fit");
+    let pid = i32::try_from(child.id()).expect("a process id fits into i32");
     let pidfd = crate::sys::pidfd_open(pid)?;
     let end = Instant::now() + limit;
     loop {

@@ -1,5 +1,5 @@
-//! The first steps of a process that need `unsafe`: taking over the descriptors that it has inherited, and a few
-//! settings of its own. The daemon forbids `unsafe` and takes these steps first.
+//! Startup steps that need `unsafe`: taking over inherited descriptors, and a few process settings. The daemon forbids
+//! `unsafe`, and runs these steps first.
 
 use std::{
     io,
@@ -10,8 +10,7 @@ use std::{
 /// Descriptors that were already handed out: each can have only one owner.
 static TAKEN_FDS: Mutex<Vec<RawFd>> = Mutex::new(Vec::new());
 
-/// Takes over a descriptor that was left open for this process under a known number, as in socket activation, and keeps
-/// it from programs started later.
+/// Takes ownership of an inherited descriptor with a known number, as in socket activation, and marks it close-on-exec.
 ///
 /// # Errors
 /// `EBADF` if nothing is open under the number, `EBUSY` if it was taken before, `EINVAL` for the three standard ones.
@@ -29,15 +28,15 @@ pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
     }
     taken.push(number);
     // SAFETY: the descriptor is open (fcntl succeeded), and the list above ensures that it is handed out only once.
-    // Callers use numbers that their starter has named, before they open anything themselves.
+    // Callers use numbers that their parent process passed, before they open anything themselves.
     Ok(unsafe { OwnedFd::from_raw_fd(number) })
 }
 
-/// Keeps inherited descriptors, except the three standard ones, from programs that this process starts. A program that
-/// outlives a command must not hold the pipes of the command's caller open.
+/// Marks all inherited descriptors except the three standard ones close-on-exec. A program that outlives a command must
+/// not hold the pipes of the command's caller open.
 ///
 /// # Errors
-/// If `/proc` is missing on a kernel without `close_range`.
+/// Fails if `/proc` is missing on a kernel without `close_range`.
 pub fn set_inherited_fds_cloexec() -> io::Result<()> {
     crate::sys::cloexec_from(3)
 }
@@ -45,7 +44,7 @@ pub fn set_inherited_fds_cloexec() -> io::Result<()> {
 /// Returns how many bytes that were written to a unix socket its peer has not read yet (unix(7), `SIOCOUTQ`).
 ///
 /// # Errors
-/// If the descriptor is not a socket.
+/// Fails if the descriptor is not a socket.
 pub fn unread_by_peer(socket: impl AsFd) -> io::Result<usize> {
     let mut count: libc::c_int = 0;
     // SAFETY: TIOCOUTQ, which is SIOCOUTQ on a socket, stores one int at the pointer.

@@ -1,6 +1,6 @@
 //! Returns memory to the kernel that was freed but is still held by the allocator.
 //!
-//! Only GNU's C library supports this; with another one, these functions do nothing.
+//! Only glibc supports this; with other C libraries, these functions do nothing.
 
 /// Limits the number of the allocator's arenas: the daemon has many sleeping threads, and each arena holds on to the
 /// memory that was freed in it.
@@ -13,8 +13,8 @@ pub fn limit_arenas() {
     }
 }
 
-/// Returns freed pages to the kernel. This takes some ten milliseconds for half a gigabyte, during which other threads
-/// may have to wait for memory.
+/// Returns freed pages to the kernel. This takes about ten milliseconds for half a gigabyte, during which allocations
+/// in other threads may block.
 pub fn trim_heap() {
     #[cfg(target_env = "gnu")]
     // SAFETY: malloc_trim takes the allocator's own locks, and touches only freed memory.
@@ -25,7 +25,8 @@ pub fn trim_heap() {
 
 /// Returns how many freed bytes the allocator holds, including pages that were already returned to the kernel.
 ///
-/// The number wraps at 4 GiB, which at worst returns memory once too often or late: `mallinfo2` needs glibc 2.33.
+/// The number wraps at 4 GiB, which at worst causes one extra or late trim. `mallinfo2` does not wrap, but needs glibc
+/// 2.33.
 #[must_use]
 pub fn free_heap_bytes() -> usize {
     #[cfg(target_env = "gnu")]
@@ -35,16 +36,16 @@ pub fn free_heap_bytes() -> usize {
     return 0;
 }
 
-/// Decides when to return memory. Doing so every time is useless, because returned memory still counts as freed until
-/// it is used again.
+/// Decides when to return memory to the kernel. Trimming on every check is useless, because returned memory still
+/// counts as free until it is used again.
 #[derive(Debug)]
 pub struct HeapTrimmer {
-    /// The number of freed bytes after the last time, or a lower number since then.
+    /// The lowest number of free bytes seen since the last trim.
     least: usize,
 }
 
 impl HeapTrimmer {
-    /// The minimum number of newly freed bytes that is worth the work.
+    /// The minimum number of newly freed bytes that triggers a trim.
     const MIN_TRIM_BYTES: usize = 4 << 20;
 
     #[must_use]
@@ -52,7 +53,7 @@ impl HeapTrimmer {
         Self { least: free_heap_bytes() }
     }
 
-    /// Returns memory to the kernel if much was freed since the last time. Must be called regularly.
+    /// Returns memory to the kernel if enough was freed since the last trim. Must be called regularly.
     pub fn trim_if_needed(&mut self) {
         if self.is_much(free_heap_bytes()) {
             trim_heap();

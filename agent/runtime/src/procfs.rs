@@ -19,7 +19,7 @@ pub(crate) struct Procfs {
 }
 
 impl Procfs {
-    /// Creates one for the pid namespace that the caller is in at the first use.
+    /// Creates a handle for the pid namespace that the caller is in when the handle is first used.
     pub(crate) fn new() -> Self {
         Self::default()
     }
@@ -72,7 +72,7 @@ pub(crate) fn verified_host() -> io::Result<OwnedFd> {
     if real { Ok(root) } else { Err(io::Error::other("/proc is not a proc file system")) }
 }
 
-/// Returns all processes that this one can see.
+/// Returns all processes that are visible to this process.
 pub(crate) fn processes() -> Vec<i32> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
@@ -86,8 +86,8 @@ pub fn pids_in_same_namespace(pid: i32) -> Vec<i32> {
     processes().into_iter().filter(|other| namespace(*other).as_ref() == Some(&own)).collect()
 }
 
-/// Returns the path under `sys` of a sysctl. Dots are separators, unless the name contains slashes (then those are, and
-/// a dot is part of a name, as in `net/ipv4/conf/eth0.1/forwarding`).
+/// Returns the path of a sysctl below `sys`. Dots are separators, unless the name contains slashes: then slashes are
+/// the separators, and a dot is part of a name, as in `net/ipv4/conf/eth0.1/forwarding`.
 pub(crate) fn sysctl_path(name: &str) -> Option<String> {
     let path = if name.contains('/') { name.to_owned() } else { name.replace('.', "/") };
     let fine = !path.is_empty()

@@ -1,4 +1,4 @@
-//! Any text may be passed as a config.json: what is not supported must be an error, and never a panic.
+//! Any text may be passed as a config.json: unsupported input must cause an error, never a panic.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -21,7 +21,7 @@ use tonic::Status;
 use super::EngineMachine;
 use crate::ManagerConnection;
 
-/// The session for requests to the manager, and the containers that were connected by hand.
+/// The session for requests to the manager, and the manually connected containers.
 #[derive(Debug, Default)]
 pub(super) struct NetworkAttachments {
     session: Mutex<Option<(DispatcherClient<ManagerConnection>, String)>>,
@@ -145,7 +145,7 @@ impl ClusterNetworkProvider for EngineMachine {
         if network.is_none() && !self.inner.attachments.forget(container) {
             return;
         }
-        // If no manager can be reached now, the next session reports it.
+        // If no manager can be reached now, the next session reports the disconnection.
         let Ok((mut client, session_id)) = self.inner.attachments.session() else { return };
         let network = network.unwrap_or_default().to_owned();
         let request = DetachRequest { session_id, container: container.to_owned(), network };

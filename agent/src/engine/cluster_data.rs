@@ -1,4 +1,4 @@
-//! Tells the managers which volumes this node has, and asks them about the volumes and images of the cluster.
+//! Reports this node's volumes to the managers, and queries them about the cluster's volumes and images.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -40,7 +40,7 @@ impl EngineMachine {
         }
     }
 
-    /// Asks the managers what the cluster's services and jobs need.
+    /// Queries the managers for the resources that the cluster's services and jobs use.
     pub(super) async fn ask_in_use(&self) -> Result<ResourcesInUse, String> {
         let (mut client, session_id) = self.inner.attachments.session()?;
         let answer = ask(client.list_in_use(ListInUseRequest { session_id })).await?;
@@ -52,7 +52,7 @@ impl EngineMachine {
         Ok(ask(client.find_volume(FindVolumeRequest { session_id, name: name.to_owned() })).await?.nodes)
     }
 
-    /// Returns what this node's last assignments need, and all volumes of projects.
+    /// Returns the resources that this node's last assignments use, and all volumes of projects.
     fn assigned_in_use(&self) -> ResourcesInUse {
         let known = self.inner.records.lock_state();
         let mut in_use = ResourcesInUse::default();

@@ -1,7 +1,8 @@
-//! Removes what only old tasks needed: their logs, and the images of a service's earlier releases.
+//! Garbage-collects the logs of old tasks, and the images of a service's earlier releases.
 //!
-//! An image is collected only if it provably belongs to a service that has moved on: a task of the service ran it here, or
-//! `up` built it for the service. One that still has a name stays, unless this agent fetched it under that name.
+//! An image is collected only if it provably belongs to an earlier release of a service: a task of the service ran it
+//! here, or `up` built it for the service. An image that still has a name is kept, unless this agent fetched it under
+//! that name.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +22,7 @@ use super::EngineMachine;
 use crate::identity;
 
 const RELEASES_FILE: &str = "releases.json";
-/// How long to wait after a change, so that a rolling update is handled at once.
+/// How long to wait after a change, so that a rolling update is handled in a single pass.
 const COLLECT_DELAY: Duration = Duration::from_secs(10);
 
 /// The images that tasks have used on this node, by id.
@@ -82,7 +83,7 @@ impl EngineMachine {
 
     async fn collect_images(&self) -> Result<(), String> {
         let images = self.inner.engine.images();
-        // Listed before the managers are asked, so that an image that arrives meanwhile is no candidate.
+        // List the images before querying the managers, so that an image that arrives meanwhile is not a candidate.
         let candidates = images.list(&ImageListFilter::default()).await.map_err(|error| chain(&error))?;
         let releases = self.releases().clone();
         let in_use = self.ask_in_use().await?;

@@ -67,7 +67,8 @@ impl Containers for EngineMachine {
         }
     }
 
-    /// Also remembers the container's anonymous volumes for its successor, and keeps the log of one that is replaced.
+    /// Removes a container, remembers its anonymous volumes for its successor, and keeps its log if it is being
+    /// replaced.
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String> {
         let volumes = task.spec.remove_volumes;
         if !volumes && let Ok(found) = self.inner.engine.inspect(id).await {

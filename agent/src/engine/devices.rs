@@ -40,8 +40,8 @@ pub(super) fn bind(spec: &mut ContainerSpec, task: &Task) {
     spec.labels.insert(DEVICES_LABEL.into(), text(task));
 }
 
-/// Adds the resources that programs on GPUs also need, and have on a machine without containers: PyTorch's loaders pass
-/// data through `/dev/shm`, and NCCL reaches GPUs of other nodes by InfiniBand, from memory that it locks.
+/// Adds the other resources that GPU programs need, and would have outside a container: PyTorch's loaders pass data
+/// through `/dev/shm`, and NCCL reaches the GPUs of other nodes over InfiniBand, using locked memory.
 fn equip(spec: &mut ContainerSpec, infiniband: &Path) {
     let machine = rustix::system::sysinfo();
     // Half of the machine's memory, the kernel's default for a tmpfs. Its content counts as the container's memory.
@@ -118,7 +118,7 @@ mod tests {
         assert!(requests.iter().all(|request| !request.options.contains_key("share")));
         assert_eq!((spec.shm_size, spec.ulimits.len()), (None, 0));
 
-        // A job gets its devices exclusively, and what its programs need besides.
+        // A job gets exclusive use of its devices, and the other resources that GPU programs need.
         spec.labels.insert(JOB_ID_LABEL.into(), "1".into());
         bind(&mut spec, &task);
         assert!(spec.resources.device_requests.iter().all(|request| request.options["share"] == "exclusive"));

@@ -12,11 +12,11 @@ pub trait ImageNodes: fmt::Debug + Send + Sync {
     /// Returns a socket that serves a node's images in the same way as a registry.
     ///
     /// # Errors
-    /// If the socket cannot be created.
+    /// Fails if the socket cannot be created.
     fn socket(&self, node: &NodeId, address: &str) -> io::Result<PathBuf>;
 }
 
-/// For a single node, which has no others to fetch images from.
+/// The implementation for a single node, which has no other nodes to fetch images from.
 #[derive(Debug, Clone, Copy)]
 pub struct NoImageNodes;
 
@@ -37,7 +37,7 @@ impl EngineMachine {
         let nodes = match client.find_image(request).await {
             Ok(answer) => answer.into_inner().nodes,
             Err(error) => {
-                tracing::debug!("cannot ask the managers which nodes have the image: {}", error.message());
+                tracing::debug!("cannot query the managers for nodes that have the image: {}", error.message());
                 return Vec::new();
             }
         };

@@ -8,7 +8,7 @@
 //!   date.
 //! - `attach` lets containers that are not tasks join the cluster's networks.
 //! - `images` finds nodes that have an image, and `pull` reports the progress of a pull.
-//! - `secrets` restores secrets after a reboot, `cluster_data` exchanges what is known about volumes and images with the
+//! - `secrets` restores secrets after a reboot, `cluster_data` exchanges information about volumes and images with the
 //!   managers, and `collect` removes the logs and images of old tasks.
 
 mod attach;
@@ -54,12 +54,12 @@ pub use images::{ImageNodes, NoImageNodes};
 use resources::NodeResources;
 pub use start::AgentConfig;
 
-/// How soon a manager learns that others have taken a device.
+/// How often to check whether a device was taken, so that the manager can be notified.
 const DEVICE_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often to look for devices that were added or removed.
+/// How often to scan for devices that were added or removed.
 const HARDWARE_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often to look at the machine's routes.
+/// How often to poll the machine's routes.
 const ROUTE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The directory for checkpoints of tasks that specify none.
 const CHECKPOINTS_DIR: &str = "checkpoints";
@@ -98,7 +98,7 @@ type AnonymousVolumes = Vec<(String, String)>;
 #[derive(Clone, Default)]
 struct ReportedDevices {
     devices: Vec<DeviceKind>,
-    /// The engine's count of changes at that time.
+    /// The engine's device change counter at the time of the report.
     changes: u64,
 }
 
@@ -192,7 +192,7 @@ impl Machine for EngineMachine {
         let engine = self.inner.engine.clone();
         description.tunnel_key = Some(engine.networks().node_key().await.to_string());
         let changes = engine.devices().changes();
-        // In a blocking thread, because a driver that does not answer must not hold up other work.
+        // Use a blocking thread, because an unresponsive driver must not hold up other work.
         match tokio::task::spawn_blocking(move || (engine.device_counts(), engine.describe_devices(TASK))).await {
             Ok((counts, devices)) => (description.generic_resources, description.devices) = (counts, devices),
             Err(error) => tracing::error!(%error, "cannot list the machine's devices"),
@@ -226,7 +226,9 @@ impl Machine for EngineMachine {
             return Vec::new();
         }
         match tokio::task::spawn_blocking(move || engine.device_usage_by_label(TASK)).await {
-            Ok(uses) if !uses.is_empty() => serde_json::to_vec(&uses).expect("numbers and texts can be written"),
+            Ok(uses) if !uses.is_empty() => {
+                serde_json::to_vec(&uses).expect("serializing numbers and strings cannot fail")
+            }
             _ => Vec::new(),
         }
     }

@@ -73,8 +73,8 @@ impl EngineMachine {
     }
 }
 
-/// Converts a member to the network crate's type. The node's own containers are left to the engine, which knows them
-/// better.
+/// Converts a member to the network crate's type. The node's own containers are left to the engine, which has more
+/// accurate information about them.
 fn peer(member: NetworkMember, own: &NodeId) -> OverlayPeer {
     let key = member.node_key.as_deref().and_then(|text| {
         let key = text.parse::<NodeKey>();

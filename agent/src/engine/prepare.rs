@@ -1,5 +1,5 @@
 //! Prepares everything that a container needs before it can start: networks, volumes, secrets, the image, and the
-//! container itself. An existing container of the same definition is used again.
+//! container itself. An existing container with the same definition is reused.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -67,7 +67,8 @@ impl EngineMachine {
         devices::bind(&mut spec, task);
         take_addresses(&mut spec, task);
         if task.spec.files_on.is_some() && task.spec.files_on != task.node {
-            // If the files are on another node, an empty directory in their place would be noticed too late.
+            // Do not create missing host paths: if the files are on another node, an empty directory in their place
+            // would hide the error.
             spec.mounts.iter_mut().for_each(|mount| mount.create_host_path = false);
         }
         if let Some((mesh, given)) = mesh.zip(task.mesh()) {
@@ -126,7 +127,7 @@ impl EngineMachine {
             Err(error) => Err(error),
         };
         self.take_anonymous_volumes(task);
-        gone.map_err(|error| format!("cannot remove the container {name}, which it replaces: {error}"))?;
+        gone.map_err(|error| format!("cannot remove the outdated container {name}: {error}"))?;
         Ok(ExistingContainer::Replaced(volumes))
     }
 
@@ -142,7 +143,7 @@ impl EngineMachine {
         if here && container.pull != PullPolicy::Always {
             return Ok(None);
         }
-        // The image was rebuilt since: the name stays with the new one, and the task uses its own by id.
+        // The image has been rebuilt: the name stays with the new image, and the task refers to its own image by id.
         if let Some(id) = id.as_ref().filter(|_| there.is_some() && !here)
             && images.get(&id.to_string()).await.is_ok()
         {
@@ -176,7 +177,7 @@ impl EngineMachine {
         }
     }
 
-    /// Gives a task's container the secrets that a reboot has erased.
+    /// Restores the secrets of a task's container after a reboot has erased them.
     pub(super) fn restore_secrets_of(&self, container: &str, task: &Task) -> Result<(), String> {
         let engine = &self.inner.engine;
         if !engine.lacks_secrets(container).map_err(|error| chain(&error))? {
@@ -308,9 +309,9 @@ fn say_where_it_runs(spec: &mut ContainerSpec, task: &Task) {
 /// An existing container with the task's name.
 enum ExistingContainer {
     Nothing,
-    /// A container of the same definition.
+    /// A container with the same definition.
     Ours(String),
-    /// A container of another definition, which was removed; contains its anonymous volumes.
+    /// A container with another definition, which was removed; contains its anonymous volumes.
     Replaced(Vec<(String, String)>),
 }
 
@@ -319,7 +320,7 @@ fn take_over(spec: &mut ContainerSpec, left: Vec<(String, String)>) {
     for (target, volume) in left {
         match spec.mounts.iter_mut().find(|mount| mount.target == target) {
             Some(mount) if mount.kind == MountKind::Volume && mount.source.is_none() => mount.source = Some(volume),
-            // Something else is mounted there now.
+            // The new definition mounts something else at this path.
             Some(_) => {}
             None => {
                 spec.mounts.push(Mount { kind: MountKind::Volume, source: Some(volume), target, ..Mount::default() })

@@ -27,7 +27,7 @@ pub(super) struct NodeResources {
 struct NodeResourcesInner {
     engine: Engine,
     progress: ProgressPublisher,
-    /// Held while something is created, so that ten tasks of one network create it once.
+    /// Held while a resource is created, so that concurrent tasks create a shared network only once.
     making: Mutex<PendingRemovals>,
     /// Signals that a container was removed, so that its resources may be free now.
     freed: Notify,
@@ -92,10 +92,10 @@ impl NodeResources {
         let label = |key: &str| there.as_ref().and_then(|there| there.spec.labels.get(key).cloned());
         match (&there, record.external) {
             (Some(_), true) => return Ok(EnsureNetworkOutcome::There),
-            (None, true) => return Err(format!("network {name} is declared as external, and does not exist")),
+            (None, true) => return Err(format!("network {name} is declared as external, but does not exist")),
             (Some(_), false) if label(PROJECT).as_ref() != record.project.as_ref() => {
                 return Err(format!(
-                    "network {name} exists, and was not made for this project; declare it as external"
+                    "network {name} exists, but was not created for this project; declare it as external"
                 ));
             }
             (Some(there), false)
@@ -156,7 +156,8 @@ impl NodeResources {
     /// Ensures that the volume exists. The error is shown to users.
     pub(super) async fn ensure_volume(&self, record: &ClusterVolume) -> Result<(), String> {
         let mut pending = self.inner.making.lock().await;
-        // An earlier `down -v` could not remove it. That pending removal must not apply to data written from now on.
+        // An earlier `down -v` may have failed to remove the volume. That pending removal must not apply to data
+        // written from now on.
         pending.volumes.retain(|_, earlier| earlier.spec.name != record.spec.name);
         let (volumes, record) = (self.inner.engine.volumes().clone(), record.clone());
         let progress = self.inner.progress.clone();
@@ -165,7 +166,7 @@ impl NodeResources {
             match volumes.inspect(name) {
                 Ok(_) => return Ok(()),
                 Err(hoist_volume::Error::NotFound(_)) if record.external => {
-                    return Err(format!("volume {name} is declared as external, and does not exist"));
+                    return Err(format!("volume {name} is declared as external, but does not exist"));
                 }
                 Err(hoist_volume::Error::NotFound(_)) => {}
                 Err(error) => return Err(format!("volume {name}: {}", chain(&error))),
@@ -290,7 +291,7 @@ fn overlay(record: &ClusterNetwork, data_path: Option<IpAddr>) -> Option<Overlay
     Some(Overlay { vni: allocation.vni, port: allocation.port, local, mesh: record.spec.ingress })
 }
 
-/// Returns the definition of a network as this node creates it; `overlay` says whether it spans nodes.
+/// Returns the definition of a network as this node creates it; `overlay` is true if it spans nodes.
 fn network_spec(record: &ClusterNetwork, overlay: bool) -> NetworkSpec {
     let mut spec = record.spec.clone();
     if let Some(allocation) = record.allocation.as_ref().filter(|_| overlay) {

@@ -1,4 +1,4 @@
-//! Brings the secrets of tasks back after a reboot, which erases the copies in memory that their containers mount.
+//! Restores the secrets of tasks after a reboot, which erases the in-memory copies that their containers mount.
 
 use std::{io, path::Path};
 
@@ -44,7 +44,7 @@ fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 impl EngineMachine {
-    /// Restores the secrets of all containers of tasks, also of stopped ones, which a user may start.
+    /// Restores the secrets of all task containers, including stopped ones, which a user may start.
     pub(super) async fn restore_all_secrets(&self) {
         let tasks: Vec<Task> = {
             let known = self.inner.records.lock_state();
@@ -58,7 +58,7 @@ impl EngineMachine {
                 && label(SPEC_HASH_LABEL) == Some(task.spec_hash.as_str())
                 && let Err(error) = self.restore_secrets_of(container.id.as_str(), &task)
             {
-                // They are tried again when a manager has sent its assignments.
+                // The secrets are retried once a manager has sent its assignments.
                 tracing::debug!(task = %task.id, error, "cannot restore a container's secrets yet");
             }
         }

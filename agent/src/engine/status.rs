@@ -28,7 +28,7 @@ pub(super) fn from_container(container: &Container, before: &TaskStatus) -> Task
     match state.status {
         ContainerStatus::Running | ContainerStatus::Paused | ContainerStatus::Restarting => {
             status.state = TaskState::Running;
-            // The reason why the restart policy cannot start it.
+            // Report why the restart policy cannot start the container.
             status.error = Some(state.error.clone())
                 .filter(|error| !error.is_empty() && state.status == ContainerStatus::Restarting);
             status.exit_code = state.exit_code.filter(|_| state.status == ContainerStatus::Restarting);
@@ -42,7 +42,7 @@ pub(super) fn from_container(container: &Container, before: &TaskStatus) -> Task
             status.addresses = addresses(container);
             status.ports.clone_from(&container.ports);
         }
-        // It was created, but has not been started yet.
+        // The container was created, but has not been started yet.
         ContainerStatus::Created => {}
         ContainerStatus::Exited | ContainerStatus::Removing | ContainerStatus::Dead => ended(container, &mut status),
     }

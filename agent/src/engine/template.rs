@@ -1,14 +1,14 @@
 //! Fills in the placeholders of a service's definition whose values differ from task to task, such as
 //! `{{.Node.Hostname}}`.
 //!
-//! This supports a small part of Go's templates: fields, `index`, and in templated configs and secrets `env`, `secret`
-//! and `config`. Anything else is an error that names it, and is never left in the text.
+//! This supports a small subset of Go's templates: fields, `index`, and in templated configs and secrets `env`,
+//! `secret` and `config`. Any other expression is reported as an error, and is never left in the text.
 
 use std::collections::BTreeMap;
 
 use hoist_proto::spec::{ContainerSpec, Task};
 
-/// A function that returns the result of a template's function, given that function's name and its argument.
+/// A callback that evaluates a template function, given its name and its argument.
 type TemplateFunctions<'a> = dyn Fn(&str, &str) -> Option<String> + Sync + 'a;
 
 /// The values of the placeholders.

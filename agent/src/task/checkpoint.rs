@@ -1,11 +1,11 @@
-//! Saves a task's processes when it stops, and restores them in another one.
+//! Checkpoints a task's processes when it stops, and restores them in another task.
 
 use hoist_proto::spec::{CheckpointOutcome, Task, TaskState};
 
 use super::TaskDriver;
 
 impl TaskDriver {
-    /// Saves the processes of a task that is about to stop, if the manager requests it. This ends them.
+    /// Checkpoints a task that is about to stop, if the manager requests it. This terminates its processes.
     pub(super) async fn save_checkpoint(&mut self, task: &Task) {
         let Some(wish) = task.spec.checkpoint.as_ref().filter(|_| task.checkpoint_on_stop) else { return };
         let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running) else {
@@ -56,7 +56,7 @@ impl TaskDriver {
         drop(container);
         // A failure is reported later, because the container is missing.
         if let Err(error) = self.prepare(task).await {
-            tracing::warn!(task = %task.id, ?error, "cannot create the container again");
+            tracing::warn!(task = %task.id, ?error, "cannot recreate the container");
         }
     }
 }

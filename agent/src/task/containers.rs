@@ -1,4 +1,4 @@
-//! What a task's loop needs from the engine.
+//! The interface between a task's loop and the engine.
 
 use std::sync::Arc;
 
@@ -8,9 +8,10 @@ use hoist_proto::{
 };
 use tokio::sync::{Notify, watch};
 
-/// The containers of a node's tasks. The engine implements it, and the simulation, whose containers have no processes.
+/// The containers of a node's tasks. Implemented by the engine, and by the simulation, whose containers have no
+/// processes.
 ///
-/// Errors are texts for users.
+/// Errors are user-facing messages.
 #[hoist_toolbox::boxed]
 pub trait Containers: Send + Sync + 'static {
     /// Finds the task's container: the one with the known id, otherwise the one with the task's name and service.
@@ -23,7 +24,8 @@ pub trait Containers: Send + Sync + 'static {
     /// Starts a container; succeeds if it is already running.
     async fn start(&self, id: &str) -> Result<(), ContainerStartError>;
 
-    /// Inspects a container; `None` if it does not exist. Values that it does not determine are taken from `before`.
+    /// Inspects a container; `None` if it does not exist. Values that the container does not determine are taken from
+    /// `before`.
     async fn look(&self, id: &str, before: &TaskStatus) -> Option<ObservedContainer>;
 
     /// Sends a signal to a container's first process.
@@ -35,7 +37,7 @@ pub trait Containers: Send + Sync + 'static {
     /// Removes a container; succeeds if it does not exist.
     async fn remove(&self, id: &str, task: &Task) -> Result<(), String>;
 
-    /// Saves the processes of a running container, and ends them.
+    /// Checkpoints a running container, and terminates its processes.
     async fn checkpoint(&self, id: &str, wish: &TaskCheckpoint) -> Result<(), String>;
 
     /// Starts a prepared container with the processes that the checkpoint `name` has saved, and removes the checkpoint.
@@ -61,13 +63,13 @@ impl TaskContainer {
     }
 }
 
-/// A task to prepare, with the records of what it needs.
+/// A task to prepare, with the records of its dependencies.
 #[derive(Debug)]
 pub struct PrepareRequest {
     pub task: Task,
     pub networks: Vec<ClusterNetwork>,
     pub volumes: Vec<ClusterVolume>,
-    /// The task as the manager wants it now.
+    /// The manager's latest version of the task.
     pub wanted: watch::Receiver<Task>,
 }
 
@@ -81,11 +83,11 @@ impl PrepareRequest {
 /// Why a task has no container.
 #[derive(Debug)]
 pub enum PrepareError {
-    /// It should no longer run.
+    /// The task should no longer run.
     Unwanted,
     Failed {
         why: String,
-        /// Whether the node could not provide its devices.
+        /// Whether the node could not provide the task's devices.
         lacks_devices: bool,
     },
 }
@@ -101,20 +103,20 @@ impl From<String> for PrepareError {
 pub struct ContainerStartError {
     pub why: String,
     pub exit_code: Option<i32>,
-    /// Whether the node could not provide its devices.
+    /// Whether the node could not provide the container's devices.
     pub lacks_devices: bool,
 }
 
 /// A snapshot of a container's state.
 #[derive(Debug)]
 pub struct ObservedContainer {
-    /// The status of its task.
+    /// The status of the container's task.
     pub status: TaskStatus,
-    /// Whether it is running, or will be again without the agent's help.
+    /// Whether the container is running, or will be restarted without the agent's help.
     pub is_up: bool,
     pub exit_code: Option<i32>,
-    /// When it was last started.
+    /// When the container was last started.
     pub started: Option<Timestamp>,
-    /// Why it is unhealthy, if it is.
+    /// Why the container is unhealthy; empty otherwise.
     pub unhealthy: String,
 }

@@ -28,11 +28,11 @@ pub(crate) struct TaskDriver {
     retry: Duration,
     /// Whether the manager's signal has been sent.
     signalled: bool,
-    /// Set when the node has changed to another cluster: the container then stays as it is.
+    /// Set when the node has moved to another cluster, in which case the container is left untouched.
     left_alone: Arc<AtomicBool>,
 }
 
-/// The time that the last connections to a task have before its container is stopped.
+/// How long a task's remaining connections get to finish before its container is stopped.
 const CONNECTION_DRAIN_PERIOD: Duration = Duration::from_millis(200);
 
 /// How to continue after a step.
@@ -214,7 +214,7 @@ impl TaskDriver {
     /// Returns whether an earlier agent started the container, which may have exited since. Whether the task runs again
     /// is then up to the manager.
     fn has_started(&self, task: &Task, seen: &ObservedContainer) -> bool {
-        // A project's container may have ended before, for the last task of its slot.
+        // A project's container may have exited earlier, while it belonged to the slot's previous task.
         let for_this_task = task.project.is_none() || seen.started.is_some_and(|at| at >= self.status.at);
         seen.status.state > TaskState::Starting && for_this_task
     }
@@ -253,7 +253,7 @@ impl TaskDriver {
         NextStep::Wait
     }
 
-    /// Sends a running container the signal that the manager asks for. After a restart, the agent sends it again,
+    /// Sends the signal that the manager requested to a running container. After a restart, the agent sends it again,
     /// because it does not know whether its predecessor did.
     async fn pass_signal_on(&mut self, task: &Task) {
         let Some(signal) = task.signal.as_ref().filter(|_| !self.signalled) else { return };
@@ -281,7 +281,7 @@ impl TaskDriver {
         if self.container.is_none() {
             self.container = self.machine().find(task, self.status.container_id.as_deref()).await;
         }
-        // If it has ended by itself while the node was away, that result counts.
+        // If the container exited on its own while the node was away, report that result.
         if let Some(container) = self.container.as_ref().filter(|_| self.status.state == TaskState::Running)
             && let Some(ObservedContainer { status, .. }) = self.machine().look(&container.id, &self.status).await
             && status.state == TaskState::Complete
@@ -336,7 +336,8 @@ impl TaskDriver {
         NextStep::Again
     }
 
-    /// Waits until all nodes know that new connections must not come here; existing ones may end meanwhile.
+    /// Waits until all nodes have stopped sending new connections to the task; existing connections may finish
+    /// meanwhile.
     async fn drain(&self, task: &Task) {
         if self.status.state == TaskState::Running
             && self.container.is_some()
@@ -431,7 +432,7 @@ async fn news(container: Option<&TaskContainer>) {
 }
 
 /// Returns whether an unhealthy task is replaced by a new one. Compose leaves such a container alone, so a project's
-/// file has to ask for that with `deploy.restart_policy`.
+/// file must opt in with `deploy.restart_policy`.
 fn is_replaced(task: &Task) -> bool {
     match &task.spec.restart {
         Some(policy) => policy.condition != RestartCondition::None,

@@ -17,7 +17,7 @@ impl TaskDriver {
             }
     }
 
-    /// Starts the interrupted container, unless a manager says in time that the task has moved.
+    /// Starts the interrupted container, unless a manager reports in time that the task has moved.
     pub(super) async fn resume(&mut self, task: &Task, exit_code: Option<i32>) -> NextStep {
         let message = "restarting after its machine went down".into();
         self.set(TaskStatus { exit_code, pid: None, message, ..self.status.clone() });

@@ -91,7 +91,7 @@ impl Machine for FakeMachine {
     }
 }
 
-/// No manager answers.
+/// Dispatchers that never respond.
 struct UnreachableDispatchers;
 
 impl Dispatchers for UnreachableDispatchers {
@@ -119,8 +119,8 @@ const START_REQUESTED_AT: Timestamp = Timestamp::constant(1_000, 0);
 const LONG_BEFORE_REQUEST: Timestamp = Timestamp::constant(10, 0);
 const JUST_AFTER_REQUEST: Timestamp = Timestamp::constant(1_001, 0);
 
-/// Starts an agent whose predecessor ended while it started a container. Returns how often the container is started
-/// now, and the task's next state.
+/// Starts an agent whose predecessor exited while starting a container. Returns how often the container is started now,
+/// and the task's next state.
 async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) -> (usize, TaskState) {
     let status = TaskStatus {
         state: TaskState::Starting,
@@ -150,16 +150,16 @@ async fn go_on(container: TaskState, started: Timestamp, project: Option<&str>) 
     (machine.starts.load(Ordering::SeqCst), saved.tasks[&id].status.state)
 }
 
-/// Whether an ended task is followed by another one is up to the restart policy, which the manager applies. A job that
-/// ran twice would do its work twice.
+/// The manager's restart policy decides whether a finished task is replaced. The agent must not restart it, or a job
+/// would do its work twice.
 #[tokio::test(start_paused = true)]
 async fn exited_container_is_not_restarted_after_agent_restart() {
     assert_eq!(go_on(TaskState::Complete, JUST_AFTER_REQUEST, None).await, (0, TaskState::Complete));
     assert_eq!(go_on(TaskState::Failed, JUST_AFTER_REQUEST, None).await, (0, TaskState::Failed));
     assert_eq!(go_on(TaskState::Running, JUST_AFTER_REQUEST, None).await, (0, TaskState::Running));
     assert_eq!(go_on(TaskState::Complete, JUST_AFTER_REQUEST, Some("shop")).await, (0, TaskState::Complete));
-    // It was created, and the agent ended before it started it.
+    // The container was created, but the agent exited before starting it.
     assert_eq!(go_on(TaskState::Starting, LONG_BEFORE_REQUEST, None).await, (1, TaskState::Running));
-    // Tasks of a compose project use their predecessor's container, which has ended before.
+    // Tasks of a compose project reuse their predecessor's container, which exited earlier.
     assert_eq!(go_on(TaskState::Complete, LONG_BEFORE_REQUEST, Some("shop")).await, (1, TaskState::Running));
 }

@@ -10,12 +10,12 @@ pub enum Error {
     #[error("no such volume: {0}")]
     NotFound(String),
     /// A volume with this name exists and has different settings.
-    #[error("volume {0} already exists with other settings")]
+    #[error("volume {0} already exists with different settings")]
     Exists(String),
-    /// Containers are using it.
+    /// The volume is in use by containers.
     #[error("volume is in use: {name} by container {}", users.join(", "))]
     InUse {
-        /// The volume.
+        /// The volume's name.
         name: String,
         /// Short ids of the containers.
         users: Vec<String>,
@@ -29,7 +29,7 @@ pub enum Error {
     /// The volume's file system could not be mounted.
     #[error("volume {name}: cannot mount {device} ({kind})")]
     Mount {
-        /// The volume.
+        /// The volume's name.
         name: String,
         /// The device to mount.
         device: String,

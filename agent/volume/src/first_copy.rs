@@ -21,7 +21,7 @@ use rustix::{
 const PARTIAL_COPY_PREFIX: &str = ".hoist-copy-partial-";
 const COMPLETE_COPY_DIR: &str = ".hoist-copy-complete";
 
-/// An exclusive guard for populating an empty volume. Dropping it discards what was staged.
+/// An exclusive guard for populating an empty volume. Dropping it discards the staged files.
 #[derive(Debug)]
 pub struct InitialVolumeCopy {
     data: PathBuf,
@@ -46,7 +46,8 @@ impl InitialVolumeCopy {
         for entry in fs_err::read_dir(data)? {
             let path = entry?.path();
             if is_staging(&path) {
-                // Renamed first: another machine that is still copying there must fail, and not lose single files.
+                // Rename the directory first, so that another machine that is still copying into it fails instead of
+                // losing individual files.
                 fs_err::rename(&path, &copy.staging)?;
                 fs_err::remove_dir_all(&copy.staging)?;
             }
@@ -78,7 +79,7 @@ impl InitialVolumeCopy {
 
 impl Drop for InitialVolumeCopy {
     fn drop(&mut self) {
-        // If this fails, the next start removes it.
+        // If this fails, the next container start removes the staging directory.
         let _ = std::fs::remove_dir_all(&self.staging);
     }
 }
@@ -91,7 +92,8 @@ fn is_staging(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(PARTIAL_COPY_PREFIX.as_bytes()))
 }
 
-/// Returns whether the volume has anything but staging directories. One that cannot be listed is left alone.
+/// Returns whether the volume contains anything other than staging directories. A volume that cannot be listed is left
+/// alone.
 fn has_data(data: &Path) -> io::Result<bool> {
     let Ok(entries) = fs_err::read_dir(data) else { return Ok(true) };
     for entry in entries {
@@ -113,7 +115,7 @@ fn move_up(data: &Path) -> io::Result<()> {
     };
     let entries = Dir::read_from(&complete)?.collect::<Result<Vec<_>, _>>()?;
     for name in entries.iter().map(|entry| entry.file_name()).filter(|name| !matches!(name.to_bytes(), b"." | b"..")) {
-        // What a running container has written in the meantime is worth more than the image's file.
+        // A file that a running container has written in the meantime takes precedence over the image's file.
         if rustix::fs::statat(&volume, name, AtFlags::SYMLINK_NOFOLLOW).is_err() {
             rustix::fs::renameat(&complete, name, &volume, name)?;
         }

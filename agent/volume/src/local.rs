@@ -10,7 +10,7 @@ use nix::mount::{MntFlags, MsFlags};
 
 use crate::Error;
 
-/// Checks that the options exist and fit together.
+/// Checks that the options are known and consistent.
 pub(crate) fn validate(options: &BTreeMap<String, String>) -> Result<(), Error> {
     for key in options.keys() {
         match key.as_str() {

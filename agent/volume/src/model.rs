@@ -9,20 +9,20 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub name: String,
-    /// Always `local`.
+    /// The volume's driver, which is always `local`.
     pub driver: String,
     #[serde(default)]
     pub options: BTreeMap<String, String>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     pub created: Timestamp,
-    /// Whether it was created without a name, for one container.
+    /// Whether the volume was created without a name, for one container.
     #[serde(default)]
     pub anonymous: bool,
-    /// The directory of its files on the host.
+    /// The host directory that contains the volume's files.
     #[serde(skip)]
     pub mountpoint: PathBuf,
-    /// The containers that use it.
+    /// The containers that use the volume.
     #[serde(skip)]
     pub users: Vec<String>,
 }
@@ -40,16 +40,16 @@ pub(crate) struct VolumeRecord {
 pub struct PruneOptions {
     /// Also removes volumes with a name, not only anonymous ones.
     pub all: bool,
-    /// `key` or `key=value`; all must match.
+    /// Label filters, as `key` or `key=value`; all must match.
     pub labels: Vec<String>,
     pub without_labels: Vec<String>,
-    /// Volumes that stay in any case, because services need them.
+    /// Volumes that are never pruned, because services need them.
     pub keep: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneReport {
     pub removed: Vec<String>,
-    /// The number of bytes.
+    /// The reclaimed disk space in bytes.
     pub reclaimed: u64,
 }

@@ -66,7 +66,7 @@ impl VolumeStore {
             }
             let data = dir.path().join(VOLUME_DATA_DIR);
             if !data.is_dir() {
-                // Its creation or removal was interrupted; it contains no data.
+                // The volume's creation or removal was interrupted; it contains no data.
                 let _ = std::fs::remove_file(dir.path().join(VOLUME_RECORD_FILE));
                 let _ = std::fs::remove_dir(dir.path());
                 continue;
@@ -123,7 +123,7 @@ impl VolumeStore {
     /// Returns one volume.
     ///
     /// # Errors
-    /// [`Error::NotFound`].
+    /// Fails with [`Error::NotFound`].
     pub fn inspect(&self, name: &str) -> Result<Volume, Error> {
         self.entries().get(name).map(VolumeEntry::seen).ok_or_else(|| Error::NotFound(name.into()))
     }
@@ -186,7 +186,7 @@ impl VolumeStore {
     /// Records that a container uses the volume, running or not.
     ///
     /// # Errors
-    /// [`Error::NotFound`].
+    /// Fails with [`Error::NotFound`].
     pub fn acquire(&self, name: &str, container: &str) -> Result<(), Error> {
         let mut entries = self.entries();
         let entry = entries.get_mut(name).ok_or_else(|| Error::NotFound(name.into()))?;
@@ -205,7 +205,7 @@ impl VolumeStore {
     /// Mounts the volume for a container that starts; returns the path of its files.
     ///
     /// # Errors
-    /// [`Error::Mount`].
+    /// Fails with [`Error::Mount`].
     pub fn mount(&self, name: &str, container: &str) -> Result<PathBuf, Error> {
         let mut entries = self.entries();
         let entry = entries.get_mut(name).ok_or_else(|| Error::NotFound(name.into()))?;

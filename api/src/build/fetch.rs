@@ -17,7 +17,7 @@ const MAX_DOCKERFILE_BYTES: u64 = 8 << 20;
 /// Unpacks an archive into a new directory; no entry can escape it.
 ///
 /// # Errors
-/// 400 if it is not a valid archive.
+/// 400 if the data is not a valid archive.
 pub async fn unpack_context(
     builds: &BuildApiState,
     source: impl AsyncRead + Send + Unpin + 'static,

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc::UnboundedSender, oneshot};
 use super::{BuildApiState, PendingBuildData};
 use crate::{docker::auth, dto::build::BuildLine};
 
-/// How long a client may take: it runs a credential helper, which may prompt the user.
+/// How long a client may take to return credentials: it runs a credential helper, which may prompt the user.
 const CREDENTIALS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Requests credentials with a line in the build's response; the client replies in a separate request.
@@ -29,8 +29,8 @@ impl Keychain for ClientCredentialPrompt {
             };
             let waited = tokio::time::timeout(CREDENTIALS_TIMEOUT, heard).await;
             let answer =
-                waited.map_err(|_| failed(&format!("no answer within {} s", CREDENTIALS_TIMEOUT.as_secs())))?;
-            let header: Option<String> = answer.map_err(|_| failed(&"it cancelled the request"))?;
+                waited.map_err(|_| failed(&format!("no response within {} s", CREDENTIALS_TIMEOUT.as_secs())))?;
+            let header: Option<String> = answer.map_err(|_| failed(&"the client cancelled the request"))?;
             header.map_or(Ok(None), |header| auth::decode(&header).map_err(|error| failed(&error.message)))
         }
         .boxed()

@@ -1,4 +1,4 @@
-//! Builds for both APIs: the builder, uploaded contexts, and results that wait to be fetched.
+//! Build support for both APIs: the builder, uploaded contexts, and results that have not been fetched yet.
 
 mod fetch;
 mod logins;
@@ -82,7 +82,7 @@ pub struct BuildApiState {
     pub solves: SolveRegistry,
 }
 
-/// Data that a client will ask for in a later request.
+/// Data that a client will claim in a later request.
 pub enum PendingBuildData {
     /// A context that still lacks files.
     Incoming(IncomingContext),
@@ -112,12 +112,13 @@ impl ReadyContext {
 /// Data that a client does not claim within this time is dropped.
 const PENDING_DATA_TTL: Duration = Duration::from_secs(15 * 60);
 
-/// Creates a directory, or empties an existing one, which stays because a full disk has no room for a new one.
+/// Creates a directory, or empties an existing one. The directory is not recreated, because that could fail on a full
+/// disk.
 fn emptied(dir: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(dir)?;
-    for entry in std::fs::read_dir(dir)? {
+    fs_err::create_dir_all(dir)?;
+    for entry in fs_err::read_dir(dir)? {
         let path = entry?.path();
-        if path.symlink_metadata()?.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
+        if path.symlink_metadata()?.is_dir() { fs_err::remove_dir_all(path)? } else { fs_err::remove_file(path)? }
     }
     Ok(())
 }
@@ -147,26 +148,25 @@ impl BuildApiState {
         waiting
     }
 
-    /// Stores something for a client and returns its new id.
+    /// Stores pending data for a client and returns its new id.
     pub fn store_pending(&self, what: PendingBuildData) -> String {
         let id = hoist_proto::id::ContainerId::random().to_string();
         self.waiting().insert(id.clone(), (Instant::now(), what));
         id
     }
 
-    /// Stores something under an existing id, in place of what was there.
+    /// Stores pending data under an existing id, replacing the previous data.
     pub fn put(&self, id: &str, what: PendingBuildData) {
         self.waiting().insert(id.to_owned(), (Instant::now(), what));
     }
 
-    /// Removes and returns what is stored under an id.
+    /// Removes and returns the data stored under an id.
     ///
     /// # Errors
     /// 404 for an unknown id.
     pub fn take(&self, id: &str) -> Result<PendingBuildData, ApiError> {
         let found = self.waiting().remove(id).map(|(_, what)| what);
-        found
-            .ok_or_else(|| ApiError::not_found(format!("there is no build data with the id {id}; it may have expired")))
+        found.ok_or_else(|| ApiError::not_found(format!("build data {id} not found; it may have expired")))
     }
 
     /// Returns an uploaded context; it can be used again until it expires.
@@ -179,7 +179,9 @@ impl BuildApiState {
             Some((_, PendingBuildData::Incoming(_))) => {
                 Err(ApiError::conflict(format!("context {id} is incomplete: some of its files were not uploaded")))
             }
-            _ => Err(ApiError::not_found(format!("there is no context {id}; it may have expired: upload it again"))),
+            _ => {
+                Err(ApiError::not_found(format!("build context {id} not found: it may have expired; upload it again")))
+            }
         }
     }
 

@@ -28,7 +28,7 @@ pub struct PreparedBuild {
 /// Parses the requested Dockerfile and plans the build for the first platform.
 ///
 /// # Errors
-/// Errors in the Dockerfile.
+/// Fails if the Dockerfile is invalid.
 pub fn plan(order: &BuildRequestBody) -> Result<(Dockerfile, GlobalScope, StagePlan), dockerfile::Error> {
     let file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
     let (global, plan) = plan_for(order, &file, order.platforms.first())?;
@@ -38,7 +38,7 @@ pub fn plan(order: &BuildRequestBody) -> Result<(Dockerfile, GlobalScope, StageP
 /// Parses the requested Dockerfile and plans the build for each platform.
 ///
 /// # Errors
-/// Errors in the Dockerfile.
+/// Fails if the Dockerfile is invalid.
 pub fn plans(order: &BuildRequestBody) -> Result<(Dockerfile, Vec<StagePlan>), dockerfile::Error> {
     let file = dockerfile::parse(&order.dockerfile_name, order.dockerfile.as_bytes())?;
     let mut plans = vec![plan_for(order, &file, order.platforms.first())?.1];
@@ -60,7 +60,7 @@ fn plan_for(
     Ok((global, plan))
 }
 
-/// Translates a [`BuildOrder`] into a request for the builder.
+/// Translates a build order into a request for the builder.
 ///
 /// # Errors
 /// 400 for invalid values, 404 for unknown contexts, 409 for incomplete ones.
@@ -106,7 +106,7 @@ pub fn request(builds: &BuildApiState, order: BuildRequestBody) -> Result<Prepar
             // The client has uploaded its directory like a context.
             let id = location.options.remove("context").ok_or_else(|| {
                 ApiError::bad_request(
-                    "a local cache must be uploaded as a context first, and its id given in the option context",
+                    "a local cache must be uploaded as a context first, and its id passed in the context option",
                 )
             })?;
             let sent = hold(&id)?.root.to_string_lossy().into_owned();
@@ -118,7 +118,7 @@ pub fn request(builds: &BuildApiState, order: BuildRequestBody) -> Result<Prepar
     let mut cache_to = Vec::new();
     for (index, mut location) in order.cache_to.into_iter().enumerate() {
         if location.kind == "local" {
-            // The client fetches it after the outputs.
+            // The client fetches the cache after the outputs.
             let path = scratch.path().join(format!("cache-{index}"));
             let name = location.options.insert("dest".to_owned(), path.to_string_lossy().into_owned());
             let name = name.ok_or_else(|| ApiError::bad_request("--cache-to type=local: needs dest=…"))?;

@@ -41,10 +41,10 @@ impl RunningBuild {
         self.events.recv().await
     }
 
-    /// Returns the result.
+    /// Waits for the build to finish, and returns its result.
     ///
     /// # Errors
-    /// The build's errors.
+    /// Returns the error that the build failed with.
     pub async fn finish(self) -> Result<BuildResult, BuildError> {
         self.task.await.unwrap_or_else(|error| Err(BuildError::Engine(format!("the build stopped: {error}"))))
     }

@@ -70,7 +70,7 @@ pub type FrontendInputs = HashMap<String, Definition>;
 /// Parses the attributes of the frontend `dockerfile.v0`.
 ///
 /// # Errors
-/// Names the malformed or unsupported attribute.
+/// Returns an error that names the malformed or unsupported attribute.
 pub fn parse_frontend_attributes(
     attributes: impl IntoIterator<Item = (String, String)>,
     inputs: &FrontendInputs,
@@ -113,7 +113,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
                     // Clients append the platform if the other build was for several.
                     let name = name.split("::").next().unwrap_or(name);
                     let image = inputs.get(input).and_then(graph::image).ok_or_else(|| {
-                        format!("the context {name} is a client's own graph (LLB), which is not supported")
+                        format!("the context {name} is a client-provided LLB graph, which is not supported")
                     })?;
                     order.contexts.insert(name.to_owned(), ContextRef::Image(image));
                 }
@@ -128,7 +128,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
             "local-sessionid" => drop(files.sessions.insert(name.to_owned(), value)),
             // The origin of the source is not used here. Another build's image comes with its configuration.
             "vcs" | "input-metadata" => {}
-            _ => return Err(format!("the frontend's attribute {key:?} is not supported")),
+            _ => return Err(format!("the frontend attribute {key:?} is not supported")),
         }
         return Ok(());
     }
@@ -140,7 +140,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
         "context" => match value.strip_prefix("local:") {
             Some(dir) => files.context = dir.to_owned(),
             None if value.starts_with("input:") => {
-                return Err("a context given as a graph (LLB) is not supported".into());
+                return Err("an LLB graph is not supported as a context".into());
             }
             None => files.remote = Some(value),
         },
@@ -192,7 +192,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
             let of = |image: &str| ("registry".to_owned(), BTreeMap::from([("ref".to_owned(), image.to_owned())]));
             add_caches(&mut order.cache_from, list(&value).map(of));
         }
-        // The frontend's image, if the client asks for one.
+        // The frontend's image, if the client requests one.
         "source" if is_dockerfile(&value) => {}
         "source" => {
             return Err(format!(
@@ -203,7 +203,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
         // Information about the client. `cmdline` is the line of `# syntax=`, which was checked above.
         "frontend.caps" | "cmdline" | "localhost" => {}
         // Puts even a single platform's image into an index.
-        "multi-platform" if parse_bool_attribute(key, &value)? => {
+        "multi-platform" if parse_bool_attribute(key, &value).map_err(|error| error.message)? => {
             order.args.insert("BUILDKIT_MULTI_PLATFORM".to_owned(), "1".to_owned());
         }
         "multi-platform" => {}
@@ -211,7 +211,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
             let question = value.strip_prefix("frontend.").and_then(|name| name.parse().ok());
             order.call = Some(question.ok_or_else(|| format!("unsupported request {value}"))?);
         }
-        _ => return Err(format!("the frontend's attribute {key:?} is not supported")),
+        _ => return Err(format!("the frontend attribute {key:?} is not supported")),
     }
     Ok(())
 }
@@ -220,7 +220,7 @@ fn attribute(wish: &mut RequestedBuild, key: &str, value: String, inputs: &Front
 fn limit(resources: &mut Resources, key: &str, value: String) -> Result<(), String> {
     fn number<T: std::str::FromStr + Default + PartialEq>(key: &str, text: &str) -> Result<Option<T>, String> {
         let number = if text.is_empty() { Ok(T::default()) } else { text.parse() };
-        let number = number.map_err(|_| format!("invalid value {text:?} of {key}: expected a number"))?;
+        let number = number.map_err(|_| format!("invalid value {text:?} for {key}: expected a number"))?;
         Ok(Some(number).filter(|number| *number != T::default()))
     }
     match key {
@@ -244,9 +244,9 @@ fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), S
             // Some clients repeat the type.
             (_, "type") if value == kind => {}
             (_, "false") => on = false,
-            (_, "disabled") => on = !parse_bool_attribute(key, value)?,
-            // The client wants it only as part of the image, but here it is a separate descriptor.
-            ("provenance", "inline-only") => on &= !parse_bool_attribute(key, value)?,
+            (_, "disabled") => on = !parse_bool_attribute(key, value).map_err(|error| error.message)?,
+            // The client wants the provenance only inline in the image, but Hoist stores it as a separate descriptor.
+            ("provenance", "inline-only") => on &= !parse_bool_attribute(key, value).map_err(|error| error.message)?,
             ("provenance", "mode") if value == "min" || value == "max" => how.max = value == "max",
             ("provenance", "version") if value == "v1" || value == "v0.2" => how.v02 = value == "v0.2",
             ("provenance", "builder-id") => how.builder_id = value.to_owned(),
@@ -269,7 +269,7 @@ fn attestation(found: &mut Attestations, kind: &str, text: &str) -> Result<(), S
 /// Adds the outputs, each with the client's number for its exporter.
 ///
 /// # Errors
-/// Names the malformed or unsupported attribute.
+/// Returns an error that names the malformed or unsupported attribute.
 pub fn outputs(
     wish: &mut RequestedBuild,
     exporters: impl IntoIterator<Item = (String, BTreeMap<String, String>)>,
@@ -281,9 +281,9 @@ pub fn outputs(
         for (key, value) in &attributes {
             let known = match key.as_str() {
                 "load" | "dest" => true,
-                "tar" => parse_bool_attribute(key, value)?,
-                // Each of several platforms gets a separate directory, a single one does not.
-                "platform-split" => parse_bool_attribute(key, value)? == several,
+                "tar" => parse_bool_attribute(key, value).map_err(|error| error.message)?,
+                // With several platforms, each gets its own directory; a single platform does not.
+                "platform-split" => parse_bool_attribute(key, value).map_err(|error| error.message)? == several,
                 "attestation-prefix" => value.is_empty(),
                 _ => image.read(key, value).map_err(|why| format!("the output {kind:?}: {why}"))?,
             };
@@ -390,9 +390,9 @@ mod tests {
             ("squash", "1", "\"squash\""),
             ("build-arg:SOURCE_DATE_EPOCH", "x", "seconds since 1970"),
             ("source", "x/mocker", "the frontend \"x/mocker\" is not supported"),
-            ("context:x", "input:y", "a client's own graph"),
+            ("context:x", "input:y", "a client-provided LLB graph"),
             ("cache-imports", "{", "invalid cache-imports"),
-            ("memory", "1g", "invalid value \"1g\" of memory"),
+            ("memory", "1g", "invalid value \"1g\" for memory"),
             ("attest:sbom", "type=sbom,generator=x/y", "generator images are not supported"),
             ("attest:sbom", "type=provenance", "type=provenance is not supported"),
         ] {

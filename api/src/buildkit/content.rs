@@ -24,7 +24,7 @@ const CONTENT_WRITE_METHOD: &str = "/containerd.services.content.v1.Content/Writ
 const OCI_MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Bytes per message.
 const BLOB_CHUNK_BYTES: usize = 256 << 10;
-/// Maximum number of messages that wait for the client.
+/// Maximum number of messages queued for the client.
 const MAX_QUEUED_MESSAGES: usize = 8;
 /// The largest manifest or configuration that is read; even that of a cache with many thousands of steps is smaller.
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
@@ -38,7 +38,7 @@ struct BlobDescriptor {
 
 #[derive(Deserialize)]
 struct CacheManifest {
-    /// An index has none.
+    /// The manifest's configuration; an index has none.
     config: Option<BlobDescriptor>,
     #[serde(default)]
     layers: Vec<BlobDescriptor>,
@@ -64,10 +64,10 @@ fn blob_path(layout: &Path, digest: &Digest) -> PathBuf {
 /// Fetches a cache into a directory, as an image layout. `digest` is the digest of its manifest, as sent by the client.
 ///
 /// # Errors
-/// The reason why the cache cannot be used.
+/// Returns the reason why the cache cannot be used.
 pub async fn fetch(session: &BuildkitSession, from: &str, digest: &str, layout: &Path) -> Result<(), String> {
     if !session.offers(CONTENT_READ_METHOD) {
-        return Err("the client's session does not give access to it".into());
+        return Err("the client's session does not provide the content".into());
     }
     let digest: Digest = digest.parse().map_err(|_| format!("{digest:?} is not a digest"))?;
     let (bytes, found) = document::<CacheManifest>(session, from, &digest, layout).await?;
@@ -128,7 +128,7 @@ async fn read(session: &BuildkitSession, from: &str, digest: &Digest, layout: &P
 /// Sends a cache to the client's directory; returns the descriptor of its manifest, which the client adds to its index.
 ///
 /// # Errors
-/// Errors of the client, and of reading the cache.
+/// Fails if the client reports an error, or the cache cannot be read.
 pub async fn send(session: &BuildkitSession, to: &str, layout: &Path) -> Result<Value, String> {
     if !session.offers(CONTENT_WRITE_METHOD) {
         return Err("the client's session does not give access to the directory".into());
@@ -178,7 +178,7 @@ async fn write(session: &BuildkitSession, store: MetadataMap, digest: &Digest, p
             let read = file.read(&mut data).map_err(unread)?;
             data.truncate(read);
             let action = if read == 0 { WriteAction::Commit } else { WriteAction::Write };
-            // If the client has stopped reading, its response says why.
+            // If the client has stopped reading, its response contains the reason.
             if said.blocking_send(request(action, offset, data)).is_err() || read == 0 {
                 return Ok::<_, Status>(());
             }

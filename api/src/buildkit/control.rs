@@ -95,7 +95,7 @@ struct ControlService {
 }
 
 impl ControlService {
-    /// Runs a build to its end.
+    /// Runs a build to completion.
     async fn solved(&self, solve: &Arc<Solve>, question: FrontendRequest) -> Result<SolveResponse, Status> {
         if solve.request.frontend.is_empty() {
             // The client requests the parts of the build itself, through the gateway.
@@ -132,7 +132,7 @@ impl ControlService {
 fn supported(request: &SolveRequest) -> Result<(), Status> {
     if request.definition.as_ref().is_some_and(|graph| !graph.def.is_empty()) {
         return Err(Status::unimplemented(
-            "builds from a client's own graph (LLB) are not supported, only Dockerfiles",
+            "builds from a client-provided LLB graph are not supported, only Dockerfiles",
         ));
     }
     if !request.source_policy.is_empty() {
@@ -163,7 +163,7 @@ pub enum FrontendResult {
 /// Carries out a request to a frontend, as part of the build `solve`.
 ///
 /// # Errors
-/// Malformed or unsupported values, or why the build failed.
+/// Fails if a value is malformed or unsupported, or if the build fails.
 pub async fn run_frontend_request(
     state: &ApiState,
     solve: &Arc<Solve>,
@@ -304,7 +304,7 @@ impl Control for ControlService {
     ) -> Result<tonic::Response<Self::StatusStream>, Status> {
         let name = request.into_inner().r#ref;
         let solve = self.state.builds.solves.find(&name).await;
-        let solve = solve.ok_or_else(|| Status::not_found(format!("there is no build {name:?}")))?;
+        let solve = solve.ok_or_else(|| Status::not_found(format!("build {name:?} not found")))?;
         Ok(tonic::Response::new(Box::pin(solve.listen().map(Ok))))
     }
 

@@ -1,4 +1,4 @@
-//! Filters of `du` and `prune`, in containerd's language: `type==regular,inuse` and the like.
+//! Filters for `du` and `prune`, in containerd's syntax, such as `type==regular,inuse`.
 
 use hoist_build::CacheEntry;
 use regex::Regex;
@@ -28,7 +28,7 @@ enum FilterField {
 
 #[derive(Debug)]
 enum FilterPredicate {
-    /// Only a field: it must be true, or not empty.
+    /// A bare field name: the field must be true, or not empty.
     Set,
     Is(String),
     IsNot(String),
@@ -109,7 +109,7 @@ impl CacheFilter {
     /// Parses all filters of a request. Clients send an empty one if they have none.
     ///
     /// # Errors
-    /// Names the malformed part.
+    /// Returns an error that names the malformed part.
     pub fn parse(texts: &[String]) -> Result<Self, String> {
         let read = |text: &String| parts(text).map(FilterCondition::parse).collect::<Result<Vec<_>, _>>();
         let all = texts.iter().map(read).collect::<Result<Vec<_>, _>>()?;
@@ -125,7 +125,7 @@ impl CacheFilter {
         self.is_empty() || self.0.iter().any(|all| all.iter().all(|condition| condition.fits(entry)))
     }
 
-    /// Returns whether it can select entries that images share: by their id, or because they are shared.
+    /// Returns whether the filter can select entries that images share: by their id, or because they are shared.
     pub fn can_select_shared(&self) -> bool {
         self.0.iter().flatten().any(|condition| matches!(condition.field, FilterField::Id | FilterField::Shared))
     }

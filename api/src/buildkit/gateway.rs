@@ -1,4 +1,4 @@
-//! Serves clients that control their build themselves, as `docker buildx build` does: they request the build, look at
+//! Serves clients that control their build themselves, as `docker buildx build` does: they request the build, inspect
 //! the result, and return it.
 
 use tonic::{Request, Response, Status};
@@ -47,7 +47,7 @@ impl GatewayService {
             .unwrap_or_default()
             .to_owned();
         let solve = self.state.builds.solves.find(&name).await;
-        solve.ok_or_else(|| Status::not_found(format!("there is no build {name:?}")))
+        solve.ok_or_else(|| Status::not_found(format!("build {name:?} not found")))
     }
 }
 
@@ -67,7 +67,7 @@ impl LlbBridge for GatewayService {
         let solve = self.solve_of(&request).await?;
         let request = request.into_inner();
         if request.definition.is_some_and(|graph| !graph.def.is_empty()) {
-            return Err(Status::unimplemented("a client's own graphs (LLB) are not supported, only Dockerfiles"));
+            return Err(Status::unimplemented("client-provided LLB graphs are not supported, only Dockerfiles"));
         }
         if solve.outcome().is_some() {
             return Err(Status::unimplemented("only one build per request is supported"));

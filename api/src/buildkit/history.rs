@@ -1,4 +1,4 @@
-//! The records of builds, as `docker buildx history` shows them. The last ones are kept in memory.
+//! The records of builds, as `docker buildx history` shows them. The most recent ones are kept in memory.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -95,7 +95,7 @@ fn record(solve: &Solve) -> BuildHistoryRecord {
 /// Removes a record; other changes are not supported.
 ///
 /// # Errors
-/// Names the unsupported change, or the record that does not exist.
+/// Fails if the change is not supported, or the record does not exist.
 pub fn update(solves: &SolveRegistry, request: &UpdateBuildHistoryRequest) -> Result<(), Status> {
     if !request.delete {
         let what = if request.finalize { "traces of builds" } else { "pinned build records" };
@@ -103,7 +103,7 @@ pub fn update(solves: &SolveRegistry, request: &UpdateBuildHistoryRequest) -> Re
     }
     match solves.forget(&request.r#ref) {
         true => Ok(()),
-        false => Err(Status::not_found(format!("there is no record of a finished build {:?}", request.r#ref))),
+        false => Err(Status::not_found(format!("no record found for finished build {:?}", request.r#ref))),
     }
 }
 

@@ -2,9 +2,10 @@
 //!
 //! - [`session`]: the connection over which a client offers files, secrets and credentials, and the daemon requests
 //!   them.
-//! - [`receive`] and [`send`]: directories and files over it. [`offers`]: credentials, secrets and ssh agents.
-//! - [`content`]: caches in the client's directories over it. [`graph`]: results of builds as contexts of others.
-//! - [`attributes`]: translates the attributes of the Dockerfile frontend into an order for the builder.
+//! - [`receive`] and [`send`]: transfer directories and files over a session. [`offers`]: credentials, secrets and ssh
+//!   agents.
+//! - [`content`]: caches in the client's directories. [`graph`]: results of builds as contexts of other builds.
+//! - [`attributes`]: translates the attributes of the Dockerfile frontend into a request for the builder.
 //! - [`status`]: the progress in the format that clients display. [`work`]: one build, from its files to its results.
 //! - [`control`] and [`gateway`]: the services on `POST /grpc`. [`filter`]: filters of `du` and `prune`. [`history`]:
 //!   the records of builds.

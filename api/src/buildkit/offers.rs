@@ -91,7 +91,7 @@ impl Keychain for ClientLogins {
             })?;
             Ok(match (username.is_empty(), secret.is_empty()) {
                 (_, true) => None,
-                // Without a user name, it is a token.
+                // Without a user name, the secret is a token.
                 (true, false) => {
                     Some(RegistryCredentials { identity_token: Some(secret), ..RegistryCredentials::default() })
                 }
@@ -107,7 +107,7 @@ impl Keychain for ClientLogins {
 /// Returns secrets by id, in base64 as in a build request; omits those that the client does not have.
 ///
 /// # Errors
-/// Errors from the client, for example if it cannot read a file.
+/// Fails if the client reports an error, for example because it cannot read a file.
 pub async fn secrets(session: &BuildkitSession, ids: &BTreeSet<String>) -> Result<BTreeMap<String, String>, ApiError> {
     let mut found = BTreeMap::new();
     for id in ids.iter().filter(|_| session.offers(GET_SECRET_METHOD)) {
@@ -134,7 +134,7 @@ pub async fn agents(
         let check =
             session.call_unary::<_, CheckAgentResponse>(CHECK_AGENT_METHOD, CheckAgentRequest { id: id.clone() });
         if check.await.is_err() {
-            // If a step needs it, that step reports that it is missing.
+            // If a step needs this agent, that step reports that it is missing.
             continue;
         }
         let path = dir.join(format!("ssh{index}"));

@@ -1,7 +1,7 @@
 //! Fetches a client's directory over its session.
 //!
 //! The client lists its files, each with a number. The daemon requests by number the files whose content it lacks, and
-//! says when it has received everything. The contents of files that were requested together arrive interleaved, so
+//! signals when it has received everything. The contents of files that were requested together arrive interleaved, so
 //! small files are buffered in memory and large ones are requested one at a time.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -21,6 +21,7 @@ use super::{
         control::BytesMessage,
         session::{Packet, Stat, packet::Type},
     },
+    send::stopped,
     session::BuildkitSession,
 };
 use crate::{
@@ -68,7 +69,7 @@ pub struct DirectorySelection<'a> {
 struct DirectoryTransfer {
     said: Sender<Packet>,
     heard: Streaming<Packet>,
-    /// In the client's order: a file's number is its index.
+    /// The files in the client's order: a file's number is its index.
     stats: Vec<Stat>,
 }
 
@@ -162,7 +163,7 @@ fn put(metadata: &mut MetadataMap, key: &'static str, values: &[String]) -> Resu
 /// Fetches a directory into the store of contexts; returns it and the number of bytes received.
 ///
 /// # Errors
-/// Errors of the client, of its files and of the disk.
+/// Fails if the client reports an error, its files are invalid, or the disk cannot be written.
 pub async fn directory(
     session: &BuildkitSession,
     part: &DirectorySelection<'_>,
@@ -217,13 +218,13 @@ pub async fn directory(
                     }
                     came += data.len() as u64;
                     if came > *size {
-                        return Err(changed(path, "it grew during the transfer"));
+                        return Err(changed(path, "the file grew during the transfer"));
                     }
                     writer.write_all(&data).await.map_err(cut)?;
                     progress(data.len() as u64);
                 }
                 if came < *size {
-                    return Err(changed(path, "it shrank during the transfer"));
+                    return Err(changed(path, "the file shrank during the transfer"));
                 }
                 asked.pop_front();
                 gathered.remove(&numbers[first as usize]);
@@ -265,7 +266,7 @@ pub async fn directory(
     let sent = sending.await;
     drop(writer);
     let received = receiving.await.map_err(stopped)?;
-    // The first error is the cause of the other.
+    // If both sides fail, report the first error, which caused the other.
     let lease = match (sent, received) {
         (Ok(()), Ok(lease)) => lease,
         (Err(error), Ok(_) | Err(hoist_build::context::ContextError::Cut(_))) => return Err(error),
@@ -290,10 +291,6 @@ async fn head(writer: &mut (impl AsyncWriteExt + Unpin), index: u32, length: u64
 
 fn cut(error: std::io::Error) -> ApiError {
     ApiError::internal(format!("cannot store the context: {error}"))
-}
-
-fn stopped(error: tokio::task::JoinError) -> ApiError {
-    ApiError::internal(format!("the transfer stopped: {error}"))
 }
 
 fn changed(path: &str, how: &'static str) -> ApiError {
@@ -359,7 +356,7 @@ fn stamp(stat: &Stat) -> u64 {
 /// Fetches and unpacks an archive that the client received and passes on; `path` is the client's name for it.
 ///
 /// # Errors
-/// Errors of the client; 400 if it is not a valid archive.
+/// Fails if the client reports an error; 400 if the data is not a valid archive.
 pub async fn archive(
     session: &BuildkitSession,
     path: &str,
@@ -380,7 +377,7 @@ pub async fn archive(
 /// Fetches a few small files of a directory, and the targets of links among them. Missing files are left out.
 ///
 /// # Errors
-/// Errors of the client; 400 for a file that is too large.
+/// Fails if the client reports an error; 400 for a file that is too large.
 pub async fn fetch_small_files(
     session: &BuildkitSession,
     name: &str,

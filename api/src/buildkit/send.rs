@@ -24,7 +24,7 @@ use crate::error::ApiError;
 const FILESEND_DIFF_COPY_METHOD: &str = "/moby.filesync.v1.FileSend/DiffCopy";
 /// Bytes per message.
 const FILE_CHUNK_BYTES: usize = 32 << 10;
-/// Maximum number of messages that wait for the client.
+/// Maximum number of messages queued for the client.
 const MAX_QUEUED_MESSAGES: usize = 32;
 
 fn failed(status: &Status) -> ApiError {
@@ -35,7 +35,7 @@ fn local(path: &Path) -> impl FnOnce(std::io::Error) -> ApiError + '_ {
     move |error| ApiError::internal(format!("cannot read the result {}: {error}", path.display()))
 }
 
-fn stopped(error: tokio::task::JoinError) -> ApiError {
+pub(super) fn stopped(error: tokio::task::JoinError) -> ApiError {
     ApiError::internal(format!("the transfer stopped: {error}"))
 }
 
@@ -56,7 +56,7 @@ fn offered(session: &BuildkitSession) -> Result<(), ApiError> {
 /// Sends a file.
 ///
 /// # Errors
-/// Errors of the client.
+/// Fails if the client reports an error.
 pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
     let (said, hears) = channel::<BytesMessage>(MAX_QUEUED_MESSAGES);
@@ -66,7 +66,7 @@ pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Re
             let mut data = vec![0; FILE_CHUNK_BYTES];
             let read = file.read(&mut data).map_err(local(&path))?;
             data.truncate(read);
-            // If the client has stopped reading, its response says why.
+            // If the client has stopped reading, its response contains the reason.
             if read == 0 || said.blocking_send(BytesMessage { data }).is_err() {
                 return Ok::<_, ApiError>(());
             }
@@ -86,7 +86,7 @@ pub async fn file(session: &BuildkitSession, output: usize, path: PathBuf) -> Re
 /// Sends a directory: its list of files, and then the files that the client requests.
 ///
 /// # Errors
-/// Errors of the client.
+/// Fails if the client reports an error.
 pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) -> Result<(), ApiError> {
     offered(session)?;
     let (said, hears) = channel::<Packet>(MAX_QUEUED_MESSAGES);
@@ -109,7 +109,7 @@ pub async fn directory(session: &BuildkitSession, output: usize, root: PathBuf) 
             match ask.r#type() {
                 Type::Req => {
                     let name = usize::try_from(ask.id).ok().and_then(|id| files.get(id)?.as_ref());
-                    let name = name.ok_or_else(|| Status::unknown(format!("there is no file {}", ask.id)))?;
+                    let name = name.ok_or_else(|| Status::unknown(format!("unknown file id {}", ask.id)))?;
                     let (path, said) = (root.join(name), said.clone());
                     let sent = tokio::task::spawn_blocking(move || content(&path, ask.id, &said)).await;
                     match sent {

@@ -89,7 +89,7 @@ impl AsyncWrite for SessionConnection {
 
 /// One client's session.
 pub struct BuildkitSession {
-    /// Equal for builds of the same directory, as far as the client can tell.
+    /// A key that the client keeps the same across builds of the same directory, as far as it can.
     pub shared_key: String,
     /// The paths of the methods that the client offers.
     methods: HashSet<String>,
@@ -135,7 +135,7 @@ impl BuildkitSession {
     /// Makes a single call.
     ///
     /// # Errors
-    /// The error that the client returned.
+    /// Returns the client's error status.
     pub async fn call_unary<Q, A>(&self, path: &'static str, question: Q) -> Result<A, Status>
     where
         Q: Message + 'static,
@@ -150,7 +150,7 @@ impl BuildkitSession {
     /// not wait for this call.
     ///
     /// # Errors
-    /// The error that the client returned.
+    /// Returns the client's error status.
     pub async fn call_streaming<Q, A>(
         &self,
         path: &'static str,
@@ -207,7 +207,7 @@ impl BuildkitSessions {
     /// Returns a session that is open, or waits a moment for it to be opened.
     ///
     /// # Errors
-    /// 404 if it is not opened in time.
+    /// 404 if the session is not opened in time.
     pub async fn find(&self, id: &str) -> Result<Arc<BuildkitSession>, ApiError> {
         let found = async {
             loop {
@@ -221,7 +221,7 @@ impl BuildkitSessions {
             }
         };
         let none = |_| {
-            ApiError::not_found(format!("there is no session {id:?}: its client has disconnected or never opened it"))
+            ApiError::not_found(format!("no session with id {id:?}: its client has disconnected or never opened it"))
         };
         tokio::time::timeout(SESSION_TIMEOUT, found).await.map_err(none)
     }

@@ -16,11 +16,11 @@ use crate::build::ReadyContext;
 
 /// How long to wait for a build: the calls that concern it may arrive in any order.
 const SOLVE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// The number of ended builds that are kept, which is as many as clients show.
+/// The number of finished builds to keep, which is as many as clients show.
 const MAX_FINISHED_BUILDS: usize = 50;
-/// The maximum size of an ended build's output in bytes.
+/// The maximum size of a finished build's output in bytes.
 const MAX_FINISHED_LOG_BYTES: usize = 1 << 20;
-/// How long a context is kept whose build does not start.
+/// How long an uploaded context is kept if its build does not start.
 const UPLOAD_TTL: Duration = Duration::from_secs(15 * 60);
 /// The maximum number of bytes of output per step that are reported and kept. A build may have a thousand steps.
 const MAX_STEP_LOG_BYTES: usize = 2 << 20;
@@ -93,7 +93,7 @@ impl Solve {
         });
     }
 
-    /// Returns the end of the build, if it has ended.
+    /// Returns how the build finished, or `None` while it is running.
     pub fn ended(&self) -> Option<SolveCompletion> {
         self.told.borrow().end.clone()
     }
@@ -195,7 +195,7 @@ impl SolveRegistry {
         });
     }
 
-    /// Records the end of a build. The last ones are kept.
+    /// Records that a build has finished. Only the most recent builds are kept.
     pub fn end(&self, solve: &Arc<Solve>, end: SolveCompletion) {
         let mut solves = self.solves();
         solve.told.send_modify(|told| told.end = Some(end));
@@ -205,8 +205,8 @@ impl SolveRegistry {
         for (_, name) in ended.iter().rev().skip(MAX_FINISHED_BUILDS) {
             solves.remove(name);
         }
-        // Clients of this build may still have to receive its last output, but nobody is reading that of earlier
-        // builds.
+        // Clients of this build may still have to receive its last output, but the output of earlier builds has no
+        // readers.
         let earlier = solves.values().filter(|other| !Arc::ptr_eq(other, solve) && other.ended().is_some());
         for other in earlier.filter(|other| other.told.receiver_count() == 0) {
             other.told.send_modify(ProgressHistory::shorten);
@@ -215,14 +215,14 @@ impl SolveRegistry {
         self.news.notify_waiters();
     }
 
-    /// Returns all builds that are running or kept, the last one first.
+    /// Returns all running and retained builds, newest first.
     pub fn all(&self) -> Vec<Arc<Solve>> {
         let mut all: Vec<_> = self.solves().values().cloned().collect();
         all.sort_by_key(|solve| std::cmp::Reverse(solve.began));
         all
     }
 
-    /// Forgets a build that has ended; returns whether there was one.
+    /// Removes the record of a finished build; returns whether it existed.
     pub fn forget(&self, name: &str) -> bool {
         let mut solves = self.solves();
         let found = solves.get(name).is_some_and(|solve| solve.ended().is_some()) && solves.remove(name).is_some();
@@ -231,7 +231,7 @@ impl SolveRegistry {
         found
     }
 
-    /// Returns the signal for builds that begin, end or are forgotten.
+    /// Returns the notifier that fires when a build starts, finishes or is removed.
     pub fn change_notifier(&self) -> Arc<tokio::sync::Notify> {
         Arc::clone(&self.news)
     }

@@ -118,9 +118,8 @@ fn wish(headers: &HeaderMap, query: &QueryParams) -> Result<RequestedBuild, ApiE
         .map(str::to_owned);
     let mut wish = RequestedBuild { order, files, numbers: Vec::new() };
     let exporters: Option<Vec<ExporterSpec>> = match query.text("outputs").filter(|text| !text.is_empty()) {
-        Some(text) => {
-            json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of outputs: {error}")))?
-        }
+        Some(text) => json::from_str(text)
+            .map_err(|error| ApiError::bad_request(format!("invalid value for outputs: {error}")))?,
         None => None,
     };
     let mut exporters: Vec<_> =

@@ -47,7 +47,7 @@ impl SessionBuild {
     /// Runs the build. Dropping the future cancels it.
     ///
     /// # Errors
-    /// A message for the user.
+    /// Returns an error message for the user.
     pub async fn build(&self, wish: RequestedBuild) -> Result<BuildResult, String> {
         let gone = async {
             match &self.session {
@@ -64,7 +64,7 @@ impl SessionBuild {
     /// Answers the client's subrequest about the Dockerfile.
     ///
     /// # Errors
-    /// A message for the user.
+    /// Returns an error message for the user.
     pub async fn describe(&self, wish: RequestedBuild) -> Result<DockerfileDescription, String> {
         let mut board = BuildStatusTracker::new(&self.id);
         let RequestedBuild { mut order, files, .. } = wish;
@@ -79,7 +79,7 @@ impl SessionBuild {
         let RequestedBuild { mut order, files, numbers } = wish;
         let builds = &self.state.builds;
         let mut sent = PendingContextsGuard { state: &self.state, ids: Vec::new() };
-        // Their names must be known from the beginning; their content comes later.
+        // The names of named contexts must be known from the beginning; their content is loaded later.
         for (name, _) in files.named.iter().chain(&files.fetched) {
             order.contexts.insert(name.clone(), ContextRef::Sent(String::new()));
         }
@@ -150,7 +150,7 @@ impl SessionBuild {
         Ok(result)
     }
 
-    /// Does work that the client sees as a step.
+    /// Runs work that is reported to the client as a step.
     async fn run_auxiliary_step<T>(
         &self,
         board: &mut BuildStatusTracker,
@@ -167,7 +167,7 @@ impl SessionBuild {
     }
 
     fn session(&self) -> Result<&Arc<BuildkitSession>, ApiError> {
-        self.session.as_ref().ok_or_else(|| ApiError::bad_request("the build has no session to take its files from"))
+        self.session.as_ref().ok_or_else(|| ApiError::bad_request("the build has no session to load its files from"))
     }
 
     /// Returns the session that provides a directory of the client.
@@ -189,7 +189,7 @@ impl SessionBuild {
         let name = files.filename.clone();
         order.dockerfile_name = name.rsplit('/').next().unwrap_or("Dockerfile").to_owned();
         if let Some(id) = &order.context {
-            // The client has uploaded it as a whole.
+            // The client has already uploaded the whole context.
             let context = self.state.builds.context(id)?;
             sent.ids.push(id.clone());
             return from_context(&context, &name, order);
@@ -249,7 +249,7 @@ impl SessionBuild {
         Ok(())
     }
 
-    /// Loads everything else that the client has and the build needs.
+    /// Loads the build's remaining inputs from the client.
     async fn inputs(
         &self,
         board: &mut BuildStatusTracker,

@@ -51,7 +51,7 @@ pub fn from_body(body: &[u8]) -> Option<RegistryCredentials> {
     auth(body::parse(body).ok()?).ok().flatten()
 }
 
-/// Returns the header unchanged if it contains credentials: for the nodes that will need them.
+/// Returns the header unchanged if it contains credentials, so that they can be passed to the nodes that need them.
 ///
 /// # Errors
 /// 400 for a header that cannot be parsed.
@@ -64,7 +64,7 @@ pub fn raw_registry_auth(headers: &HeaderMap) -> Result<Option<RegistryAuth>, Ap
 /// Decodes credentials as sent in the header: base64 of JSON.
 ///
 /// # Errors
-/// 400 for anything else.
+/// 400 if the text is not base64-encoded JSON.
 pub fn decode(text: &str) -> Result<Option<RegistryCredentials>, ApiError> {
     let fail = |why: &str| ApiError::bad_request(format!("invalid X-Registry-Auth header: {why}"));
     // Old clients send `null`, which would also be valid base64.
@@ -118,7 +118,7 @@ pub async fn check(
             .unwrap_or_default()
             .to_owned(),
     };
-    let auth = auth(config)?.ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "no credentials were given"))?;
+    let auth = auth(config)?.ok_or_else(|| ApiError::new(StatusCode::UNAUTHORIZED, "no credentials were provided"))?;
     // The client stores the token instead of the password.
     let token = state.engine.images().check_login(&registry, auth).await?;
     Ok(Json(AuthResponse { status: "Login Succeeded".to_owned(), identity_token: token.unwrap_or_default() }))

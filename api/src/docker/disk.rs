@@ -40,7 +40,7 @@ pub async fn usage(
     let (old, new) = (version < ApiVersion(1, 52) || !verbose, version >= ApiVersion(1, 52));
     if wanted("image") {
         let (lines, sum) = images(&state, &containers, version).await?;
-        // A single number costs nothing, and programs read it in all versions.
+        // Include the total size, which is cheap and which clients read in all API versions.
         answer.layers_size = (!verbose).then_some(sum.total_size);
         if old {
             answer.images = Some(lines.clone());
@@ -134,7 +134,7 @@ async fn build_cache_usage(state: &ApiState) -> Result<(Vec<BuildCache>, ObjectD
     let mut lines = Vec::new();
     for entry in entries {
         let size = signed(entry.size);
-        // Entries that an image shares are counted there.
+        // Entries that are shared with an image count towards that image.
         let own = if entry.shared { 0 } else { size };
         sum.total_size += own;
         if entry.in_use {

@@ -184,7 +184,7 @@ fn scope(event: &Event) -> &'static str {
     let overlay = event.kind == "network" && event.actor.attributes.get("type").is_some_and(|kind| kind == "overlay");
     match event.kind {
         "config" | "node" | "secret" | "service" => "swarm",
-        // Containers join and leave it on this machine.
+        // Containers join and leave an overlay network on this machine, so only its other events belong to the cluster.
         "network" if overlay && matches!(event.action.as_str(), "create" | "update" | "remove") => "swarm",
         _ => "local",
     }

@@ -38,7 +38,7 @@ pub async fn create(
 /// Converts the API's description of a process.
 ///
 /// # Errors
-/// 400 if it cannot be run.
+/// 400 if the process cannot be run.
 pub fn spec(body: ExecBody) -> Result<ExecSpec, ApiError> {
     let command = body.cmd.unwrap_or_default();
     if command.first().is_none_or(String::is_empty) {
@@ -74,7 +74,7 @@ pub async fn start(
     let (mut parts, body) = request.into_parts();
     let bytes: Bytes = axum::body::to_bytes(body, 1 << 20)
         .await
-        .map_err(|err| ApiError::bad_request(format!("cannot read the request's body: {err}")))?;
+        .map_err(|err| ApiError::bad_request(format!("cannot read the request body: {err}")))?;
     let asked: ExecStart = if bytes.is_empty() { ExecStart::default() } else { body::parse(&bytes)? };
     let info = state.engine.exec_inspect(&id).await?;
     let size = console_size(asked.console_size);
@@ -87,7 +87,8 @@ pub async fn start(
     }
     let keys = DetachKeys::parse(&info.spec.detach_keys)?;
     let attach = info.spec.attach;
-    // As in Docker, the start decides how output is sent, whatever was specified when the exec was created.
+    // As in Docker, the start request decides how output is sent, regardless of what was specified when the exec was
+    // created.
     let raw = asked.tty;
     let started = state.engine.exec_start(&id, size).await;
     let plan = PumpOptions { stdin: attach.stdin, stdout: attach.stdout, stderr: attach.stderr, raw, keys };

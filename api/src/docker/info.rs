@@ -218,7 +218,7 @@ pub struct HostSummary {
     cgroup_version: String,
     swap_limit: bool,
     forwarding: bool,
-    /// In bytes.
+    /// The total memory in bytes.
     pub memory: u64,
     pub operating_system: String,
     pub os_version: String,

@@ -107,7 +107,7 @@ fn member(name: String, endpoint: &Endpoint) -> dto::NetworkContainer {
     }
 }
 
-/// Returns the driver's name; Docker calls that of `none` `null`.
+/// Returns the driver's name; Docker calls the driver of the `none` network `null`.
 fn driver(network: &Network) -> &str {
     match network.spec.driver.as_str() {
         "none" => "null",
@@ -185,7 +185,7 @@ fn spec(body: dto::NetworkCreateRequest) -> Result<NetworkSpec, ApiError> {
     }
     let ipam = body.ipam.unwrap_or_default();
     let parse = |field: &str, text: &str| {
-        text.parse().map_err(|_| ApiError::bad_request(format!("invalid {field} {text:?} of a network")))
+        text.parse().map_err(|_| ApiError::bad_request(format!("invalid network {field} {text:?}")))
     };
     let subnet = |field: &str, text: &str| match text {
         "" => Ok(None),

@@ -7,15 +7,14 @@ use axum::{
 };
 use hoist_engine::EventActor;
 use hoist_proto::spec::Node;
-use serde_json::Value;
 
 use super::swarm::manager;
 use crate::{
-    ApiState, body::JsonBody, dto::swarm as dto, error::ApiError, params::QueryParams, translate::swarm as translate,
+    ApiState, body::JsonBody, dto::node as dto, error::ApiError, params::QueryParams, translate::swarm as translate,
 };
 
 /// `GET /nodes`
-pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<Value>>, ApiError> {
+pub async fn list(With(state): With<ApiState>, params: QueryParams) -> Result<Json<Vec<dto::Node>>, ApiError> {
     let control = manager(&state)?;
     let filters = params.filters()?.only(&["id", "label", "membership", "name", "node.label", "role"])?;
     let leader = state.member.leader();
@@ -44,7 +43,7 @@ fn named(state: &ApiState, name: String) -> String {
 }
 
 /// `GET /nodes/{id}`
-pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<Value>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>, Path(name): Path<String>) -> Result<Json<dto::Node>, ApiError> {
     let control = manager(&state)?;
     let node = control.node(&named(&state, name))?;
     Ok(Json(translate::node(&node, state.member.leader())))
@@ -63,7 +62,7 @@ pub async fn update(
     control.update_node(&name, Some(version), translate::node_spec(body)?).await?;
     if let Ok(node) = control.node(&name) {
         publish(&state, "update", &node);
-        // A leader that is demoted stops answering before that is done.
+        // A leader that is demoted stops responding before the demotion is complete.
         if state.member.node() != Some(node.id) {
             control.wait_for_demotion(&name).await;
         }

@@ -17,7 +17,7 @@ use crate::{
 
 /// `GET` and `HEAD /_ping`.
 pub async fn ping(State(state): State<ApiState>) -> impl IntoResponse {
-    // Docker's client decides by this which commands its help shows.
+    // Docker's client uses the swarm status to decide which commands its help shows.
     let member = state.member.membership_info();
     let swarm = match (member.state, member.manager) {
         ("active", true) => "active/manager",

@@ -23,7 +23,7 @@ const NOT_A_MANAGER_MESSAGE: &str = "This node is not a swarm manager. Use \"doc
 /// Checks that this node can answer for a cluster.
 ///
 /// # Errors
-/// 503 if it is not part of one, or not a manager.
+/// 503 if this node is not part of a cluster, or is not a manager.
 pub fn require_manager(state: &ApiState) -> Result<(), ApiError> {
     manager(state).map(drop)
 }
@@ -31,7 +31,7 @@ pub fn require_manager(state: &ApiState) -> Result<(), ApiError> {
 /// Returns the control plane of a cluster that other nodes can join.
 ///
 /// # Errors
-/// Docker's error, if there is none.
+/// Returns Docker's error if this node has no such control plane.
 pub fn manager(state: &ApiState) -> Result<ControlApi, ApiError> {
     let told = state.member.membership_info();
     match told.state {
@@ -48,13 +48,12 @@ fn locked() -> ApiError {
 }
 
 /// `GET /swarm`
-pub async fn inspect(With(state): With<ApiState>) -> Result<Json<Value>, ApiError> {
+pub async fn inspect(With(state): With<ApiState>) -> Result<Json<dto::Swarm>, ApiError> {
     let control = manager(&state)?;
     let cluster = control.cluster()?;
     let tokens = control.tokens()?;
-    let mut shown = translate::cluster(&cluster);
-    shown["JoinTokens"] = json!({ "Worker": tokens.worker, "Manager": tokens.manager });
-    Ok(Json(shown))
+    let join_tokens = Some(dto::JoinTokens { worker: tokens.worker, manager: tokens.manager });
+    Ok(Json(dto::Swarm { join_tokens, ..translate::cluster(&cluster) }))
 }
 
 /// Returns the requested address, or the one in the daemon's settings.
@@ -201,16 +200,16 @@ pub async fn update(
 }
 
 /// `GET /swarm/unlockkey`
-pub async fn unlock_key(With(state): With<ApiState>) -> Result<Json<Value>, ApiError> {
+pub async fn unlock_key(With(state): With<ApiState>) -> Result<Json<dto::SwarmUnlockKey>, ApiError> {
     let cluster = manager(&state)?.cluster()?;
     let key = cluster.pki.and_then(|pki| pki.unlock_key).map(|key| UnlockKey(key).to_string());
-    Ok(Json(json!({ "UnlockKey": key.unwrap_or_default() })))
+    Ok(Json(dto::SwarmUnlockKey { unlock_key: key.unwrap_or_default() }))
 }
 
 /// `POST /swarm/unlock`
 pub async fn unlock(
     With(state): With<ApiState>,
-    JsonBody(body): JsonBody<dto::SwarmUnlockRequest>,
+    JsonBody(body): JsonBody<dto::SwarmUnlockKey>,
 ) -> Result<StatusCode, ApiError> {
     match state.member.membership_info().state {
         "locked" => state.member.unlock(&body.unlock_key).await?,

@@ -66,7 +66,7 @@ pub async fn create(
     if body.cluster_volume_spec.is_some() {
         return Err(ApiError::bad_request("cluster volumes are not supported"));
     }
-    // Compose creates a project's volumes without being asked to.
+    // Compose creates a project's volumes implicitly.
     if body.labels.contains_key(label::PROJECT)
         && body.driver_opts.is_empty()
         && let Some(warning) = state.engine.check_new_volume(&body.name).await?

@@ -21,7 +21,6 @@ use hoist_build::{
 use hoist_image::archive::{ArchiveOptions, archive as pack};
 use hoist_toolbox::blocking;
 use hoist_toolbox::json;
-use serde::{Deserialize, Serialize};
 use tokio_util::io::SyncIoBridge;
 
 use crate::body::NullPreservingBody;
@@ -29,7 +28,10 @@ use crate::{
     ApiState,
     build::{self, ClientCredentialPrompt, PendingBuildData, ReadyContext, RunningBuild},
     docker::images::{archive, reader},
-    dto::build::{BuildFailure, BuildLine, BuildLoginReply, BuildRequestBody, ContextUploadResponse},
+    dto::build::{
+        BuildFailure, BuildLine, BuildLoginReply, BuildPruneRequest, BuildPruneResponse, BuildRequestBody,
+        ContextUploadResponse,
+    },
     error::ApiError,
     params::QueryParams,
     stream::alive::with_keepalive,
@@ -199,7 +201,7 @@ fn carry_out(state: ApiState, order: BuildRequestBody) -> impl futures_util::Str
     }
 }
 
-/// `POST /hoist/v1/build/{id}/login`: receives credentials that a build has requested with [`BuildLine::CredentialsResponse`].
+/// `POST /hoist/v1/build/{id}/login`: receives credentials that a build has requested with [`BuildLine::Login`].
 pub async fn login(
     With(state): With<ApiState>,
     Path(id): Path<String>,
@@ -207,7 +209,7 @@ pub async fn login(
 ) -> Result<StatusCode, ApiError> {
     match state.builds.take(&id)? {
         PendingBuildData::Login(build) => {
-            // A build that has ended meanwhile does not need them.
+            // A build that has finished meanwhile does not need the credentials.
             let _ = build.send(answer.auth);
             Ok(StatusCode::NO_CONTENT)
         }
@@ -262,7 +264,7 @@ pub async fn output(
         PendingBuildData::Results(results, scratch) => (results, scratch),
         other => {
             state.builds.put(&id, other);
-            return Err(ApiError::not_found(format!("there is no build {id}")));
+            return Err(ApiError::not_found(format!("build {id} not found")));
         }
     };
     let path = results.get(index).cloned().flatten();
@@ -273,7 +275,7 @@ pub async fn output(
         let (writer, ours) = tokio::io::duplex(256 << 10);
         let work = tokio::task::spawn_blocking(move || {
             let _kept = scratch;
-            let root = std::fs::File::open(&path)?;
+            let root = fs_err::File::open(&path)?;
             let options = ArchiveOptions { name: b"output".to_vec(), ..ArchiveOptions::default() };
             let mut bridge = pack(root.as_fd(), std::path::Path::new(""), &options, SyncIoBridge::new(writer))
                 .map_err(std::io::Error::other)?;
@@ -297,26 +299,6 @@ pub async fn drop_results(With(state): With<ApiState>, Path(id): Path<String>) -
 /// `GET /hoist/v1/build/cache`.
 pub async fn cache(With(state): With<ApiState>) -> Result<Json<Vec<CacheEntry>>, ApiError> {
     Ok(Json(state.builds.door.cache().await?))
-}
-
-/// The body of `POST /hoist/v1/build/prune`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct BuildPruneRequest {
-    all: bool,
-    keep: Option<u64>,
-    max_used: Option<u64>,
-    min_free: Option<u64>,
-    unused_for: Option<u64>,
-    ids: Vec<String>,
-    kinds: Vec<String>,
-}
-
-/// The result of a prune.
-#[derive(Debug, Serialize)]
-pub struct BuildPruneResponse {
-    removed: Vec<String>,
-    reclaimed: u64,
 }
 
 /// `POST /hoist/v1/build/prune`.

@@ -1,4 +1,4 @@
-//! `POST /hoist/v1/containers/{id}/connect?port=N`: turns the connection into one to a port in the container.
+//! `POST /hoist/v1/containers/{id}/connect?port=N`: upgrades the connection and forwards it to a port in the container.
 
 use axum::{
     extract::{Path, Request, State as With},

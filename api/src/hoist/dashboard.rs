@@ -23,17 +23,17 @@ type DashboardFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The dashboard's interface for the API.
 pub trait DashboardControl: Send + Sync {
-    /// Starts to listen unless it already does, and returns an address for this user's browser.
+    /// Starts listening if necessary, and returns an address for this user's browser.
     ///
     /// # Errors
-    /// Fails if the port is taken, or the dashboard listens on another one.
+    /// Fails if the port is in use, or the dashboard is already listening on another port.
     fn open(
         &self,
         peer: ClientIdentity,
         asked: DashboardOpenRequest,
     ) -> DashboardFuture<'_, Result<DashboardOpenResponse, ApiError>>;
 
-    /// Signs everybody out and closes the ports; returns whether the dashboard was open.
+    /// Signs all users out and closes the ports; returns whether the dashboard was open.
     fn close(&self) -> DashboardFuture<'_, bool>;
 
     /// Returns the users who have a password; the passwords are omitted.

@@ -2,7 +2,7 @@
 
 mod nodes;
 
-use std::{collections::BTreeMap, os::unix::fs::MetadataExt};
+use std::os::unix::fs::MetadataExt;
 
 use axum::{
     Json,
@@ -12,89 +12,25 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hoist_device::{InventoryDevice, InventoryKind};
-use hoist_proto::spec::{DeviceMetrics, DeviceProcess, DeviceUsageTotals};
+use hoist_proto::spec::{DeviceMetrics, DeviceProcess};
 use hoist_toolbox::blocking;
-use hoist_toolbox::json;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::{
-    ApiState, body::JsonBody, client_identity::ClientIdentity, dto::device::DeviceListResponse as Listed,
-    error::ApiError, params::QueryParams, proxy::to_node,
+    ApiState,
+    body::JsonBody,
+    client_identity::ClientIdentity,
+    dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceListResponse, DeviceProcessEntry, DeviceSelectionBody},
+    error::ApiError,
+    params::QueryParams,
+    proxy::to_node,
 };
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeviceListEntry {
-    kind: String,
-    name: String,
-    aliases: Vec<String>,
-    index: u32,
-    source: hoist_device::Source,
-    capabilities: Vec<String>,
-    /// Whether any number of containers may use it at the same time, without being counted.
-    open: bool,
-    model: String,
-    /// In bytes.
-    memory: Option<u64>,
-    #[serde(rename = "PCI")]
-    pci: String,
-    driver_version: String,
-    compute_capability: String,
-    mig_profile: String,
-    parent: String,
-    numa_node: Option<u32>,
-    links: BTreeMap<String, u32>,
-    shares: u32,
-    set_aside: Option<String>,
-    /// Whether it was set aside because of a fault.
-    faulty: bool,
-    /// The node's name.
-    node: String,
-    figures: Option<DeviceMetrics>,
-    processes: Vec<DeviceProcessEntry>,
-    /// The device nodes in a container that has the device.
-    nodes: Vec<String>,
-    holders: Vec<DeviceHolderEntry>,
-}
-
-/// A process that uses a device.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeviceProcessEntry {
-    #[serde(rename = "PID")]
-    pid: u32,
-    command: String,
-    user: String,
-    /// The name of its container; empty if it is not in any local container that has the device.
-    container: String,
-    /// The device memory that it uses, in bytes.
-    memory: Option<u64>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeviceHolderEntry {
-    id: String,
-    name: String,
-    /// The user for whom a job runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    user: Option<String>,
-    /// The job's number.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    job: Option<String>,
-    #[serde(rename = "Use")]
-    used: DeviceUsageTotals,
-    /// The number of parts; `null` for the whole device, or if it is shared without parts.
-    parts: Option<u32>,
-}
 
 /// `GET /hoist/v1/devices`: lists this node's devices; with `nodes=all` on a manager, those of the whole cluster.
 pub async fn list(
     With(state): With<ApiState>,
     peer: ClientIdentity,
     params: QueryParams,
-) -> Result<Json<Listed>, ApiError> {
+) -> Result<Json<DeviceListResponse>, ApiError> {
     let mut listed = here(&state).await?;
     match params.text("nodes") {
         None | Some("") => {}
@@ -111,19 +47,16 @@ pub async fn list(
     Ok(Json(listed))
 }
 
-/// Removes what a device's entry says about the containers and processes of other users.
-fn hide_others(device: &mut Value, user: &str) {
-    if let Some(processes) = device["Processes"].as_array_mut() {
-        processes.retain(|process| process["User"] == user);
-    }
-    let holders = device["Holders"].as_array_mut();
-    for holder in holders.into_iter().flatten().filter(|holder| holder["User"] != user) {
-        (holder["Id"], holder["Job"], holder["User"]) = ("".into(), Value::Null, Value::Null);
-        holder["Name"] = "another user".into();
+/// Removes what would reveal the work of other users.
+fn hide_others(device: &mut DeviceListEntry, user: &str) {
+    device.processes.retain(|process| process.user == user);
+    for holder in device.holders.iter_mut().filter(|holder| holder.user.as_deref() != Some(user)) {
+        (holder.id, holder.job, holder.user) = (String::new(), None, None);
+        holder.name = "another user".into();
     }
 }
 
-async fn here(state: &ApiState) -> Result<Listed, ApiError> {
+async fn here(state: &ApiState) -> Result<DeviceListResponse, ApiError> {
     let devices = state.engine.devices().clone();
     let (measured, inventory) = blocking(move || (devices.measurements(), devices.inventory())).await;
     let node = hoist_toolbox::host_name();
@@ -131,11 +64,10 @@ async fn here(state: &ApiState) -> Result<Listed, ApiError> {
     for kind in &inventory.kinds {
         for device in &kind.devices {
             let figures = measured.iter().find(|one| one.kind == kind.name && one.name == device.name);
-            let seen = show(state, kind, device, &node, figures.map(|one| one.figures.clone())).await;
-            shown.push(json::to_value(&seen).map_err(|error| ApiError::internal(error.to_string()))?);
+            shown.push(show(state, kind, device, &node, figures.map(|one| one.figures.clone())).await);
         }
     }
-    Ok(Listed { devices: shown, warnings: inventory.warnings })
+    Ok(DeviceListResponse { devices: shown, warnings: inventory.warnings })
 }
 
 async fn show(
@@ -156,7 +88,7 @@ async fn show(
             job: label("hoist.job.number"),
             used: devices.usage_of(&hold.holder),
             id: hold.holder,
-            // 0 means that it shares the device without parts.
+            // 0 means that the holder shares the device without parts.
             parts: hold.parts.filter(|parts| *parts > 0),
         });
     }
@@ -191,10 +123,11 @@ async fn show(
         processes,
         nodes: device.edits.device_nodes.iter().map(|node| node.host().to_owned()).collect(),
         holders,
+        node_id: None,
     }
 }
 
-/// Finds the user and container of a process, as far as the kernel shows them.
+/// Finds the user and container of a process, if the kernel exposes them.
 fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> DeviceProcessEntry {
     let read = |file: &str| fs_err::read_to_string(format!("/proc/{}/{file}", process.pid)).unwrap_or_default();
     let groups = read("cgroup");
@@ -213,17 +146,8 @@ fn identify_process(process: &DeviceProcess, holders: &[DeviceHolderEntry]) -> D
     }
 }
 
-/// The body of the requests that set a device aside and return it.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct DeviceSelectionBody {
-    kind: String,
-    name: String,
-    reason: String,
-}
-
-/// Sets a device aside: no other container gets it until it is returned, but those that have it keep it. The parameter
-/// `node` selects another node of the cluster.
+/// Sets a device aside: it is not assigned to further containers until it is returned, but its current holders keep it.
+/// The parameter `node` selects another node of the cluster.
 pub async fn set_aside(
     With(state): With<ApiState>,
     params: QueryParams,
@@ -276,7 +200,7 @@ async fn elsewhere(
     Ok(Some(to_node(state, &node, request).await?))
 }
 
-/// Returns a kind of devices as a CDI specification.
+/// Returns the devices of one kind as a CDI specification.
 pub async fn specification(
     With(state): With<ApiState>,
     params: QueryParams,

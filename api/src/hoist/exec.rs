@@ -6,29 +6,15 @@ use axum::{
 };
 use hoist_engine::TerminalSize;
 use hyper::upgrade::OnUpgrade;
-use serde::Deserialize;
 
 use super::session::{self, ClientDisconnected, ProcessSession};
 use crate::{
     ApiState, body,
     docker::exec::{console_size, spec},
-    dto::{
-        exec::ExecBody,
-        session::{ProcessSessionCommand, ProcessSessionEvent},
-    },
+    dto::session::{ExecSessionRequest, ProcessSessionCommand, ProcessSessionEvent},
     error::ApiError,
     stream::hijack::HijackRequest,
 };
-
-/// The body of the request.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct ExecSessionRequest {
-    container: String,
-    exec: ExecBody,
-    detach: bool,
-    console_size: Option<(u16, u16)>,
-}
 
 pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
@@ -40,7 +26,7 @@ pub async fn exec(With(state): With<ApiState>, request: Request) -> Result<Respo
     }
     let bytes = axum::body::to_bytes(body, 1 << 20)
         .await
-        .map_err(|err| ApiError::bad_request(format!("cannot read the request's body: {err}")))?;
+        .map_err(|err| ApiError::bad_request(format!("cannot read the request body: {err}")))?;
     let asked: ExecSessionRequest = body::parse(&bytes)?;
     let id = state.engine.exec_create(&asked.container, spec(asked.exec)?).await?.to_string();
     let size = console_size(asked.console_size);

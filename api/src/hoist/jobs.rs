@@ -43,7 +43,7 @@ pub async fn submit(
     Ok((StatusCode::CREATED, Json(submitted)))
 }
 
-/// Adds what the nodes that run the job need to pull its image.
+/// Adds the information that the job's nodes need to pull its image.
 async fn with_image(state: &ApiState, headers: &HeaderMap, spec: &mut JobSpec) -> Result<(), ApiError> {
     spec.image = state.member.resolve_task_image(&spec.container.image, origin_node(headers).as_ref()).await;
     spec.registry_auth = auth::raw_registry_auth(headers)?;
@@ -193,7 +193,7 @@ pub async fn remove(
     Ok(Json(state.control()?.remove_jobs(peer.caller(), &name).await?))
 }
 
-/// `GET /hoist/v1/queue`: the queue's rules, without what they say about users whom the caller may not see.
+/// `GET /hoist/v1/queue`: the queue's rules, without the entries for users whom the caller may not see.
 pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<Json<QueueSpec>, ApiError> {
     let (control, caller) = (state.control()?, peer.caller());
     let mut rules = control.queue_spec();
@@ -203,7 +203,7 @@ pub async fn rules(With(state): With<ApiState>, peer: ClientIdentity) -> Result<
     Ok(Json(rules))
 }
 
-/// `GET /hoist/v1/queue/nodes`: the nodes, with what users need to know before they submit jobs.
+/// `GET /hoist/v1/queue/nodes`: the nodes, with the information that users need to submit jobs.
 pub async fn nodes(With(state): With<ApiState>) -> Result<Json<Vec<QueueNode>>, ApiError> {
     Ok(Json(state.control()?.queue_nodes()))
 }

@@ -56,7 +56,7 @@ pub async fn search(
 struct ContainerLogFile {
     id: ContainerId,
     name: String,
-    /// `None` if there is no file.
+    /// When the log was last written; `None` if there is no file.
     written: Option<SystemTime>,
 }
 
@@ -96,7 +96,7 @@ async fn here(state: &ApiState, params: &QueryParams, search: &Arc<LogSearch>) -
                 found.more |= !matches.is_complete;
                 found.lines.extend(matches.lines.iter().map(|entry| line(&container, entry)));
             }
-            // It was removed in the meantime.
+            // The container was removed in the meantime.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => found.warnings.push(format!("cannot search the log of {}: {error}", container.name)),
         }

@@ -11,7 +11,8 @@
 //! - [`nodes`]: the volumes of all nodes, the tasks that a drain has to move, and the paths that a client wants to mount.
 //! - [`snapshot`]: saves and restores the whole state of the cluster.
 //! - [`volumes`]: copies directories into volumes.
-//! - [`run`] and [`exec`]: do on one connection what takes Docker's clients several requests.
+//! - [`run`] and [`exec`]: run a container or a process over one connection, where Docker's clients need several
+//!   requests.
 
 pub mod build;
 pub mod connect;

@@ -47,7 +47,7 @@ pub async fn volumes(
     Ok(Json(VolumeList { volumes, warnings: (!warnings.is_empty()).then_some(warnings) }))
 }
 
-/// `GET /hoist/v1/nodes/{id}/tasks`: what a drain has to move.
+/// `GET /hoist/v1/nodes/{id}/tasks`: the tasks that a drain has to move.
 pub async fn active_tasks(
     With(state): With<ApiState>,
     Path(name): Path<String>,

@@ -14,10 +14,9 @@ use futures_util::StreamExt;
 use hoist_manager::control::{ControlError, EventStream};
 use hoist_proto::spec::{
     DownOptions, Plan, ProjectDetail, ProjectSummary, RmOptions, ScaleOptions, StartOptions, StopOptions, Task,
-    UpRequest,
+    TaskExplanation, UpRequest,
 };
 use hoist_store::{ProposeError, StoreError};
-use serde::Serialize;
 
 use crate::{
     ApiState,
@@ -69,15 +68,8 @@ pub async fn task(With(state): With<ApiState>, Path(id): Path<String>) -> Result
 }
 
 /// `GET /hoist/v1/tasks/{id}/explain`: explains why a task runs where it does, or why it waits.
-pub async fn explain(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Response, ApiError> {
-    let (task, placement, home) = state.control()?.explain(&id)?;
-    #[derive(Serialize)]
-    struct TaskExplanationBody<T, P, H> {
-        task: T,
-        placement: P,
-        home: H,
-    }
-    Ok(Json(TaskExplanationBody { task, placement, home }).into_response())
+pub async fn explain(With(state): With<ApiState>, Path(id): Path<String>) -> Result<Json<TaskExplanation>, ApiError> {
+    Ok(Json(state.control()?.explain(&id)?))
 }
 
 /// `GET /hoist/v1/events`: every change of every task.

@@ -1,4 +1,4 @@
-//! `POST /hoist/v1/run`: does on one connection what takes Docker's clients five requests.
+//! `POST /hoist/v1/run`: runs a container over one connection, where Docker's clients need five requests.
 
 use std::sync::Arc;
 
@@ -71,7 +71,8 @@ pub async fn run(With(state): With<ApiState>, request: Request) -> Result<Respon
         spec,
         warnings,
     };
-    // Most images are already here. Then an error is a plain response, and the stream begins once the container exists.
+    // Usually the image exists locally. In that case an error is a plain response, and the stream begins once the
+    // container exists.
     let made = match job.pull {
         PullPolicy::Always => None,
         PullPolicy::Missing | PullPolicy::Never => match state.engine.create_to_start(job.spec.clone()).await {
@@ -164,7 +165,7 @@ impl RunOperation {
             // If the container has already been removed, starting it reports the error.
             let _ = engine.set_initial_terminal_size(id, size);
         }
-        // Begin to wait before the container can end.
+        // Start waiting before the container can exit.
         let early = futures_util::poll!(&mut waiting);
         if let Err(err) = engine.start(id).await {
             return Ok(self.undo(id, err).await);
@@ -181,7 +182,7 @@ impl RunOperation {
         carried.map(ended).inspect_err(|ClientDisconnected| engine.detached(id))
     }
 
-    /// Removes a container that could not start, if it was to be removed at its end.
+    /// Removes an auto-remove container that could not start.
     async fn undo(&self, id: &str, error: EngineError) -> ProcessSessionEvent {
         if self.spec.auto_remove {
             let _ = self.state.engine.remove(id, ContainerRemoveOptions { force: true, volumes: true }).await;
@@ -205,7 +206,7 @@ async fn obey(engine: &Engine, id: &str, order: ProcessSessionCommand) {
         ProcessSessionCommand::Signal(signal) => engine.kill(id, Some(signal)).await,
     };
     if let Err(err) = done {
-        // The process has ended in the meantime.
+        // The process has exited in the meantime.
         tracing::debug!(container = id, ?order, "{}", err.message());
     }
 }

@@ -1,4 +1,4 @@
-//! A connection over which a process is created, receives input, sends output and reports its end.
+//! A connection over which a process is created, receives input, sends output and reports its exit.
 //!
 //! Frames go both ways (see [`frames`]): output and events to the client, input and commands to the daemon.
 

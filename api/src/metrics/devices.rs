@@ -99,12 +99,14 @@ async fn holders(page: &mut MetricsWriter, state: &ApiState, inventory: &hoist_d
     let figures: [ContainerDeviceMetric; 3] = [
         (
             "hoist_container_device_seconds_total",
-            "The time for which the container's use of its devices was measured",
+            "The total time for which the container's device usage was measured",
             |used| used.measured_millis as f64 / 1e3,
         ),
-        ("hoist_container_device_busy_seconds_total", "The time in which the container's devices were busy", |used| {
-            used.busy_millis as f64 / 1e3
-        }),
+        (
+            "hoist_container_device_busy_seconds_total",
+            "The total time for which the container's devices were busy",
+            |used| used.busy_millis as f64 / 1e3,
+        ),
         (
             "hoist_container_device_energy_joules_total",
             "The energy that devices have consumed for the container",

@@ -9,8 +9,9 @@ use serde::de::DeserializeOwned;
 
 use super::to_node;
 use crate::ApiState;
+use crate::error::ApiError;
 
-/// How long a node may take; after that it is reported as not answering.
+/// How long a node may take to respond before it is reported as unresponsive.
 const NODE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum length of a node's answer.
 const MAX_NODE_RESPONSE_BYTES: usize = 16 << 20;
@@ -18,30 +19,47 @@ const MAX_NODE_RESPONSE_BYTES: usize = 16 << 20;
 /// Returns a node's answer to a `GET` of this path and query.
 ///
 /// # Errors
-/// The reason why there is no answer, worded to follow the node's name.
-pub async fn json<T: DeserializeOwned>(state: &ApiState, node: &Node, path: &str) -> Result<T, String> {
+/// Returns the reason why the node did not respond, worded to follow the node's name.
+pub async fn json<T: DeserializeOwned>(state: &ApiState, node: &Node, path: &str) -> Result<T, NodeRequestError> {
     let asked = async {
         let answer = open(state, node, path).await?;
-        let body = axum::body::to_bytes(answer.into_body(), MAX_NODE_RESPONSE_BYTES)
-            .await
-            .map_err(|error| error.to_string())?;
-        json::from_slice(&body).map_err(|error| error.to_string())
+        let body = axum::body::to_bytes(answer.into_body(), MAX_NODE_RESPONSE_BYTES).await?;
+        Ok(json::from_slice(&body)?)
     };
-    tokio::time::timeout(NODE_REQUEST_TIMEOUT, asked).await.unwrap_or_else(|_| Err("it did not answer in time".into()))
+    tokio::time::timeout(NODE_REQUEST_TIMEOUT, asked).await.unwrap_or(Err(NodeRequestError::Timeout))
 }
 
-/// Like [`json`], but returns the response as a stream, because it may be long and take long.
+/// Like [`json`], but returns the response as a stream, because it may be large and slow.
 ///
 /// # Errors
-/// Like [`json`].
-pub async fn open(state: &ApiState, node: &Node, path: &str) -> Result<Response, String> {
+/// The same errors as [`json`].
+pub async fn open(state: &ApiState, node: &Node, path: &str) -> Result<Response, NodeRequestError> {
     if node.status.state != NodeState::Ready {
-        return Err("it is not ready".into());
+        return Err(NodeRequestError::NotReady);
     }
-    let request = Request::builder().uri(path).body(Body::empty()).map_err(|error| error.to_string())?;
-    let answer = to_node(state, &node.id, request).await.map_err(|error| error.message)?;
+    let request = Request::builder().uri(path).body(Body::empty())?;
+    let answer = to_node(state, &node.id, request).await?;
     match answer.status() {
         StatusCode::OK => Ok(answer),
-        other => Err(format!("it answered with status {other}")),
+        other => Err(NodeRequestError::Status(other)),
     }
+}
+
+/// Why another node's API gave no usable response.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeRequestError {
+    #[error("the node is not ready")]
+    NotReady,
+    #[error("the request timed out")]
+    Timeout,
+    #[error("the node responded with status {0}")]
+    Status(StatusCode),
+    #[error(transparent)]
+    Request(#[from] axum::http::Error),
+    #[error(transparent)]
+    Connection(#[from] ApiError),
+    #[error(transparent)]
+    Body(#[from] axum::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
 }

@@ -1,4 +1,5 @@
-//! Forwards changes of the cluster's state to its leader, which alone can make them. Clients may ask any manager.
+//! Forwards changes of the cluster's state to the leader, the only manager that can apply them. Clients may contact any
+//! manager.
 
 use axum::{
     extract::{Request, State as With},
@@ -42,7 +43,8 @@ pub async fn to_leader(With(state): With<ApiState>, request: Request, next: Next
     }
 }
 
-/// Answers here once all acknowledged changes have arrived. Without a leader, a header says that the answer may be old.
+/// Answers a read locally once all acknowledged changes have arrived. Without a leader, a header marks the response as
+/// possibly stale.
 pub async fn read(state: &ApiState, request: Request, next: Next) -> Response {
     let is_current = state.member.caught_up().await;
     let mut response = next.run(request).await;

@@ -23,13 +23,14 @@ use crate::{ApiState, docker::networks};
 /// The node that answers a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RouteTarget {
-    /// The node that received it.
+    /// The node that received the request.
     Here,
-    /// The node that runs the container it is about.
+    /// The node that runs the container that the request refers to.
     ContainersNode(ContainerLocator),
     /// Reads are answered here and see all acknowledged changes. Changes go to the cluster's leader.
     Leader,
-    /// As [`Leader`](Self::Leader) for networks that span the cluster, as [`Here`](Self::Here) for a node's own.
+    /// Like [`Leader`](Self::Leader) for networks that span the cluster, and like [`Here`](Self::Here) for local
+    /// networks.
     LeaderIfSpanning,
 }
 
@@ -45,7 +46,7 @@ pub enum ContainerLocator {
 }
 
 impl RouteTarget {
-    /// Makes requests for these routes reach their node.
+    /// Adds the middleware that forwards these routes' requests to their node.
     pub fn apply(self, routes: Router<ApiState>, state: &ApiState) -> Router<ApiState> {
         match self {
             Self::Here => routes,

@@ -32,7 +32,7 @@ impl RemoteExecs {
     fn remember(&self, exec: String, node: NodeId) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.len() >= MAX_REMOTE_EXECS {
-            // Most of them ended long ago; a late request about one is answered with 404.
+            // Most of these execs exited long ago; a late request about one is answered with 404.
             known.clear();
         }
         known.insert(exec, node);
@@ -126,7 +126,7 @@ async fn by_body(state: &ApiState, request: Request) -> Result<ForwardOutcome, A
 pub(super) async fn read(body: Body) -> Result<Bytes, ApiError> {
     axum::body::to_bytes(body, MAX_INSPECTED_BODY_BYTES)
         .await
-        .map_err(|error| ApiError::bad_request(format!("cannot read the request's body: {error}")))
+        .map_err(|error| ApiError::bad_request(format!("cannot read the request body: {error}")))
 }
 
 /// Forwards a request to a node, under another path and with the same query.
@@ -143,7 +143,7 @@ async fn find(state: &ApiState, name: &str) -> Option<(NodeId, String)> {
     if name.is_empty() || state.engine.inspect(name).await.is_ok() {
         return None;
     }
-    // It may have been created through another manager just now.
+    // The task may just have been created through another manager.
     state.member.caught_up().await;
     let (control, own) = (state.member.control()?, state.member.node());
     let mut found = None;
@@ -157,7 +157,7 @@ async fn find(state: &ApiState, name: &str) -> Option<(NodeId, String)> {
             return Some(here);
         }
         if found.is_some() {
-            // Several ids begin like this, or an old task has the same name: only a complete id is unique.
+            // Several ids share this prefix, or an old task has the same name: only a complete id is unique.
             return None;
         }
         found = Some(here);

@@ -1,8 +1,8 @@
 //! Lets unprivileged users use the queue. Their requests arrive on a second socket, which is open to everyone on this
 //! node or on another one.
 //!
-//! This module decides which requests they may make. The control plane decides what they see of the queue, and with
-//! which rights their jobs run.
+//! This module decides which requests unprivileged users may make. The control plane decides what they see of the
+//! queue, and with which privileges their jobs run.
 
 use axum::{
     extract::{Request, State as With},

@@ -8,7 +8,7 @@ use std::{io, time::Duration};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 
-/// An empty line is sent after this time without any other.
+/// An empty line is sent after this much time without output.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the same lines, with empty ones in between when there is nothing else to send. They have no meaning in JSON.

@@ -84,7 +84,7 @@ pub struct ClientConnection {
 /// How to handle the response's headers.
 #[derive(Debug)]
 enum ResponseRewrite {
-    /// They are sent unchanged.
+    /// The headers are sent unchanged.
     AsIs,
     /// The next bytes are headers, in which a `101` must be replaced by a `200`.
     Pending,
@@ -96,7 +96,7 @@ impl ClientConnection {
     /// Reads the headers of the first request and prepares for it.
     ///
     /// # Errors
-    /// Fails if the socket fails.
+    /// Fails if the socket cannot be read.
     pub async fn open(mut stream: ClientSocket) -> io::Result<Self> {
         let mut ahead = BytesMut::with_capacity(4 << 10);
         let answer = loop {

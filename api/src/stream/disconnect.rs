@@ -43,7 +43,7 @@ impl DisconnectWatcher {
             && fds[0].revents().contains(PollFlags::HUP)
     }
 
-    /// Returns once nobody reads any more; never returns if that cannot be detected.
+    /// Waits until the client has stopped reading; never returns if that cannot be detected.
     async fn wait_for_disconnect(&self) {
         if self.watch().await.is_err() {
             std::future::pending().await
@@ -65,7 +65,7 @@ impl DisconnectWatcher {
         Ok(())
     }
 
-    /// Returns the same body, but ends it as soon as nobody reads it any more.
+    /// Wraps a body so that it ends as soon as the client stops reading.
     pub fn until_disconnect(self, body: Body) -> Body {
         if body.size_hint().exact().is_some() {
             return body;

@@ -37,7 +37,7 @@ type HijackHandler = Box<dyn FnOnce(HijackedConnection) -> BoxFuture<'static, ()
 const FALLBACK_BUFFER_BYTES: usize = 64 << 10;
 
 impl HijackRequest {
-    /// Creates it from a request whose body is still unread.
+    /// Creates a hijack request from a request whose body is still unread.
     pub fn new(request: Request) -> Self {
         let (mut parts, body) = request.into_parts();
         let name = parts.headers.get(header::UPGRADE).cloned();
@@ -45,7 +45,7 @@ impl HijackRequest {
         Self { upgrade, body }
     }
 
-    /// Creates it from the parts of a request whose body was already read.
+    /// Creates a hijack request from the parts of a request whose body was already read.
     pub fn from_parts(upgrade: Option<OnUpgrade>, headers: &HeaderMap) -> Self {
         Self { upgrade: upgrade.zip(headers.get(header::UPGRADE).cloned()), body: Body::empty() }
     }

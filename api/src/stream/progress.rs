@@ -97,7 +97,7 @@ pub fn failure(error: &ApiError) -> ProgressMessage {
     }
 }
 
-/// Returns a response that contains only an error, for those that Docker reports in the stream instead of the status.
+/// Returns a response that contains only an error, for errors that Docker reports in the stream instead of the status.
 pub fn failed(error: &ApiError) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], encode([failure(error)])).into_response()
 }
@@ -115,7 +115,7 @@ fn encode(lines: impl IntoIterator<Item = ProgressMessage>) -> Bytes {
 /// progress is returned with its status instead.
 ///
 /// # Errors
-/// Errors of `work`.
+/// Returns the error of `work`.
 pub async fn respond<T: Send + 'static>(
     board: Arc<ProgressQueue>,
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,

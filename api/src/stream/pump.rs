@@ -22,7 +22,7 @@ pub struct PumpOptions {
 /// How a client's connection to a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PumpOutcome {
-    /// The process has ended its output.
+    /// The process has closed its output.
     Over,
     /// The client has pressed its detach keys or disconnected.
     Detached,

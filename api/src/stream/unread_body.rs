@@ -21,12 +21,12 @@ use hyper::body::{Frame, Incoming, SizeHint};
 /// How long a client may continue to write after its response.
 const BODY_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of bytes that it may still write.
+/// The maximum number of bytes that a client may write after its response.
 const MAX_DRAINED_BYTES: usize = 256 << 20;
 
-/// A body whose rest is read when it is dropped.
+/// A request body whose remaining data is drained when it is dropped.
 struct DrainOnDropBody {
-    /// `None` after its end was read.
+    /// The body; `None` once it has been read to the end.
     body: Option<Incoming>,
     /// Whether the client is still waiting for `100 Continue` before it sends the body.
     held_back: bool,

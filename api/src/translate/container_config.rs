@@ -226,7 +226,7 @@ pub fn is_plain_tmpfs(mount: &Mount) -> bool {
     mount.kind == MountKind::Tmpfs && mount.tmpfs_size.is_none() && mount.tmpfs_mode.is_none()
 }
 
-/// Returns whether it is a volume without a name, which `Config.Volumes` shows.
+/// Returns whether a mount is an anonymous volume, which `Config.Volumes` shows.
 fn is_anonymous(mount: &Mount) -> bool {
     mount.kind == MountKind::Volume && mount.source.is_none() && *mount == plain(mount)
 }

@@ -1,6 +1,6 @@
 //! Converts the API's `ServiceSpec` to the cluster's.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use hoist_proto::spec::{
     EndpointMode, FailureAction, Logging, NetworkAttachment, NetworkMode, Placement, PlacementStrategy, PortSpec,
@@ -9,14 +9,15 @@ use hoist_proto::spec::{
 
 use super::{
     create::{parsed, text},
-    service_change, service_container,
+    service_change,
+    service_container::{self, span},
 };
 use crate::{dto::service as dto, error::ApiError};
 
 /// The context of a translation.
 #[derive(Debug, Clone, Copy)]
 pub struct ServiceTranslationContext<'a> {
-    /// The current spec of the service: what the client has not changed is kept.
+    /// The service's current spec; fields that the client has not changed are kept.
     pub base: Option<&'a ServiceSpec>,
     /// Ids of `host`, `none` and `bridge` on this machine, with their names.
     pub predefined: &'a BTreeMap<String, String>,
@@ -56,7 +57,8 @@ fn definition(body: dto::ServiceSpec, predefined: &BTreeMap<String, String>) -> 
     };
     container.ports = endpoint.ports.into_iter().map(port).collect::<Result<_, _>>()?;
     spec.task.restart = Some(restart(template.restart_policy.unwrap_or_default(), job)?);
-    let strategy = PlacementStrategy::of_labels(&spec.labels).map_err(ApiError::bad_request)?;
+    let strategy =
+        PlacementStrategy::of_labels(&spec.labels).map_err(|error| ApiError::bad_request(error.to_string()))?;
     spec.task.placement = Placement { strategy, ..placement(template.placement.unwrap_or_default()) };
     spec.task.force_update = template.force_update;
     let config = |given: Option<dto::UpdateConfig>, what: &str| match given {
@@ -81,9 +83,9 @@ fn refuse_runtimes(template: &dto::TaskSpec) -> Result<(), ApiError> {
         .or(template.network_attachment_spec.as_ref().map(|_| "attachment"))
         .or(runtime);
     match named {
-        Some(named) => {
-            Err(ApiError::not_implemented(format!("services of runtime {named} are not supported: expected container")))
-        }
+        Some(named) => Err(ApiError::not_implemented(format!(
+            "services with runtime {named} are not supported: expected container"
+        ))),
         None => Ok(()),
     }
 }
@@ -234,15 +236,6 @@ fn restart(policy: dto::RestartPolicy, job: bool) -> Result<ServiceRestart, ApiE
         max_attempts: policy.max_attempts.filter(|most| *most > 0).map(|most| u32::try_from(most).unwrap_or(u32::MAX)),
         window: span("RestartPolicy.Window", policy.window)?.unwrap_or(default.window),
     })
-}
-
-/// Converts nanoseconds to a duration; rejects negative values.
-pub(super) fn span(field: &str, nanos: Option<i64>) -> Result<Option<Duration>, ApiError> {
-    match nanos {
-        None => Ok(None),
-        Some(0..) => Ok(nanos.map(|nanos| Duration::from_nanos(nanos.unsigned_abs()))),
-        Some(nanos) => Err(ApiError::bad_request(format!("{field} cannot be negative: {nanos}"))),
-    }
 }
 
 fn placement(placement: dto::Placement) -> Placement {

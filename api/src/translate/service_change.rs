@@ -16,7 +16,7 @@ type SpecTranslator<'a> = dyn Fn(dto::ServiceSpec) -> Result<ServiceSpec, ApiErr
 /// Applies a client's changes to a spec.
 ///
 /// # Errors
-/// Errors of `translate` for the parts that the client has changed.
+/// Returns the errors of `translate` for the parts that the client has changed.
 pub(super) fn apply(
     base: &ServiceSpec,
     mut asked: dto::ServiceSpec,
@@ -78,7 +78,7 @@ fn undo_habits(shown: &dto::ServiceSpec, asked: &mut dto::ServiceSpec) {
     asked.mounts.sort_by_key(|mount| place(&mount.target));
 }
 
-/// Removes the parts that are equal in both: they do not change, even if a new service could not have them.
+/// Removes the parts that are equal in both specs: they do not change, even if a new service could not have them.
 fn drop_same(shown: &mut Value, asked: &mut Value) {
     const COMPARED_SPEC_PATHS: [&[&str]; 3] = [&[], &["TaskTemplate"], &["TaskTemplate", "ContainerSpec"]];
     // Keep these, because the translation of other fields depends on them.

@@ -1,5 +1,7 @@
 //! Converts `ContainerSpec`, the part of a service's spec that describes its containers.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_proto::spec::{ContainerSpec, FileContent, FileMount, RestartPolicy, SeccompChoice, Security};
 use hoist_toolbox::json;
@@ -8,7 +10,6 @@ use super::{
     create::{healthcheck, text},
     mounts::task_mount,
     resources::ulimits,
-    service::span,
 };
 use crate::{dto::service as dto, error::ApiError};
 
@@ -172,4 +173,13 @@ fn privileges(security: &mut Security, asked: dto::Privileges) -> Result<(), Api
         Some(other) => return Err(ApiError::bad_request(format!("unknown AppArmor mode {other:?}"))),
     }
     Ok(())
+}
+
+/// Converts nanoseconds to a duration; rejects negative values.
+pub(super) fn span(field: &str, nanos: Option<i64>) -> Result<Option<Duration>, ApiError> {
+    match nanos {
+        None => Ok(None),
+        Some(0..) => Ok(nanos.map(|nanos| Duration::from_nanos(nanos.unsigned_abs()))),
+        Some(nanos) => Err(ApiError::bad_request(format!("{field} cannot be negative: {nanos}"))),
+    }
 }

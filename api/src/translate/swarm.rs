@@ -4,12 +4,20 @@ use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hoist_link::TrustedRoot;
-use hoist_proto::spec::{Availability, Cluster, ClusterSpec, DeviceKind, Node, NodeSpec, NodeState, NodeTls, Role};
+use hoist_proto::spec::{
+    Availability, Cluster, ClusterSpec, DeviceKind, Node, NodeDescription, NodeSpec, NodeState, NodeTls, Role,
+};
 use hoist_raft::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
-use serde_json::{Map, Value, json};
 
 use super::time;
-use crate::{dto::swarm as dto, error::ApiError};
+use crate::{
+    dto::{
+        node as node_dto,
+        service::{DiscreteResource, GenericResource, ObjectVersion, Platform},
+        swarm as dto,
+    },
+    error::ApiError,
+};
 
 /// The election and heartbeat ticks of Raft, which cannot be changed.
 const RAFT_TICKS: (i64, i64) = (10, 1);
@@ -19,45 +27,53 @@ fn moment(at: hoist_proto::clock::Timestamp) -> String {
 }
 
 /// Converts a cluster, without its join tokens.
-pub fn cluster(cluster: &Cluster) -> Value {
+pub fn cluster(cluster: &Cluster) -> dto::Swarm {
     let spec = &cluster.spec;
-    let tls = cluster.pki.as_ref().and_then(|pki| TrustedRoot::from_pem(&pki.root).ok()).map(|trust| {
-        json!({
-            "TrustRoot": trust.pem(),
-            "CertIssuerSubject": STANDARD.encode(trust.subject()),
-            "CertIssuerPublicKey": STANDARD.encode(trust.public_key()),
-        })
-    });
-    json!({
-        "ID": cluster.id.as_str(),
-        "Version": { "Index": cluster.meta.version },
-        "CreatedAt": moment(cluster.meta.created),
-        "UpdatedAt": moment(cluster.meta.updated),
-        "Spec": {
-            "Name": cluster.name,
-            "Labels": spec.labels,
-            "Orchestration": { "TaskHistoryRetentionLimit": cluster.task_history_limit },
-            "Raft": {
-                "SnapshotInterval": spec.snapshot_interval.unwrap_or(SNAPSHOT_INTERVAL),
-                "KeepOldSnapshots": 0,
-                "LogEntriesForSlowFollowers":
-                    spec.entries_for_slow_followers.unwrap_or(ENTRIES_FOR_SLOW_FOLLOWERS),
-                "ElectionTick": RAFT_TICKS.0,
-                "HeartbeatTick": RAFT_TICKS.1,
-            },
-            "Dispatcher": { "HeartbeatPeriod": nanoseconds(spec.heartbeat) },
-            "CAConfig": { "NodeCertExpiry": nanoseconds(spec.certificate_life), "ForceRotate": spec.force_rotate },
-            "TaskDefaults": {},
-            "EncryptionConfig": { "AutoLockManagers": spec.autolock },
+    let trust = cluster.pki.as_ref().and_then(|pki| TrustedRoot::from_pem(&pki.root).ok());
+    dto::Swarm {
+        id: cluster.id.to_string(),
+        version: ObjectVersion { index: cluster.meta.version },
+        created_at: moment(cluster.meta.created),
+        updated_at: moment(cluster.meta.updated),
+        spec: cluster_spec(cluster),
+        tls_info: dto::TlsInfo {
+            trust_root: trust.as_ref().map(|trust| trust.pem().into()),
+            cert_issuer_subject: trust.as_ref().map(|trust| STANDARD.encode(trust.subject())),
+            cert_issuer_public_key: trust.as_ref().map(|trust| STANDARD.encode(trust.public_key())),
         },
-        "TLSInfo": tls.unwrap_or_else(|| json!({})),
-        // A Hoist extension: the protocol version that all managers support.
-        "Protocol": cluster.protocol.number(),
-        "RootRotationInProgress": cluster.pki.as_ref().is_some_and(|pki| pki.rotation.is_some()),
-        "DefaultAddrPool": spec.address_pools,
-        "SubnetSize": spec.subnet_size,
-        "DataPathPort": spec.data_port,
-    })
+        protocol: cluster.protocol.number(),
+        root_rotation_in_progress: cluster.pki.as_ref().is_some_and(|pki| pki.rotation.is_some()),
+        default_addr_pool: spec.address_pools.clone(),
+        subnet_size: spec.subnet_size,
+        data_path_port: spec.data_port,
+        join_tokens: None,
+    }
+}
+
+fn cluster_spec(cluster: &Cluster) -> dto::SwarmSpec {
+    let spec = &cluster.spec;
+    dto::SwarmSpec {
+        name: cluster.name.clone(),
+        labels: Some(spec.labels.clone()),
+        orchestration: Some(dto::SwarmOrchestrationConfig {
+            task_history_retention_limit: Some(cluster.task_history_limit.into()),
+        }),
+        raft: Some(dto::SwarmRaftConfig {
+            snapshot_interval: Some(spec.snapshot_interval.unwrap_or(SNAPSHOT_INTERVAL)),
+            keep_old_snapshots: Some(0),
+            log_entries_for_slow_followers: Some(spec.entries_for_slow_followers.unwrap_or(ENTRIES_FOR_SLOW_FOLLOWERS)),
+            election_tick: RAFT_TICKS.0,
+            heartbeat_tick: RAFT_TICKS.1,
+        }),
+        dispatcher: Some(dto::SwarmDispatcherConfig { heartbeat_period: Some(nanoseconds(spec.heartbeat)) }),
+        ca_config: Some(dto::CaConfig {
+            node_cert_expiry: Some(nanoseconds(spec.certificate_life)),
+            force_rotate: spec.force_rotate,
+            ..dto::CaConfig::default()
+        }),
+        task_defaults: Some(dto::TaskDefaults::default()),
+        encryption_config: Some(dto::EncryptionConfig { auto_lock_managers: spec.autolock }),
+    }
 }
 
 fn nanoseconds(duration: Duration) -> i64 {
@@ -134,7 +150,7 @@ pub fn set(record: &mut Cluster, spec: &dto::SwarmSpec) -> Result<(), ApiError> 
     Ok(())
 }
 
-/// Applies the settings that `init` has besides the spec.
+/// Applies the network settings that an `init` request has in addition to the spec.
 ///
 /// # Errors
 /// Fails if a pool or port is invalid.
@@ -166,101 +182,83 @@ pub fn set_networks(spec: &mut ClusterSpec, init: &dto::SwarmInitRequest) -> Res
 }
 
 /// Converts a node.
-pub fn node(node: &Node, leader: Option<u64>) -> Value {
-    let description = &node.description;
-    let mut shown = json!({
-        "ID": node.id.as_str(),
-        "Version": { "Index": node.meta.version },
-        "CreatedAt": moment(node.meta.created),
-        "UpdatedAt": moment(node.meta.updated),
-        "Spec": {
-            "Labels": node.spec.labels,
-            "Role": role(node.spec.role),
-            "Availability": availability(node.spec.availability),
+pub fn node(node: &Node, leader: Option<u64>) -> node_dto::Node {
+    node_dto::Node {
+        id: node.id.to_string(),
+        version: ObjectVersion { index: node.meta.version },
+        created_at: moment(node.meta.created),
+        updated_at: moment(node.meta.updated),
+        spec: node_dto::NodeSpec {
+            labels: node.spec.labels.clone(),
+            role: role(node.spec.role).into(),
+            availability: availability(node.spec.availability).into(),
+            name: node.spec.name.clone().unwrap_or_default(),
         },
-        "Description": {
-            "Hostname": description.hostname,
-            "Platform": { "Architecture": machine(&description.architecture), "OS": description.os },
-            "Resources": {
-                "NanoCPUs": description.nano_cpus,
-                "MemoryBytes": description.memory,
-            },
-            "Engine": { "EngineVersion": description.engine_version },
-            // A Hoist extension: the newest protocol version that the node supports.
-            "Protocol": description.protocol.number(),
-            "TLSInfo": description.tls.as_ref().map_or_else(|| json!({}), tls),
+        description: node_description(&node.description),
+        status: node_dto::NodeStatus {
+            state: state(node.status.state).into(),
+            addr: node.status.address.clone(),
+            message: node.status.message.clone(),
         },
-        "Status": { "State": state(node.status.state), "Addr": node.status.address },
-    });
-    if let Some(name) = &node.spec.name {
-        shown["Spec"]["Name"] = name.as_str().into();
+        manager_status: node.raft.as_ref().map(|raft| node_dto::ManagerStatus {
+            leader: leader == Some(raft.id),
+            reachability: if raft.reachable { "reachable" } else { "unreachable" }.into(),
+            addr: node.address.clone(),
+        }),
     }
-    if !node.status.message.is_empty() {
-        shown["Status"]["Message"] = node.status.message.as_str().into();
-    }
-    if !description.engine_labels.is_empty() {
-        shown["Description"]["Engine"]["Labels"] = json!(description.engine_labels);
-    }
-    if !description.generic_resources.is_empty() {
-        let all: Vec<Value> = description
-            .generic_resources
-            .iter()
-            .map(|(kind, value)| json!({ "DiscreteResourceSpec": { "Kind": kind, "Value": value } }))
-            .collect();
-        shown["Description"]["Resources"]["GenericResources"] = all.into();
-    }
-    if !description.devices.is_empty() {
-        shown["Description"]["Devices"] = description.devices.iter().flat_map(devices).collect();
-    }
-    if let Some(raft) = &node.raft {
-        let mut status = Map::new();
-        if leader == Some(raft.id) {
-            status.insert("Leader".into(), true.into());
-        }
-        status.insert("Reachability".into(), if raft.reachable { "reachable" } else { "unreachable" }.into());
-        status.insert("Addr".into(), node.address.as_str().into());
-        shown["ManagerStatus"] = status.into();
-    }
-    shown
 }
 
-/// Returns the devices of a kind, with their properties and the containers outside the cluster that hold them.
-fn devices(kind: &DeviceKind) -> impl Iterator<Item = Value> + '_ {
-    kind.devices.iter().map(|device| {
-        let facts = &device.facts;
-        let mut shown =
-            json!({ "Kind": kind.name, "Name": device.name, "Index": device.index, "Shares": device.shares });
-        let texts = [
-            ("Model", &facts.model),
-            ("DriverVersion", &facts.driver_version),
-            ("ComputeCapability", &facts.compute),
-            ("MigProfile", &facts.mig_profile),
-        ];
-        for (key, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-            shown[key] = text.as_str().into();
-        }
-        if let Some(memory) = facts.memory {
-            shown["Memory"] = memory.into();
-        }
-        if let Some(reason) = &device.set_aside {
-            shown["SetAside"] = reason.as_str().into();
-        }
-        if !device.held.is_empty() {
-            shown["HeldBy"] = device.held.iter().map(|held| held.holder.as_str()).collect();
-        }
-        shown
+fn node_description(description: &NodeDescription) -> node_dto::NodeDescription {
+    let generic = |(kind, count): (&String, &u64)| GenericResource {
+        discrete_resource_spec: Some(DiscreteResource {
+            kind: kind.clone(),
+            value: i64::try_from(*count).unwrap_or(i64::MAX),
+        }),
+        named_resource_spec: None,
+    };
+    node_dto::NodeDescription {
+        hostname: description.hostname.clone(),
+        platform: Platform { architecture: machine(&description.architecture).into(), os: description.os.clone() },
+        resources: node_dto::NodeResources {
+            nano_cpus: description.nano_cpus,
+            memory_bytes: description.memory,
+            generic_resources: description.generic_resources.iter().map(generic).collect(),
+        },
+        engine: node_dto::EngineDescription {
+            engine_version: description.engine_version.clone(),
+            labels: description.engine_labels.clone(),
+        },
+        protocol: description.protocol.number(),
+        tls_info: description.tls.as_ref().map(tls).unwrap_or_default(),
+        devices: description.devices.iter().flat_map(devices).collect(),
+    }
+}
+
+fn devices(kind: &DeviceKind) -> impl Iterator<Item = node_dto::NodeDevice> + '_ {
+    kind.devices.iter().map(|device| node_dto::NodeDevice {
+        kind: kind.name.clone(),
+        name: device.name.clone(),
+        index: device.index,
+        shares: device.shares,
+        model: device.facts.model.clone(),
+        driver_version: device.facts.driver_version.clone(),
+        compute_capability: device.facts.compute.clone(),
+        mig_profile: device.facts.mig_profile.clone(),
+        memory: device.facts.memory,
+        set_aside: device.set_aside.clone(),
+        held_by: device.held.iter().map(|held| held.holder.clone()).collect(),
     })
 }
 
-fn tls(tls: &NodeTls) -> Value {
+fn tls(tls: &NodeTls) -> dto::TlsInfo {
     let issuer = pem_blocks(&tls.trust)
         .filter_map(|pem| TrustedRoot::from_pem(&pem).ok())
         .find(|trust| trust.key_id() == tls.issuer_key);
-    json!({
-        "TrustRoot": tls.trust,
-        "CertIssuerSubject": STANDARD.encode(&tls.issuer),
-        "CertIssuerPublicKey": issuer.map(|trust| STANDARD.encode(trust.public_key())).unwrap_or_default(),
-    })
+    dto::TlsInfo {
+        trust_root: Some(tls.trust.clone()),
+        cert_issuer_subject: Some(STANDARD.encode(&tls.issuer)),
+        cert_issuer_public_key: Some(issuer.map(|trust| STANDARD.encode(trust.public_key())).unwrap_or_default()),
+    }
 }
 
 fn pem_blocks(text: &str) -> impl Iterator<Item = String> {
@@ -318,7 +316,7 @@ pub fn read_availability(text: &str) -> Result<Availability, ApiError> {
 ///
 /// # Errors
 /// Fails if a value is unknown.
-pub fn node_spec(spec: dto::NodeSpec) -> Result<NodeSpec, ApiError> {
+pub fn node_spec(spec: node_dto::NodeSpec) -> Result<NodeSpec, ApiError> {
     let role = match spec.role.to_ascii_lowercase().as_str() {
         "worker" => Role::Worker,
         "manager" => Role::Manager,
@@ -329,7 +327,7 @@ pub fn node_spec(spec: dto::NodeSpec) -> Result<NodeSpec, ApiError> {
     }
     Ok(NodeSpec {
         name: Some(spec.name).filter(|name| !name.is_empty()),
-        labels: spec.labels.unwrap_or_default(),
+        labels: spec.labels,
         availability: read_availability(&spec.availability)?,
         role,
     })

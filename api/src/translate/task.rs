@@ -15,7 +15,7 @@ use crate::dto::{
     task as dto,
 };
 
-/// Converts a task. `job` says whether it is meant to end.
+/// Converts a task. `job` is true if the task is expected to run to completion.
 pub fn task(task: &Task, job: bool, networks: &BTreeMap<NetworkId, Arc<ClusterNetwork>>) -> dto::Task {
     let status = &task.status;
     let has_container = status.container_id.is_some() || status.exit_code.is_some();
@@ -88,7 +88,7 @@ fn host_ports(task: &Task) -> Vec<PortConfig> {
             publish_mode: "host".to_owned(),
         })
         .collect();
-    // There is one for each address family.
+    // Each port is listed once per address family, so remove the duplicates.
     ports.dedup();
     ports
 }

@@ -19,7 +19,7 @@ impl ContainerListEntry {
         self.labels.get(label::NUMBER).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
 
-    /// Returns whether it was created by `compose run`.
+    /// Returns whether the container was created by `compose run`.
     pub fn is_one_off(&self) -> bool {
         self.labels.get(label::ONE_OFF).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }

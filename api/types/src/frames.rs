@@ -1,4 +1,4 @@
-//! Frames: `[kind, 0, 0, 0, length as u32 big-endian]` and as many bytes.
+//! The frame format: a header `[kind, 0, 0, 0, length as u32 big-endian]`, followed by `length` bytes.
 //!
 //! Docker's streams (attach, logs, exec without a terminal) use the kinds 0 to 2 from the daemon to
 //! the client; Hoist's own use the same form both ways, with [`EVENT`] for JSON beside the bytes.
@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Standard input; towards the daemon.
 pub const STDIN: u8 = 0;
-/// Standard output, or all of a terminal's.
+/// Standard output, or all output of a terminal.
 pub const STDOUT: u8 = 1;
 /// Standard error.
 pub const STDERR: u8 = 2;

@@ -20,7 +20,7 @@ mod version;
 
 pub use refusal::InvalidRequest;
 pub use response::parse_response;
-pub use version::{ApiVersion, COMPOSE_VERSION, DOCKER_VERSION};
+pub use version::{ApiVersion, BUILDX_VERSION, COMPOSE_VERSION, DOCKER_VERSION};
 
 /// Marks a response of a manager that cannot reach a leader, so that the data may be outdated.
 pub const STALE_HEADER: &str = "hoist-stale";

@@ -19,7 +19,7 @@ pub fn nanoseconds(time: Timestamp) -> String {
     format!("{seconds}.{fraction:0<9}Z")
 }
 
-/// How long ago it was, in a single coarse unit.
+/// Formats the time that has passed since `since`, in a single coarse unit.
 pub fn age(since: Timestamp, now: Timestamp) -> String {
     unit::format_age(Duration::try_from(now.duration_since(since)).unwrap_or_default())
 }

@@ -9,6 +9,9 @@ pub const DOCKER_VERSION: &str = concat!("29.8.0+hoist.", env!("CARGO_PKG_VERSIO
 /// The same for Docker Compose.
 pub const COMPOSE_VERSION: &str = concat!("5.5.1+hoist.", env!("CARGO_PKG_VERSION"));
 
+/// The same for Buildx.
+pub const BUILDX_VERSION: &str = concat!("0.29.1+hoist.", env!("CARGO_PKG_VERSION"));
+
 /// A version of the Docker Engine API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ApiVersion(pub u16, pub u16);

@@ -89,7 +89,7 @@ pub(crate) enum ApptainerCommand {
     },
     /// Print the version
     Version,
-    /// Runs a script of a build, and ends everything that it has started
+    /// Runs a build script, and terminates all processes that it has started
     #[command(name = GUARD_SUBCOMMAND, hide = true)]
     BuildGuard {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
@@ -449,7 +449,7 @@ pub(crate) struct ImageInspectArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CacheCommand {
-    /// Show how much the cache holds
+    /// Show the cache's disk usage
     #[command(after_help = "Example:\n  apptainer cache list --verbose")]
     List {
         /// Only these kinds of entries, separated by commas: blob (downloaded), image (unpacked) or all

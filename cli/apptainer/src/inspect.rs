@@ -72,7 +72,11 @@ impl ImageFiles {
         if names.iter().any(|known| known == name) {
             return Ok(format!("{}/{name}/scif", app::SCIF_APPS_DIR));
         }
-        let known = if names.is_empty() { "it has none".into() } else { format!("it has {}", names.join(", ")) };
+        let known = if names.is_empty() {
+            "it defines no apps".into()
+        } else {
+            format!("available apps: {}", names.join(", "))
+        };
         Err(ApptainerError::new(format!("the image has no app {name:?}: {known}")))
     }
 }

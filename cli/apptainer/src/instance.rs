@@ -77,12 +77,11 @@ fn instances(pattern: Option<&str>) -> Result<Vec<InstanceRecord>> {
 fn one(name: &str) -> Result<InstanceRecord> {
     let mut found = instances(Some(name))?;
     found.retain(|record| record.name == name);
-    found
-        .pop()
-        .ok_or_else(|| ApptainerError::new(format!("there is no instance {name:?}; see: apptainer instance list")))
+    found.pop().ok_or_else(|| ApptainerError::new(format!("instance {name:?} not found; see: apptainer instance list")))
 }
 
-/// Starts an instance. `line` is the whole command line, with which its first process starts this program again.
+/// Starts an instance. `line` is the full command line, with which this binary is re-executed as the instance's init
+/// process.
 pub(crate) fn start(
     plan: ContainerLaunchPlan,
     name: &str,
@@ -257,7 +256,7 @@ pub(crate) fn stop(pattern: Option<&str>, signal: Option<&str>, patience: Durati
     let found = instances(pattern)?;
     if found.is_empty() {
         return Err(ApptainerError::new(match pattern {
-            Some(pattern) => format!("there is no instance {pattern:?}; see: apptainer instance list"),
+            Some(pattern) => format!("instance {pattern:?} not found; see: apptainer instance list"),
             None => "there are no instances".into(),
         })
         .code(ApptainerError::USAGE));
@@ -268,7 +267,7 @@ pub(crate) fn stop(pattern: Option<&str>, signal: Option<&str>, patience: Durati
         let pid = Pid::from_raw(record.pid.cast_signed());
         let runs = || process_start_time(record.pid) == Some(record.started);
         let begin = Instant::now();
-        // It may end by itself at any moment.
+        // Ignore errors, because the instance may exit on its own at any time.
         let _ = kill(pid, signal);
         while runs() && begin.elapsed() < patience {
             std::thread::sleep(Duration::from_millis(20));

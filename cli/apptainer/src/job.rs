@@ -18,7 +18,7 @@ use crate::failure::Result;
 /// How long an instance's processes have to exit after the job ends.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Returns the process that ends with the job; `None` outside of jobs.
+/// Returns the process that exits when the job ends, or `None` outside a job.
 pub(crate) fn find() -> Option<OwnedFd> {
     if !hoist_toolbox::user_roots::is_in_job() || geteuid().is_root() {
         return None;
@@ -38,7 +38,7 @@ pub(crate) fn send(socket: impl AsFd, job: Option<&OwnedFd>) -> Result<()> {
     Ok(())
 }
 
-/// Receives what [`send`] has sent.
+/// Receives the job's descriptor from [`send`].
 pub(crate) fn receive(socket: impl AsFd) -> Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);

@@ -85,7 +85,7 @@ const UNSUPPORTED_FLAGS: [(&str, &str); 37] = [
     ("--section", "all sections of a definition are run"),
     ("--security", "the host's security rules apply"),
     ("--sharens", "start an instance, and let each task run: apptainer exec instance://NAME"),
-    ("--update", "build again instead; downloaded layers are kept"),
+    ("--update", "run the build again; downloaded layers are cached"),
     ("--vm", "containers share the host's kernel"),
 ];
 
@@ -223,7 +223,7 @@ fn plan(
     arguments: Vec<OsString>,
 ) -> Result<ContainerLaunchPlan> {
     match container::inherited_root() {
-        // The process outside has already printed the warnings.
+        // The process outside the container has already printed the warnings.
         Some(image) => console::quietly(|| ContainerLaunchPlan::new(image, name, flags, action, arguments)),
         None => ContainerLaunchPlan::new(image::root(source, &flags.registry)?, name, flags, action, arguments),
     }
@@ -300,7 +300,7 @@ fn on_cache(command: &CacheCommand) -> Result<u8> {
                 console::print(&format!("{names}{total} would be removed\n"))?;
                 return Ok(0);
             }
-            if !force && !is_confirmed(&format!("This removes {} entries with {total}", old.len()))? {
+            if !force && !is_confirmed(&format!("This will remove {} entries ({total})", old.len()))? {
                 return Ok(0);
             }
             for entry in &old {
@@ -321,7 +321,7 @@ fn kinds_of(name: &str) -> Result<&'static [ImageCacheEntryKind]> {
         "all" => Ok(&[ImageCacheEntryKind::Blob, ImageCacheEntryKind::Image]),
         "blob" => Ok(&[ImageCacheEntryKind::Blob]),
         "image" | "oci-tmp" | "oras" => Ok(&[ImageCacheEntryKind::Image]),
-        // Nothing is ever downloaded from there.
+        // Images are never downloaded from these sources.
         "library" | "shub" | "net" => Ok(&[]),
         _ => Err(ApptainerError::new(format!("invalid --type {name:?}: expected blob, image or all"))
             .code(ApptainerError::USAGE)),

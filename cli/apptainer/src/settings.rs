@@ -35,7 +35,7 @@ fn list(names: &[&str]) -> impl Iterator<Item = String> {
 }
 
 impl ContainerFlags {
-    /// Applies the variables, and what flags imply.
+    /// Fills in flags from environment variables, and sets the flags that other flags imply.
     pub fn complete(mut self) -> ContainerFlags {
         let switches: [(&mut bool, &[&str]); 22] = [
             (&mut self.cleanenv, &["CLEANENV"]),
@@ -64,7 +64,7 @@ impl ContainerFlags {
         for (switch, names) in switches {
             *switch |= names.iter().any(|name| is_set(name));
         }
-        // Commas are part of the specification here.
+        // Commas are part of the bind specification, so the value is not split.
         self.bind.extend(["BIND", "BINDPATH"].iter().filter_map(|name| variable(name)));
         self.mount.extend(variable("MOUNT"));
         self.no_env.extend(list(&["NOENV"]));
@@ -105,7 +105,7 @@ impl ContainerFlags {
 }
 
 impl RegistryFlags {
-    /// Applies the variables.
+    /// Fills in the registry flags from environment variables.
     pub fn complete(mut self) -> RegistryFlags {
         self.no_https |= is_set("NOHTTPS") || is_set("NO_HTTPS");
         self.disable_cache |= is_set("DISABLE_CACHE");

@@ -75,23 +75,23 @@ impl SifDataType {
 pub struct SifObject {
     pub kind: SifDataType,
     pub id: u32,
-    /// 0 for none.
+    /// The object's group, or 0 for none.
     pub group: u32,
-    /// The object or group to which it refers; 0 for none.
+    /// The object or group that this object refers to, or 0 for none.
     pub link: u32,
     pub offset: u64,
     pub size: u64,
     pub name: String,
-    /// Only for partitions.
+    /// The partition metadata, if the object is a partition.
     pub partition: Option<SifPartition>,
 }
 
 /// What a partition contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SifPartition {
-    /// 1 for squashfs.
+    /// The file system type; 1 is squashfs.
     pub filesystem: i32,
-    /// 2 for the image's root.
+    /// The partition type; 2 is the image's root.
     pub role: i32,
     /// The architecture's name in Go (`GOARCH`).
     pub architecture: String,
@@ -151,9 +151,9 @@ pub enum SifError {
 /// An open image.
 pub struct SifImage {
     pub file: File,
-    /// Empty for a bare squashfs file system.
+    /// The image's objects; empty for a bare squashfs file system.
     pub objects: Vec<SifObject>,
-    /// Where the root file system begins.
+    /// The offset of the root file system.
     root: u64,
 }
 
@@ -268,7 +268,7 @@ fn object(entry: &[u8]) -> SifObject {
     }
 }
 
-/// Returns the name of the file at `path` until it is complete.
+/// Returns the temporary name under which the file at `path` is written.
 pub(crate) fn partial_path(path: &Path) -> PathBuf {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     path.with_file_name(format!(".{name}.{}.part", std::process::id()))

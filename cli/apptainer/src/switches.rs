@@ -7,7 +7,8 @@ use clap::CommandFactory;
 
 use crate::args::ApptainerCli;
 
-/// Replaces `--switch=true` by `--switch`, and removes `--switch=false`. The words from the image on are left alone.
+/// Replaces `--switch=true` with `--switch`, and removes `--switch=false`. The image and all arguments after it are
+/// left unchanged.
 pub(crate) fn strip_switch_values(line: &[OsString]) -> Vec<OsString> {
     let root = ApptainerCli::command();
     let (mut command, mut words, mut plain) = (&root, line.iter(), Vec::new());

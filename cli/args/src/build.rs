@@ -213,7 +213,7 @@ pub struct BuildArgs {
     pub compress: bool,
     #[command(flatten)]
     pub builder: BuilderChoice,
-    // Refused with a reason.
+    // Parsed only so that the error can explain why the flag is not supported.
     #[arg(long, hide = true)]
     pub squash: bool,
     #[arg(long, hide = true, value_name = "TECHNOLOGY")]
@@ -312,10 +312,10 @@ pub struct BuilderPruneArgs {
     /// Cache size that is always kept
     #[arg(long, visible_alias = "reserved-space", value_name = "BYTES")]
     pub keep_storage: Option<String>,
-    /// Maximum size of the cache afterwards
+    /// Maximum size of the cache after pruning
     #[arg(long, value_name = "BYTES")]
     pub max_used_space: Option<String>,
-    /// Free disk space to reach
+    /// Target amount of free disk space after pruning
     #[arg(long, value_name = "BYTES")]
     pub min_free_space: Option<String>,
     #[command(flatten)]
@@ -375,10 +375,10 @@ pub struct BuildxInspectArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  hoist buildx use default")]
 pub struct BuildxUseArgs {
-    /// Make it the default of this context; it always is
+    /// Set the builder as the default for this context; accepted for compatibility
     #[arg(long)]
     pub default: bool,
-    /// Use it in every context; this is always so
+    /// Use the builder in every context; accepted for compatibility
     #[arg(long)]
     pub global: bool,
     /// Builder to use; "default" is the only one

@@ -46,7 +46,7 @@ pub struct DaemonFlags {
     /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// Log with full timestamps and without colours; this is always so
+    /// Log with full timestamps and without colours (always enabled)
     #[arg(long)]
     raw_logs: bool,
     /// Address and port on which to serve GET /metrics, such as 127.0.0.1:9323
@@ -203,7 +203,7 @@ pub struct DaemonFlags {
     /// Newest cluster protocol version to use; set an earlier one to be able to go back to the previous release
     #[arg(long, value_name = "VERSION")]
     cluster_protocol: Option<u32>,
-    /// Keep containers running while the daemon is down; this is always so
+    /// Keep containers running while the daemon is down (always enabled)
     #[arg(long)]
     _live_restore: bool,
     /// File descriptor on which to report that the daemon is ready

@@ -13,7 +13,7 @@ pub enum GpuCommand {
     Ls(GpuLsArgs),
     /// Show a live view of the load on GPUs
     Top(GpuTopArgs),
-    /// Drain GPUs: give them to no new job or container until they are returned
+    /// Drain GPUs: do not assign them to new jobs or containers until they are returned
     Drain(GpuDrainArgs),
     /// Make drained or faulty GPUs available again
     Return(GpuReturnArgs),

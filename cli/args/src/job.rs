@@ -97,7 +97,7 @@ pub struct SubmitArgs {
     pub submit: SubmitFlags,
 }
 
-// The flags that `run` and `submit` share: those for jobs, and those of `hoist run`.
+// The flags that `job run` and `job submit` share: the job flags and the flags of `hoist run`.
 #[derive(Debug, Clone, Default, Args)]
 pub struct SubmitFlags {
     #[command(flatten)]
@@ -122,7 +122,7 @@ pub struct SubmitFlags {
 }
 
 impl SubmitFlags {
-    /// Returns the flags that `hoist run` has too.
+    /// Returns the flags that are shared with `hoist run`.
     pub fn create(&self) -> CreateFlags {
         CreateFlags {
             process: self.process.clone(),

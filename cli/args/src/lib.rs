@@ -492,7 +492,7 @@ mod tests {
 
     use super::Cli;
 
-    /// Otherwise `--detach web` would take `web` for the flag's value.
+    /// Without this rule, `--detach web` would parse `web` as the flag's value.
     #[test]
     fn flags_with_optional_values_require_an_equals_sign() {
         let mut root = Cli::command();

@@ -82,7 +82,7 @@ pub struct PluginSetArgs {
     pub values: Vec<String>,
 }
 
-// Ignored, as the command is always refused.
+// The arguments are ignored, because the command always fails.
 #[derive(Debug, Args)]
 pub struct UnsupportedPluginArgs {
     #[arg(value_name = "ARG", trailing_var_arg = true, allow_hyphen_values = true)]

@@ -212,7 +212,7 @@ fn variable_entries(text: &str) -> Result<BTreeMap<String, StoredCredentials>, F
         return Ok(BTreeMap::new());
     }
     let auths: EnvAuthConfig = hoist_docker::json::parse(text.as_bytes()).map_err(|err| {
-        Failure::new(format!("the variable {AUTH_CONFIG_ENV}: {}", err.message))
+        Failure::new(format!("invalid {AUTH_CONFIG_ENV}: {}", err.message))
             .hint(r#"expected {"auths": {"REGISTRY": {"auth": "BASE64"}}}"#)
     })?;
     Ok(auths.auths)
@@ -337,6 +337,6 @@ mod tests {
         let name = |registry: &str| config.credentials(registry).unwrap().unwrap().username;
         assert_eq!((name("r"), name("s")), ("x".to_owned(), "a".to_owned()));
         assert!(variable_entries("").unwrap().is_empty());
-        assert!(variable_entries("{").unwrap_err().message.starts_with("the variable DOCKER_AUTH_CONFIG: "));
+        assert!(variable_entries("{").unwrap_err().message.starts_with("invalid DOCKER_AUTH_CONFIG: "));
     }
 }

@@ -7,7 +7,7 @@ use super::client::ClientError;
 /// The reason why a command failed. It is printed as `hoist: MESSAGE`, followed by `hint: …` lines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
-    /// Empty if the error has already been reported.
+    /// The error message; empty if the error has already been reported.
     pub message: String,
     pub hints: Vec<String>,
     /// The exit code.
@@ -74,7 +74,7 @@ impl From<std::io::Error> for Failure {
     }
 }
 
-/// The exit code that a shell reports for a program ended by SIGPIPE.
+/// The exit code that a shell reports for a process killed by SIGPIPE.
 const BROKEN_PIPE_EXIT_CODE: u8 = 141;
 
 impl From<ClientError> for Failure {

@@ -99,8 +99,8 @@ impl Printer {
         self.raw(format!("\x1b[H{}\x1b[J", escape::lines(text).replace('\n', "\x1b[K\n")).as_bytes())
     }
 
-    /// Writes bytes unchanged and immediately, for the output of containers and for files. If the reader has exited,
-    /// the command ends without a message.
+    /// Writes bytes unchanged and unbuffered, for container output and files. If the reader has closed the pipe, the
+    /// command exits silently.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush()).map_err(Failure::from)

@@ -2,8 +2,8 @@
 
 use hoist_args::checkpoint::{CheckpointCommand, CheckpointCreateArgs, CheckpointLsArgs, CheckpointRmArgs};
 use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, failure::Failure};
+use hoist_docker::dto::checkpoint::CreateCheckpointBody;
 use hoist_docker::dto::container::CheckpointListEntry;
-use serde_json::json;
 
 use crate::container::{hints, path};
 
@@ -25,11 +25,11 @@ pub fn directory(dir: Option<String>) -> Result<Option<String>, Failure> {
 }
 
 async fn create(cx: &Context, args: CheckpointCreateArgs) -> CommandResult {
-    let body = json!({
-        "CheckpointID": args.checkpoint,
-        "CheckpointDir": directory(args.checkpoint_dir)?.unwrap_or_default(),
-        "Exit": !args.leave_running,
-    });
+    let body = CreateCheckpointBody {
+        id: args.checkpoint.clone(),
+        dir: directory(args.checkpoint_dir)?.unwrap_or_default(),
+        exit: !args.leave_running,
+    };
     if let Err(err) = cx.client.post(path(&args.container, "checkpoints")).json(&body)?.done().await {
         return Err(hints::containers(cx, err.into(), &args.container).await);
     }

@@ -1,4 +1,4 @@
-//! Asks the daemon for the events of a project's containers.
+//! Requests the events of a project's containers from the daemon.
 
 use hoist_cli_base::{
     Context,
@@ -15,8 +15,7 @@ pub fn api_timestamp(moment: Timestamp) -> String {
 /// Returns the current time of the daemon's clock in the API's format.
 #[hoist_toolbox::boxed(local)]
 pub async fn now(context: &Context) -> Result<String, Failure> {
-    let info = context.client.get("/info").read::<serde_json::Value>().await?;
-    let time = info["SystemTime"].as_str().and_then(|time| time.parse().ok());
+    let time = context.client.info().await?.system_time.parse().ok();
     time.map(api_timestamp).ok_or_else(|| Failure::new("the daemon did not report its time"))
 }
 

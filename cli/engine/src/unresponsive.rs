@@ -39,7 +39,7 @@ impl StopTimer {
         explain(context, request.query("filters", filters.to_string()).lines().await.map_err(Failure::from)).await;
     }
 
-    /// Returns the start and the end, if the stop took long enough to be worth checking.
+    /// Returns the start and end times of the stop, if it took long enough to be worth checking.
     fn span(&self) -> Option<(String, String)> {
         let now = Timestamp::now();
         let took = Duration::try_from(now.duration_since(self.began)).unwrap_or_default();

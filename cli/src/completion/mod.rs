@@ -47,7 +47,7 @@ pub fn print_candidates(
             what => format!("{}{name}\t{what}\n", place.before),
         })
         .collect();
-    // If the shell has exited, nobody needs the candidates.
+    // Ignore write errors: if the shell has exited, the candidates are no longer needed.
     let _ = printer.text(text);
 }
 

@@ -2,7 +2,14 @@
 
 use std::{path::Path, time::Duration};
 
-use serde_json::Value;
+use hoist_docker::dto::container::ContainerListEntry;
+use hoist_docker::dto::file::SecretOrConfig;
+use hoist_docker::dto::image::ImageListEntry;
+use hoist_docker::dto::network::Network;
+use hoist_docker::dto::node::Node;
+use hoist_docker::dto::service::Service;
+use hoist_docker::dto::volume::{Volume, VolumeList};
+use serde::de::DeserializeOwned;
 
 use super::here;
 use crate::{client::Client, contexts};
@@ -83,48 +90,52 @@ async fn ask(kind: CandidateKind, client: &Client) -> NameCandidates {
         }
         CandidateKind::Stopped => containers(client, |state| matches!(state, "created" | "exited" | "dead")).await,
         CandidateKind::Images => images(client).await,
-        CandidateKind::Networks => named(client, "/networks", |one| (text(&one["Name"]), text(&one["Driver"]))).await,
-        CandidateKind::Volumes => named(client, "/volumes", |one| (text(&one["Name"]), text(&one["Driver"]))).await,
-        CandidateKind::Services => named(client, "/services", |one| (text(&one["Spec"]["Name"]), String::new())).await,
+        CandidateKind::Networks => named(client, "/networks", |one: Network| (one.name, one.driver)).await,
+        CandidateKind::Volumes => volumes(client).await.map(|one| (one.name, one.driver)).collect(),
+        CandidateKind::Services => named(client, "/services", |one: Service| (one.spec.name, String::new())).await,
         CandidateKind::Stacks => {
-            let label = |one: &Value| text(&one["Spec"]["Labels"]["com.docker.stack.namespace"]);
+            let label = |mut one: Service| one.spec.labels.remove("com.docker.stack.namespace").unwrap_or_default();
             let mut names = named(client, "/services", |one| (label(one), String::new())).await;
             names.retain(|(name, _)| !name.is_empty());
             names.sort();
             names.dedup();
             names
         }
-        CandidateKind::Nodes => {
-            named(client, "/nodes", |one| (text(&one["Description"]["Hostname"]), text(&one["Status"]["State"]))).await
-        }
-        CandidateKind::Secrets => named(client, "/secrets", |one| (text(&one["Spec"]["Name"]), String::new())).await,
-        CandidateKind::Configs => named(client, "/configs", |one| (text(&one["Spec"]["Name"]), String::new())).await,
+        CandidateKind::Nodes => named(client, "/nodes", |one: Node| (one.description.hostname, one.status.state)).await,
+        CandidateKind::Secrets => named(client, "/secrets", |one: SecretOrConfig| (one.spec.name, String::new())).await,
+        CandidateKind::Configs => named(client, "/configs", |one: SecretOrConfig| (one.spec.name, String::new())).await,
         CandidateKind::Objects => {
             let mut names = containers(client, |_| true).await;
             names.extend(images(client).await);
-            names.extend(named(client, "/networks", |one| (text(&one["Name"]), "network".to_owned())).await);
-            names.extend(named(client, "/volumes", |one| (text(&one["Name"]), "volume".to_owned())).await);
+            names.extend(named(client, "/networks", |one: Network| (one.name, "network".to_owned())).await);
+            names.extend(volumes(client).await.map(|one| (one.name, "volume".to_owned())));
             names
         }
         CandidateKind::ComposeServices | CandidateKind::Contexts => NameCandidates::new(),
     }
 }
 
-async fn named(client: &Client, path: &str, name: impl Fn(&Value) -> (String, String)) -> NameCandidates {
-    let Ok(found) = client.get(path).read::<Value>().await else { return NameCandidates::new() };
-    let list = found.as_array().or_else(|| found["Volumes"].as_array());
-    list.into_iter().flatten().map(name).collect()
+async fn named<T: DeserializeOwned>(
+    client: &Client,
+    path: &str,
+    name: impl Fn(T) -> (String, String),
+) -> NameCandidates {
+    client.get(path).answer::<Vec<T>>().await.unwrap_or_default().into_iter().map(name).collect()
+}
+
+async fn volumes(client: &Client) -> impl Iterator<Item = Volume> {
+    client.get("/volumes").answer::<VolumeList>().await.unwrap_or_default().volumes.into_iter()
 }
 
 async fn containers(client: &Client, wanted: impl Fn(&str) -> bool) -> NameCandidates {
-    let Ok(found) = client.get("/containers/json").query("all", "1").read::<Vec<Value>>().await else {
+    let Ok(found) = client.get("/containers/json").query("all", "1").answer::<Vec<ContainerListEntry>>().await else {
         return NameCandidates::new();
     };
     let mut names = NameCandidates::new();
-    for one in found.iter().filter(|one| wanted(one["State"].as_str().unwrap_or_default())) {
-        let what = format!("{}, {}", text(&one["Image"]), text(&one["Status"]));
-        for name in one["Names"].as_array().into_iter().flatten() {
-            names.push((text(name).trim_start_matches('/').to_owned(), what.clone()));
+    for one in found.iter().filter(|one| wanted(&one.state)) {
+        let what = format!("{}, {}", one.image, one.status);
+        for name in &one.names {
+            names.push((name.trim_start_matches('/').to_owned(), what.clone()));
         }
     }
     names
@@ -132,10 +143,12 @@ async fn containers(client: &Client, wanted: impl Fn(&str) -> bool) -> NameCandi
 
 /// Returns the names of images with their tags, and also without the default tag.
 async fn images(client: &Client) -> NameCandidates {
-    let Ok(found) = client.get("/images/json").read::<Vec<Value>>().await else { return NameCandidates::new() };
-    let tags = found.iter().flat_map(|one| one["RepoTags"].as_array().cloned().unwrap_or_default());
+    let Ok(found) = client.get("/images/json").answer::<Vec<ImageListEntry>>().await else {
+        return NameCandidates::new();
+    };
+    let tags = found.into_iter().flat_map(|one| one.repo_tags);
     let mut names = NameCandidates::new();
-    for tag in tags.map(|tag| text(&tag)).filter(|tag| !tag.contains("<none>")) {
+    for tag in tags.filter(|tag| !tag.contains("<none>")) {
         if let Some(name) = tag.strip_suffix(":latest") {
             names.push((name.to_owned(), "image".to_owned()));
         }
@@ -151,8 +164,4 @@ fn compose() -> Option<NameCandidates> {
     let project = hoist_compose::load(&options).ok()?.project;
     let image = |service: &hoist_compose::model::Service| service.image.clone().unwrap_or_default();
     Some(project.services.iter().map(|(name, service)| (name.clone(), image(service))).collect())
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
 }

@@ -25,7 +25,7 @@ pub struct CompletionPosition {
 #[derive(Debug, Clone, PartialEq)]
 pub enum CompletionTarget {
     Nothing,
-    /// These words, with their descriptions.
+    /// A fixed list of words, with their descriptions.
     Given(Vec<(String, String)>),
     Names(CandidateKind),
     Files,

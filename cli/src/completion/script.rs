@@ -1,4 +1,4 @@
-//! The completion scripts, which get their candidates from the program.
+//! The completion scripts, which get their candidates from the `hoist` binary.
 
 use clap::CommandFactory;
 use clap_complete::Shell;

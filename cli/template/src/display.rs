@@ -42,7 +42,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// Writes items with a space between each two.
+/// Writes items separated by spaces.
 fn spaced<T>(
     f: &mut fmt::Formatter<'_>,
     open: &str,

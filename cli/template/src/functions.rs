@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use crate::{FieldMatching, Value, printf::sprintf, value::MapKind};
+use crate::{Value, printf::sprintf, value::MapKind};
 
 /// The names of all functions.
 pub const FUNCTION_NAMES: [&str; 26] = [
@@ -278,4 +278,13 @@ fn title(text: &str) -> String {
             letter
         })
         .collect()
+}
+
+/// The names by which fields can be found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FieldMatching {
+    /// Only the names of Go's types, as in Docker's client; a field that a JSON object lacks is an error.
+    Exact,
+    /// The Go names and the JSON names, ignoring case.
+    Any,
 }

@@ -7,7 +7,7 @@ use crate::TemplateError;
 pub struct SpannedToken {
     pub at: usize,
     pub token: Token,
-    /// Whether white space precedes it: `a .b` is not `a.b`.
+    /// Whether white space precedes the token: `a .b` is not `a.b`.
     pub spaced: bool,
 }
 
@@ -193,7 +193,7 @@ fn quoted(rest: &str) -> Result<(Token, usize), String> {
                     'u' => hex(&mut chars, 4),
                     other => return Err(format!("unknown escape \\{other}")),
                 };
-                out.push(digits.ok_or("the escape is not complete")?);
+                out.push(digits.ok_or("incomplete escape sequence")?);
             }
             c => out.push(c),
         }

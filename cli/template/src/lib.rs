@@ -7,7 +7,7 @@
 //! [`api`] contains all fields that the API can return, so that unset ones are empty, and only names that the API does
 //! not have are errors.
 //!
-//! This crate knows neither the command line nor the daemon.
+//! This crate does not depend on the command line or the daemon.
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -22,7 +22,8 @@ mod run;
 mod tests;
 mod value;
 
-pub use run::{FieldMatching, RenderLimits};
+pub use functions::FieldMatching;
+pub use run::RenderLimits;
 pub use value::{RowMethod, TemplateMap, TypedObject, Value};
 
 /// A template that cannot be parsed or rendered.
@@ -66,7 +67,7 @@ impl Template {
     /// Parses a template.
     ///
     /// # Errors
-    /// [`TemplateError`] for the first part that is not valid.
+    /// Returns a [`TemplateError`] for the first invalid part.
     pub fn parse(text: &str) -> Result<Self, TemplateError> {
         Ok(Self { program: parse::parse(text)? })
     }
@@ -83,7 +84,7 @@ impl Template {
     /// Like [`render`](Self::render), but with explicit names and limits.
     ///
     /// # Errors
-    /// As [`render`](Self::render).
+    /// Fails in the same cases as [`render`](Self::render).
     pub fn render_within(
         &self,
         data: &Value,
@@ -97,7 +98,7 @@ impl Template {
     /// A template that mixes both is an error in Docker, but works here.
     ///
     /// # Errors
-    /// As [`render`](Self::render).
+    /// Fails in the same cases as [`render`](Self::render).
     pub fn render_object(&self, kind: api::ApiObjectKind, object: serde_json::Value) -> Result<String, TemplateError> {
         let typed = api::value(kind, object.clone());
         let exact = |value: &Value| self.render_within(value, FieldMatching::Exact, RenderLimits::default());

@@ -120,7 +120,7 @@ impl TemplateParser {
             "break" | "continue" if words.len() == 1 => self.leave(at, keyword),
             "define" => {
                 let [SpannedToken { token: Token::Text(name), .. }] = &words[1..] else {
-                    return Err(TemplateError::new(at, "define takes a name in quotes"));
+                    return Err(TemplateError::new(at, "define requires a quoted name"));
                 };
                 if !self.blocks.is_empty() {
                     return Err(TemplateError::new(at, "define inside another block"));
@@ -130,7 +130,7 @@ impl TemplateParser {
             }
             "template" | "block" => {
                 let Some((SpannedToken { token: Token::Text(name), .. }, value)) = words[1..].split_first() else {
-                    return Err(TemplateError::new(at, format!("{keyword} takes a name in quotes")));
+                    return Err(TemplateError::new(at, format!("{keyword} requires a quoted name")));
                 };
                 match value {
                     [] if keyword == "template" => self.step(at, TemplateOp::Push(Value::Missing)),
@@ -232,7 +232,7 @@ impl TemplateParser {
 
     fn otherwise(&mut self, at: usize, words: &[SpannedToken]) -> Result<(), TemplateError> {
         let Some(mut block) = self.blocks.pop().filter(|block| block.defines.is_none()) else {
-            return Err(TemplateError::new(at, "else without an if, with or range before it"));
+            return Err(TemplateError::new(at, "else without a matching if, with or range"));
         };
         if block.is_in_else {
             return Err(TemplateError::new(at, "unexpected else"));
@@ -265,7 +265,7 @@ impl TemplateParser {
 
     fn end(&mut self, at: usize) -> Result<(), TemplateError> {
         let Some(block) = self.blocks.pop() else {
-            return Err(TemplateError::new(at, "end without an if, with or range before it"));
+            return Err(TemplateError::new(at, "end without a matching if, with or range"));
         };
         if let Some((name, around)) = block.defines {
             self.step(at, TemplateOp::Return);
@@ -331,14 +331,14 @@ impl TemplateParser {
 
     fn variable(&self, at: usize, name: &str) -> Result<usize, TemplateError> {
         let found = self.body.names.iter().rev().find(|(known, _)| known == name);
-        found.map(|(_, slot)| *slot).ok_or_else(|| TemplateError::new(at, format!("there is no variable ${name}")))
+        found.map(|(_, slot)| *slot).ok_or_else(|| TemplateError::new(at, format!("undefined variable ${name}")))
     }
 
     /// Compiles a pipeline, which leaves its value on top of the stack.
     fn expression(&mut self, at: usize, words: &[SpannedToken], is_condition: bool) -> Result<(), TemplateError> {
         let mut open = vec![Pipeline::new(at, is_condition)];
         for word in words {
-            // There always is one, because an unmatched closing parenthesis is refused below.
+            // A pipeline is always open, because an unmatched closing parenthesis is rejected below.
             let Some(pipeline) = open.last_mut() else { break };
             match &word.token {
                 Token::Field(name) if !word.spaced && pipeline.operands > 0 => {

@@ -3,7 +3,8 @@
 use std::{fmt::Write, ops::Range};
 
 use crate::{
-    TemplateError, UnknownName, Value, functions,
+    TemplateError, UnknownName, Value,
+    functions::{self, FieldMatching},
     program::{CompiledTemplate, TemplateOp, TemplateRoutine},
     value::MapKind,
 };
@@ -25,15 +26,6 @@ impl Default for RenderLimits {
     }
 }
 
-/// The names by which fields can be found.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FieldMatching {
-    /// Only those of Go's types, as in Docker's client; a field that a JSON object lacks is an error.
-    Exact,
-    /// Also those in JSON, ignoring case.
-    Any,
-}
-
 pub fn render(
     program: &CompiledTemplate,
     data: &Value,
@@ -48,9 +40,9 @@ pub fn render(
         let Some(step) = program.steps.get(next) else { break };
         next += 1;
         let fail = |message: String| TemplateError::new(step.at, message);
-        left = left
-            .checked_sub(1)
-            .ok_or_else(|| fail(format!("the template takes more than {} steps: does it end?", limits.steps)))?;
+        left = left.checked_sub(1).ok_or_else(|| {
+            fail(format!("the template takes more than {} steps; it may contain an infinite loop", limits.steps))
+        })?;
         match &step.act {
             TemplateOp::Jump { to } => next = *to,
             TemplateOp::JumpUnless { to } => {

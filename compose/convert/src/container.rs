@@ -1,11 +1,10 @@
 //! Converts the container of a service: what it runs, and its environment.
 
-use std::collections::BTreeMap;
-
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{ContainerSpec, Healthcheck, LifecycleHook, Logging, PullPolicy, RestartPolicy, Ulimit};
 
 use super::{ConversionErrors, ConversionInputs, mounts, network, resources, security};
+use crate::pairs::pairs;
 
 pub(super) fn container(
     project: &Project,
@@ -76,10 +75,6 @@ pub(super) fn container(
         post_start: service.post_start.iter().map(hook).collect(),
         pre_stop: service.pre_stop.iter().map(hook).collect(),
     }
-}
-
-pub(super) fn pairs(map: &model::Map<String>) -> BTreeMap<String, String> {
-    map.iter().map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 /// Returns the variables as `KEY=value`. A key without a value removes the image's variable.

@@ -13,7 +13,7 @@ use super::ConversionErrors;
 /// Returns the labels of the service itself, not of its containers. Docker's clients recognise a stack by the last one.
 pub(super) fn labels(project: &str, service: &Service) -> BTreeMap<String, String> {
     let mut labels: BTreeMap<String, String> =
-        service.deploy.as_ref().map(|deploy| super::container::pairs(&deploy.labels)).unwrap_or_default();
+        service.deploy.as_ref().map(|deploy| super::pairs::pairs(&deploy.labels)).unwrap_or_default();
     labels.insert(hoist_proto::label::STACK.into(), project.to_owned());
     labels
 }
@@ -76,7 +76,7 @@ pub(super) fn placement(service: &Service, problems: &mut ConversionErrors) -> P
             problems.add(&service.name, format!("deploy.{error}"));
         }
     }
-    let labels = super::container::pairs(&deploy.labels);
+    let labels = super::pairs::pairs(&deploy.labels);
     if let Err(why) = RebalancePolicy::of_labels(&labels) {
         problems.add(&service.name, format!("deploy.labels: {why}"));
     }

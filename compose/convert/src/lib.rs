@@ -11,6 +11,7 @@ mod local_files;
 mod mounts;
 mod network;
 mod one_off;
+mod pairs;
 pub mod pre_start;
 mod resources;
 mod security;
@@ -32,7 +33,7 @@ pub use one_off::{OneOffContainer, one_off};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct DesiredProject {
     pub project: String,
-    /// Dependencies come first.
+    /// The services, with dependencies before their dependents.
     pub services: Vec<DesiredService>,
     /// All services in the file, whether they were selected or not.
     pub known: Vec<String>,
@@ -49,9 +50,10 @@ pub struct DesiredService {
     /// The keys of networks and volumes.
     pub networks: Vec<String>,
     pub volumes: Vec<String>,
-    /// The services whose namespaces or mounts it shares. It is recreated together with them.
+    /// The services whose namespaces or mounts this service shares. It is recreated together with them.
     pub bound_to: Vec<String>,
-    /// Whether it was selected, by name or with all others, and not only because another service depends on it.
+    /// Whether the service was selected, by name or with all others, and not only because another service depends on
+    /// it.
     pub chosen: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Reads what a project needs from the machine that has its compose file.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, io, path::Path};
 
 use hoist_compose::model::{MountKind, Project};
 use hoist_proto::spec::{ClientFile, ProjectInputs};
@@ -15,7 +15,9 @@ const MAX_SECRET_BYTES: u64 = 1 << 20;
 pub async fn read_files(project: &Project) -> BTreeMap<String, ClientFile> {
     let mut files = BTreeMap::new();
     for path in needed_files(project) {
-        let given = read_secret_file(&path).await.map_or_else(ClientFile::Unreadable, ClientFile::Bytes);
+        let given = read_secret_file(&path)
+            .await
+            .map_or_else(|error| ClientFile::Unreadable(error.to_string()), ClientFile::Bytes);
         files.insert(path, given);
     }
     files
@@ -78,18 +80,18 @@ pub async fn local_file_sources(project: &Project, inputs: &ConversionInputs) ->
 /// Reads the file of a secret or config.
 ///
 /// # Errors
-/// When it cannot be read, is a directory or is too large.
+/// Returns an error if the file cannot be read, is a directory or is too large.
 #[hoist_toolbox::boxed]
-pub async fn read_secret_file(path: &str) -> Result<Vec<u8>, String> {
-    let metadata = fs_err::tokio::metadata(path).await.map_err(|error| error.to_string())?;
+pub async fn read_secret_file(path: &str) -> io::Result<Vec<u8>> {
+    let metadata = fs_err::tokio::metadata(path).await?;
     if metadata.is_dir() {
-        return Err(format!("{path} is a directory, but secrets and configs must be files"));
+        return Err(io::Error::other(format!("{path} is a directory, but secrets and configs must be files")));
     }
     if metadata.len() > MAX_SECRET_BYTES {
-        return Err(format!(
+        return Err(io::Error::other(format!(
             "{path} has {} bytes, but secrets and configs can have at most {MAX_SECRET_BYTES}",
             metadata.len()
-        ));
+        )));
     }
-    fs_err::tokio::read(path).await.map_err(|error| error.to_string())
+    fs_err::tokio::read(path).await
 }

@@ -7,9 +7,10 @@ use hoist_proto::{
 };
 
 use super::{
-    ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, container::pairs,
-    resource_labels, resources::bytes, security::first_container,
+    ConversionErrors, ConversionInputs, DesiredFile, DesiredProject, DesiredResource, resource_labels,
+    resources::bytes, security::first_container,
 };
+use crate::pairs::pairs;
 
 /// Returns the named volumes that a service mounts.
 pub(super) fn keys(service: &Service) -> Vec<String> {
@@ -86,7 +87,7 @@ fn one_mount(
             spec.kind = MountKind::Image;
             spec.subpath = mount.image.as_ref().and_then(|image| image.subpath.clone());
         }
-        // These are already reported as unsupported.
+        // These mount types have already been reported as unsupported.
         model::MountKind::Cluster | model::MountKind::Npipe => return None,
     }
     Some(spec)
@@ -216,7 +217,7 @@ pub(super) fn stored_files(
                 continue;
             }
             (None, None, None, false) => {
-                problems.of_project(format!("{kind} {key:?}: it has neither file, environment nor content"));
+                problems.of_project(format!("{kind} {key:?}: one of file, environment or content is required"));
                 continue;
             }
         };

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use hoist_compose::model::{self, Project, Service};
 use hoist_proto::spec::{IpamPool, IpamSpec, NetworkAttachment, NetworkMode, NetworkSpec, PortSpec, PublishMode};
 
-use super::{ConversionErrors, DesiredResource, container::pairs, resource_labels, security::first_container};
+use super::{ConversionErrors, DesiredResource, resource_labels, security::first_container};
+use crate::pairs::pairs;
 
 /// The networks that a service is on, the most important first.
 pub(super) fn keys(project: &Project, service: &Service) -> Vec<String> {
@@ -31,7 +32,7 @@ pub(super) fn network(
         let text = text.as_deref()?;
         let parsed = text.parse().ok();
         if parsed.is_none() {
-            problems.of_project(format!("network {key:?}: {what} {text:?} is not an address"));
+            problems.of_project(format!("network {key:?}: {what} {text:?} is not an IP address"));
         }
         parsed
     };
@@ -107,7 +108,7 @@ pub(super) fn attachments(
         let mut aliases = vec![service.name.clone()];
         aliases.extend(options.aliases.iter().filter(|alias| **alias != service.name).cloned());
         let mut fail = |what: &str, text: &str| {
-            problems.add(&service.name, format!("network {key:?}: {what} {text:?} is not an address"));
+            problems.add(&service.name, format!("network {key:?}: {what} {text:?} is not an IP address"));
         };
         let ipv4 =
             options.ipv4_address.as_deref().and_then(|text| text.parse().map_err(|_| fail("ipv4_address", text)).ok());
@@ -166,7 +167,7 @@ pub(super) fn ports(service: &Service, problems: &mut ConversionErrors) -> Vec<P
             None => None,
             Some(Ok(ip)) => Some(ip),
             Some(Err(_)) => {
-                fail(format!("host_ip {:?} is not an address", port.host_ip.as_deref().unwrap_or_default()));
+                fail(format!("host_ip {:?} is not an IP address", port.host_ip.as_deref().unwrap_or_default()));
                 continue;
             }
         };

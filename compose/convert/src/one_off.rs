@@ -15,9 +15,9 @@ use super::{ConversionInputs, convert, needed_files};
 pub struct OneOffContainer {
     /// The service's container with the name and labels of a one-off one. Its ports are unchanged.
     pub container: ContainerSpec,
-    /// The project's own networks that it joins.
+    /// The project's own networks that the container joins.
     pub networks: Vec<NetworkSpec>,
-    /// The project's own named volumes that it mounts.
+    /// The project's own named volumes that the container mounts.
     pub volumes: Vec<VolumeSpec>,
 }
 
@@ -25,7 +25,7 @@ pub struct OneOffContainer {
 /// the contents of a file for a secret or config.
 ///
 /// # Errors
-/// All errors in the service.
+/// Returns all errors found in the service.
 pub fn one_off(
     project: &Project,
     service: &str,

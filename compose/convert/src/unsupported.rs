@@ -1,4 +1,4 @@
-//! Finds what a compose file asks for and the engine cannot do yet. All problems are reported at once.
+//! Finds features that a compose file uses and the engine does not support yet. All problems are reported at once.
 
 use hoist_compose::model::{MountKind, Project, Service};
 
@@ -14,7 +14,7 @@ pub(super) fn check(project: &Project, inputs: &ConversionInputs, problems: &mut
         if !service.models.is_empty() {
             problems.add(
                 &service.name,
-                "models is not supported: run the model in a service, and give its address in environment",
+                "models is not supported: run the model in a service, and pass its address in an environment variable",
             );
         }
         let image = project.image_of(service);
@@ -34,7 +34,7 @@ pub(super) fn check(project: &Project, inputs: &ConversionInputs, problems: &mut
             problems.add(&service.name, format!("volumes of type {kind} are not supported ({})", mount.target));
         }
     }
-    // Only what a service uses matters.
+    // Check only the secrets and configs that a service uses.
     let uses = |pick: fn(&Service) -> &Vec<hoist_compose::model::FileMount>, key: &String| {
         project.services.values().any(|service| pick(service).iter().any(|mount| mount.source == *key))
     };

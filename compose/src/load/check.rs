@@ -286,7 +286,7 @@ impl ServiceChecker<'_> {
                     if source.contains('/') && !all.volumes.contains_key(source) {
                         self.error(
                             mark,
-                            format_args!("\"{source}\" is not a volume's name; a path of the host begins with \".\", \"/\" or \"~\""),
+                            format_args!("\"{source}\" is not a valid volume name; a host path must begin with \".\", \"/\" or \"~\""),
                         );
                     } else {
                         self.defined("volume", source, all.volumes, mark);
@@ -295,7 +295,7 @@ impl ServiceChecker<'_> {
                 ("bind" | "image" | "npipe" | "cluster", None) => {
                     self.error(mount.mark, format_args!("a mount of type {kind} needs a \"source\""));
                 }
-                ("tmpfs", Some((_, mark))) => self.error(mark, "a tmpfs has no \"source\""),
+                ("tmpfs", Some((_, mark))) => self.error(mark, "a tmpfs cannot have a \"source\""),
                 _ => {}
             }
             for options in ["bind", "volume", "tmpfs", "image"] {
@@ -303,7 +303,7 @@ impl ServiceChecker<'_> {
                 // `:z` requests an SELinux label, which volumes also support.
                 let own = |key: &&String| !(kind == "volume" && *key == "selinux");
                 if given.as_map().is_some_and(|map| map.keys().any(|key| own(&key))) {
-                    self.error(given.key, format_args!("a mount of type {kind} has no options \"{options}\""));
+                    self.error(given.key, format_args!("a mount of type {kind} cannot have the options \"{options}\""));
                 }
             }
             match mount.get("target").and_then(|t| Some((t.as_str()?, t.mark))) {
@@ -361,7 +361,7 @@ impl ServiceChecker<'_> {
         {
             self.error(
                 node.mark,
-                "\"memswap_limit\" is memory and swap together: it cannot be less than \"mem_limit\"",
+                "\"memswap_limit\" is the total of memory and swap, so it cannot be less than \"mem_limit\"",
             );
         }
         let limits = [self.node.get("ulimits"), self.node.at(["build", "ulimits"])];

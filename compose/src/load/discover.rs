@@ -140,7 +140,7 @@ pub(super) fn used_variables(
     project: &Project,
     mut names: BTreeSet<String>,
 ) -> UsedVariables {
-    // It is set from the project's name.
+    // This variable is derived from the project's name.
     names.remove("COMPOSE_PROJECT_NAME");
     let without_shell = LoadOptions { env: BTreeMap::new(), env_files: env_files(options), ..options.clone() };
     let mut ignored = LoadReport::new(options.current_directory.clone());

@@ -191,7 +191,7 @@ impl<'a> EnvFileReader<'a> {
         let blanks = line.len() - length - tail.len();
         if name.is_empty() {
             return Err(format!(
-                "unexpected character {:?} where a variable name begins",
+                "unexpected character {:?} at the start of a variable name",
                 line.chars().next().unwrap_or('\n')
             ));
         }

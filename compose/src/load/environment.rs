@@ -11,7 +11,7 @@ use super::files::FileAccess;
 use super::node::{Node, NodeEntries, SourceMark, Value};
 use super::report::LoadReport;
 
-/// Returns the names of the variables that it looked up.
+/// Resolves the environments and labels, and returns the names of the variables that were looked up.
 pub(super) fn resolve(
     tree: &mut Node,
     environment: &IndexMap<String, String>,
@@ -143,7 +143,7 @@ impl EnvironmentResolver<'_> {
                 let mark = entry.get("format").map_or(mark, |node| node.mark);
                 self.report.error(
                     mark,
-                    format!("service \"{service}\": env_file: unknown format \"{other}\"; \"raw\" is the only one"),
+                    format!("service \"{service}\": env_file: unknown format \"{other}\"; \"raw\" is the only supported format"),
                 );
                 EnvEntries::new()
             }

@@ -6,7 +6,7 @@ pub trait FileAccess {
     /// Returns the text of a file.
     ///
     /// # Errors
-    /// The file system's error; `InvalidData` if the contents are not text.
+    /// Returns the file system's error, or `InvalidData` if the contents are not text.
     fn read(&self, path: &Path) -> io::Result<String>;
 
     /// Returns whether there is a file (not a directory) at the path.

@@ -64,7 +64,7 @@ fn walk(
                     *total += expanded.len();
                     if *total > MAX_EXPANDED_BYTES {
                         let most = MAX_EXPANDED_BYTES >> 20;
-                        let message = format!("the variables of all texts expand to more than {most} MiB together");
+                        let message = format!("interpolated values expand to more than {most} MiB in total");
                         report.error_at(node.mark, path, message);
                     }
                     node.interpolated = expanded != *text;

@@ -58,7 +58,7 @@ static MERGE_RULES: LazyLock<PatternTable<MergeRule>> = LazyLock::new(|| {
     ])
 });
 
-/// Merges `over` over `base`. If two values cannot be merged, reports this and uses that of `over`.
+/// Merges `over` into `base`. If two values cannot be merged, reports an error and uses the value from `over`.
 pub(super) fn merge(base: Node, over: Node, report: &mut LoadReport) -> Node {
     merge_at(base, over, &mut KeyPath::default(), report)
 }

@@ -71,7 +71,7 @@ pub struct LoadedModel {
 /// Loads a project from disk.
 ///
 /// # Errors
-/// All errors in the files, each with its location.
+/// Returns all errors in the files, each with its location.
 pub fn load(options: &LoadOptions) -> Result<LoadedProject, LoadError> {
     load_with(options, &DiskFiles)
 }
@@ -79,7 +79,7 @@ pub fn load(options: &LoadOptions) -> Result<LoadedProject, LoadError> {
 /// Loads a project from files that `files` provides.
 ///
 /// # Errors
-/// All errors in the files, each with its location.
+/// Returns all errors in the files, each with its location.
 pub fn load_with(options: &LoadOptions, files: &dyn FileAccess) -> Result<LoadedProject, LoadError> {
     let mut report = LoadReport::new(options.current_directory.clone());
     let merged = merged(options, files, &mut report)?;
@@ -91,7 +91,7 @@ pub fn load_with(options: &LoadOptions, files: &dyn FileAccess) -> Result<Loaded
 /// Merges the files without filling in defaults or checking references.
 ///
 /// # Errors
-/// All errors in the files, each with its location.
+/// Returns all errors in the files, each with its location.
 pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
     let mut report = LoadReport::new(options.current_directory.clone());
     let mut merged = merged(options, &DiskFiles, &mut report)?;
@@ -112,7 +112,7 @@ pub fn load_model(options: &LoadOptions) -> Result<LoadedModel, LoadError> {
 /// Loads one file's text without reading anything from disk.
 ///
 /// # Errors
-/// All errors in the text, each with its location.
+/// Returns all errors in the text, each with its location.
 pub fn load_str(text: &str, options: &LoadOptions) -> Result<LoadedProject, LoadError> {
     let file = ConfigFile::Text { name: PathBuf::from("compose.yaml"), text: text.to_owned() };
     load_with(&LoadOptions { files: vec![file], ..options.clone() }, &NoFiles)
@@ -192,7 +192,7 @@ fn finish(
                 map.shift_remove(section);
                 continue;
             };
-            // This is a network or volume without any settings.
+            // A null entry is a network or volume without any settings.
             entries.values_mut().filter(|v| v.is_null()).for_each(|v| *v = Json::Object(Default::default()));
         }
     }

@@ -35,7 +35,7 @@ pub enum ServiceErrorPolicy {
     /// Like `Refuse`, but errors that would only occur when the service is started are warnings: the files are checked,
     /// and nothing is started.
     Check,
-    /// They are ignored, because the command only concerns existing containers.
+    /// The errors are ignored, because the command only concerns existing containers.
     PassOver,
 }
 

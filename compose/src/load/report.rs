@@ -29,7 +29,7 @@ pub(super) struct LoadReport {
 struct RecordedError {
     mark: Option<SourceMark>,
     diagnostic: Diagnostic,
-    /// The service that cannot be started because of it; `None` if the project cannot be loaded.
+    /// The service that cannot be started because of this error; `None` if the project cannot be loaded.
     service: Option<String>,
     /// Whether the service is defined correctly, but starting it would fail.
     late: bool,

@@ -2,7 +2,7 @@
 //! `schema/README.md`).
 //!
 //! Only the keywords that this schema uses are supported. If several forms are allowed (`oneOf`), the value is checked
-//! against the form of its own type. The error then names the fault inside the value, instead of saying that no form
+//! against the form of its own type. The error then names the problem inside the value, instead of saying that no form
 //! matches.
 
 use std::collections::HashMap;

@@ -42,7 +42,7 @@ pub(super) fn ports(text: &str) -> Result<Vec<ShortPort>, String> {
                 && ip.parse::<std::net::Ipv4Addr>().is_err()
                 && ip.split('%').next().unwrap_or(ip).parse::<Ipv6Addr>().is_err()
             {
-                return Err(bad(&format!("\"{ip}\" is not an address")));
+                return Err(bad(&format!("\"{ip}\" is not an IP address")));
             }
             (ip.map(str::to_owned), (!published.is_empty()).then_some(published))
         }

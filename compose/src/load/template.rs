@@ -163,7 +163,7 @@ impl<'a> BracedExpression<'a> {
         };
         let present = value.filter(|v| !(colon && v.is_empty()));
         let used = (operator == b'+') == present.is_some();
-        // Expand texts that are not used as well, to find the variables in them.
+        // Also expand unused alternatives, to find the variables in them.
         let expanded = match used {
             true => expand_at(word, variables, depth + 1)?,
             false => expand_at(word, &mut IgnoreUnset(variables), depth + 1).unwrap_or_default(),

@@ -1,10 +1,19 @@
 //! Splits a command line into words like a shell.
 
+/// Why a command line cannot be split into words.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SplitError {
+    #[error("the quote {0} is not closed in {1:?}")]
+    UnclosedQuote(char, String),
+    #[error("{0:?} ends with a backslash")]
+    TrailingBackslash(String),
+}
+
 /// Splits a text into words. Quotes and backslashes work as in a POSIX shell; nothing is expanded.
 ///
 /// # Errors
 /// Fails for an unclosed quote, and for a backslash at the end.
-pub fn split(text: &str) -> Result<Vec<String>, String> {
+pub fn split(text: &str) -> Result<Vec<String>, SplitError> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = text.chars();
@@ -17,7 +26,7 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
                     match chars.next() {
                         Some('\'') => break,
                         Some(c) => word.push(c),
-                        None => return Err(format!("the quote ' is not closed in {text:?}")),
+                        None => return Err(SplitError::UnclosedQuote('\'', text.into())),
                     }
                 }
             }
@@ -30,17 +39,17 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
                             Some(c @ ('"' | '\\' | '$' | '`')) => word.push(c),
                             Some('\n') => {}
                             Some(c) => word.extend(['\\', c]),
-                            None => return Err(format!("the quote \" is not closed in {text:?}")),
+                            None => return Err(SplitError::UnclosedQuote('"', text.into())),
                         },
                         Some(c) => word.push(c),
-                        None => return Err(format!("the quote \" is not closed in {text:?}")),
+                        None => return Err(SplitError::UnclosedQuote('"', text.into())),
                     }
                 }
             }
             '\\' => match chars.next() {
                 Some('\n') => {}
                 Some(c) => word.get_or_insert_default().push(c),
-                None => return Err(format!("{text:?} ends with a backslash")),
+                None => return Err(SplitError::TrailingBackslash(text.into())),
             },
             c => word.get_or_insert_default().push(c),
         }

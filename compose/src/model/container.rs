@@ -37,7 +37,7 @@ pub struct WeightDevice {
     /// The device's path on the host.
     #[serde(default)]
     pub path: String,
-    /// 10 to 1000.
+    /// The relative weight, from 10 to 1000.
     #[serde(default)]
     pub weight: u16,
 }
@@ -110,7 +110,7 @@ pub struct DeviceMapping {
     /// Path in the container; equal to `source` if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// Some of `rwm`; all of them if unset.
+    /// Any combination of `r`, `w` and `m`; all three if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permissions: Option<String>,
     #[serde(flatten)]
@@ -122,7 +122,7 @@ pub struct DeviceMapping {
 pub struct EnvFile {
     /// The file's path.
     pub path: String,
-    /// Whether it is an error if the file is missing.
+    /// Whether a missing file is an error.
     pub required: bool,
     /// `raw`: values as they are, without quotes or interpolation.
     pub format: Option<String>,
@@ -203,7 +203,7 @@ pub struct Hook {
     /// The user; the service's if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Whether it runs with all privileges.
+    /// Whether the command runs with all privileges.
     #[serde(default, skip_serializing_if = "is_default")]
     pub privileged: bool,
     /// The directory; the service's if unset.
@@ -227,7 +227,7 @@ pub struct PreStart {
     pub image: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Whether it runs with all privileges.
+    /// Whether the container runs with all privileges.
     #[serde(default, skip_serializing_if = "is_default")]
     pub privileged: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -235,7 +235,7 @@ pub struct PreStart {
     /// Additional variables, which override the service's.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub environment: Map<Option<String>>,
-    /// Whether it runs once for each replica, instead of once for the service.
+    /// Whether the container runs once for each replica, instead of once for the service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub per_replica: bool,
     #[serde(flatten)]
@@ -288,7 +288,7 @@ pub struct Ulimit {
     pub soft: i64,
     /// The upper bound.
     pub hard: i64,
-    /// Whether it was given as one number.
+    /// Whether the limit was given as a single number.
     pub single: bool,
 }
 
@@ -326,7 +326,7 @@ impl<'de> Deserialize<'de> for Ulimit {
 pub struct ExtraHosts(pub Map<Vec<String>>);
 
 impl ExtraHosts {
-    /// Whether there are none.
+    /// Returns whether there are no hosts.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

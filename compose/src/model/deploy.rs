@@ -39,7 +39,7 @@ pub struct Deploy {
 /// How an update or a rollback proceeds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct UpdateConfig {
-    /// How many tasks at a time; 0 means all at once.
+    /// The number of tasks to update at a time; 0 means all at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parallelism: Option<u64>,
     /// Pause between groups.
@@ -117,7 +117,7 @@ pub struct DeviceRequest {
     pub capabilities: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub driver: Option<String>,
-    /// How many; -1 means all. Excludes `device_ids`.
+    /// The number of devices; -1 means all. Mutually exclusive with `device_ids`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<i64>,
     /// The devices to use.
@@ -162,7 +162,7 @@ pub struct RestartPolicy {
     /// Pause before a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
-    /// Attempts before giving up; if unset, it never gives up.
+    /// The maximum number of restart attempts; unlimited if unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<u64>,
     /// Time after which a restart counts as successful.

@@ -10,7 +10,7 @@ use super::Map;
 pub struct ExtensionFields(pub Map<Value>);
 
 impl ExtensionFields {
-    /// Whether there are none.
+    /// Returns whether there are no extension fields.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

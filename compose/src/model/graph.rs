@@ -66,7 +66,7 @@ impl Project {
         Ok(DependencyOrder { layers })
     }
 
-    /// Returns a cycle among services that all wait for another one of them.
+    /// Returns a dependency cycle among services that are each waiting for another service in the set.
     fn cycle_from<'a>(&'a self, start: &'a str, waiting: &BTreeMap<&str, usize>) -> CycleError {
         let mut path: Vec<&str> = Vec::new();
         let mut next = Some(start);

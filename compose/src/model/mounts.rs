@@ -74,10 +74,10 @@ pub struct Mount {
     /// Path in the container.
     #[serde(default)]
     pub target: String,
-    /// Whether it cannot be written to.
+    /// Whether the mount is read-only.
     #[serde(default, skip_serializing_if = "is_default")]
     pub read_only: bool,
-    /// Platform specific.
+    /// The platform-specific consistency requirement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<String>,
     /// Options of a bind mount.
@@ -164,7 +164,7 @@ pub struct TmpfsOptions {
     /// The maximum size.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<ByteSize>,
-    /// Permissions of its root.
+    /// The permissions of the mount's root directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<FileMode>,
     #[serde(flatten)]

@@ -17,10 +17,10 @@ pub struct Network {
     /// Address ranges.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ipam: Ipam,
-    /// Whether it exists already and is not managed by the project.
+    /// Whether the network already exists and is not managed by the project.
     #[serde(default, skip_serializing_if = "is_default")]
     pub external: bool,
-    /// Whether it has no connection to the outside.
+    /// Whether the network is isolated from external networks.
     #[serde(default, skip_serializing_if = "is_default")]
     pub internal: bool,
     /// Whether containers outside the project may join.

@@ -16,7 +16,7 @@ pub struct Volume {
     /// The driver's options.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub driver_opts: Map<String>,
-    /// Whether it exists already and is not managed by the project.
+    /// Whether the volume already exists and is not managed by the project.
     #[serde(default, skip_serializing_if = "is_default")]
     pub external: bool,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -40,7 +40,7 @@ pub struct Secret {
     /// The value of `environment`, which the loader fills in for the deployment. `config` never prints it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
-    /// Whether it exists already and is not managed by the project.
+    /// Whether the secret already exists and is not managed by the project.
     #[serde(default, skip_serializing_if = "is_default")]
     pub external: bool,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
@@ -73,7 +73,7 @@ pub struct Config {
     /// The value itself, or that of `environment` filled in by the loader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
-    /// Whether it exists already and is not managed by the project.
+    /// Whether the config already exists and is not managed by the project.
     #[serde(default, skip_serializing_if = "is_default")]
     pub external: bool,
     #[serde(default, skip_serializing_if = "Map::is_empty")]

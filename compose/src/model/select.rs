@@ -7,9 +7,9 @@ use super::{MountKind, Project, Service};
 /// The services that are included with the chosen ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DependencySelection {
-    /// Everything that they depend on, directly or indirectly.
+    /// The chosen services and all their direct and indirect dependencies.
     WithDependencies,
-    /// Only the chosen ones (`--no-deps`).
+    /// Only the chosen services (`--no-deps`).
     Alone,
 }
 
@@ -25,11 +25,11 @@ pub enum SelectError {
         profiles.join(", ")
     )]
     Disabled {
-        /// The service that depends on it.
+        /// The dependent service.
         service: String,
-        /// The one that is not enabled.
+        /// The dependency that is not enabled.
         dependency: String,
-        /// The profiles that would enable it.
+        /// The profiles that would enable the dependency.
         profiles: Vec<String>,
     },
 }
@@ -128,8 +128,8 @@ impl Project {
         Ok(())
     }
 
-    /// Keeps the named services and, if asked, what they depend on. The others become disabled services. Without names,
-    /// all services are kept.
+    /// Keeps the named services and, if requested, their dependencies. The others become disabled services. Without
+    /// names, all services are kept.
     pub fn with_services(self, names: &[String], dependents: DependencySelection) -> Result<Project, SelectError> {
         if names.is_empty() {
             self.check_enabled()?;

@@ -15,7 +15,7 @@ use super::{
 /// applies. Numbers are in the units of the specification.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Service {
-    /// The key under `services`; not printed, as it is that key.
+    /// The service's key under `services`. It is printed only as that key, not as a field.
     #[serde(skip)]
     pub name: String,
     /// Profiles that enable the service; empty: always enabled (15-profiles.md).
@@ -39,7 +39,7 @@ pub struct Service {
     /// Capabilities beyond the default set; `ALL` for every one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cap_add: Vec<String>,
-    /// Capabilities taken from the default set; `ALL` for every one.
+    /// Capabilities to drop from the default set; `ALL` drops all of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cap_drop: Vec<String>,
     /// The parent control group.
@@ -176,7 +176,7 @@ pub struct Service {
     /// Memory and swap together; -1 is unlimited swap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memswap_limit: Option<ByteSize>,
-    /// Percentage, 0 to 100; -1 is the kernel's default.
+    /// Memory swappiness, from 0 to 100; -1 is the kernel's default.
     #[serde(default, with = "number_as_text", skip_serializing_if = "Option::is_none")]
     pub mem_swappiness: Option<i64>,
     /// The MAC address on the network of the highest priority.
@@ -194,7 +194,7 @@ pub struct Service {
     /// Whether the kernel must not kill the container when memory runs out.
     #[serde(default, skip_serializing_if = "is_default")]
     pub oom_kill_disable: bool,
-    /// -1000 to 1000.
+    /// The OOM score adjustment, from -1000 to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oom_score_adj: Option<i64>,
     /// PID namespace: `host`, `service:NAME`, `container:NAME`.
@@ -278,7 +278,7 @@ pub struct Service {
     /// Mounts, in the long syntax.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Mount>,
-    /// Mounts of others: `SERVICE[:ro|rw]`, `container:NAME[:ro|rw]`.
+    /// Services or containers whose mounts are shared: `SERVICE[:ro|rw]`, `container:NAME[:ro|rw]`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volumes_from: Vec<String>,
     /// The working directory.
@@ -364,7 +364,7 @@ impl Service {
         self.scale.or_else(|| self.deploy.as_ref().and_then(|d| d.replicas)).unwrap_or(1)
     }
 
-    /// Returns when to pull the image; `None` if the file does not say.
+    /// Returns when to pull the image; `None` if the file does not specify it.
     pub fn pull_policy(&self) -> Option<PullPolicy> {
         let policy = PullPolicy::parse(self.pull_policy.as_deref()?).ok()?;
         match (policy, self.pull_refresh_after.as_deref().map(str::parse)) {

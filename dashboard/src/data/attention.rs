@@ -28,7 +28,7 @@ const MIN_FREE_BYTES: u64 = 5_000_000_000;
 /// How many problems show a log excerpt inline, and how many lines each shows.
 const MAX_LOG_EXCERPTS: usize = 5;
 const LOG_EXCERPT_LINES: usize = 8;
-/// Reading logs must not hold up the page.
+/// The timeout for reading logs, so that they do not delay the page.
 const LOG_READ_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A problem that needs attention.
@@ -42,13 +42,13 @@ pub struct AttentionItem {
     pub state: String,
     /// The cause, if known.
     pub why: String,
-    /// The page with its log.
+    /// The page with the affected object's log.
     pub log: String,
     pub buttons: Vec<ActionButton>,
     /// The container whose log has the details, and the query that selects the lines of its last run.
     container: String,
     since: String,
-    /// The last lines of its log.
+    /// The last lines of the container's log.
     pub lines: Vec<String>,
 }
 
@@ -199,7 +199,7 @@ fn of_cluster(app: &DashboardApp, services: &[(Arc<Service>, Vec<Arc<Task>>)]) -
                 name: format!("job {} of {}", job.label(), job.user),
                 path: format!("/jobs/{}", job.label()),
                 state: "idle GPU".into(),
-                why: format!("it holds GPUs but has hardly used them for {}", age(since, now)),
+                why: format!("its GPUs have been almost idle for {}", age(since, now)),
                 ..AttentionItem::default()
             });
         }
@@ -249,7 +249,7 @@ async fn of_machine(app: &DashboardApp) -> Vec<AttentionItem> {
     problems
 }
 
-/// Returns how much of a path's disk is free, and its size, in bytes.
+/// Returns the free and total space of the file system that contains a path, in bytes.
 pub fn free(path: &std::path::Path) -> Option<(u64, u64)> {
     let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
     Some((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))

@@ -25,7 +25,7 @@ use crate::{
 #[derive(Debug, Clone, Default)]
 pub struct ContainerRow {
     pub name: String,
-    /// The path of its page.
+    /// The path of the container's page.
     pub path: String,
     pub tone: StatusTone,
     /// `running`, `exited (1)`.
@@ -41,23 +41,23 @@ pub struct ContainerRow {
     pub ports: String,
     pub used: Option<UsageSample>,
     pub is_up: bool,
-    /// Whether it waits for its next restart; stopping it ends the restarts.
+    /// Whether the container is waiting for its next restart; stopping it ends the restarts.
     pub restarts: bool,
-    /// Whether it has a container, which can be started and stopped.
+    /// Whether the container exists, so that it can be started and stopped.
     pub is_made: bool,
-    /// Jobs are cancelled and requeued as a whole.
+    /// Whether the container belongs to a job. Jobs are cancelled and requeued as a whole.
     pub is_job: bool,
     /// The IDs of the container (if it exists), of its image and of its service.
     pub id: String,
     pub image_id: String,
     pub service: String,
-    /// The names of its networks on this machine.
+    /// The names of the container's networks on this machine.
     pub networks: Vec<String>,
-    /// When it was started last, if it is on this machine.
+    /// When the container was last started, if it is on this machine.
     pub started: Option<Timestamp>,
-    /// Whether it has been replaced and is only kept for its log.
+    /// Whether the container has been replaced and is only kept for its log.
     pub is_past: bool,
-    /// Why it needs attention, if it does.
+    /// The reason why the container needs attention, if any.
     pub trouble: Option<String>,
 }
 
@@ -307,7 +307,7 @@ pub fn state(state: &ContainerRunState) -> (StatusTone, String) {
 pub fn task_state(task: &Task) -> (StatusTone, String) {
     let status = &task.status;
     match (status.state, status.health) {
-        // It has exited and is about to be restarted.
+        // The container has exited and is about to be restarted.
         (TaskState::Running, _) if status.exit_code.is_some() => {
             (StatusTone::Bad, format!("restarting ({})", status.exit_code.unwrap_or(0)))
         }

@@ -58,7 +58,7 @@ pub struct DiskUsageItem {
 #[derive(Debug)]
 pub struct DiskUsageReport {
     pub at: Timestamp,
-    /// The largest first.
+    /// The objects that use disk space, largest first.
     pub items: Vec<DiskUsageItem>,
 }
 
@@ -125,7 +125,7 @@ async fn measure(app: &DashboardApp, peer: ClientIdentity) -> Result<Vec<DiskUsa
             kind: DiskUsageKind::Images,
             name: image.repo_tags.first().cloned().unwrap_or_else(|| id.chars().take(12).collect()),
             path: String::new(),
-            // Layers shared with other images would not be freed by removing it.
+            // Exclude layers shared with other images, because removing this image would not free them.
             size: size(image.size - image.shared_size.max(0)),
             is_used: image.containers > 0,
         });
@@ -154,7 +154,7 @@ async fn measure(app: &DashboardApp, peer: ClientIdentity) -> Result<Vec<DiskUsa
     if let Some(cache) = &used.build_cache_usage {
         items.push(DiskUsageItem {
             kind: DiskUsageKind::Cache,
-            name: "results of builds".into(),
+            name: "build results".into(),
             path: String::new(),
             size: size(cache.total_size),
             is_used: cache.active_count > 0,

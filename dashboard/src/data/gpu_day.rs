@@ -28,13 +28,13 @@ pub type GpuKey = (String, String, String);
 #[derive(Debug, Clone, PartialEq)]
 pub struct GpuAllocation {
     pub who: String,
-    /// What it was held for, with its times.
+    /// A description of the allocation, with its start and end times.
     pub title: String,
     pub from: f64,
     pub length: f64,
 }
 
-/// Returns who has held each GPU within the last day.
+/// Returns each GPU's allocations within the last day.
 pub fn holds(app: &DashboardApp) -> HashMap<GpuKey, Vec<GpuAllocation>> {
     let Some(control) = app.state.member.control() else { return HashMap::new() };
     let (now, nodes) = (app.state.now(), node_names(app));
@@ -72,7 +72,7 @@ fn span(status: &TaskStatus, created: Timestamp, now: Timestamp) -> Option<(f64,
     (until > from).then_some((from, until - from))
 }
 
-/// Who has held GPUs, with the colour of each; those with the most time first.
+/// The holders of GPUs with their hours, longest first. The order determines their colours.
 #[derive(Debug, Default)]
 pub struct GpuHolders(Vec<(String, f64)>);
 
@@ -111,7 +111,7 @@ pub struct GpuTimeline {
     /// `held 6.5 h, busy 40 %`.
     pub said: String,
     blocks: Vec<TimelineBlock>,
-    /// How busy it was: x and width in percent, y and height in pixels.
+    /// The utilisation bars: x and width in percent, y and height in pixels.
     busy: Vec<[f32; 4]>,
 }
 
@@ -119,7 +119,7 @@ struct TimelineBlock {
     x: f64,
     width: f64,
     colour: usize,
-    /// Empty if there is no room for it.
+    /// The holder's name; empty if the block is too narrow for it.
     name: String,
     title: String,
 }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::app::DashboardApp;
 
-/// Registries have rate limits.
+/// The maximum number of images to check, because registries have rate limits.
 const MAX_IMAGES_CHECKED: usize = 100;
 const MAX_CONCURRENT_CHECKS: usize = 4;
 /// How long a result is cached, and the timeout for a registry's response.
@@ -102,7 +102,7 @@ pub async fn check_registries(app: &DashboardApp) -> Result<usize, ApiError> {
         images.iter().map(|image| (image.id.to_string(), &image.repo_digests)).collect();
     let mut questions = Vec::new();
     for (name, ids) in used {
-        // An image that is named by its digest or its id cannot change, and one that was built is in no registry.
+        // An image referenced by digest or ID cannot change, and a locally built image is not in any registry.
         let Some(reference) = Reference::parse(&name).ok().filter(|reference| reference.digest().is_none()) else {
             continue;
         };

@@ -12,7 +12,7 @@ use crate::app::DashboardApp;
 /// How long a list is cached if nothing changes. Changes are detected with a short delay.
 const CONTAINER_LIST_TTL: Duration = Duration::from_millis(250);
 
-/// The last list.
+/// The most recently built container list.
 #[derive(Default)]
 pub struct ContainerListCache(Mutex<Option<CachedContainerList>>);
 
@@ -24,7 +24,7 @@ struct CachedContainerList {
 }
 
 impl DashboardApp {
-    /// Returns all containers of this machine, the stopped ones too, with what the engine knows of them.
+    /// Returns all containers on this machine, including stopped ones, with their state from the engine.
     pub async fn containers(&self) -> Arc<Vec<ContainerRow>> {
         let mut last = self.listed.0.lock().await;
         let changes = self.changes.count();
@@ -36,7 +36,7 @@ impl DashboardApp {
         }
         let now = self.state.now();
         let all = ContainerListOptions { all: true, ..ContainerListOptions::default() };
-        // The engine's own descriptions are ten times larger.
+        // Store compact rows, because the engine's container summaries are ten times larger.
         let list = Arc::new(self.state.engine.summaries(all, |container| local_row(&container, now)).await);
         *last = Some(CachedContainerList { at: Instant::now(), changes, list: list.clone() });
         list

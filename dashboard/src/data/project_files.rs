@@ -79,7 +79,7 @@ pub async fn request(project: &str, origin: &ProjectSource, pull: bool) -> Resul
     let mut wishes = std::iter::once(&project.extensions).chain(project.services.values().map(|one| &one.extensions));
     if wishes.any(|extensions| extensions.get(AS_ME_EXTENSION_KEY).is_some()) {
         return Err(refuse(format!(
-            "the project has {AS_ME_EXTENSION_KEY}, so its containers depend on who brings it up"
+            "the project has {AS_ME_EXTENSION_KEY}, so its containers depend on the user who brings it up"
         )));
     }
     if let Some(why) = origin.inputs.iter().find_map(|inputs| lost_variable(inputs.as_ref(), &project.variables)) {

@@ -52,12 +52,12 @@ struct ContainerHeader {
     /// `started by anna 5 minutes ago`
     changed: String,
     project: String,
-    /// The task that it runs, and why it failed.
+    /// The task that the container runs, and why the task failed.
     task: String,
     trouble: Vec<String>,
     buttons: Vec<ActionButton>,
     is_up: bool,
-    /// Whether it can be removed manually.
+    /// Whether the container can be removed manually.
     is_free: bool,
     here: &'static str,
 }
@@ -195,7 +195,7 @@ async fn head(app: &DashboardApp, found: &ContainerInspectResponse, here: &'stat
     let name = found.name.trim_start_matches('/').to_owned();
     let path = format!("/containers/{}", found.id.get(..12).unwrap_or(&found.id));
     let label = |name: &str| found.config.labels.get(name).cloned().unwrap_or_default();
-    // The local engine also knows whether it was stopped manually.
+    // The local engine also records whether the container was stopped manually.
     let own = app.state.engine.inspect(&found.id).await;
     let (tone, state) = own.map_or_else(|_| state(&found.state), |own| containers::state(&own.state));
     let now = app.state.now();
@@ -281,7 +281,7 @@ fn charts(track: &crate::samples::SampleHistory<crate::samples::UsageSample>) ->
     let percent = |cpu: f32| format!("{:.1} %", cpu * 100.0);
     let size = |size: f32| bytes(size as u64);
     vec![
-        chart("Processor", percent(track.now.cpu), track.hour(|used| used.cpu), &percent),
+        chart("CPU", percent(track.now.cpu), track.hour(|used| used.cpu), &percent),
         chart("Memory", bytes(track.now.memory), track.hour(|used| used.memory as f32), &size),
         chart("Network", format!("{}/s", size(track.now.network)), track.hour(|used| used.network), &|value| {
             format!("{}/s", size(value))
@@ -304,7 +304,7 @@ fn groups(found: &ContainerInspectResponse, with_values: bool) -> Vec<(&'static 
         line("Restarts", &found.restart_count.to_string()),
         line("Memory limit", &limit(host.memory)),
         line(
-            "Processor limit",
+            "CPU limit",
             &match host.nano_cpus {
                 0 => "none".to_owned(),
                 nanos => format!("{} cores", nanos as f64 / 1e9),

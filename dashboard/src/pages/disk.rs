@@ -26,7 +26,7 @@ const DISK_COLUMNS: &[TableColumn] =
 #[derive(Template)]
 #[template(path = "disk.html")]
 struct DiskPage {
-    /// How much is free, and when that was measured.
+    /// The amount of free space, and when it was measured.
     about: String,
     bars: String,
     table: String,
@@ -99,7 +99,7 @@ pub async fn measure(With(app): With<DashboardApp>, Extension(session): Extensio
     redirect_to("/disk")
 }
 
-/// `POST /disk/clean`: removes what can be fetched or built again.
+/// `POST /disk/clean`: removes unused images and the build cache, which can be pulled or built again.
 pub async fn clean(With(app): With<DashboardApp>, Extension(session): Extension<Arc<BrowserSession>>) -> PageResult {
     let words = OperationLabels {
         doing: "Removing unused images and the build cache".into(),

@@ -56,7 +56,7 @@ pub async fn by_password(Extension(door): Extension<DashboardEndpoint>, form: St
     }
     match door.app.users.check(name, form.exact("password")).await {
         Some(role) => welcome(&door, &door.app.sessions.begin(door.peer.clone(), Some((name.to_owned(), role)))),
-        None => ask("The name or the password is wrong.").into_response(),
+        None => ask("Incorrect name or password.").into_response(),
     }
 }
 

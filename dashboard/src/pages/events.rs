@@ -56,7 +56,7 @@ struct EventRow {
     is_bad: bool,
     is_detail: bool,
     object: TableCell,
-    /// The user who caused it; empty for automatic events.
+    /// The user who caused the event; empty for automatic events.
     by: String,
     details: String,
 }
@@ -82,7 +82,7 @@ fn happened(app: &DashboardApp) -> (Vec<EventRow>, HashMap<String, String>) {
     // An exit that follows a signal was intentional.
     let mut signalled = HashSet::new();
     while let Some(event) = past.next_past() {
-        // Health checks run processes all the time.
+        // Skip exec events, which health checks generate constantly.
         if event.action.starts_with("exec_") {
             continue;
         }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 const SEARCH_RESULT_COLUMNS: &[TableColumn] = &[column("Kind", ""), column("Name", ""), column("Details", "wide")];
-/// Shorter ID prefixes would match too many objects.
+/// The minimum length of an ID prefix; shorter prefixes would match too many objects.
 const MIN_ID_PREFIX_LENGTH: usize = 4;
 
 pub async fn find(
@@ -29,7 +29,7 @@ pub async fn find(
     if words.is_empty() {
         return redirect_to("/containers");
     }
-    // The kind, the name, its page, details, and other words that find it.
+    // Each entry has the object's kind, name, page, details and additional search terms.
     let mut all: Vec<(&str, String, String, String, String)> = Vec::new();
     for one in containers::all(&app).await {
         if one.is_past && !(words.len() >= MIN_ID_PREFIX_LENGTH && one.id.starts_with(&words)) {

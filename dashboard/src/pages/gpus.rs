@@ -4,8 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use askama::Template;
 use axum::{Extension, extract::State as With};
-use hoist_api::dto::device::DeviceListResponse;
-use serde_json::Value;
+use hoist_api::dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceListResponse};
 
 use crate::{
     app::DashboardApp,
@@ -29,7 +28,7 @@ const GPU_COLUMNS: &[TableColumn] = &[
 
 /// The maximum number of GPUs whose timeline is drawn.
 const MAX_GPU_TIMELINES: usize = 64;
-const NO_GPUS_MESSAGE: &str = "No node has a GPU that Hoist can see. \"hoist system check\" says why.";
+const NO_GPUS_MESSAGE: &str = "No GPUs were detected on any node. \"hoist system check\" says why.";
 
 #[derive(Template)]
 #[template(path = "gpus.html")]
@@ -52,17 +51,16 @@ pub async fn show(
     let listed =
         match app.api.get::<DeviceListResponse>(session.peer.clone(), &format!("{DEVICES_PATH}?nodes=all")).await {
             Ok(listed) => listed,
-            // A worker knows its own devices only.
+            // A worker can list only its own devices.
             Err(_) => app.api.get::<DeviceListResponse>(session.peer.clone(), DEVICES_PATH).await?,
         };
-    let is_gpu = |device: &&Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
-    let gpus: Vec<&Value> = listed.devices.iter().filter(is_gpu).collect();
-    let nodes = gpus.iter().map(|gpu| text(gpu, "Node")).collect::<BTreeSet<_>>().len();
+    let gpus: Vec<&DeviceListEntry> = listed.devices.iter().filter(|device| device.is_gpu()).collect();
+    let nodes = gpus.iter().map(|gpu| &gpu.node).collect::<BTreeSet<_>>().len();
     let holds = gpu_day::holds(&app);
     let holders = GpuHolders::of(&holds);
     let days = app.samples.gpus(|tracks| {
-        let day = |gpu: &&Value| {
-            let [node, kind, id] = ["Node", "Kind", "Name"].map(|key| text(gpu, key).to_owned());
+        let day = |gpu: &&DeviceListEntry| {
+            let [node, kind, id] = [&gpu.node, &gpu.kind, &gpu.name].map(String::clone);
             // Only this machine's GPUs are measured here.
             let track = tracks.get(&format!("{kind}={id}")).filter(|_| node == app.state.facts().host_name);
             let shown = if nodes > 1 { format!("{}, {node}", name(gpu)) } else { name(gpu) };
@@ -82,55 +80,47 @@ pub async fn show(
     app.page(&session, &PageContent { title: "GPUs".into(), menu: "/gpus", body, ..PageContent::default() })
 }
 
-fn text<'a>(value: &'a Value, key: &str) -> &'a str {
-    value[key].as_str().unwrap_or_default()
-}
-
 /// Returns the short display name of a GPU, or of a partition of one: `GPU 0`, `GPU 2:1`.
-fn name(gpu: &Value) -> String {
-    match gpu["Aliases"][0].as_str() {
+fn name(gpu: &DeviceListEntry) -> String {
+    match gpu.aliases.first() {
         Some(short) if short.bytes().all(|byte| byte.is_ascii_digit() || byte == b':') => format!("GPU {short}"),
-        _ => format!("GPU {}", gpu["Index"].as_u64().unwrap_or(0)),
+        _ => format!("GPU {}", gpu.index),
     }
 }
 
-fn row(gpu: &Value) -> TableRow {
-    let holders: Vec<String> = gpu["Holders"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|holder| match (text(holder, "User"), text(holder, "Job")) {
-            ("", _) => text(holder, "Name").to_owned(),
-            (user, job) => format!("{user}, job {job}"),
-        })
-        .collect();
-    let figures = &gpu["Figures"];
-    let busy = figures["Utilisation"].as_u64();
-    let (tone, state) = match (text(gpu, "SetAside"), holders.is_empty()) {
+fn row(gpu: &DeviceListEntry) -> TableRow {
+    let holder = |holder: &DeviceHolderEntry| match &holder.user {
+        Some(user) => format!("{user}, job {}", holder.job.as_deref().unwrap_or_default()),
+        None => holder.name.clone(),
+    };
+    let holders: Vec<String> = gpu.holders.iter().map(holder).collect();
+    let figures = gpu.figures.clone().unwrap_or_default();
+    let busy = figures.utilisation;
+    let set_aside = gpu.set_aside.as_deref().unwrap_or_default();
+    let (tone, state) = match (set_aside, holders.is_empty()) {
         ("", true) => (StatusTone::Good, "free"),
         ("", false) if busy == Some(0) => (StatusTone::Warn, "held, idle"),
         ("", false) => (StatusTone::Busy, "held"),
-        _ if gpu["Faulty"] == true => (StatusTone::Bad, "faulty"),
+        _ if gpu.faulty => (StatusTone::Bad, "faulty"),
         _ => (StatusTone::Idle, "set aside"),
     };
-    let memory = match (figures["MemoryUsed"].as_u64(), figures["MemoryTotal"].as_u64().or(gpu["Memory"].as_u64())) {
+    let memory = match (figures.memory_used, figures.memory_total.or(gpu.memory)) {
         (Some(used), Some(total)) => TableCell::number(format!("{} of {}", bytes(used), bytes(total)), used as f64),
         (None, Some(total)) => TableCell::number(bytes(total), total as f64),
         _ => TableCell::default(),
     };
-    let number = |value: Option<u64>, unit: &str| {
-        value.map_or_else(TableCell::default, |value| TableCell::number(format!("{value} {unit}"), value as f64))
+    let number = |value: Option<f64>, unit: &str| {
+        value.map_or_else(TableCell::default, |value| TableCell::number(format!("{value} {unit}"), value))
     };
     TableRow {
         cells: vec![
             TableCell::state(tone, state),
-            TableCell::from(name(gpu))
-                .below(format!("{} {}", text(gpu, "Model"), text(gpu, "SetAside")).trim().to_owned()),
+            TableCell::from(name(gpu)).below(format!("{} {set_aside}", gpu.model).trim().to_owned()),
             holders.join("; ").into(),
-            number(busy, "%"),
+            number(busy.map(f64::from), "%"),
             memory,
-            number(figures["Temperature"].as_u64(), "°C"),
-            text(gpu, "Node").into(),
+            number(figures.temperature.map(f64::from), "°C"),
+            gpu.node.clone().into(),
         ],
         buttons: Vec::new(),
     }

@@ -38,12 +38,12 @@ struct ImagesPage {
     table: String,
 }
 
-/// Returns an image's name as lists have it, with its tag.
+/// Returns an image's name with its tag, as shown in lists.
 fn with_tag(name: &str) -> String {
     Reference::parse(name).map_or_else(|_| name.to_owned(), |name| name.with_default_tag().familiar())
 }
 
-/// Says which projects use an image that has a newer version.
+/// Describes which projects use an image that has a newer version.
 fn projects(containers: &[ContainerRow], image: &str) -> String {
     let uses = |one: &&ContainerRow| !one.project.is_empty() && with_tag(&one.image) == image;
     let projects: BTreeSet<&str> = containers.iter().filter(uses).map(|one| one.project.as_str()).collect();
@@ -62,7 +62,7 @@ pub async fn show(
     app.refresh_image_updates();
     let images = app.state.engine.images().list(&ImageListFilter::default()).await?;
     let containers = app.containers().await;
-    // By id, and by name: several names may have one id.
+    // Count users both by ID and by name, because several names may refer to one ID.
     let mut users = HashMap::<String, usize>::new();
     for container in containers.iter() {
         *users.entry(container.image_id.clone()).or_default() += 1;

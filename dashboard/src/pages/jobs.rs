@@ -1,4 +1,4 @@
-//! `/jobs`: the queue, why jobs wait, and who has used how much.
+//! `/jobs`: the queue, the reasons why jobs are pending, and usage by user.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -69,7 +69,7 @@ pub async fn list(
 ) -> PageResult {
     let control = app.state.control()?;
     let (mut jobs, now) = (control.jobs(&QueueCaller::default()), app.state.now());
-    // Running jobs first, then waiting ones in their order, then those that have ended last.
+    // Running jobs first, then pending jobs in queue order, then the most recently finished jobs.
     jobs.sort_by_key(|job| {
         let number = i64::try_from(job.number).unwrap_or(i64::MAX);
         let state = job.status.state;
@@ -100,7 +100,7 @@ fn state_word(job: &Job) -> String {
     }
 }
 
-/// Says why a job waits, or why it failed, and when it is expected to start.
+/// Describes why a job is pending or why it failed, and when it is expected to start.
 fn why(job: &Job, now: Timestamp) -> String {
     let status = &job.status;
     // The state already shows that the job is held.
@@ -171,7 +171,7 @@ fn row(job: &Job, now: Timestamp) -> TableRow {
 
 /// Draws how many jobs have waited at each time of the last day.
 ///
-/// `waits` has the time from which each job has waited, and until when.
+/// `waits` contains the start and end of each job's waiting time.
 fn queue(waits: &[(Timestamp, Option<Timestamp>)], now: Timestamp) -> Chart {
     let number = |place: usize| {
         let at = now - jiff::SignedDuration::from_secs((CHART_POINTS_PER_DAY - 1 - place) as i64 * CHART_STEP_SECONDS);
@@ -235,7 +235,7 @@ struct JobDetailPage {
     title: String,
     tone: StatusTone,
     state: String,
-    /// Who submitted it and what it requests.
+    /// The user who submitted the job, and the resources that it requests.
     about: String,
     why: String,
     before: String,
@@ -259,7 +259,7 @@ pub async fn show(
         if !shown.cells[RESOURCES_COLUMN].text.is_empty() {
             about.push_str(&format!(", wants {}", shown.cells[RESOURCES_COLUMN].text));
         }
-        let empty = "It has not started yet.";
+        let empty = "This job has not started yet.";
         let tasks =
             DataTable { noun: "task", columns: services::TASK_COLUMNS, rows: services::rows(&app, &tasks), empty }
                 .plain();
@@ -277,7 +277,7 @@ pub async fn show(
         return app.page(&session, &PageContent { title, menu: "/jobs", body, ..PageContent::default() });
     }
     let rows = jobs.iter().map(|job| row(job, now)).collect();
-    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty: "There are none." }.show(&wish);
+    let table = DataTable { noun: "job", columns: JOB_COLUMNS, rows, empty: "There are no jobs." }.show(&wish);
     let body = render(&JobsPage { said: format!("Array {name}"), charts: Vec::new(), table });
     app.page(&session, &PageContent { title: format!("Jobs {name}"), menu: "/jobs", body, ..PageContent::default() })
 }

@@ -34,7 +34,7 @@ const MAX_RESULT_LINES: usize = 200;
 const LINES_PER_CONTAINER: usize = 100;
 const MAX_MERGED_CONTAINERS: usize = 30;
 const MAX_UNFILTERED_CONTAINERS: usize = 10;
-/// A node that does not answer must not hold up the page.
+/// The timeout for reading a log, so that an unresponsive node does not delay the page.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A line as pages show it.
@@ -65,7 +65,7 @@ impl LogLineView {
         }
     }
 
-    /// Adds which container the line is from.
+    /// Adds the container that the line came from.
     fn in_container(self, name: &str, id: &str, time: Timestamp) -> Self {
         let path = format!("/containers/{}", id.get(..12).unwrap_or(id));
         let context = format!("{path}?at={}#here", url_encode(&time.to_string()));
@@ -200,14 +200,14 @@ pub async fn show(
         lines = newest(&app, &session, &wanted, wish.text("since")).await;
         if !lines.is_empty() {
             let logs = count(wanted.len().min(MAX_MERGED_CONTAINERS), "log");
-            said = format!("The newest {} of {logs}, the newest first.", count(lines.len(), "line"));
+            said = format!("The newest {} of {logs}, newest first.", count(lines.len(), "line"));
         }
     } else if problem.is_empty() {
         let searched = format!("{} of {}", bytes(found.bytes), count(found.logs, "log"));
         said = match (found.lines.len(), found.more) {
             (0, false) => format!("Not found in {searched}."),
             (0, true) => format!("Not found in the newest {searched}. Choose a container or a time to search further."),
-            (number, false) => format!("{} in {searched}, the newest first.", count(number, "line")),
+            (number, false) => format!("{} in {searched}, newest first.", count(number, "line")),
             (number, true) => format!("The newest {} in {searched}. There may be more.", count(number, "line")),
         };
         let pattern = pattern(words, is_regex);

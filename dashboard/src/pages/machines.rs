@@ -103,7 +103,7 @@ pub async fn networks(
         let users = users.get(network.name.as_str()).map_or(&[][..], Vec::as_slice);
         let state = match users.is_empty() {
             false => TableCell::state(StatusTone::Good, "in use"),
-            // Other nodes may use it.
+            // Containers on other nodes may use a swarm network.
             true if network.scope == "swarm" && app.state.member.is_active() => {
                 TableCell::state(StatusTone::Idle, "not here")
             }

@@ -27,7 +27,7 @@ const MAX_SHOWN_PROBLEMS: usize = 50;
 #[template(path = "overview.html")]
 struct OverviewPage {
     problems: Vec<AttentionItem>,
-    /// The number of those that are not shown.
+    /// The number of problems that are not shown.
     more: usize,
     /// `2 items need attention`.
     head: String,
@@ -115,7 +115,7 @@ fn charts(app: &DashboardApp) -> Vec<String> {
         let top = most(&network).max(1e6);
         vec![
             Chart {
-                title: "Processor".into(),
+                title: "CPU".into(),
                 now: format!("{:.0} %", track.now.cpu / processors * 100.0),
                 of: format!("of {}", count(processors as usize, "core")),
                 spans: HOUR_CHART_RANGES,

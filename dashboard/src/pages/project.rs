@@ -35,11 +35,11 @@ struct ProjectPage {
     name: String,
     path: String,
     origin: Option<ProjectSource>,
-    /// Whether it has services; otherwise it was taken down.
+    /// Whether the project has services; otherwise it was taken down.
     is_there: bool,
     is_running: bool,
     work: Option<ProjectOperation>,
-    /// Images of its containers that have a newer version.
+    /// The images of the project's containers that have a newer version.
     newer: Vec<String>,
     services: String,
     containers: String,
@@ -79,7 +79,7 @@ pub async fn show(
     app.refresh_image_updates();
     let newer: BTreeSet<&String> =
         all.iter().map(|one| &one.image).filter(|image| app.newer.of(image) == Some(ImageUpdateStatus::Yes)).collect();
-    // The project is in the heading.
+    // The project's name is already in the heading.
     let service = |(service, tasks): &(Arc<Service>, Vec<Arc<Task>>)| {
         let mut row = services::row(service, tasks);
         row.cells[services::PROJECT_COLUMN] = TableCell::default();
@@ -110,7 +110,7 @@ pub async fn show(
             noun: "container",
             columns: containers::CONTAINER_COLUMNS,
             rows: all.iter().map(container).collect(),
-            empty: "It has no containers.",
+            empty: "This project has no containers.",
         }
         .show(&wish),
         name: name.clone(),
@@ -222,7 +222,7 @@ pub async fn change(
     redirect_to(&format!("/projects/{}", url_encode(&name)))
 }
 
-/// Carries out a change and notes its progress.
+/// Applies a change and records its progress.
 async fn follow(
     app: &DashboardApp,
     peer: hoist_api::client_identity::ClientIdentity,
@@ -238,7 +238,7 @@ async fn follow(
         rest.extend_from_slice(&part);
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let line: Vec<u8> = rest.drain(..=end).collect();
-            // Newer managers may report more than this node knows.
+            // Newer managers may send events that this node does not recognise.
             let Ok(event) = json::from_slice::<ProjectEvent>(&line) else { continue };
             app.works.note(project, &event);
             app.changes.notify();

@@ -61,7 +61,7 @@ pub async fn show(
         let cells = vec![TableCell::state(StatusTone::Idle, "down"), name(gone), TableCell::default(), files.into()];
         rows.push(TableRow { cells, buttons: vec![up] });
     }
-    let empty = "There are no projects. \"hoist up\" brings up the compose file of a directory.";
+    let empty = "There are no projects. \"hoist up\" starts the compose file in the current directory.";
     let table = DataTable { noun: "project", columns: PROJECT_COLUMNS, rows, empty }.show(&wish);
     let body = render(&FilteredListPage { title: "Projects", about: "", choices: Vec::new(), table });
     app.page(&session, &PageContent { title: "Projects".into(), menu: "/projects", body, ..PageContent::default() })

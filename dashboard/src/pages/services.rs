@@ -7,7 +7,7 @@ use axum::{
     Extension,
     extract::{Path, State as With},
 };
-use hoist_proto::spec::Task;
+use hoist_proto::spec::{Task, TaskExplanation};
 
 use super::containers::FilteredListPage;
 use crate::{
@@ -43,7 +43,7 @@ pub async fn list(
     app.page(&session, &PageContent { title: "Services".into(), menu: "/services", body, ..PageContent::default() })
 }
 
-/// `GET /services/{id}`: its tasks, those that failed before included.
+/// `GET /services/{id}`: a service's tasks, including those that failed earlier.
 pub async fn show(
     With(app): With<DashboardApp>,
     Extension(session): Extension<Arc<BrowserSession>>,
@@ -56,8 +56,13 @@ pub async fn show(
     tasks.sort_by(|a, b| (a.slot, b.meta.created).cmp(&(b.slot, a.meta.created)));
     let (_, word, why) = services::state(&service, &tasks);
     let about = if why.is_empty() { word } else { format!("{word}: {why}") };
-    let table = DataTable { noun: "task", columns: TASK_COLUMNS, rows: rows(&app, &tasks), empty: "It has no tasks." }
-        .show(&wish);
+    let table = DataTable {
+        noun: "task",
+        columns: TASK_COLUMNS,
+        rows: rows(&app, &tasks),
+        empty: "This service has no tasks.",
+    }
+    .show(&wish);
     let title = service.spec.name.clone();
     let body = render(&FilteredListPage { title: &title, about: &about, choices: Vec::new(), table });
     app.page(&session, &PageContent { title, menu: "/services", body, ..PageContent::default() })
@@ -92,7 +97,7 @@ struct TaskExplanationPage {
     state: String,
     class: &'static str,
     message: String,
-    /// The page of its container.
+    /// The page of the task's container.
     container: String,
     node: String,
     home: String,
@@ -107,7 +112,7 @@ pub async fn task(
     Extension(session): Extension<Arc<BrowserSession>>,
     Path(id): Path<String>,
 ) -> PageResult {
-    let (task, explanation, home) = app.state.control()?.explain(&id)?;
+    let TaskExplanation { task, placement: explanation, home } = app.state.control()?.explain(&id)?;
     let one = remote_task_row(&task, &node_names(&app), app.state.now());
     let suitable = explanation
         .suitable

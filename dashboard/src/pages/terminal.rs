@@ -50,7 +50,7 @@ pub async fn open(
     ];
     let actor = EventActor { id: found.id, attributes: attributes.into() };
     app.state.engine.events().publish("container", "terminal", actor);
-    // The shell's first prompt.
+    // Wait for the shell's first prompt.
     tokio::time::sleep(OUTPUT_WAIT / 3).await;
     redirect_to(&format!("/terminals/{}", terminal.id))
 }

@@ -1,4 +1,4 @@
-//! `GET /volumes/{name}`: a volume's files, to look at and to download.
+//! `GET /volumes/{name}`: browses and downloads a volume's files.
 
 use std::{
     fs::File,
@@ -31,7 +31,7 @@ use crate::{
 };
 
 const FILE_COLUMNS: &[TableColumn] = &[column("Name", ""), column("Size", "number"), column("Changed", "wide")];
-/// Larger directories are shown in part.
+/// The maximum number of directory entries shown.
 const MAX_DIRECTORY_ENTRIES: usize = 5000;
 /// Files are sent in pieces of this size.
 const DOWNLOAD_CHUNK_BYTES: usize = 64 << 10;
@@ -159,7 +159,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<OpenedVolumePath> {
             is_cut = true;
             break;
         }
-        // It may have been removed in the meantime.
+        // The entry may have been removed in the meantime.
         let Ok(about) = rustix::fs::statat(&file, name, rustix::fs::AtFlags::SYMLINK_NOFOLLOW) else { continue };
         let mut kind = FileType::from_raw_mode(about.st_mode);
         if kind == FileType::Symlink {
@@ -177,7 +177,7 @@ fn open(root: &FilePath, inside: &str) -> std::io::Result<OpenedVolumePath> {
     Ok(OpenedVolumePath::Directory(entries, is_cut))
 }
 
-/// Sends a file as it is now: what is added meanwhile is left out.
+/// Streams a file up to its current size; data appended meanwhile is omitted.
 fn body(file: File, size: u64) -> Body {
     let mut file = tokio::fs::File::from_std(file).take(size);
     Body::from_stream(async_stream::stream! {

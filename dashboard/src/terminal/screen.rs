@@ -26,7 +26,7 @@ impl Callbacks for TerminalReplies {
                 let (row, column) = screen.cursor_position();
                 self.0.extend_from_slice(format!("\x1b[{};{}R", row + 1, column + 1).as_bytes());
             }
-            // A VT102.
+            // Identify the terminal as a VT102.
             (None, 'c', None | Some(0)) => self.0.extend_from_slice(b"\x1b[?6c"),
             _ => {}
         }
@@ -177,7 +177,7 @@ mod tests {
         screen.process(b"!");
         let news = screen.changed_rows(&mut seen).unwrap();
         assert_eq!(news["rows"].as_object().unwrap().len(), 1);
-        // A new browser gets everything.
+        // A newly connected browser receives all rows.
         assert_eq!(screen.changed_rows(&mut ScreenSnapshot::default()).unwrap()["rows"].as_object().unwrap().len(), 3);
     }
 

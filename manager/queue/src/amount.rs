@@ -7,17 +7,17 @@ use hoist_proto::unit::format_bytes_binary;
 pub struct ResourceAmount {
     /// Billionths of a CPU.
     pub nano_cpus: u64,
-    /// Bytes.
+    /// Memory in bytes.
     pub memory: u64,
 }
 
 impl ResourceAmount {
-    /// Returns whether `free` has at least this much.
+    /// Returns whether this amount fits into `free`.
     pub fn fits(&self, free: &Self) -> bool {
         self.nano_cpus <= free.nano_cpus && self.memory <= free.memory
     }
 
-    /// Returns how many times this fits into `free`; `most` if it is zero.
+    /// Returns how many times this amount fits into `free`, or `most` if this amount is zero.
     pub fn times_in(&self, free: &Self, most: u32) -> u32 {
         let ratio = |wanted: u64, free: u64| free.checked_div(wanted).unwrap_or(u64::from(most));
         let times = ratio(self.nano_cpus, free.nano_cpus).min(ratio(self.memory, free.memory));
@@ -59,7 +59,8 @@ impl ResourceAmount {
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut parts = Vec::new();
         if self.nano_cpus > 0 {
-            parts.push(format!("{} CPUs", self.nano_cpus as f64 / 1e9));
+            let noun = if self.nano_cpus == 1_000_000_000 { "CPU" } else { "CPUs" };
+            parts.push(format!("{} {noun}", self.nano_cpus as f64 / 1e9));
         }
         if self.memory > 0 {
             parts.push(format_bytes_binary(self.memory));
@@ -77,7 +78,7 @@ pub struct NodeCapacity {
 }
 
 impl NodeCapacity {
-    /// Returns whether `free` has at least this much.
+    /// Returns whether these resources fit into `free`.
     pub fn fits(&self, free: &Self) -> bool {
         let of = |place: usize| free.parts.get(place).copied().unwrap_or(0);
         self.amount.fits(&free.amount) && self.parts.iter().enumerate().all(|(place, parts)| *parts <= of(place))

@@ -11,13 +11,13 @@ use std::{
 
 use crate::{Account, JobShape, Millis, NO_END_TIME, NodeBooking, NodeInventory, NodePlacement, place::PlacementRules};
 
-/// The number of jobs for which this is predicted in each partition. Predictions for later ones would be too uncertain
+/// The maximum number of jobs per partition whose start is predicted. Predictions for later jobs would be too uncertain
 /// to be worth the time.
 const MAX_FORECAST_JOBS: usize = 500;
 
 /// A job that waits until others have ended.
 pub(crate) struct ForecastJob<'a> {
-    /// The index of its entry in the plan.
+    /// The index of the job's entry in the plan.
     pub(crate) stay: usize,
     pub(crate) shape: &'a JobShape,
     pub(crate) account: &'a Account,

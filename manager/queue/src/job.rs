@@ -15,7 +15,8 @@ pub struct JobShape {
     pub spread: TaskSpread,
     /// The index of the partition in [`crate::PassInput::partitions`].
     pub partition: usize,
-    /// The nodes on which it may run, by their index in [`crate::NodeInventory`]; `None` means all of the partition.
+    /// The nodes on which the job may run, by their index in [`crate::NodeInventory`]; `None` means all nodes of the
+    /// partition.
     pub eligible: Option<std::sync::Arc<Vec<bool>>>,
 }
 
@@ -47,7 +48,7 @@ pub enum TaskSpread {
     Packed,
     /// All on one node.
     OneNode,
-    /// Each on a separate node, which no other job uses.
+    /// Each task on a separate node, which no other job uses.
     WholeNodes,
 }
 
@@ -59,12 +60,12 @@ pub struct WaitingJob<I> {
     /// Jobs with a higher priority come first.
     pub priority: i32,
     pub submitted: Millis,
-    /// The index of its shape in [`crate::PassInput::shapes`].
+    /// The index of the job's shape in [`crate::PassInput::shapes`].
     pub shape: usize,
     /// The time limit of the job; `None` means no limit.
     pub limit: Option<Millis>,
-    /// The reason why it cannot start, regardless of free resources: it is held, depends on another job, or has a start
-    /// time.
+    /// The reason why the job cannot start, regardless of free resources: it is held, depends on another job, or has a
+    /// start time.
     pub blocked: Option<String>,
     pub array: Option<ArrayLimit<I>>,
     /// The node with the job's checkpoint, by its index in [`crate::NodeInventory`]. The job starts there if it fits, but does
@@ -76,7 +77,7 @@ pub struct WaitingJob<I> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArrayLimit<I> {
     pub of: I,
-    /// 0 means no limit.
+    /// The maximum number of jobs running at once; 0 means no limit.
     pub at_once: u32,
 }
 
@@ -86,7 +87,7 @@ pub struct NodePlacement {
     /// The node's index in [`crate::NodeInventory`].
     pub node: usize,
     pub tasks: u32,
-    /// The resources that they use on the node.
+    /// The resources that the tasks use on the node.
     pub takes: NodeCapacity,
     /// The devices of each task.
     pub picks: Vec<DevicePick>,
@@ -102,13 +103,13 @@ pub struct RunningJob<I> {
     pub limit: Option<Millis>,
     pub shape: usize,
     pub on: Vec<NodePlacement>,
-    /// Whether it was preempted and is being stopped.
+    /// Whether the job was preempted and is being stopped.
     pub leaving: bool,
     pub array: Option<ArrayLimit<I>>,
 }
 
 impl<I> RunningJob<I> {
-    /// Returns the latest time at which it will have ended.
+    /// Returns the latest time by which the job will have ended.
     pub fn end(&self) -> Millis {
         self.limit.map_or(NO_END_TIME, |limit| self.started.saturating_add(limit))
     }

@@ -12,9 +12,9 @@ pub struct Node {
     pub total: NodeCapacity,
     /// The resources that are not used by anything other than jobs.
     pub free: NodeCapacity,
-    /// Whether it accepts new jobs: it is up, and neither drained nor paused.
+    /// Whether the node accepts new jobs: it is up, and neither drained nor paused.
     pub ready: bool,
-    /// The index of its devices in [`NodeInventory::machines`].
+    /// The index of the node's device set in [`NodeInventory::machines`].
     pub machine: usize,
 }
 
@@ -41,7 +41,7 @@ pub struct NodeInventory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PrimaryRequest {
     index: usize,
-    /// The number for each task.
+    /// The number of devices that each task requests.
     count: u32,
 }
 

@@ -4,7 +4,7 @@
 //! - [`NodeInventory`] contains the nodes with their resources and devices; [`WaitingJob`] and [`RunningJob`] are the jobs.
 //! - [`plan`] makes one pass: it sorts the waiting jobs by priority and fair share, starts those that fit, fills gaps
 //!   with jobs that delay none of those ahead of them, and chooses the jobs that are preempted by more important ones.
-//! - [`QueuePlan`] says for each job that still waits why it does, and when it is expected to start.
+//! - [`QueuePlan`] gives the reason why each pending job is waiting, and its expected start time.
 //! - [`DecayingUsage`] is the past usage of an account, which counts less over time.
 //!
 //! Nothing here blocks, writes, or reads the clock. The same input always gives the same plan, so a month can be
@@ -40,7 +40,7 @@ pub use usage::{Account, AccountUsages, DecayingUsage};
 /// A time or a duration, in milliseconds; times count from the Unix epoch.
 pub type Millis = u64;
 
-/// The end of a job without a time limit: later than that of any other.
+/// The end time of a job without a time limit: later than that of any other job.
 pub const NO_END_TIME: Millis = Millis::MAX / 4;
 
 #[cfg(test)]

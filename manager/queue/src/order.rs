@@ -1,7 +1,7 @@
 //! Sorts the queue by priority, then by fair share, then by age.
 //!
-//! The project that has used the least of its share comes first, and within it the user who has. Each job that is
-//! placed in the order counts as usage, so that users also take turns within one pass.
+//! The project that has used the least of its share comes first, and within a project, the user who has used the least.
+//! Each job that is placed in the order counts as usage, so that users also take turns within one pass.
 
 use std::{
     cmp::{Ordering, Reverse},

@@ -49,7 +49,7 @@ pub struct QueuePlan<I> {
 pub struct PlannedStart<I> {
     pub id: I,
     pub on: Vec<NodePlacement>,
-    /// Whether it fills a gap, and so starts before a job that is ahead of it.
+    /// Whether the job is backfilled: it fills a gap, and so starts before a job that is ahead of it.
     pub backfilled: bool,
 }
 
@@ -58,21 +58,21 @@ pub struct PlannedStart<I> {
 pub struct PendingEntry<I> {
     pub id: I,
     pub reason: PendingReason<I>,
-    /// When it is expected to start, if that can be predicted.
+    /// The job's expected start time, if it can be predicted.
     pub expected: Option<Millis>,
 }
 
 /// The reason why a job waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PendingReason<I> {
-    /// It cannot start, whatever is free: it is held, or waits for another job or a time.
+    /// The job cannot start regardless of free resources: it is held, or is waiting for another job or its start time.
     Blocked(String),
-    /// As many jobs of its array are running as allowed.
+    /// The job's array has reached its limit of concurrently running jobs.
     ArrayFull(u32),
     Quota(String),
-    /// It is the first in its partition, and does not fit for this reason.
+    /// The job is the first in its partition, and does not fit for this reason.
     First(String),
-    /// Jobs with a lower priority are preempted for it; lists those that have not been notified yet.
+    /// Lower-priority jobs are being preempted for this job; lists those that have not been notified yet.
     GivenWay(Vec<I>),
     /// The free resources are too small, or reserved for the job ahead.
     Behind(I),
@@ -316,7 +316,7 @@ impl<'a, I: Clone + Eq + Hash + Ord> SchedulingPass<'a, I> {
         let why = PendingReason::First(rules.explain(&self.lab, shape));
         match hold(&self.lab, shape, rules, job.limit, &all) {
             Some((at, kept)) => ((why, (at < NO_END_TIME).then_some(at)), Some(line(kept))),
-            // Its nodes are down or reserved. Nothing can be reserved for it, so it does not delay other jobs.
+            // The job's nodes are down or reserved. Nothing can be reserved for it, so it does not delay other jobs.
             None => ((why, None), None),
         }
     }

@@ -156,7 +156,7 @@ impl PlacementRules<'_> {
                 reasons.push(format!("{} {}", nodes(count), if count == 1 { one } else { many }));
             }
         };
-        say(busy, "has too little free", "have too little free");
+        say(busy, "has insufficient free resources", "have insufficient free resources");
         say(small, "is too small", "are too small");
         say(others, "does not meet the constraints", "do not meet the constraints");
         say(booked, "is reserved for others", "are reserved for others");
@@ -164,9 +164,9 @@ impl PlacementRules<'_> {
         let wanted = shape.describe(lab, 1);
         let wanted = if shape.tasks > 1 { format!("{} tasks with {wanted} each", shape.tasks) } else { wanted };
         if reasons.is_empty() {
-            format!("waits for {wanted}: too few nodes have that much free at once")
+            format!("waiting for {wanted}: too few nodes have enough free resources at once")
         } else {
-            format!("waits for {wanted}: {}", reasons.join(", "))
+            format!("waiting for {wanted}: {}", reasons.join(", "))
         }
     }
 }

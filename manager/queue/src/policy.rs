@@ -35,7 +35,7 @@ pub struct Partition {
 pub enum Preemption {
     #[default]
     Never,
-    /// It is stopped and put back into the queue.
+    /// A preempted job is stopped and requeued.
     Requeue,
 }
 
@@ -47,9 +47,9 @@ pub struct NodeBooking {
     pub nodes: Vec<usize>,
     pub from: Millis,
     pub until: Millis,
-    /// The users who can use them.
+    /// The users who can use the reserved nodes.
     pub users: Vec<String>,
-    /// The projects that can use them.
+    /// The projects that can use the reserved nodes.
     pub projects: Vec<String>,
 }
 

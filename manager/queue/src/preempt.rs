@@ -57,7 +57,7 @@ pub(crate) fn victims<I>(
     Some(PreemptionVictims { jobs, hold: keep(&lab, running, &lower[..low], &on, rules.now) })
 }
 
-/// Returns those of the candidates that really have to be stopped on the chosen nodes.
+/// Returns the candidate jobs that really have to be stopped on the chosen nodes.
 fn needed<I>(lab: &NodeInventory, running: &[RunningJob<I>], lower: &[usize], on: &[NodePlacement]) -> Vec<usize> {
     let touches =
         |place: &usize| running[*place].on.iter().any(|theirs| on.iter().any(|ours| ours.node == theirs.node));

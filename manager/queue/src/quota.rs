@@ -109,7 +109,7 @@ impl<'a> QuotaLedger<'a> {
 }
 
 impl Quotas {
-    /// Returns why the account could never run a job of this size, whatever ends.
+    /// Returns why the account could never run a job of this size, even after all its other jobs have finished.
     pub fn why_never_allowed(&self, account: &Account, shape: &JobShape, lab: &NodeInventory) -> Option<String> {
         let devices = shape.devices(lab);
         let user = self.users.get(&account.user).map(|quota| ("user", &account.user, quota));

@@ -212,7 +212,7 @@ fn backfill_starts_only_jobs_that_delay_no_other() {
     assert_eq!(
         bench.text(),
         "start short on n0x1 in a gap\n\
-         big waits: waits for 4 gpu, 4 CPUs: 1 node has too little free, expected in 3 h\n\
+         big waits: waiting for 4 gpu, 4 CPUs: 1 node has insufficient free resources, expected in 3 h\n\
          long waits: behind big: resources are in use or reserved, expected in 13 h\n"
     );
 }
@@ -231,7 +231,7 @@ fn long_jobs_backfill_resources_not_reserved_for_the_first_job() {
         bench.text(),
         "start one on n1x1 in a gap\n\
          start two on n0x1 in a gap\n\
-         big waits: waits for 3 gpu, 3 CPUs: 1 node has too little free, 1 node is too small, expected in 3 h\n\
+         big waits: waiting for 3 gpu, 3 CPUs: 1 node has insufficient free resources, 1 node is too small, expected in 3 h\n\
          three waits: behind big: resources are in use or reserved, expected in 3 h\n"
     );
 }
@@ -276,7 +276,7 @@ fn gang_job_starts_all_tasks_or_none() {
     assert_eq!(
         bench.text(),
         "start five on n1x2 n2x2 n0x1 in a gap\n\
-         six waits: waits for 6 tasks with 2 gpu, 2 CPUs each: too few nodes have that much free at once, expected in 2 h\n"
+         six waits: waiting for 6 tasks with 2 gpu, 2 CPUs each: too few nodes have enough free resources at once, expected in 2 h\n"
     );
 }
 
@@ -291,7 +291,7 @@ fn whole_node_jobs_get_exclusive_nodes() {
     assert_eq!(
         bench.text(),
         "start alone on n1x1\nstart one on n0x1 in a gap\n\
-         also waits: waits for 1 gpu, 1 CPUs: 2 nodes have too little free, expected in 1 h\n"
+         also waits: waiting for 1 gpu, 1 CPU: 2 nodes have insufficient free resources, expected in 1 h\n"
     );
 }
 
@@ -354,7 +354,7 @@ fn jobs_on_reserved_nodes_must_end_before_the_reservation() {
     assert_eq!(
         bench.text(),
         "start short on n0x1\nstart hers on n0x1\n\
-         long waits: waits for 1 gpu, 1 CPUs: 1 node is reserved for others\n"
+         long waits: waiting for 1 gpu, 1 CPU: 1 node is reserved for others\n"
     );
 }
 
@@ -451,7 +451,11 @@ fn jobs_get_the_requested_device_model_and_shares() {
     // Only the first device is suitable for the second request, so the first request gets another one.
     let picks: Vec<_> = plan.starts[0].on[0].picks.iter().map(|pick| (pick.want, pick.device, pick.parts)).collect();
     assert_eq!(picks, [(1, 0, 1), (0, 1, 4)]);
-    assert!(bench.text().contains("half waits: waits for 1 half: 1 node has too little free, expected in 1 h"));
+    assert!(
+        bench
+            .text()
+            .contains("half waits: waiting for 1 half: 1 node has insufficient free resources, expected in 1 h")
+    );
 }
 
 proptest! {

@@ -13,10 +13,10 @@ pub struct Account {
     pub project: Option<String>,
 }
 
-/// A usage that counts less over time.
+/// Resource usage that decays over time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct DecayingUsage {
-    /// In device milliseconds, as of `at`. Jobs without devices count their CPUs, with a lower weight.
+    /// The usage in device milliseconds, as of `at`. Jobs without devices count their CPUs, with a lower weight.
     pub amount: f64,
     pub at: Millis,
 }

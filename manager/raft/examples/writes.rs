@@ -1,5 +1,5 @@
-//! Measures how fast three managers agree, each with its own log on this machine's disk: with a single writer, and with
-//! many at once.
+//! Measures the write throughput of three managers, each with its own log on this machine's disk: with a single writer,
+//! and with many at once.
 //!
 //! `cargo run --release -p hoist-raft --example writes [-- DIRECTORY]`
 #![allow(clippy::print_stdout, clippy::unwrap_used)] // it prints its results, and has no caller to return errors to

@@ -103,8 +103,8 @@ impl SimulatedDisk {
         self.state().forgets = true;
     }
 
-    /// Opens the disk. Only the last one to open it may write, as a machine that has lost its power writes nothing
-    /// more.
+    /// Opens the disk. Only the most recently opened handle may write, because a machine that has lost power writes
+    /// nothing more.
     pub(crate) fn opened(&self) -> SimulatedDiskHandle {
         let mut state = self.state();
         state.open += 1;

@@ -9,7 +9,7 @@ use hoist_store::DecodeError;
 pub enum LogError {
     #[error("{} is in use by another daemon", .path.display())]
     InUse { path: PathBuf },
-    /// What is on disk is not what was written: the disk is faulty, or someone changed the file.
+    /// The data on disk differs from what was written: the disk is faulty, or the file was modified.
     #[error("the cluster's log {} is damaged: {what}", .path.display())]
     Damaged { path: PathBuf, what: String },
     #[error("the cluster's log {} cannot be {doing}", .path.display())]
@@ -28,7 +28,7 @@ pub enum LogError {
 /// Why the key that encrypts the log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogKeyError {
-    #[error("the log {} has records, and its key {} is missing", .log.display(), .key.display())]
+    #[error("the log {} has records, but its key {} is missing", .log.display(), .key.display())]
     Missing { key: PathBuf, log: PathBuf },
     #[error("other users can read the key {} (mode {mode:o}): its mode must be 600", .path.display())]
     Exposed { path: PathBuf, mode: u32 },
@@ -45,14 +45,14 @@ pub enum RaftFailure {
     #[error("{0}")]
     Unreadable(String),
     #[error(
-        "it lacks entries that this manager has acknowledged, as if the disk had been put back to an earlier state"
+        "it lacks entries that this manager has acknowledged, as if the disk had been restored to an earlier state"
     )]
     Outdated,
     #[error("the thread that runs raft panicked")]
     Panicked,
 }
 
-/// Why raft did not start, or ended.
+/// Why raft failed to start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStartError {
     #[error(transparent)]

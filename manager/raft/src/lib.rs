@@ -1,4 +1,4 @@
-//! Runs the `raft` crate: with a log on disk, a thread that handles what is ready, and a store that receives the
+//! Runs the `raft` crate with a log on disk, a thread that handles each `Ready`, and a store that receives the
 //! committed changes.
 //!
 //! - [`Raft::start`] opens the log, replays it into a [`hoist_store::Store`] and becomes the store's
@@ -9,10 +9,11 @@
 //!   [`SimulatedDisk`].
 //! - [`RaftTransport`] carries messages to other managers; a single manager only needs [`NoPeersTransport`].
 //!
-//! It decides nothing about the records themselves. Read `node` for the order in which a `Ready` is handled, and `log`
-//! for what is on disk.
+//! This crate does not interpret the records. Read `node` for the order in which a `Ready` is handled, and `log` for
+//! the on-disk format.
 #![forbid(unsafe_code)]
 
+mod config;
 mod disk;
 mod error;
 mod log;
@@ -25,12 +26,14 @@ mod slog_to_tracing;
 mod status;
 mod storage;
 mod transport;
+mod waiter;
 
+pub use config::{LogBootstrap, RaftNodeConfig, SimulatedEnvironment};
 pub use disk::SimulatedDisk;
 pub use error::{LogError, LogKeyError, RaftFailure, RaftStartError};
 pub use log::RaftDiskLog;
 pub use node::{ENTRIES_FOR_SLOW_FOLLOWERS, SNAPSHOT_INTERVAL};
 pub use raft::eraftpb as messages;
-pub use raft_handle::{LogBootstrap, ManualRaftDriver, Raft, RaftNodeConfig, SimulatedEnvironment, TICK_INTERVAL};
+pub use raft_handle::{ManualRaftDriver, Raft, TICK_INTERVAL};
 pub use status::{LogEnd, RaftLeaderStatus, RaftMemberStatus};
 pub use transport::{NoPeersTransport, RaftTransport};

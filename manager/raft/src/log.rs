@@ -2,7 +2,7 @@
 //!
 //! Everything in one `Ready` is written in one transaction, and its commit is the only moment at which raft waits for
 //! the disk. After a power cut, redb falls back to the last complete commit, as if an interrupted write had never
-//! begun. Complete data that is not what was written here is [`LogError::Damaged`].
+//! begun. Committed data that differs from what was written is reported as [`LogError::Damaged`].
 
 mod gather;
 
@@ -33,7 +33,8 @@ const LOG_FORMAT_VERSION: u32 = 1;
 /// The name of a log that is being created.
 const PARTIAL_LOG_FILE: &str = "log.redb.new";
 
-/// Entries, hard state, membership and the last snapshot, on disk and (but for the snapshot) in memory.
+/// Entries, hard state, membership and the last snapshot. All are on disk, and all except the snapshot are also in
+/// memory.
 pub struct RaftDiskLog {
     path: PathBuf,
     db: Database,
@@ -54,7 +55,7 @@ pub struct RaftDiskLog {
     pub(crate) snapshot_bytes: usize,
 }
 
-/// An entry's place in the log.
+/// An entry's position in the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogPosition {
     pub(crate) index: u64,
@@ -82,13 +83,13 @@ impl std::fmt::Debug for RaftDiskLog {
 pub(crate) struct LogWriteBatch<'a> {
     pub(crate) entries: &'a [Entry],
     pub(crate) hard: Option<&'a HardState>,
-    /// A new membership, and the entry that made it.
+    /// A new membership, and the index of the entry that introduced it.
     pub(crate) conf: Option<(&'a ConfState, u64)>,
     pub(crate) snapshot: Option<&'a Snapshot>,
 }
 
 impl RaftDiskLog {
-    /// Opens the log in `dir`; creates one that begins as `begin` says if there is none.
+    /// Opens the log in `dir`. If no log exists, creates one as specified by `begin`.
     #[cfg(test)]
     pub fn open(dir: &Path, begin: LogBootstrap) -> Result<Self, LogError> {
         Self::open_with(dir, begin, None)
@@ -209,7 +210,7 @@ impl RaftDiskLog {
         Ok(())
     }
 
-    /// Reads everything; returns false when the file is new.
+    /// Loads the whole log; returns false if the file is new.
     fn load(&mut self) -> Result<bool, LogError> {
         let txn = self.with(self.db.begin_read(), "read")?;
         let singles = match txn.open_table(METADATA_TABLE) {
@@ -223,13 +224,14 @@ impl RaftDiskLog {
                 None => Ok(None),
             }
         };
-        let required = |name: &str| single(name)?.ok_or_else(|| self.damaged(format!("it has no {name}")));
+        let required = |name: &str| single(name)?.ok_or_else(|| self.damaged(format!("the entry {name} is missing")));
         let identity: LogIdentity = json::from_slice(&required(IDENTITY_KEY)?)
             .map_err(|err| self.damaged(format!("its {IDENTITY_KEY} is malformed: {err}")))?;
         if identity.format != LOG_FORMAT_VERSION {
-            return Err(
-                self.damaged(format!("it has format {}, and this binary reads {LOG_FORMAT_VERSION}", identity.format))
-            );
+            return Err(self.damaged(format!(
+                "it has format {}, but this binary supports format {LOG_FORMAT_VERSION}",
+                identity.format
+            )));
         }
         let hard: HardState = self.decode(HARD_STATE_KEY, &required(HARD_STATE_KEY)?)?;
         let conf: ConfState = self.decode(CONF_STATE_KEY, &required(CONF_STATE_KEY)?)?;
@@ -262,14 +264,14 @@ impl RaftDiskLog {
         let last = identity.base.index + entries.len() as u64;
         if hard.commit < identity.base.index || hard.commit > last {
             return Err(self.damaged(format!(
-                "entries up to {} were committed, and it holds those from {} to {last}",
+                "entries up to {} were committed, but it contains only entries {} to {last}",
                 hard.commit,
                 identity.base.index + 1,
             )));
         }
         if snapshot.index < identity.base.index {
             return Err(self.damaged(format!(
-                "entries up to {} are gone, and the snapshot holds only those up to {}",
+                "entries up to {} were deleted, but the snapshot only covers entries up to {}",
                 identity.base.index, snapshot.index
             )));
         }
@@ -365,7 +367,7 @@ impl RaftDiskLog {
         Ok(())
     }
 
-    /// Reads the last snapshot from the disk; empty when there has been none.
+    /// Reads the last snapshot from disk; the result is empty if no snapshot was ever taken.
     pub(crate) fn read_snapshot(&self) -> Result<Snapshot, LogError> {
         let txn = self.with(self.db.begin_read(), "read")?;
         let table = self.with(txn.open_table(METADATA_TABLE), "read")?;
@@ -418,7 +420,7 @@ impl RaftDiskLog {
     fn unseal(&self, place: &str, bytes: &[u8]) -> Result<Vec<u8>, LogError> {
         self.seal
             .unseal(place, bytes)
-            .map_err(|_| self.damaged(format!("its {place} cannot be decrypted with the log's key")))
+            .map_err(|_| self.damaged(format!("{place} cannot be decrypted with the log's key")))
     }
 
     fn decode<T: protobuf::Message>(&self, what: &str, bytes: &[u8]) -> Result<T, LogError> {

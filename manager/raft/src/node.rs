@@ -1,7 +1,7 @@
 //! One raft node and its log: a synchronous state machine, driven by the thread in `raft_handle`.
 //!
-//! A `Ready` is handled in the order that raft requires: send the messages that may go out at once, take in a snapshot,
-//! apply what is committed, make the rest durable, and send the messages that had to wait for that.
+//! A `Ready` is handled in the order that raft requires: send the messages that may go out immediately, install any
+//! snapshot, apply committed entries, persist the rest, and send the messages that had to wait for persistence.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,6 @@ use raft::{
         Snapshot,
     },
 };
-use tokio::sync::oneshot;
 
 use crate::{
     LogBootstrap, LogEnd, LogError, RaftDiskLog, RaftLeaderStatus, RaftMemberStatus, RaftNodeConfig, RaftStartError,
@@ -26,26 +25,25 @@ use crate::{
     pace::ElectionBackoff,
     reads::PendingReads,
     slog_to_tracing,
+    waiter::ProposalWaiter,
 };
 
-/// How many entries are written before a snapshot is made and the log is cut; `COMPACT_BYTES` of log have the same
-/// effect. This does not happen before the log is twice as large as the last snapshot, so that snapshots cost less than
-/// what they replace.
+/// How many entries are written before a snapshot is taken and the log is compacted; `COMPACT_BYTES` of log have the
+/// same effect. This does not happen before the log is twice as large as the last snapshot, so that snapshots cost less
+/// than the entries that they replace.
 pub const SNAPSHOT_INTERVAL: u64 = 2_000;
 const COMPACT_BYTES: usize = 2 << 20;
 /// How many entries stay after a snapshot, for followers that are slightly behind.
 pub const ENTRIES_FOR_SLOW_FOLLOWERS: u64 = 100;
 const SIMULATION_RETAINED_ENTRIES: u64 = 10;
-/// How many ticks a follower waits for a leader before it stands for election; at most twice as many.
+/// The minimum number of ticks that a follower waits for a leader before it starts an election; the maximum is twice as
+/// many.
 const ELECTION_TICKS: usize = 10;
 const HEARTBEAT_TICKS: usize = 2;
 /// A manager that has sent nothing for this many ticks counts as unreachable.
 const UNREACHABLE_AFTER_TICKS: u64 = 2 * ELECTION_TICKS as u64;
 /// The largest proposal, in bytes.
 const MAX_PROPOSAL_BYTES: usize = 32 << 20;
-
-/// The caller that waits for the outcome of a request to raft.
-pub(crate) type ProposalWaiter = oneshot::Sender<Result<u64, ProposeError>>;
 
 /// A raft node, its log and the store that it feeds.
 pub(crate) struct RaftNode {
@@ -57,7 +55,7 @@ pub(crate) struct RaftNode {
     /// Whether the membership has changed since the last snapshot. A manager that joins only accepts a snapshot that
     /// includes it.
     joined: bool,
-    /// The snapshot that is being made.
+    /// The snapshot that is being created.
     compacting: Option<Receiver<Snapshot>>,
     next_proposal: u64,
     simulated: Option<SimulatedEnvironment>,
@@ -66,7 +64,7 @@ pub(crate) struct RaftNode {
     /// The tick at which each manager was last heard. Raft itself forgets this at each check of the quorum, until the
     /// next response arrives.
     heard: BTreeMap<u64, u64>,
-    /// The tick at which this manager began to lead; `None` while it does not lead.
+    /// The tick at which this manager became the leader; `None` while it is not the leader.
     led_since: Option<u64>,
     pace: ElectionBackoff,
 }
@@ -134,7 +132,8 @@ impl RaftNode {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether this manager leads and has applied its first entry, and so everything before it.
+    /// Whether this manager is the leader and has applied the first entry of its term, and therefore all earlier
+    /// entries.
     pub(crate) fn is_caught_up(&self) -> bool {
         self.is_leader() && self.raw.raft.commit_to_current_term()
     }
@@ -156,7 +155,7 @@ impl RaftNode {
             self.raw.tick();
         }
         if slowdown > 1 && self.ticks.is_multiple_of(HEARTBEAT_TICKS as u64) {
-            // Followers may have the usual timeout, so heartbeats keep their pace.
+            // Followers may have the usual timeout, so heartbeats are sent at the usual rate.
             self.raw.ping();
         }
         for question in self.reads.due_for_retry(self.ticks) {
@@ -164,7 +163,8 @@ impl RaftNode {
         }
     }
 
-    /// Returns whether the leader counts on entries that this manager has acknowledged and does not have. Raft would panic.
+    /// Returns whether the leader relies on entries that this manager has acknowledged but no longer has. Raft would
+    /// panic on such a message.
     pub(crate) fn is_outdated_by(&self, message: &Message) -> bool {
         let raft = &self.raw.raft;
         message.get_msg_type() == MessageType::MsgHeartbeat
@@ -175,7 +175,7 @@ impl RaftNode {
     pub(crate) fn step(&mut self, message: Message) {
         self.heard.insert(message.from, self.ticks);
         if let Err(err) = self.raw.step(message) {
-            tracing::debug!(%err, "raft rejects a message");
+            tracing::debug!(%err, "raft rejected a message");
         }
     }
 
@@ -201,7 +201,7 @@ impl RaftNode {
                     return;
                 }
                 Err(err) => {
-                    tracing::debug!(%err, "raft drops a proposal");
+                    tracing::debug!(%err, "raft dropped a proposal");
                     Some(ProposeError::Dropped)
                 }
             }
@@ -257,7 +257,7 @@ impl RaftNode {
         RaftLeaderStatus { id: raft.id, leader: raft.leader_id, term: raft.term, leads: self.is_caught_up(), end }
     }
 
-    /// Returns all managers that raft knows.
+    /// Returns all members of the raft group.
     pub(crate) fn members(&self) -> Vec<RaftMemberStatus> {
         let raft = &self.raw.raft;
         let conf = &self.raw.store().conf;
@@ -298,7 +298,7 @@ impl RaftNode {
         self.raw.report_snapshot(to, status);
     }
 
-    /// Makes sure that the log no longer reaches back to its first entry.
+    /// Ensures that the log no longer contains its first entry.
     pub(crate) fn prepare_for_joiners(&mut self) -> Result<(), RaftStartError> {
         if self.raw.store().base.index == 0 {
             self.compact(1)?;
@@ -334,7 +334,7 @@ impl RaftNode {
             send(transport, ready.take_persisted_messages());
             let mut light = self.raw.advance(ready);
             if let Some(commit) = light.commit_index() {
-                // Not worth a write to disk: a leader determines it again after a restart.
+                // The commit index is not worth a disk write: a leader determines it again after a restart.
                 self.raw.mut_store().hard.commit = commit;
             }
             send(transport, light.take_messages());
@@ -458,13 +458,13 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Returns how many entries stay behind a snapshot.
+    /// Returns how many entries are kept after a snapshot.
     fn kept_entries(&self) -> u64 {
         let wanted = |tables: &Tables| tables.cluster().and_then(|cluster| cluster.spec.entries_for_slow_followers);
         self.store.view(wanted).unwrap_or(ENTRIES_FOR_SLOW_FOLLOWERS)
     }
 
-    /// Makes a snapshot at once, and deletes all but the last `keep` entries before it.
+    /// Takes a snapshot immediately, and deletes all but the last `keep` entries before it.
     fn compact(&mut self, keep: u64) -> Result<(), LogError> {
         self.compacting = None;
         let Some(mut snapshot) = self.describe_snapshot() else { return Ok(()) };
@@ -504,7 +504,7 @@ impl RaftNode {
     }
 }
 
-/// Begins an empty log with saved tables, as the log of a cluster of one.
+/// Initializes an empty log from saved tables, as the log of a single-manager cluster.
 fn begin_with(log: &mut RaftDiskLog, store: &Store, tables: &[u8]) -> Result<(), RaftStartError> {
     let index = store.restore(tables)?.max(1);
     let mut snapshot = Snapshot::default();
@@ -518,8 +518,8 @@ fn begin_with(log: &mut RaftDiskLog, store: &Store, tables: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// Makes this manager the only one. Everything in its log counts as committed: the last entries may have been
-/// acknowledged, and no other manager is left to say otherwise.
+/// Makes this manager the only member. Everything in its log counts as committed, because the last entries may have
+/// been acknowledged and no other manager is left to check against.
 fn force_alone(log: &mut RaftDiskLog, store: &Store) -> Result<(), RaftStartError> {
     let last = log.last();
     if last == 0 {

@@ -1,7 +1,6 @@
-//! The thread that drives the node, and the handle through which others use it.
+//! The thread that drives the raft node, and the handle that other modules use to access it.
 
 use std::{
-    path::PathBuf,
     sync::{
         Arc, Mutex, PoisonError,
         mpsc::{Receiver, RecvTimeoutError, SendError, Sender, TryRecvError, channel},
@@ -18,54 +17,18 @@ use raft::{
 use tokio::sync::{Notify, oneshot, watch};
 
 use crate::{
-    RaftFailure, RaftLeaderStatus, RaftMemberStatus, RaftStartError, RaftTransport, SimulatedDisk,
-    node::{ProposalWaiter, RaftNode},
+    RaftFailure, RaftLeaderStatus, RaftMemberStatus, RaftStartError, RaftTransport,
+    config::{LogBootstrap, RaftNodeConfig},
+    node::RaftNode,
+    waiter::ProposalWaiter,
 };
 
 /// Raft's unit of time when there are peers. An election takes ten to twenty ticks.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(40);
 /// How long to wait before a log that failed is opened again without a request.
 const LOG_REOPEN_DELAY: Duration = Duration::from_secs(1);
-/// The most requests that share one write.
+/// The maximum number of requests that share one write.
 const MAX_BATCH_REQUESTS: usize = 256;
-
-/// The settings of a raft node.
-#[derive(Debug, Clone, Default)]
-pub struct RaftNodeConfig {
-    /// The directory of the log and its key.
-    pub dir: PathBuf,
-    /// How a log that does not exist yet begins.
-    pub begin: LogBootstrap,
-    /// The log's key; when it is `None`, the key is read from its file in `dir`, or created there.
-    pub key: Option<[u8; 32]>,
-    /// A snapshot of tables with which a new log begins, as that of a cluster of one with this manager's id.
-    pub restore: Option<Vec<u8>>,
-    /// Set for nodes that a simulation drives manually.
-    pub simulated: Option<SimulatedEnvironment>,
-}
-
-/// Replaces the machine in a simulation.
-#[derive(Debug, Clone)]
-pub struct SimulatedEnvironment {
-    /// The disk that holds the log, instead of a directory.
-    pub disk: SimulatedDisk,
-    /// The seed of all randomness.
-    pub seed: u64,
-    /// How many entries are written before a snapshot is made.
-    pub snapshot_interval: u64,
-}
-
-/// How a new log begins.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum LogBootstrap {
-    /// As the log of a cluster of one.
-    #[default]
-    Alone,
-    /// Empty, under this id: the leader of a cluster sends its contents.
-    Joining(u64),
-    /// An existing log becomes that of a cluster of one and keeps its contents: the other managers are lost.
-    Forced,
-}
 
 enum RaftRequest {
     Propose { base: u64, changes: Vec<RecordChange>, waiter: ProposalWaiter },
@@ -80,7 +43,7 @@ enum RaftRequest {
     Stop,
 }
 
-/// A running raft node. Cheap to clone; the node ends with [`Raft::stop`] or with the last clone.
+/// A running raft node. Cheap to clone; the node stops on [`Raft::stop`] or when the last clone is dropped.
 #[derive(Clone)]
 pub struct Raft {
     requests: Sender<RaftRequest>,
@@ -156,11 +119,12 @@ impl Raft {
 
     /// Passes on a message from a peer.
     pub fn step(&self, message: Message) {
-        // A node that has ended ignores messages, as one that is down would.
+        // A stopped node ignores messages, like a node that is down.
         let _ = self.send(RaftRequest::Step(Box::new(message)));
     }
 
-    /// Returns a receiver that shows who leads, as far as this manager knows, and is notified when that changes.
+    /// Returns a receiver for the current leader, as far as this manager knows it; it is notified when the leader
+    /// changes.
     pub fn status(&self) -> watch::Receiver<RaftLeaderStatus> {
         self.status.clone()
     }
@@ -171,7 +135,7 @@ impl Raft {
         let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
         match why {
             Some(why) => why,
-            // It was stopped as intended.
+            // The node was stopped deliberately and has not failed.
             None => std::future::pending().await,
         }
     }
@@ -187,7 +151,7 @@ impl Raft {
         self.ask(RaftRequest::ReadIndex).await
     }
 
-    /// Returns the managers as the leader sees them; on a follower, what it knows without asking.
+    /// Returns the managers as the leader sees them. A follower returns its local view without querying the leader.
     pub async fn members(&self) -> Vec<RaftMemberStatus> {
         let (sender, answer) = oneshot::channel();
         let _ = self.send(RaftRequest::Members(sender));
@@ -224,7 +188,7 @@ impl Raft {
         answer.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// Ends the node after it has handled earlier proposals. Returns when the log is closed.
+    /// Stops the node after it has handled earlier proposals. Returns when the log is closed.
     pub async fn stop(&self) {
         let _ = self.send(RaftRequest::Stop);
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -289,7 +253,7 @@ impl ManualRaftDriver {
         self.asked.notified().await;
     }
 
-    /// Handles the requests that are waiting; `tick` says that one [`TICK_INTERVAL`] has passed. Returns false after a request
+    /// Handles pending requests; `tick` indicates that one [`TICK_INTERVAL`] has passed. Returns false after a request
     /// to stop.
     pub fn run_once(&mut self, tick: bool) -> bool {
         if tick {
@@ -330,7 +294,7 @@ impl RaftDriver {
         }
     }
 
-    /// Handles the requests that are waiting, and what follows from them; returns false after a request to stop.
+    /// Handles pending requests and the work that results from them; returns false after a request to stop.
     fn run_once(&mut self, first: Option<RaftRequest>, requests: &Receiver<RaftRequest>, tick: bool) -> bool {
         let mut stopping = false;
         let mut batch: Vec<RaftRequest> = first.into_iter().collect();
@@ -361,12 +325,12 @@ impl RaftDriver {
         match &self.node {
             Some(node) if node.is_sole_voter() => requests.recv().map_err(|_| RecvTimeoutError::Disconnected),
             Some(_) => requests.recv_timeout(next_tick.saturating_duration_since(Instant::now())),
-            // There may be no more requests, as a leader's loops end with its log.
+            // No further requests may arrive, because a leader's control loops stop when its log fails.
             None => requests.recv_timeout(LOG_REOPEN_DELAY),
         }
     }
 
-    /// Reports who leads, if that has changed.
+    /// Publishes the leadership status if it has changed.
     fn publish_status(&self) {
         let now = self.node.as_ref().map(RaftNode::status).unwrap_or_default();
         self.report.send_if_modified(|told| {
@@ -418,7 +382,7 @@ impl RaftDriver {
                 }
             }
             RaftRequest::Step(message) => {
-                // A follower gets no proposals, so a message from a peer is what opens the log again.
+                // A follower receives no proposals, so the log is reopened when a peer's message arrives.
                 self.reopen();
                 match &mut self.node {
                     // A manager that has set its log aside has a new id, and the leader still sends to the old one.
@@ -460,8 +424,8 @@ impl RaftDriver {
         }
     }
 
-    /// Handles a failed write (the disk may be full): reports it to everyone who waits, and closes the log, because its
-    /// contents in memory and on disk may differ.
+    /// Handles a failed write (the disk may be full): reports it to all waiting callers, and closes the log, because
+    /// its contents in memory and on disk may differ.
     fn fail(&mut self, err: &RaftStartError) {
         let text = hoist_toolbox::chain(err);
         tracing::error!("the cluster's log failed: {text}");
@@ -469,7 +433,7 @@ impl RaftDriver {
             node.fail_waiting(&ProposeError::Storage(text.clone()));
         }
         if matches!(err, RaftStartError::Decode(_)) {
-            // It would fail the same way when opened again.
+            // Reopening the log would fail with the same error.
             self.failing.send_replace(Some(RaftFailure::Unreadable(text)));
         }
     }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use hoist_proto::id;
 use hoist_store::ProposeError;
 
-use crate::node::ProposalWaiter;
+use crate::waiter::ProposalWaiter;
 
 /// How many ticks to wait before a read-index request is repeated.
 const READ_RETRY_TICKS: u64 = 3;
@@ -18,8 +18,8 @@ const READ_RETRY_TICKS: u64 = 3;
 /// The pending linearizable reads of one node.
 #[derive(Debug)]
 pub(crate) struct PendingReads {
-    /// Random per start. Leaders distinguish read-index requests only by their bytes, including those of other managers
-    /// and of earlier runs.
+    /// A random value for each start. Leaders distinguish read-index requests only by their bytes, including those of
+    /// other managers and of earlier runs.
     life: u64,
     next: u64,
     /// Reads that wait for the leader's answer, with the tick at which it was last asked.
@@ -53,7 +53,7 @@ impl PendingReads {
         late.into_iter().map(|id| self.question(id)).collect()
     }
 
-    /// Takes the leader's answer: everything up to `index` was committed.
+    /// Handles the leader's response: all entries up to `index` are committed.
     pub(crate) fn handle_read_index(&mut self, question: &[u8], index: u64) {
         let id = question.strip_prefix(&self.life.to_be_bytes()).and_then(|id| <[u8; 8]>::try_from(id).ok());
         if let Some((_, waiter)) = id.and_then(|id| self.asked.remove(&u64::from_be_bytes(id))) {
@@ -61,7 +61,7 @@ impl PendingReads {
         }
     }
 
-    /// Completes the reads that wait for no more than what has been applied.
+    /// Completes the reads whose index has been applied.
     pub(crate) fn applied(&mut self, applied: u64) {
         for (index, waiter) in self.behind.extract_if(.., |(index, _)| *index <= applied) {
             // A caller that has stopped waiting does not need the answer.
@@ -96,7 +96,7 @@ mod tests {
         assert!(reads.due_for_retry(12).is_empty());
         assert_eq!(reads.due_for_retry(13), std::slice::from_ref(&question));
         assert!(reads.due_for_retry(14).is_empty());
-        // An answer to a question from an earlier run is ignored.
+        // A response to a request from an earlier run is ignored.
         let mut other = question.clone();
         other[0] ^= 1;
         reads.handle_read_index(&other, 3);

@@ -1,4 +1,4 @@
-//! Passes what the raft crate logs to the daemon's own log.
+//! Forwards the raft crate's log messages to the daemon's log.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! What raft reports about itself.
+//! The status of the raft node and of the cluster's members.
 
 /// The leadership status, as one manager knows it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -8,9 +8,9 @@ pub struct RaftLeaderStatus {
     /// The leader's raft id; 0 while there is none.
     pub leader: u64,
     pub term: u64,
-    /// Whether this manager leads and has applied everything that was committed before.
+    /// Whether this manager is the leader and has applied all previously committed entries.
     pub leads: bool,
-    /// Where this manager's log ends. A change of this alone notifies nobody.
+    /// The end of this manager's log. A change of this field alone does not notify watchers.
     pub end: LogEnd,
 }
 
@@ -33,13 +33,13 @@ pub struct LogEnd {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftMemberStatus {
     pub id: u64,
-    /// Whether it has a vote; one without a vote is still receiving the log.
+    /// Whether the manager is a voter; a non-voter is still receiving the log.
     pub voter: bool,
-    /// Whether it has responded recently, or a newly elected leader assumes that it is reachable. Only the leader
-    /// knows.
+    /// Whether the manager has responded recently, or a newly elected leader assumes that it is reachable. Known only
+    /// on the leader.
     pub active: bool,
-    /// Whether this leader itself has recently received a message from it.
+    /// Whether the current leader has itself recently received a message from the manager.
     pub heard: bool,
-    /// How many committed entries it lacks. Only the leader knows.
+    /// How many committed entries the manager is missing. Known only on the leader.
     pub behind: u64,
 }

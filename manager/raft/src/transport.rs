@@ -4,7 +4,7 @@ use raft::eraftpb::Message;
 
 /// Carries raft's messages. It may lose them, but it must not block, because the raft thread calls it.
 pub trait RaftTransport: Send + 'static {
-    /// Sends each message to the manager that its `to` names.
+    /// Sends each message to the manager in its `to` field.
     fn send(&mut self, messages: Vec<Message>);
 }
 

@@ -58,7 +58,7 @@ async fn written_records_survive_a_restart() {
     let (raft, store) = start(dir.path()).await;
     assert_eq!(names(&store), ["b", "c"]);
     assert!(store.index() > index);
-    // Versions come from the log, and keep counting.
+    // Versions come from the log, and continue to increase after a restart.
     let b = store.view(|t| t.services().named("b").cloned()).unwrap();
     assert!(b.meta.version < index);
     store.update(|tx| tx.put(service("d"))).await.unwrap();
@@ -89,7 +89,7 @@ async fn acknowledged_writes_survive_a_kill() {
 async fn concurrent_proposals_all_commit_and_the_log_is_compacted() {
     let dir = tempfile::tempdir().unwrap();
     let (raft, store) = start(dir.path()).await;
-    // Each service is large, so that the log is cut several times.
+    // Each service is large, so that the log is compacted several times.
     for n in 0..60 {
         store
             .update(move |tx| {
@@ -114,7 +114,7 @@ async fn concurrent_proposals_all_commit_and_the_log_is_compacted() {
     assert!(size < 32 << 20, "{size}");
 }
 
-/// A leader that has just begun still has to apply its predecessor's entries; changes computed before that are refused.
+/// A newly elected leader still has to apply its predecessor's entries; changes computed before that are refused.
 #[tokio::test]
 async fn proposal_based_on_stale_tables_is_refused() {
     let dir = tempfile::tempdir().unwrap();

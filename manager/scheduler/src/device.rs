@@ -8,7 +8,7 @@ use hoist_proto::spec::{AssignedDevice, DeviceRequest, Node, Task, TaskState};
 
 use crate::{NodeState, TaskRequirements};
 
-/// Returns whether a task holds its devices: until its container has ended, even if it is being stopped.
+/// Returns whether a task holds its devices. It does until its container has exited, even while it is being stopped.
 pub fn holds_devices(task: &Task) -> bool {
     task.status.state >= TaskState::Assigned && !task.status.state.is_final()
 }
@@ -19,7 +19,7 @@ pub fn faulty_device(task: &Task, node: &Node) -> Option<String> {
         // A node that reports no devices of this kind at all may not have queried the driver yet.
         let kind = node.description.devices.iter().find(|kind| kind.name == given.kind)?;
         let Some(device) = kind.devices.iter().find(|device| device.name == given.name) else {
-            return Some(format!("its device {}={} is gone from the node", kind.name, given.name));
+            return Some(format!("device {}={} no longer exists on the node", kind.name, given.name));
         };
         let why = device.set_aside.as_deref().unwrap_or("it is faulty");
         device.faulty.then(|| format!("its device {}={} is set aside: {why}", kind.name, device.short()))
@@ -146,7 +146,7 @@ pub fn why_devices_unsatisfiable(requests: &[DeviceRequest], nodes: &[&Node]) ->
     let undescribed = |node: &Node| node.description.architecture.is_empty();
     let rules = DeviceSelectionRules {
         stand_ins: gpu_fallbacks(nodes.iter().map(|node| node.description.devices.as_slice())),
-        // This is about all devices, whether they are in use or not.
+        // Consider all devices, whether or not they are in use.
         exclusive: true,
     };
     if nodes.iter().any(|node| undescribed(node) || has_by(requests, node, rules)) {

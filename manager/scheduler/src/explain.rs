@@ -1,40 +1,11 @@
 //! Explains why a task is on its node, or why it waits.
 
-use hoist_proto::spec::Task;
-use serde::Serialize;
+use hoist_proto::spec::{CandidateNode, FilterRejection, PlacementExplanation, Task};
 
 use crate::{
     SchedulerSnapshot, TaskRequirements,
     filter::{NODE_FILTERS, NoSuitableNode, NodeFilterKind, first_failed},
 };
-
-/// The scheduler's assessment of every node for one task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct PlacementExplanation {
-    /// The suitable nodes, best first; only the first ones are listed.
-    pub suitable: Vec<CandidateNode>,
-    pub suitable_count: usize,
-    /// The conditions that excluded nodes.
-    pub refused: Vec<FilterRejection>,
-}
-
-/// A suitable node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct CandidateNode {
-    pub node: String,
-    pub hostname: String,
-    /// The number of tasks of the same service on it.
-    pub tasks_of_service: u32,
-    pub tasks: u32,
-    pub free_memory: u64,
-}
-
-/// A condition, and the nodes that do not meet it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct FilterRejection {
-    pub reason: String,
-    pub nodes: Vec<String>,
-}
 
 /// Maximum number of nodes that are listed by name.
 const MAX_LISTED_NODES: usize = 10;

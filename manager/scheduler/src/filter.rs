@@ -20,11 +20,11 @@ pub(crate) struct NodeFilter {
 /// The property of a node that a condition is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeFilterKind {
-    /// Whether it is available at the moment. Tasks of global services wait until it is.
+    /// Whether the node is currently available. Tasks of global services wait until it is.
     Presence,
-    /// Whether it is suitable at all. Global services do not run on a node that is not.
+    /// Whether the node is suitable at all. Global services do not run on unsuitable nodes.
     Fitness,
-    /// Whether it has enough free resources.
+    /// Whether the node has enough free resources.
     Room,
 }
 
@@ -40,7 +40,7 @@ fn lack(n: u32) -> &'static str {
     if n == 1 { "node lacks" } else { "nodes lack" }
 }
 
-/// In the order of evaluation: a node is counted only under the first condition that it fails.
+/// The filters in order of evaluation. A node is counted only under the first filter that it fails.
 pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
     NodeFilter {
         suits: |_, state, _| state.node.status.state == State::Ready,
@@ -69,7 +69,7 @@ pub(crate) const NODE_FILTERS: &[NodeFilter] = &[
     },
     NodeFilter {
         suits: |needs, state, _| has_platform(&needs.platforms, &state.node),
-        explain: |n, needs| format!("{n} {} another platform than {}", has_or_have(n), needs.platforms.join(" or ")),
+        explain: |n, needs| format!("{n} {} a platform other than {}", has_or_have(n), needs.platforms.join(" or ")),
         kind: NodeFilterKind::Fitness,
     },
     NodeFilter {
@@ -157,7 +157,7 @@ impl NoSuitableNode {
 impl fmt::Display for NoSuitableNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.reasons.is_empty() {
-            return f.write_str("no suitable node: the cluster has none");
+            return f.write_str("no suitable node: the cluster has no nodes");
         }
         write!(f, "no suitable node ({})", self.reasons.join(", "))
     }

@@ -40,8 +40,8 @@ enum PreferenceTree {
     Leaf(BinaryHeap<Reverse<NodeScore>>),
 }
 
-/// The nodes that meet all conditions that only depend on a node. Many services have the same requirements for it, and
-/// share this list.
+/// The nodes that meet all conditions that depend only on the node. Services with the same node requirements share this
+/// list.
 #[derive(Debug, Clone)]
 pub(crate) struct EligibleNodes {
     needs: Arc<TaskRequirements>,
@@ -49,11 +49,11 @@ pub(crate) struct EligibleNodes {
     rejected: Vec<u32>,
 }
 
-/// Maximum number of lists that are kept.
+/// Maximum number of cached lists of eligible nodes.
 const MAX_CACHED_NODE_LISTS: usize = 32;
 
 impl EligibleNodes {
-    /// Returns the list, and checks every node only if `known` does not contain it.
+    /// Returns the list of eligible nodes from the cache `known`, or computes it by checking every node.
     pub(crate) fn find<'a>(known: &'a mut Vec<Self>, needs: &Arc<TaskRequirements>, nodes: &[NodeState]) -> &'a Self {
         let at = known.iter().position(|fitting| fitting.needs.same_node_requirements(needs));
         let at = at.unwrap_or_else(|| {

@@ -20,7 +20,7 @@ mod needs;
 mod snapshot;
 
 pub use device::{faulty_device, holds_devices, why_devices_unsatisfiable};
-pub use explain::{CandidateNode, FilterRejection, PlacementExplanation};
+
 pub use filter::NoSuitableNode;
 pub use needs::TaskRequirements;
 pub use snapshot::{NodeState, SchedulerSnapshot, TaskPlacement, fits};

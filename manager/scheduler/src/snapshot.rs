@@ -25,7 +25,7 @@ pub struct NodeState {
     pub(crate) memory: u64,
     /// The devices that are assigned to tasks.
     pub(crate) devices: DeviceLedger,
-    /// What can replace whole GPUs in this cluster.
+    /// The devices that can substitute for whole GPUs in this cluster.
     pub(crate) stand_ins: GpuFallbacks,
     /// The number of tasks that use each port. It is briefly two while one task replaces another.
     pub(crate) ports: HashMap<(Protocol, u16), u32>,
@@ -77,14 +77,15 @@ pub struct SchedulerSnapshot {
     held: HashMap<TaskId, TaskAllocation>,
     /// The resources of each service's latest task, as those of the next one are probably the same.
     shares: HashMap<ServiceId, Arc<TaskResources>>,
-    /// The nodes of tasks with devices. A task holds these longer than its other resources: until it has ended.
+    /// The nodes of tasks with devices. A task holds its devices longer than its other resources: until it has exited.
     device_holders: HashMap<TaskId, u32>,
     /// The number of each service's tasks by node.
     pub(crate) by_service: HashMap<ServiceId, HashMap<u32, u32>>,
     groups: HashMap<ServiceId, Vec<(Arc<TaskRequirements>, PlacementGroup)>>,
     /// The nodes that were suitable for recent requirements. Valid until a node changes.
     fitting: Vec<EligibleNodes>,
-    /// The requirements of the latest task definition. The tasks of a service are placed in sequence, and share theirs.
+    /// The requirements of the latest task definition. The tasks of a service are placed in sequence, and share their
+    /// requirements.
     read: Option<(Arc<TaskSpec>, Arc<TaskRequirements>)>,
     placements: u64,
 }

@@ -105,7 +105,7 @@ fn failed_placement_explains_why_no_node_is_suitable() {
         snapshot.place(&full).unwrap_err(),
         @"no suitable node (1 node is not ready, 1 node is drained, 1 node lacks 2GiB of free memory)"
     );
-    insta::assert_snapshot!(SchedulerSnapshot::default().place(&full).unwrap_err(), @"no suitable node: the cluster has none");
+    insta::assert_snapshot!(SchedulerSnapshot::default().place(&full).unwrap_err(), @"no suitable node: the cluster has no nodes");
 }
 
 #[test]
@@ -304,7 +304,7 @@ fn missing_device_is_reported_as_faulty() {
     place(&mut SchedulerSnapshot::of_nodes([node.clone()]), &mut task);
     assert_eq!(faulty_device(&task, &node), None);
     node.description.devices[0].devices.remove(0);
-    assert!(faulty_device(&task, &node).unwrap().ends_with("=a-0 is gone from the node"));
+    assert!(faulty_device(&task, &node).unwrap().ends_with("=a-0 no longer exists on the node"));
     // The node may not have queried its driver yet.
     node.description.devices.clear();
     assert_eq!(faulty_device(&task, &node), None);
@@ -325,7 +325,7 @@ fn unsatisfiable_device_request_reports_the_nearest_alternative() {
     let alone = why_devices_unsatisfiable(&[gpus(3, &[])], &both[..1]).unwrap();
     assert_eq!(
         alone,
-        "3 devices of lab.example/gpu were asked for, and node a has 2; the nearest that can be met is 2 gpu on a"
+        "3 devices of lab.example/gpu were requested, but node a has 2; the nearest that can be met is 2 gpu on a"
     );
     // A node without a description may have any devices.
     let mut unknown = node("c");

@@ -54,9 +54,9 @@ struct SimulatedSession {
 
 #[derive(Default)]
 struct SessionProgress {
-    /// Since when the agent has had a session.
+    /// When the agent's session was established.
     at: Option<Instant>,
-    /// How many managers have been tried since.
+    /// How many managers have been tried since the last session.
     tried: usize,
     connections: u64,
 }
@@ -82,12 +82,12 @@ impl SimulatedAgent {
         NodeDescription { protocol: protocol(self.number), ..description(self.number) }
     }
 
-    /// Returns the containers that are running on it.
+    /// Returns the containers that are running on this machine.
     pub(crate) fn running(&self) -> Vec<SimulatedContainer> {
         self.containers.running()
     }
 
-    /// Returns since when it has had a session with a manager.
+    /// Returns when the agent's session with a manager was established.
     pub(crate) fn connected_since(&self) -> Option<Instant> {
         self.session.began().at
     }
@@ -102,7 +102,7 @@ impl SimulatedAgent {
         self.containers.end_incarnation();
     }
 
-    /// Cuts the machine's power, which also ends its containers.
+    /// Cuts the machine's power, which also kills its containers.
     pub(crate) fn power_off(&self) {
         self.on.set(false);
         self.restart_daemon();

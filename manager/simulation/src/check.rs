@@ -1,4 +1,4 @@
-//! Checks what must hold at every moment, and what must hold once everything has settled.
+//! Checks the invariants that must always hold, and those that must hold once the cluster has converged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,14 +25,14 @@ use crate::{
 const MAX_DUPLICATE_SLOT_TIME: Duration = Duration::from_secs(10);
 /// How long the cluster must remain stable once it has converged.
 const STABILITY_PERIOD: Duration = Duration::from_secs(10);
-/// How much longer messages take during that time.
+/// The extra latency of messages during the stability period.
 const SLOW_LINK_DELAY: Duration = Duration::from_millis(120);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Checks the simulated cluster from time to time.
 #[derive(Default)]
 pub(crate) struct InvariantChecker {
-    /// Since when each of these slots has been running twice.
+    /// When each duplicated slot started running twice.
     twice: BTreeMap<(String, u32), Instant>,
     /// The last write that was checked on each manager.
     seen: BTreeMap<usize, u64>,
@@ -52,7 +52,10 @@ impl InvariantChecker {
             if status.leader == status.id && status.leads {
                 let other = *self.leaders.entry(status.term).or_insert(machine.host);
                 if other != machine.host {
-                    world.fail(format!("managers {other} and {} both lead in term {}", machine.host, status.term));
+                    world.fail(format!(
+                        "managers {other} and {} are both leaders in term {}",
+                        machine.host, status.term
+                    ));
                 }
             }
             let index = reached.store.index();
@@ -101,7 +104,7 @@ pub(crate) fn key_of(task: &Task) -> String {
     task.spec.container.labels.get(SIMULATION_KEY_LABEL).cloned().unwrap_or_default()
 }
 
-/// Checks that raft's members are the managers, each with a vote, and nobody else.
+/// Checks that raft's members are exactly the managers, and that each of them is a voter.
 pub(crate) async fn check_voters(world: &SimulatedCluster) {
     let expected: BTreeSet<u64> = world.machines.iter().map(ManagerMachine::raft_id).collect();
     for reached in world.machines.iter().filter_map(ManagerMachine::running_manager) {
@@ -211,7 +214,7 @@ pub(crate) fn check_converged(world: &SimulatedCluster) -> Result<(), String> {
                 tables.get::<Node>(&machine.node).filter(|node| node.manager).and_then(|node| node.raft.as_ref());
             if place.is_none_or(|place| place.id != machine.raft_id()) {
                 return Err(format!(
-                    "machine {} has no place as manager {}: {place:?}",
+                    "machine {} is not registered as manager {}: {place:?}",
                     machine.host,
                     machine.raft_id()
                 ));
@@ -228,7 +231,7 @@ pub(crate) fn check_converged(world: &SimulatedCluster) -> Result<(), String> {
         }
         let found = manager.store.view(lines);
         if let Some(line) = expected.difference(&found).chain(found.difference(&expected)).min() {
-            return Err(format!("two managers have different tables at write {index}: only one has {line}"));
+            return Err(format!("two managers have different tables at write {index}: only one of them has {line}"));
         }
     }
     Ok(())
@@ -253,7 +256,7 @@ fn lines(tables: &Tables) -> BTreeSet<String> {
         .collect()
 }
 
-/// Checks that exactly what should run is running: every slot once, with the newest definition, and nothing else.
+/// Checks that exactly the desired tasks are running: every slot once, with the newest definition, and nothing else.
 fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
     let mut expected = BTreeSet::new();
     for service in tables.services().iter().filter(|service| service.spec.lifecycle == ServiceLifecycle::Running) {
@@ -280,13 +283,13 @@ fn runs(world: &SimulatedCluster, tables: &Tables) -> Result<(), String> {
         return Err(format!("{key} slot {slot} is not in the state that the managers report"));
     }
     if let Some((key, slot, _)) = found.difference(&expected).next() {
-        return Err(format!("{key} slot {slot} runs, and should not"));
+        return Err(format!("{key} slot {slot} is running but should not be"));
     }
     if let Some((key, slot, _)) = expected.difference(&found).next() {
         let tasks = tables.tasks().iter().filter(|task| key_of(task) == *key && task.slot == *slot);
         let tasks: Vec<String> =
             tasks.filter(|task| task.status.state < TaskState::Remove).map(|task| described(task)).collect();
-        return Err(format!("{key} slot {slot} does not run ({})", tasks.join("; ")));
+        return Err(format!("{key} slot {slot} is not running ({})", tasks.join("; ")));
     }
     Ok(())
 }

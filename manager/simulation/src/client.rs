@@ -1,4 +1,4 @@
-//! The clients: their requests, the responses, and what must hold because of them.
+//! The simulated clients: their requests, and the state that they can expect from the responses.
 
 use std::{
     cell::RefCell,
@@ -50,9 +50,9 @@ pub(crate) struct ExpectedState {
 /// The outcome of a request.
 pub(crate) enum RequestOutcome<T> {
     Done(T),
-    /// It was refused, and changed nothing.
+    /// The request was refused and changed nothing.
     Refused,
-    /// It may have been done, or may yet be.
+    /// The request may have been applied, or may still be applied later.
     Unknown,
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn some_manager(world: &SimulatedCluster) -> HostIndex {
     *world.chance.pick_one(&leaders)
 }
 
-/// Reads, writes and swaps values until the simulation tells it to end.
+/// Reads, writes and swaps values until the simulation stops the client.
 pub(crate) async fn run_register_client(world: Rc<SimulatedCluster>, client: usize, host: HostIndex) {
     while world.is_active() {
         sleep(world.chance.millis(5, 400)).await;
@@ -200,7 +200,7 @@ pub(crate) async fn run_service_client(world: Rc<SimulatedCluster>, host: HostIn
         };
         let what = world.chance.below(10);
         if what == 0 {
-            // All of them are made available again in the end.
+            // All nodes are made available again at the end of the run.
             let agent = world.agents[world.chance.below(world.agents.len())].clone();
             let availability =
                 *world.chance.pick_one(&[Availability::Active, Availability::Active, Availability::Drain]);

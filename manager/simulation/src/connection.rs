@@ -33,7 +33,7 @@ type GrpcCallResult = Result<Response<Body>, Status>;
 
 /// One call of an agent.
 pub(crate) struct AgentCall {
-    /// The connection that it belongs to.
+    /// The connection that the call belongs to.
     connection: u64,
     request: Request<Body>,
     answer: oneshot::Sender<GrpcCallResult>,
@@ -76,7 +76,7 @@ fn down() -> Status {
     Status::unavailable("the manager is unreachable")
 }
 
-/// A connection between an agent and a manager, both as they were when it was opened.
+/// A connection between an agent and a manager. It breaks when either of them restarts.
 #[derive(Clone)]
 struct ConnectionEndpoints {
     world: Rc<SimulatedCluster>,
@@ -109,7 +109,7 @@ pub(crate) async fn forward_calls(
         tokio::task::spawn_local(async move {
             let answered = tokio::select! {
                 biased;
-                // The agent no longer waits.
+                // The agent has stopped waiting for the response.
                 () = answer.closed() => return,
                 answered = ends.call(request) => answered,
             };

@@ -1,4 +1,4 @@
-//! Containers without processes: what the real agent finds on a simulated machine.
+//! Containers without processes, which the real agent manages on a simulated machine.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +49,7 @@ struct SimulatedMachineState {
 
 #[derive(Debug, Clone)]
 pub(crate) struct SimulatedContainer {
-    /// The task that it was created for.
+    /// The task that the container was created for.
     pub(crate) task: Task,
     state: SimulatedContainerState,
     news: Arc<Notify>,
@@ -60,7 +60,7 @@ enum SimulatedContainerState {
     Created,
     Runs(Instant),
     Ended(i32),
-    /// Its machine lost power.
+    /// The container's machine lost power.
     Interrupted,
 }
 
@@ -123,7 +123,7 @@ impl SimulatedContainers {
         self.inside().life += 1;
     }
 
-    /// Ends all containers, as a power failure does.
+    /// Kills all containers, as a power failure does.
     pub(crate) fn interrupt_all(&self) {
         for made in
             self.inside().made.values_mut().filter(|made| matches!(made.state, SimulatedContainerState::Runs(_)))
@@ -265,11 +265,11 @@ impl task::Containers for AgentIncarnation {
     }
 
     async fn checkpoint(&self, _: &str, _: &TaskCheckpoint) -> Result<(), String> {
-        Err("there are no processes".into())
+        Err("simulated containers have no processes".into())
     }
 
     async fn restore(&self, _: &str, _: &TaskCheckpoint, _: &str) -> Result<(), String> {
-        Err("there are no processes".into())
+        Err("simulated containers have no processes".into())
     }
 }
 

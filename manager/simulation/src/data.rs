@@ -37,10 +37,10 @@ pub(crate) async fn create(control: &ControlApi) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Checks the rules from time to time.
+/// Periodically checks the rules that protect data and jobs.
 #[derive(Default)]
 pub(crate) struct DataSafetyChecker {
-    /// The jobs of one task that have completed.
+    /// The single-task jobs that have completed.
     completed: BTreeSet<String>,
 }
 

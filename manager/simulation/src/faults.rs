@@ -11,7 +11,7 @@ use crate::{machine::ManagerMachine, world::SimulatedCluster};
 /// A request that was made this long ago has been carried out, or never will be.
 const REQUEST_SETTLE_TIME: Duration = Duration::from_secs(10);
 
-/// Causes faults until the simulation tells it to end.
+/// Injects faults until the simulation stops it.
 pub(crate) async fn run(world: Rc<SimulatedCluster>) {
     while world.is_active() {
         sleep(world.chance.millis(200, 5_000)).await;
@@ -23,10 +23,10 @@ pub(crate) async fn run(world: Rc<SimulatedCluster>) {
         let (machine, agent) = (chance.below(world.machines.len()), chance.below(world.agents.len()));
         match chance.below(14) {
             0 => for_a_while(&world, 500, 6_000, machine).await,
-            // Long enough for the others to compact their logs in the meantime.
+            // The outage is long enough for the other managers to compact their logs.
             1 => for_a_while(&world, 15_000, 25_000, machine).await,
             2 => {
-                world.record_event(|| format!("manager {machine} loses its power while it writes"));
+                world.record_event(|| format!("manager {machine} loses power during a write"));
                 let disk = world.machines[machine].disk.borrow().clone();
                 disk.fail_after_writes(chance.below(30) as u32);
                 for _ in 0..100 {
@@ -70,12 +70,12 @@ pub(crate) async fn run(world: Rc<SimulatedCluster>) {
                 world.machines[machine].clock.jump_to(off);
             }
             9 => {
-                world.record_event(|| format!("agent {agent} loses its power"));
+                world.record_event(|| format!("agent {agent} loses power"));
                 world.agents[agent].power_off();
                 later(&world, 500, 25_000, move |world| world.agents[agent].power_on());
             }
             10 => {
-                world.record_event(|| format!("agent {agent} starts again"));
+                world.record_event(|| format!("agent {agent} restarts"));
                 world.agents[agent].restart_daemon();
             }
             11 => upgrade(&world, machine).await,
@@ -140,7 +140,7 @@ pub(crate) async fn is_fully_replicated(world: &SimulatedCluster) -> bool {
 
 /// Cuts a manager's power for a while.
 async fn for_a_while(world: &Rc<SimulatedCluster>, least: u64, most: u64, machine: usize) {
-    world.record_event(|| format!("manager {machine} loses its power"));
+    world.record_event(|| format!("manager {machine} loses power"));
     world.machines[machine].power_off(&world.chance).await;
     let world = world.clone();
     let wait = world.chance.millis(least, most);
@@ -158,7 +158,7 @@ fn later(world: &Rc<SimulatedCluster>, least: u64, most: u64, what: impl FnOnce(
     });
 }
 
-/// Repairs everything.
+/// Repairs all injected faults.
 pub(crate) async fn end(world: &Rc<SimulatedCluster>) {
     world.record_event(|| "all faults are repaired".into());
     world.network.heal();

@@ -12,15 +12,15 @@ use tokio::time::{Instant, sleep};
 use crate::{SimulationSetup, world::SimulatedCluster};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Longer than any node may be silent.
+/// A timeout that is longer than any node may stay silent.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What happens to the leader.
+/// How the leader fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaderLossKind {
-    /// Its machine loses its power.
+    /// The leader's machine loses power.
     Machine,
-    /// Its daemon stops working, but its machine's kernel still responds.
+    /// The leader's daemon stops working, but its machine's kernel still responds.
     Program,
 }
 
@@ -28,7 +28,7 @@ pub enum LeaderLossKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailureDetectionTimes {
     pub leader: Duration,
-    /// The first of all other nodes.
+    /// The time until the first node other than the leader was declared down.
     pub another: Duration,
 }
 
@@ -47,7 +47,7 @@ async fn lose(world: &Rc<SimulatedCluster>, loss: LeaderLossKind) -> Result<Fail
     world.bootstrap().await?;
     let leading =
         || world.machines.iter().find_map(|m| Some((m, m.running_manager().filter(|r| r.leadership.leads())?)));
-    let (lost, reached) = leading().ok_or("no manager leads")?;
+    let (lost, reached) = leading().ok_or("no manager is the leader")?;
     let as_usual = reached.store.update(|tx| {
         if let Some(id) = tx.cluster().map(|cluster| cluster.id.clone()) {
             tx.modify::<Cluster>(&id, |cluster| cluster.spec.heartbeat = ClusterSpec::default().heartbeat)?;

@@ -5,13 +5,14 @@
 //! [`run`] simulates one seed. Everything happens on one thread whose only clock is tokio's paused one, and all
 //! randomness follows from the seed: a seed that fails will fail again, and its log shows why.
 //!
-//! Managers are demoted and promoted, lose their power, their disks and their logs, and are upgraded to newer versions
-//! one by one; sometimes most of them are destroyed, and the cluster is recovered from what the others have.
+//! Managers are demoted and promoted, lose power, their disks and their logs, and are upgraded to newer versions one by
+//! one. Sometimes a majority is destroyed, and the cluster is recovered from the surviving managers' logs.
 //!
-//! These hold at every moment: there is one leader per term, no address and no device is assigned twice, and nothing
-//! runs twice on nodes that have their assignments; `data` adds the rules for jobs and volumes. These hold in the end: reads and writes were linearizable
-//! ([`linear`]), all managers have the same tables, what was acknowledged is there, all jobs have ended, exactly what
-//! should run is running, and exactly the managers that should have a vote do.
+//! These invariants always hold: there is one leader per term, no address and no device is assigned twice, and nothing
+//! runs twice on nodes that have their assignments; `data` adds the rules for jobs and volumes. These hold at the end
+//! of a run: reads and writes were linearizable ([`linear`]), all managers have the same tables, acknowledged writes
+//! are present, all jobs have finished, exactly the desired tasks are running, and exactly the expected managers are
+//! voters.
 #![forbid(unsafe_code)]
 
 mod agent;
@@ -41,7 +42,7 @@ pub struct SimulationSetup {
     pub managers: usize,
     pub agents: usize,
     pub faults: Duration,
-    /// Whether disks report syncs that they did not make: such a run must fail.
+    /// Whether disks acknowledge syncs without performing them; such a run must fail.
     pub disks_lie: bool,
     /// Whether some change notifications to the leader's control loops are dropped. The loops must find the changes by
     /// themselves.
@@ -57,7 +58,7 @@ impl Default for SimulationSetup {
 /// The results of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SimulationReport {
-    /// The same in every run of the seed.
+    /// A fingerprint of the run's events, which is identical in every run of the same seed.
     pub fingerprint: u64,
     pub counts: SimulationCounts,
 }
@@ -76,7 +77,7 @@ pub fn run(setup: &SimulationSetup, seed: u64) -> Result<SimulationReport, Strin
 /// Simulates the loss of the leader in a cluster with the default settings.
 ///
 /// # Errors
-/// If the cluster does not form, or silent nodes are never declared down.
+/// Fails if the cluster does not form, or if silent nodes are never declared down.
 pub fn lose_leader(setup: &SimulationSetup, seed: u64, loss: LeaderLossKind) -> Result<FailureDetectionTimes, String> {
     simulate(leader_loss::run(setup, seed, loss))
 }

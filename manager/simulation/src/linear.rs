@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, HashSet};
 /// An operation on one register. No value is written twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterAction {
-    /// Read this value; 0 is the initial one.
+    /// A read that returned this value; 0 is the initial value.
     Read(u64),
-    /// Wrote this value.
+    /// A write of this value.
     Write(u64),
-    /// Replaced the value that it saw by another.
+    /// A swap that replaced the value `saw` with `wrote`.
     Swap { saw: u64, wrote: u64 },
 }
 
@@ -37,13 +37,14 @@ pub struct RegisterOperation {
     pub client: usize,
     pub register: u32,
     pub action: RegisterAction,
-    /// When it was called, by the same clock as `answered`.
+    /// When the operation was called, by the same clock as `answered`.
     pub called: u64,
-    /// `None` when no response arrived: it may have happened at any later time, or never.
+    /// When the response arrived. `None` if it never did: the operation may have taken effect at any later time, or
+    /// never.
     pub answered: Option<u64>,
 }
 
-/// Shows that no order explains a history.
+/// The error for a history that has no valid linear order.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the history of register {register} is not linearizable:\n{history}")]
 pub struct NotLinearizable {
@@ -59,8 +60,8 @@ pub fn check(history: &[RegisterOperation]) -> Result<(), NotLinearizable> {
     }
     for (register, mut operations) in registers {
         let seen: HashSet<u64> = operations.iter().filter_map(|operation| operation.action.saw()).collect();
-        // An operation without a response whose value nobody saw may as well not have happened. Without these there are
-        // far fewer orders to try.
+        // An unanswered operation whose value was never read can be treated as not having happened. Omitting such
+        // operations leaves far fewer orders to try.
         operations
             .retain(|one| one.answered.is_some() || one.action.wrote().is_some_and(|value| seen.contains(&value)));
         operations.sort_by_key(|operation| operation.called);
@@ -161,12 +162,12 @@ mod tests {
         let pending = operation(RegisterAction::Write(1), 0, None);
         assert!(check(&[pending.clone(), operation(RegisterAction::Read(1), 50, 51)]).is_ok());
         assert!(check(&[pending.clone(), operation(RegisterAction::Read(0), 50, 51)]).is_ok());
-        // But it cannot be undone.
+        // Once the pending write has been read, it cannot be undone.
         let back = [pending, operation(RegisterAction::Read(1), 50, 51), operation(RegisterAction::Read(0), 60, 61)];
         assert!(check(&back).is_err());
     }
 
-    /// Contains as many missing responses as a bad network causes.
+    /// The history has as many missing responses as a bad network causes.
     #[test]
     fn long_history_is_checked_quickly() {
         let one = |at: u64| {

@@ -38,16 +38,16 @@ pub(crate) struct ManagerMachine {
     pub(crate) clock: Arc<SkewedClock>,
     pub(crate) disk: RefCell<SimulatedDisk>,
     running: RefCell<Option<RunningManager>>,
-    /// The raft ID of its manager, which changes when the manager has lost its log.
+    /// The raft ID of this machine's manager, which changes when the manager has lost its log.
     raft_id: Cell<u64>,
-    /// Whether its certificate has the role of a manager.
+    /// Whether the machine's certificate has the manager role.
     pub(crate) manages: Cell<bool>,
     pub(crate) has_power: Cell<bool>,
-    /// The protocol version that its binary supports.
+    /// The protocol version that the machine's binary supports.
     pub(crate) program: Cell<Protocol>,
-    /// Whether it is being started.
+    /// Whether the manager is being started.
     pub(crate) starts: Cell<bool>,
-    /// The number of times that its manager was started.
+    /// The number of times that the manager was started.
     life: Cell<u64>,
 }
 
@@ -103,7 +103,7 @@ impl ManagerMachine {
         }
     }
 
-    /// Returns the raft ID of its manager.
+    /// Returns the raft ID of this machine's manager.
     pub(crate) fn raft_id(&self) -> u64 {
         self.raft_id.get()
     }
@@ -124,12 +124,12 @@ impl ManagerMachine {
         drop(running);
     }
 
-    /// Returns its manager, if it is running.
+    /// Returns this machine's manager, if it is running.
     pub(crate) fn running_manager(&self) -> Option<ManagerHandles> {
         self.running.borrow().as_ref().map(|running| running.reached.clone())
     }
 
-    /// Returns its manager, unless it has stopped or restarted since.
+    /// Returns this machine's manager, unless it has stopped or restarted since the run `life`.
     pub(crate) fn manager_if_not_restarted(&self, life: u64) -> Option<ManagerHandles> {
         self.running_manager().filter(|reached| reached.life == life)
     }
@@ -138,16 +138,16 @@ impl ManagerMachine {
         self.running.borrow().is_some()
     }
 
-    /// Starts its manager with the current contents of its disk.
+    /// Starts the manager with the current contents of the machine's disk.
     ///
     /// # Errors
-    /// When the log cannot be opened although the disk is intact.
+    /// Fails if the log cannot be opened although the disk is intact.
     pub(crate) async fn start(&self, world: &Rc<SimulatedCluster>) -> Result<(), String> {
         let first = self.raft_id() == 1;
         self.start_as(world, if first { LogBootstrap::Alone } else { LogBootstrap::Joining(self.raft_id()) }).await
     }
 
-    /// Starts its manager in the way that `begin` defines.
+    /// Starts the manager, and initializes its log as specified by `begin`.
     pub(crate) async fn start_as(&self, world: &Rc<SimulatedCluster>, begin: LogBootstrap) -> Result<(), String> {
         self.starts.set(true);
         let started = self.start_now(world, begin).await;
@@ -164,7 +164,7 @@ impl ManagerMachine {
         let simulated = SimulatedEnvironment { disk, seed: world.seed, snapshot_interval: SNAPSHOT_INTERVAL };
         let config = RaftNodeConfig { begin, simulated: Some(simulated), ..RaftNodeConfig::default() };
         let (raft, hand) = Raft::start_manual(config, store.clone(), SimulatedTransport(sender))
-            .map_err(|error| format!("manager {} does not start again: {}", self.host, chain(&error)))?;
+            .map_err(|error| format!("manager {} failed to restart: {}", self.host, chain(&error)))?;
         let mut tasks = vec![
             tokio::task::spawn_local(drive(hand, world.chance.clone())),
             tokio::task::spawn_local(carry(self.host, out, world.clone())),
@@ -173,7 +173,7 @@ impl ManagerMachine {
         let images = Arc::new(NoImages);
         let mut manager = Manager::start_on_raft(raft.clone(), store.clone(), self.node.clone(), hostname, images)
             .await
-            .map_err(|error| format!("manager {} does not start: {}", self.host, chain(&error)))?;
+            .map_err(|error| format!("manager {} failed to start: {}", self.host, chain(&error)))?;
         let reached = ManagerHandles {
             life: self.life.get(),
             control: manager.control().clone(),

@@ -33,7 +33,7 @@ pub(crate) async fn follow(world: Rc<SimulatedCluster>, host: HostIndex) {
             if !manager.leadership.leads() {
                 return Err(ControlError::Precondition("another manager is the leader".into()));
             }
-            // As when a node asks for a new certificate.
+            // Use a barrier, as the manager does when a node requests a new certificate.
             manager.raft.barrier().await.map_err(StoreError::Propose)?;
             manager.control.node(machine.node.as_str())
         });
@@ -62,7 +62,7 @@ pub(crate) async fn follow(world: Rc<SimulatedCluster>, host: HostIndex) {
                     let id = &machine.node;
                     Ok(manager.store.update(|tx| tx.modify::<Node>(id, tell)).await?)
                 });
-                // It is repeated until the leader knows.
+                // The report is repeated until the leader has received it.
                 let _: RequestOutcome<()> = told.await;
             }
             (true, true) if is_out_of_place(machine, &node) => enlist(&world, host, leader).await,
@@ -91,7 +91,7 @@ async fn enlist(world: &Rc<SimulatedCluster>, host: HostIndex, leader: HostIndex
     }
 }
 
-/// Promotes and demotes managers until the simulation tells it to end.
+/// Promotes and demotes managers until the simulation stops the client.
 pub(crate) async fn run_role_client(world: Rc<SimulatedCluster>, host: HostIndex) {
     while world.is_active() {
         sleep(world.chance.millis(1_000, 12_000)).await;
@@ -115,13 +115,13 @@ pub(crate) async fn run_role_client(world: Rc<SimulatedCluster>, host: HostIndex
             set(&manager, &target.node, role).await
         });
         if let RequestOutcome::Done(true) = changed.await {
-            world.record_event(|| format!("machine {} is to be a {role:?}", target.host));
+            world.record_event(|| format!("machine {} is assigned the role {role:?}", target.host));
             world.counts.borrow_mut().roles += 1;
         }
     }
 }
 
-/// Sets a node's role; returns whether it had another one.
+/// Sets a node's role; returns whether the role has changed.
 async fn set(manager: &ManagerHandles, node: &NodeId, role: Role) -> Result<bool, ControlError> {
     let there = manager.control.node(node.as_str())?;
     let spec = NodeSpec { role, ..there.spec.clone() };
@@ -170,7 +170,7 @@ pub(crate) async fn promote_all(world: &SimulatedCluster) {
     }
 }
 
-/// Repeats a request to the leader, whoever that is, until it succeeds.
+/// Retries a request against the current leader until it succeeds.
 pub(crate) async fn as_leader<T>(
     world: &SimulatedCluster,
     what: impl AsyncFn(ManagerHandles) -> Result<T, ControlError>,

@@ -16,7 +16,7 @@ pub(crate) struct SimulatedNetwork {
 
 #[derive(Debug, Default)]
 struct LinkConditions {
-    /// Nothing arrives from the first host at the second.
+    /// The cut links: messages from the first host do not reach the second.
     cut: BTreeSet<(HostIndex, HostIndex)>,
     slow: Duration,
     lost_permille: u32,

@@ -21,7 +21,7 @@ impl SeededRng {
         self.0.borrow_mut().u32(0..1000) < permille
     }
 
-    /// Returns a duration between the two.
+    /// Returns a random duration between `least` and `most`.
     pub(crate) fn between(&self, least: Duration, most: Duration) -> Duration {
         let span = most.saturating_sub(least);
         least + span.mul_f64(self.0.borrow_mut().f64())

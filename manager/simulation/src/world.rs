@@ -36,7 +36,7 @@ const REGISTER_CLIENTS: usize = 4;
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the cluster may take to converge once all faults are repaired.
 pub(crate) const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The clients' last requests have ended by then.
+/// The time within which the clients' last requests finish.
 const CLIENT_DRAIN_TIME: Duration = Duration::from_secs(15);
 /// The time between an agent's heartbeats.
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ pub(crate) struct SimulatedCluster {
     pub(crate) counts: RefCell<SimulationCounts>,
 }
 
-/// Counts of what happened in a run.
+/// Counts of the events in a run.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct SimulationCounts {
     /// Operations on registers that were answered.
@@ -180,14 +180,14 @@ impl SimulatedCluster {
             }
             match machine.start(self).await {
                 Ok(()) => return self.record_event(|| format!("manager {} is back", machine.host)),
-                // It is started again and again, as a daemon would be.
+                // The manager is restarted repeatedly, as a daemon would be.
                 Err(_) if machine.disk.borrow().is_failing() => sleep(CHECK_INTERVAL * 5).await,
                 Err(error) => return self.fail(error),
             }
         }
     }
 
-    /// Sets up the cluster, causes faults for as long as the setup says, and checks the result.
+    /// Sets up the cluster, injects faults for the configured duration, and checks the result.
     pub(crate) async fn run(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(u64, SimulationCounts), String> {
         let outcome = self.run_through(setup).await;
         hoist_proto::id::set_thread_seed(None);
@@ -199,7 +199,7 @@ impl SimulatedCluster {
 
     async fn run_through(self: &Rc<Self>, setup: &SimulationSetup) -> Result<(), String> {
         self.bootstrap().await?;
-        let first = self.machines[0].running_manager().ok_or("the first manager does not run")?;
+        let first = self.machines[0].running_manager().ok_or("the first manager is not running")?;
         data::create(&first.control).await.map_err(|error| error.to_string())?;
         drop(first);
         if setup.disks_lie {
@@ -238,7 +238,7 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    /// Causes faults for a while, then repairs everything and waits until the cluster is as it should be.
+    /// Injects faults for a while, then repairs them and waits until the cluster has converged.
     async fn live(self: &Rc<Self>, faults: Duration, watch: &mut check::InvariantChecker) {
         self.goes_on.set(true);
         let first = self.machines.len() + self.agents.len();
@@ -280,7 +280,7 @@ impl SimulatedCluster {
     /// Sets up the cluster: first a single manager, then the others and the agents' nodes.
     pub(crate) async fn bootstrap(self: &Rc<Self>) -> Result<(), String> {
         self.machines[0].start(self).await?;
-        let first = self.machines[0].running_manager().ok_or("the first manager does not run")?;
+        let first = self.machines[0].running_manager().ok_or("the first manager is not running")?;
         first.raft.prepare_for_joiners().await.map_err(|error| error.to_string())?;
         let manager = |machine: &ManagerMachine| {
             let described = NodeDescription { protocol: machine.program.get(), ..NodeDescription::default() };
@@ -300,8 +300,8 @@ impl SimulatedCluster {
                 if let Some(id) = id {
                     tx.modify::<Cluster>(&id, |cluster| {
                         cluster.spec.heartbeat = HEARTBEAT_PERIOD;
-                        // Marked as a cluster of several nodes, so that networks span them; nobody asks for
-                        // certificates here.
+                        // The cluster is marked as multi-node, so that networks span the nodes; no certificates are
+                        // requested in a simulation.
                         cluster.pki = Some(Pki {
                             root: String::new(),
                             key: String::new(),
@@ -328,7 +328,7 @@ impl SimulatedCluster {
                 Ok::<_, StoreError>(())
             })
             .await
-            .map_err(|error| format!("the cluster's first records: {error}"))?;
+            .map_err(|error| format!("cannot write the cluster's initial records: {error}"))?;
         for machine in &self.machines[1..] {
             machine.start(self).await?;
         }

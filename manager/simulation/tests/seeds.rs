@@ -9,7 +9,7 @@ fn short() -> SimulationSetup {
     SimulationSetup { faults: Duration::from_secs(10), ..SimulationSetup::default() }
 }
 
-/// Runs the seeds side by side, so that a test takes as long as one of them.
+/// Runs the seeds in parallel, so that a test takes only as long as one seed.
 fn all_hold(setup: &SimulationSetup, seeds: RangeInclusive<u64>) -> SimulationCounts {
     let mut seen = SimulationCounts::default();
     thread::scope(|scope| {

@@ -1,4 +1,4 @@
-//! The address pools of one network: which addresses are assigned to whom, and which is next.
+//! The address pools of one network: the holder of each assigned address, and the next address to assign.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -20,7 +20,7 @@ struct AddressFamilyPool {
     subnet: IpNet,
     first: u128,
     last: u128,
-    /// The gateway and addresses set aside.
+    /// The gateway and other reserved addresses.
     reserved: HashSet<u128>,
     holders: BTreeMap<u128, String>,
     /// The number after the last address handed out, so that a released address is reused as late as possible.
@@ -55,7 +55,7 @@ impl AddressFamilyPool {
             }
             number = self.after(number);
         }
-        Err(format!("{} has no address left", self.subnet))
+        Err(format!("{} has no free addresses", self.subnet))
     }
 
     fn after(&self, number: u128) -> u128 {
@@ -147,7 +147,7 @@ impl NetworkAddressPools {
         }
     }
 
-    /// Releases those of the addresses that belong to the holder.
+    /// Releases the given addresses if they belong to the holder.
     pub(super) fn release_these(&mut self, holder: &str, addresses: &[IpAddr]) {
         for address in addresses {
             for family in self.families.iter_mut().filter(|family| family.v6 == address.is_ipv6()) {
@@ -188,7 +188,7 @@ mod tests {
             give(holder).unwrap();
         }
         assert_eq!(give("f").unwrap(), "10.1.0.2");
-        assert_eq!(give("g").unwrap_err(), "10.1.0.0/29 has no address left");
+        assert_eq!(give("g").unwrap_err(), "10.1.0.0/29 has no free addresses");
     }
 
     #[test]

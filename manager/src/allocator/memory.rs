@@ -33,9 +33,9 @@ pub(crate) struct AllocatorState {
     pub(super) attachments: BTreeSet<AttachmentId>,
     /// Services whose virtual addresses have to be checked.
     pub(super) services: BTreeSet<ServiceId>,
-    /// New tasks that have not been looked at since something changed.
+    /// New tasks that have not been checked since the last change.
     pub(super) tasks: BTreeSet<TaskId>,
-    /// New tasks for which something is missing.
+    /// New tasks that are waiting for a missing resource.
     pub(super) waiting: BTreeSet<TaskId>,
     /// Why networks cannot be set up.
     pub(super) problems: BTreeMap<NetworkId, String>,
@@ -197,7 +197,7 @@ impl AllocatorState {
         holder: &str,
         wanted: Option<&NetworkAttachment>,
     ) -> Result<Vec<IpAddr>, String> {
-        let pools = self.pools.get_mut(network).ok_or_else(|| "it has no subnet yet".to_owned())?;
+        let pools = self.pools.get_mut(network).ok_or_else(|| "the network has no subnet yet".to_owned())?;
         pools.take(holder, wanted)
     }
 

@@ -1,4 +1,4 @@
-//! Allocates what the cluster hands out: identifiers and subnets of networks that span nodes, virtual addresses of
+//! Allocates cluster-wide resources: identifiers and subnets of networks that span nodes, virtual addresses of
 //! services, and the addresses of tasks.
 //!
 //! A new task waits here until its networks and volumes exist and it has an address on each network that spans nodes.
@@ -30,7 +30,7 @@ use crate::{
     tasks::{holds_addresses, is_lost, is_new},
 };
 
-/// The most tasks in one transaction: more might not fit into one entry of the log.
+/// The maximum number of tasks in one transaction: more might not fit into one log entry.
 const MAX_TASKS_PER_TRANSACTION: usize = 2000;
 
 /// Runs until cancelled; fails only when the store does.
@@ -68,7 +68,7 @@ pub(crate) async fn pass(store: &Store) -> Result<(), StoreError> {
     give(store, &mut memory, &mut SweepTimer::new("test")).await
 }
 
-/// Allocates everything that is asked for, in one transaction.
+/// Performs all pending allocations in one transaction.
 async fn give(store: &Store, memory: &mut AllocatorState, sweep: &mut SweepTimer) -> Result<(), StoreError> {
     if !memory.has_pending_work() {
         return Ok(());
@@ -120,7 +120,7 @@ fn open_networks(tx: &mut Tx<'_>, memory: &mut AllocatorState) -> Result<(), Sto
             }
             Err(why) => {
                 if memory.problems.insert(network.id.clone(), why.clone()).as_ref() != Some(&why) {
-                    tracing::warn!(network = network.spec.name, "a network cannot be set up: {why}");
+                    tracing::warn!(network = network.spec.name, "cannot set up a network: {why}");
                 }
             }
         }
@@ -211,7 +211,7 @@ fn task(
             Ok(addresses) => {
                 task.addresses = addresses;
                 task.status.state = TaskState::Pending;
-                task.status.message = "waits for a node".into();
+                task.status.message = "waiting for a node".into();
             }
         }
     })
@@ -224,7 +224,8 @@ fn is_address_coming(tables: &Tables, task: &Task) -> bool {
     others.any(|other| other.desired > TaskState::Running && holds_addresses(other) && !is_lost(tables, other))
 }
 
-/// Takes all of a task's addresses, or none; those of its `stopped` predecessor if they are still free.
+/// Allocates all of a task's addresses, or none. Reuses the addresses of its `stopped` predecessor if they are still
+/// free.
 fn task_addresses(
     tables: &Tables,
     memory: &mut AllocatorState,
@@ -240,7 +241,7 @@ fn task_addresses(
     let service = tables.services().get(&task.service);
     if let Some(mesh) = service.and_then(|service| service.mesh.as_ref()) {
         let addresses = take(memory, &mesh.network, None);
-        let addresses = addresses.map_err(|why| format!("waits for an address on the routing mesh: {why}"))?;
+        let addresses = addresses.map_err(|why| format!("waiting for an address on the routing mesh: {why}"))?;
         given.push(NetworkAddresses { network: mesh.network.clone(), addresses, names: Vec::new() });
     }
     for (position, id) in task.spec.networks.iter().enumerate() {
@@ -254,7 +255,7 @@ fn task_addresses(
             }
             Err(why) => {
                 given.iter().for_each(|one| memory.release(&one.network, task.id.as_str()));
-                return Err(format!("waits for an address on network {}: {why}", network.spec.name));
+                return Err(format!("waiting for an address on network {}: {why}", network.spec.name));
             }
         }
     }
@@ -270,20 +271,22 @@ fn missing(tables: &Tables, memory: &AllocatorState, task: &Task) -> Option<Stri
         && !mesh::is_left_out(tables, service)
     {
         return Some(if mesh::network(tables).is_some() {
-            "waits for the routing mesh".into()
+            "waiting for the routing mesh".into()
         } else {
             mesh::MISSING_INGRESS_MESSAGE.to_owned()
         });
     }
     for id in &task.spec.networks {
-        let Some(network) = tables.networks().get(id) else { return Some(format!("waits for network {}", id.short())) };
+        let Some(network) = tables.networks().get(id) else {
+            return Some(format!("waiting for network {}", id.short()));
+        };
         if cluster && network.spans_nodes() && network.allocation.is_none() {
             let why = memory.problems.get(id).map(|why| format!(": {why}")).unwrap_or_default();
-            return Some(format!("waits for network {}{why}", network.spec.name));
+            return Some(format!("waiting for network {}{why}", network.spec.name));
         }
     }
     let id = task.spec.volumes.iter().find(|id| tables.volumes().get(id).is_none())?;
-    Some(format!("waits for volume {}", id.short()))
+    Some(format!("waiting for volume {}", id.short()))
 }
 
 #[cfg(test)]
@@ -365,7 +368,7 @@ networks:
             new.map(|task| task.status.message.to_string()).collect()
         });
         assert_eq!(waiting.len(), 1, "five addresses for six tasks");
-        assert!(waiting[0].contains("10.7.0.0/29 has no address left"), "{waiting:?}");
+        assert!(waiting[0].contains("10.7.0.0/29 has no free addresses"), "{waiting:?}");
     }
 
     #[tokio::test]

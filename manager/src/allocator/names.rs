@@ -1,4 +1,4 @@
-//! The names by which services and their tasks are found on a network.
+//! The DNS names of services and their tasks on a network.
 //!
 //! A service with a virtual address is found by its name and aliases, and its tasks by `tasks.NAME`; without a virtual
 //! address, the tasks have all of these names.

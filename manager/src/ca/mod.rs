@@ -1,4 +1,4 @@
-//! Decides who may be in the cluster: join tokens, certificates, and the root that they depend on.
+//! Controls cluster membership: join tokens, certificates, and the root CA that they depend on.
 //!
 //! The root's key is in the replicated log, so that every leader can issue certificates. [`pki`] reads the records,
 //! [`service`] answers the nodes' requests, and [`rotate`] moves the nodes from one root to the next.

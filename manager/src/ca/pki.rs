@@ -14,14 +14,14 @@ use hoist_proto::{
 pub enum PkiError {
     #[error("the cluster has a single node, and issues no certificates")]
     Alone,
-    #[error("the cluster's root cannot be used")]
+    #[error("the cluster's root CA cannot be used")]
     Root(#[from] LinkError),
 }
 
-/// Creates a root and secrets, so that others can join the cluster.
+/// Creates a root CA and join secrets, so that other nodes can join the cluster.
 ///
 /// # Errors
-/// When the system provides no randomness.
+/// Fails if the system provides no randomness.
 pub fn initialize(now: Timestamp) -> Result<Pki, PkiError> {
     let authority = RootAuthority::generate(now)?;
     Ok(Pki {

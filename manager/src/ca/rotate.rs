@@ -1,4 +1,4 @@
-//! Replaces the cluster's root while everything keeps running.
+//! Rotates the cluster's root CA without downtime.
 //!
 //! The current root cross-signs the next one, and nodes trust both. The nodes are asked to renew their certificates;
 //! once all that are reachable have one from the next root, the old root is dropped.
@@ -26,7 +26,7 @@ pub(crate) fn start(pki: &mut Pki, next: Option<(&str, &str)>, now: Timestamp) -
     Ok(())
 }
 
-/// Ends a rotation once all nodes have followed; runs until cancelled.
+/// Completes a rotation once all nodes have certificates from the new root; runs until cancelled.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let ((), mut watch) = store.watch(|_| ());
     let mut sweep = SweepTimer::new("root's rotation");
@@ -51,7 +51,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
             if crate::retry::wait_for_log(ended, "root's rotation").await?.is_none() {
                 continue;
             }
-            tracing::info!("all nodes have certificates of the new root");
+            tracing::info!("all nodes have certificates from the new root CA");
         }
         tokio::select! {
             biased;

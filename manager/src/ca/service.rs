@@ -111,7 +111,7 @@ fn complete(address: &str, from: Option<&PeerInfo>) -> Result<String, Status> {
     if !host.is_empty() {
         return Ok(format!("{host}:{port}"));
     }
-    let peer = from.and_then(|peer| peer.address).ok_or_else(|| refused("the node's address is not known"))?;
+    let peer = from.and_then(|peer| peer.address).ok_or_else(|| refused("the node's address is unknown"))?;
     Ok(std::net::SocketAddr::new(peer.ip(), port).to_string())
 }
 
@@ -168,7 +168,7 @@ impl membership_server::Membership for MembershipService {
             })
             .await?;
         if let Err(why) = admitted {
-            tracing::warn!(hostname = request.hostname, "refused a node that wanted to join: {why}");
+            tracing::warn!(hostname = request.hostname, "refused a join request: {why}");
             return Err(Status::failed_precondition(why));
         }
         tracing::info!(node = %id, address, ?role, "a node has joined");
@@ -178,7 +178,8 @@ impl membership_server::Membership for MembershipService {
     async fn renew(&self, request: Request<RenewRequest>) -> GrpcResult<Certificate> {
         let identity = caller::renewing(&request)?;
         self.leadership.require()?;
-        // A manager that learns that it is no longer one deletes its log, so this must not come from a former leader.
+        // A manager deletes its log when it learns that it was demoted, so this response must not come from a former
+        // leader.
         self.barrier().await?;
         let (node, cluster) = (self.record(&identity)?, self.cluster()?);
         let role = if node.manager { Role::Manager } else { Role::Worker };
@@ -218,7 +219,7 @@ impl membership_server::Membership for MembershipService {
                 node.status.state = NodeState::Down;
                 node.status.message = "the node has left".into();
                 node.status.since = now;
-                // The machine may return as another node with the same key for its tunnels.
+                // The machine may rejoin as another node with the same tunnel key.
                 node.description.tunnel_key = None;
                 // A manager that leaves must not be considered for anything; the loop that manages members removes its
                 // vote.

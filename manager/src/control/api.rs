@@ -28,7 +28,8 @@ pub(crate) struct ControlApiInner {
     /// This machine's node.
     pub(crate) node: NodeId,
     pub(crate) images: Arc<dyn ImageSource>,
-    /// Requests continue after the client has disconnected; they end with the manager.
+    /// The requests in progress. They continue after the client has disconnected, and are cancelled when the manager
+    /// stops.
     pub(crate) requests: TaskTracker,
     pub(crate) cancel: CancellationToken,
 }

@@ -26,7 +26,7 @@ pub struct OpenedCluster {
     pub certificate: Certificate,
 }
 
-/// Removes all managers but one from the cluster's managers.
+/// Removes all managers except `node`.
 pub(crate) fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
     let now = tx.now();
     let others: Vec<NodeId> = tx
@@ -38,12 +38,12 @@ pub(crate) fn drop_managers_but(tx: &mut Tx<'_>, node: &NodeId) -> Result<(), St
     for other in others {
         tx.modify::<Node>(&other, |other| {
             other.raft = None;
-            // The machine returns as another node with the same key for its tunnels.
+            // The machine will rejoin as another node with the same tunnel key.
             other.description.tunnel_key = None;
             other.manager = false;
             other.spec.role = Role::Worker;
             other.status.state = NodeState::Down;
-            other.status.message = "the cluster was created again without this manager".into();
+            other.status.message = "the cluster was recreated without this manager".into();
             other.status.since = now;
         })?;
     }
@@ -54,7 +54,7 @@ impl ControlApi {
     /// Returns the cluster's record.
     ///
     /// # Errors
-    /// While a new manager has not received it yet.
+    /// Fails if this manager is new and has not received the record yet.
     pub fn cluster(&self) -> Result<Cluster, ControlError> {
         let cluster = self.inner.store.view(|tables| tables.cluster().map(|cluster| (**cluster).clone()));
         cluster
@@ -64,7 +64,7 @@ impl ControlApi {
     /// Returns the join tokens.
     ///
     /// # Errors
-    /// When the cluster has none.
+    /// Fails if the cluster has no join tokens.
     pub fn tokens(&self) -> Result<ClusterJoinTokens, ControlError> {
         let pki = self.cluster()?.pki.ok_or(ca::PkiError::Alone)?;
         Ok(ClusterJoinTokens { worker: ca::token(&pki, Role::Worker)?, manager: ca::token(&pki, Role::Manager)? })
@@ -74,7 +74,7 @@ impl ControlApi {
     /// managers have expired, they cannot reach a leader to renew them.
     ///
     /// # Errors
-    /// While the log is not available, and when it does not list this node as a manager.
+    /// Fails if the log is not available, or does not list this node as a manager.
     pub fn renew_own_certificate(
         &self,
         subject: &CertificateSubject,
@@ -91,7 +91,7 @@ impl ControlApi {
     /// Turns the single-node cluster into one that others can join, and issues this node's certificate.
     ///
     /// # Errors
-    /// When the log cannot be written.
+    /// Fails if the log cannot be written.
     pub async fn open(
         &self,
         node: &NodeId,
@@ -107,7 +107,7 @@ impl ControlApi {
                 let mut cluster = tx
                     .cluster()
                     .map(|cluster| (**cluster).clone())
-                    .ok_or_else(|| ControlError::Precondition("the cluster has no record".into()))?;
+                    .ok_or_else(|| ControlError::Precondition("the cluster's record is missing".into()))?;
                 let mut record = tx
                     .get::<Node>(node)
                     .map(|node| (**node).clone())
@@ -130,10 +130,10 @@ impl ControlApi {
         Ok(OpenedCluster { cluster, certificate })
     }
 
-    /// Removes all other managers from the cluster's managers: they are lost, or have to join again.
+    /// Removes all other managers from the cluster: they are lost, or have to rejoin.
     ///
     /// # Errors
-    /// When the log cannot be written.
+    /// Fails if the log cannot be written.
     #[hoist_toolbox::boxed]
     pub async fn drop_other_managers(&self, node: &NodeId) -> Result<(), ControlError> {
         Ok(self.inner.store.update(|tx| drop_managers_but(tx, node)).await?)
@@ -142,7 +142,7 @@ impl ControlApi {
     /// Turns the cluster back into a single node that others cannot join.
     ///
     /// # Errors
-    /// When the log cannot be written.
+    /// Fails if the log cannot be written.
     #[hoist_toolbox::boxed]
     pub async fn close(&self) -> Result<(), ControlError> {
         Ok(self
@@ -160,7 +160,7 @@ impl ControlApi {
     /// Changes the cluster's settings. `version` is the one that the caller has read.
     ///
     /// # Errors
-    /// When the settings were changed meanwhile, or when a value is invalid.
+    /// Fails if the settings were changed concurrently, or if a value is invalid.
     pub async fn update_cluster(
         &self,
         version: Option<u64>,
@@ -186,7 +186,7 @@ impl ControlApi {
     /// Starts to replace the root certificate.
     ///
     /// # Errors
-    /// When the cluster has none, or when the new one is invalid.
+    /// Fails if the cluster has no root certificate, or if the new one is invalid.
     #[hoist_toolbox::boxed]
     pub async fn rotate_root(&self, next: Option<(String, String)>) -> Result<(), ControlError> {
         self.update_cluster(None, |cluster, now| {

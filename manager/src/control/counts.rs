@@ -42,7 +42,7 @@ impl ControlApi {
         })
     }
 
-    /// Returns what this manager has committed since it started.
+    /// Returns statistics on the commits since this manager started.
     pub fn commits(&self) -> CommitStats {
         self.inner.store.commits()
     }

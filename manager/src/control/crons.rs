@@ -1,4 +1,4 @@
-//! Jobs that run on a schedule: created, listed, paused, removed.
+//! Creates, lists, pauses and removes scheduled jobs.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ impl ControlApi {
     /// Adds a job that runs on a schedule; returns its name.
     ///
     /// # Errors
-    /// For invalid schedules, time zones and jobs, and for names that are taken.
+    /// Fails if the schedule, time zone or job is invalid, or if the name is already in use.
     #[hoist_toolbox::boxed]
     pub async fn add_cron(&self, caller: QueueCaller, mut spec: CronSpec) -> Result<String, ControlError> {
         if let Some(run_as) = &caller.run_as {
@@ -64,12 +64,12 @@ impl ControlApi {
             crons.retain(|_, cron| can_see(tables, caller, &cron.user));
             crons
         });
-        // Credentials are only for the nodes.
+        // Registry credentials are sent only to nodes, never to callers.
         crons.values_mut().for_each(|cron| cron.spec.request.spec.registry_auth = None);
         crons
     }
 
-    /// Pauses or resumes a scheduled job. Runs that were missed during a pause are not made up for.
+    /// Pauses or resumes a scheduled job. Runs that were missed during a pause are skipped.
     #[hoist_toolbox::boxed]
     pub async fn pause_cron(&self, caller: QueueCaller, name: &str, paused: bool) -> Result<(), ControlError> {
         self.change_cron(caller, name, |tx, queue, name, cron| {
@@ -113,7 +113,7 @@ impl ControlApi {
                 let cron = queue.crons.get(name).filter(|cron| can_see(tx, &caller, &cron.user));
                 let Some(cron) = cron else { return Err(ControlError::NoSuchCron(name.to_owned())) };
                 if !is_admin(tx, &caller) && caller.user != cron.user {
-                    return Err(ControlError::Forbidden(format!("cron {name} is {}'s", cron.user)));
+                    return Err(ControlError::Forbidden(format!("cron {name} belongs to user {}", cron.user)));
                 }
                 change(tx, &queue, name, cron)
             })

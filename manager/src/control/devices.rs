@@ -1,4 +1,4 @@
-//! Checks the devices that services ask for: refuses what no node could ever provide.
+//! Validates the device requests of services, and rejects those that no node could ever satisfy.
 
 use hoist_proto::spec::{DeviceRequest, ServiceSpec};
 use hoist_scheduler::why_devices_unsatisfiable;

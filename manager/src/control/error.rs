@@ -15,7 +15,7 @@ pub enum ControlError {
     NoSuchJob(String),
     #[error("no such cron: {0}")]
     NoSuchCron(String),
-    /// The caller may not do this.
+    /// The caller is not authorized for this request.
     #[error("{0}")]
     Forbidden(String),
     /// The project cannot be run; lists everything that is wrong with it, one line each.
@@ -26,10 +26,10 @@ pub enum ControlError {
     Malformed(#[source] serde_json::Error),
     #[error("{0}")]
     Conflict(String),
-    /// The request is invalid, regardless of what exists.
+    /// The request is invalid, regardless of the cluster's state.
     #[error("{0}")]
     Refused(String),
-    /// Not a network that tasks can be on.
+    /// The network does not exist, or tasks cannot be attached to it.
     #[error("network {0} not found")]
     NoSuchNetwork(String),
     #[error("node {0} not found")]

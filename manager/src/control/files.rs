@@ -24,7 +24,7 @@ const MAX_CONFIG_BYTES: usize = 1000 << 10;
 pub struct FileChange {
     pub name: String,
     pub labels: BTreeMap<String, String>,
-    /// `None` when the caller did not repeat it.
+    /// The content; `None` if the caller did not send it again.
     pub data: Option<Vec<u8>>,
 }
 
@@ -156,10 +156,10 @@ impl ControlApi {
             .await
     }
 
-    /// Replaces the content under that name: the same write switches the services that use it to the new record, and
-    /// they replace their tasks as their update settings say.
+    /// Replaces the content of the named secret or config. The same write switches the services that use it to the new
+    /// record, and they replace their tasks according to their update settings.
     ///
-    /// Returns the new record's id and those services.
+    /// Returns the new record's id and the affected services.
     pub async fn rotate_file<T: StoredFile>(
         &self,
         name: &str,

@@ -63,7 +63,7 @@ impl ControlApi {
         })
     }
 
-    /// Returns the jobs with that name: `12` (all jobs of an array), `12_3`, a job's name, or its id.
+    /// Returns the jobs that match `name`: `12` (all jobs of an array), `12_3`, a job's name, or its id.
     pub fn jobs_named(&self, caller: &QueueCaller, name: &str) -> Result<Vec<Job>, ControlError> {
         self.inner.store.view(|tables| Ok(find(tables, caller, name)?.iter().map(|job| shown(tables, job)).collect()))
     }
@@ -98,12 +98,12 @@ impl ControlApi {
         })
     }
 
-    /// Returns whether the caller may see what belongs to all users of the queue.
+    /// Returns whether the caller may see the jobs and usage of all users of the queue.
     pub fn can_see_all_users(&self, caller: &QueueCaller) -> bool {
         caller.run_as.is_none() || self.inner.store.view(|tables| is_admin(tables, caller))
     }
 
-    /// Cancels jobs: stops those that run, and keeps those that wait from starting.
+    /// Cancels jobs: stops running jobs, and prevents pending jobs from starting.
     #[hoist_toolbox::boxed]
     pub async fn cancel_jobs(&self, caller: QueueCaller, name: &str) -> Result<Vec<String>, ControlError> {
         self.change_jobs(caller, name, |tx, job| {
@@ -116,8 +116,8 @@ impl ControlApi {
         .await
     }
 
-    /// Changes the requests of jobs. Of a running job only the time limit can be changed, and only an admin can extend
-    /// it: others have been told when the job ends.
+    /// Changes the requests of jobs. For a running job only the time limit can be changed, and only an admin can extend
+    /// it, because other jobs are planned around its end time.
     ///
     /// # Errors
     /// A change that could not have been submitted is refused, and then no job changes.
@@ -204,7 +204,7 @@ impl ControlApi {
                 drop_service(tx, job)?;
                 tx.modify::<Job>(&job.id, |job| {
                     let attempts = job.status.attempts;
-                    job.status = JobStatus { attempts, reason: "waits again".into(), ..JobStatus::default() };
+                    job.status = JobStatus { attempts, reason: "requeued".into(), ..JobStatus::default() };
                 })?;
                 Ok(true)
             }
@@ -230,8 +230,8 @@ impl ControlApi {
         .await
     }
 
-    /// Waits until the job's first task has a container, the job has ended, or it waits for another reason than `told`,
-    /// such as an image that takes long to fetch.
+    /// Waits until the job's first task has a container, the job has finished, or it is waiting for a reason other than
+    /// `told`, such as a slow image pull.
     ///
     /// # Errors
     /// Fails if there is no such job.
@@ -440,7 +440,7 @@ fn find_own(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc
     let found = find(tables, caller, name)?;
     let other = found.iter().find(|job| job.user != caller.user).filter(|_| !is_admin(tables, caller));
     match other {
-        Some(job) => Err(ControlError::Forbidden(format!("job {} is {}'s", job.label(), job.user))),
+        Some(job) => Err(ControlError::Forbidden(format!("job {} belongs to user {}", job.label(), job.user))),
         None => Ok(found),
     }
 }
@@ -467,7 +467,7 @@ fn find(tables: &Tables, caller: &QueueCaller, name: &str) -> Result<Vec<Arc<Job
             return Ok(open);
         }
         let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
-        return Err(ControlError::Conflict(format!("several jobs are called {name:?}: {}", numbers.join(", "))));
+        return Err(ControlError::Conflict(format!("several jobs are named {name:?}: {}", numbers.join(", "))));
     }
     Ok(found)
 }

@@ -7,10 +7,10 @@ use hoist_store::Tables;
 
 use super::ControlError;
 
-/// The most tasks that all services of a cluster can ask for together.
+/// The maximum number of tasks that all services of a cluster can request in total.
 pub const MAX_CLUSTER_TASKS: u64 = 500_000;
 
-/// Returns how many tasks a service asks for by itself; 0 for a global one, which has one per node.
+/// Returns how many tasks a service explicitly requests; 0 for a global service, which has one per node.
 fn asked(mode: ServiceMode) -> u64 {
     match mode {
         ServiceMode::Replicated { replicas } => replicas.into(),
@@ -22,7 +22,7 @@ fn asked(mode: ServiceMode) -> u64 {
 /// Refuses services that ask for more tasks than a cluster can have. They replace existing services of the same names.
 ///
 /// # Errors
-/// Names the service that asks for the most.
+/// The error names the service that requests the most tasks.
 pub(super) fn check_tasks<'a>(
     tables: &Tables,
     wanted: impl Iterator<Item = &'a ServiceSpec> + Clone,

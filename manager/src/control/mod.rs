@@ -28,7 +28,7 @@ pub use cluster::{ClusterJoinTokens, OpenedCluster};
 pub use counts::RecordCounts;
 pub use error::ControlError;
 pub use files::{FileChange, StoredFile};
-pub use hoist_scheduler::PlacementExplanation;
+
 pub use limits::MAX_CLUSTER_TASKS;
 pub use services::{RegistryAuthFrom, ServiceChange};
 

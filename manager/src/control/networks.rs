@@ -1,4 +1,4 @@
-//! Networks that span nodes, as the Engine API asks for them: created, listed, removed.
+//! Creates, lists and removes networks that span nodes, for the Engine API.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,9 +18,9 @@ use crate::{
     protocol_version,
 };
 
-/// The longest name of a network.
+/// The maximum length of a network name.
 const MAX_NETWORK_NAME_LEN: usize = 255;
-/// How long to wait for containers that are stopping: a little more than they usually get.
+/// How long to wait for containers that are stopping: slightly longer than the usual stop timeout.
 const CONTAINER_STOP_WAIT: Duration = Duration::from_secs(15);
 
 impl ControlApi {
@@ -29,7 +29,7 @@ impl ControlApi {
         self.inner.store.view(|tables| tables.networks().iter().filter(|network| is_kept(network)).cloned().collect())
     }
 
-    /// Returns the network that spans nodes with this id, name or beginning of an id.
+    /// Returns the cluster network with this id, name or id prefix.
     pub fn network(&self, name: &str) -> Result<Arc<ClusterNetwork>, ControlError> {
         self.inner.store.view(|tables| find(tables, name).cloned())
     }
@@ -64,7 +64,7 @@ impl ControlApi {
                     let reason = format!("driver option {ENCRYPTED_OPTION}={value:?}: expected true or false");
                     return Err(ControlError::Refused(reason));
                 }
-                // Impossible settings are refused now; what is left open is filled in by the allocator.
+                // Invalid settings are rejected now; the allocator fills in the unspecified ones later.
                 networks::plan(tx, &spec, None, 0).map_err(ControlError::Refused)?;
                 let network = ClusterNetwork {
                     id: id.clone(),
@@ -100,7 +100,7 @@ impl ControlApi {
         let left = async {
             while self.inner.store.view(is_being_left) && !matches!(changes.next().await, WatchWakeup::Closed) {}
         };
-        // Containers that take longer to stop are reported as users.
+        // Containers that take longer to stop are reported as still using the network.
         let _ = tokio::time::timeout(CONTAINER_STOP_WAIT, left).await;
         self.inner
             .store

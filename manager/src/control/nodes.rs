@@ -1,4 +1,4 @@
-//! Queries and changes of nodes.
+//! Queries and updates nodes.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ impl ControlApi {
         self.inner.store.view(|tables| tables.nodes().iter().map(|node| (**node).clone()).collect())
     }
 
-    /// Returns a node by its id, its name, or the beginning of its id.
+    /// Returns a node by its id, name or id prefix.
     ///
     /// # Errors
-    /// When no node or several nodes match.
+    /// Fails if no node matches, or if several do.
     pub fn node(&self, name: &str) -> Result<Node, ControlError> {
         self.inner.store.view(|tables| find(tables, name))
     }
@@ -63,7 +63,7 @@ impl ControlApi {
     /// Returns the tasks that have not stopped on a node, each with the reason why it cannot move, if there is one.
     ///
     /// # Errors
-    /// When no node or several nodes match.
+    /// Fails if no node matches, or if several do.
     pub fn active_tasks(&self, name: &str) -> Result<Vec<ActiveTask>, ControlError> {
         self.inner.store.view(|tables| {
             let node = find(tables, name)?;
@@ -72,7 +72,7 @@ impl ControlApi {
         })
     }
 
-    /// Waits until a node that was demoted has left the managers, or this takes too long.
+    /// Waits until a demoted node is no longer a manager, or until a timeout.
     #[hoist_toolbox::boxed]
     pub async fn wait_for_demotion(&self, name: &str) {
         let is_leaving = |tables: &Tables| {
@@ -90,7 +90,7 @@ impl ControlApi {
     /// Changes a node's settings. `version` is the one that the caller has read.
     ///
     /// # Errors
-    /// When the node has changed since then, or the cluster would lose its last manager.
+    /// Fails if the node has changed since `version`, or if the cluster would lose its last manager.
     #[hoist_toolbox::boxed]
     pub async fn update_node(&self, name: &str, version: Option<u64>, spec: NodeSpec) -> Result<(), ControlError> {
         self.inner
@@ -104,9 +104,9 @@ impl ControlApi {
                     may_demote(tx, &node)?;
                 }
                 if node.spec.role == Role::Worker && spec.role == Role::Manager {
-                    let cluster = tx
-                        .cluster()
-                        .ok_or_else(|| ControlError::Precondition("the cluster's record is not here yet".into()))?;
+                    let cluster = tx.cluster().ok_or_else(|| {
+                        ControlError::Precondition("this manager has not received the cluster's record yet".into())
+                    })?;
                     protocol_version::may_manage(cluster, &node).map_err(ControlError::Precondition)?;
                 }
                 node.spec = spec;
@@ -119,7 +119,7 @@ impl ControlApi {
     /// Removes a node's record.
     ///
     /// # Errors
-    /// When it is a manager, or is ready and `force` is not set.
+    /// Fails if the node is a manager, or if it is ready and `force` is not set.
     #[hoist_toolbox::boxed]
     pub async fn remove_node(&self, name: &str, force: bool) -> Result<(), ControlError> {
         self.wait_for_demotion(name).await;

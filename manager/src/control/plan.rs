@@ -115,7 +115,7 @@ pub(crate) fn plan(
     Ok(planner.planned)
 }
 
-/// Removes the project's services that are no longer in its file, or warns of them.
+/// Removes the project's services that are no longer in its file, or warns about them.
 fn orphans(planner: &mut ProjectPlanner<'_>) {
     let (tables, desired) = (planner.tables, planner.desired);
     let is_desired = |name: &String| desired.services.iter().any(|service| service.key == *name);
@@ -123,7 +123,7 @@ fn orphans(planner: &mut ProjectPlanner<'_>) {
         .services()
         .by(RecordIndex::Project, &desired.project)
         .filter(|service| service.spec.compose.as_ref().is_some_and(|origin| !desired.known.contains(&origin.service)))
-        // Steps of a service that this request does not touch stay with it.
+        // Keep the steps of services that this request does not affect.
         .filter(|service| {
             pre_start::owner(service).is_none_or(|owner| is_desired(owner) || !desired.known.contains(owner))
         })
@@ -176,7 +176,7 @@ pub(crate) fn container_names(tables: &Tables, service: &Service) -> Vec<String>
 }
 
 impl PlanWrites {
-    /// Makes all of the plan's writes.
+    /// Applies all of the plan's writes.
     pub(crate) fn write(self, tx: &mut Tx<'_>) -> Result<(), StoreError> {
         for network in &self.remove_networks {
             tx.remove::<ClusterNetwork>(&network.id)?;

@@ -1,4 +1,4 @@
-//! Queries, which change nothing.
+//! Read-only queries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,13 +76,13 @@ impl ControlApi {
         })
     }
 
-    /// Returns a task by its id or the beginning of it.
+    /// Returns a task by its id or id prefix.
     pub fn task(&self, id: &str) -> Result<Task, ControlError> {
         self.inner.store.view(|tables| {
             let mut found = tables.tasks().iter().filter(|task| task.id.as_str().starts_with(id));
             match (found.next(), found.next()) {
                 (Some(task), None) if !id.is_empty() => Ok(without_credentials(&displayed(tables, task))),
-                (Some(_), Some(_)) => Err(ControlError::Conflict(format!("several tasks begin with {id}"))),
+                (Some(_), Some(_)) => Err(ControlError::Conflict(format!("several task ids begin with {id}"))),
                 _ => Err(ControlError::NoSuchTask(id.to_owned())),
             }
         })

@@ -8,9 +8,12 @@ use std::sync::Arc;
 
 use hoist_proto::{
     id::{NodeId, ServiceId},
-    spec::{RecordMeta, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, UpdateState, UpdateStatus},
+    spec::{
+        RecordMeta, Service, ServiceLifecycle, ServiceMode, ServiceSpec, Task, TaskExplanation, UpdateState,
+        UpdateStatus,
+    },
 };
-use hoist_scheduler::{PlacementExplanation, SchedulerSnapshot};
+use hoist_scheduler::SchedulerSnapshot;
 use hoist_store::{RecordKind, StoreError, Tables, Tx};
 
 use super::{ControlApi, ControlError, devices, limits};
@@ -49,7 +52,7 @@ impl ControlApi {
             .view(|tables| tables.services().iter().filter(|service| is_visible_to_clients(service)).cloned().collect())
     }
 
-    /// Returns a service by its id, its name, or the beginning of its id.
+    /// Returns a service by its id, name or id prefix.
     pub fn service(&self, name: &str) -> Result<Arc<Service>, ControlError> {
         self.inner.store.view(|tables| find(tables, name).cloned())
     }
@@ -64,7 +67,7 @@ impl ControlApi {
         self.inner.store.view(|tables| tables.tasks_of(service).map(|task| displayed(tables, task)).collect())
     }
 
-    /// Returns the id of a node, found by its id, its host name, or the beginning of its id.
+    /// Returns the id of a node, found by its id, host name or id prefix.
     pub fn node_id(&self, name: &str) -> Result<NodeId, ControlError> {
         self.inner.store.view(|tables| {
             let missing = || ControlError::NoSuchNode(name.to_owned());
@@ -115,7 +118,7 @@ impl ControlApi {
         })
     }
 
-    /// Changes a service if it is still as the caller read it; `version` is the one that the caller has read.
+    /// Updates a service unless it has changed since `version`, which the caller has read.
     #[hoist_toolbox::boxed]
     pub async fn update_service(
         &self,
@@ -152,23 +155,23 @@ impl ControlApi {
     }
 
     /// Explains for each node whether it can take a task, and why the task prefers one node.
-    pub fn explain(&self, id: &str) -> Result<(Task, PlacementExplanation, Option<String>), ControlError> {
+    pub fn explain(&self, id: &str) -> Result<TaskExplanation, ControlError> {
         let task = self.task(id)?;
         let mut asked = task.clone();
         if asked.slot != 0 {
-            // Except for a global service's, a task that has a node could have got another: explain it as if it had
-            // none.
+            // Except in a global service, a placed task could have been assigned to another node, so explain it as if
+            // it were not placed yet.
             asked.node = None;
         }
-        let (explanation, home) = self.inner.store.view(|tables| {
+        let (placement, home) = self.inner.store.view(|tables| {
             let home = AffinityResolver::default().find(tables, &asked).explain(tables);
             (SchedulerSnapshot::of(tables).explain(&asked), home)
         });
-        Ok((task, explanation, home))
+        Ok(TaskExplanation { task, placement, home })
     }
 
-    /// Moves tasks of a service from nodes that have more of them than others to those that have fewer, within its
-    /// update settings; returns how many.
+    /// Moves a service's tasks from nodes with many of them to nodes with fewer, following its update settings. Returns
+    /// the number of tasks that are moved.
     #[hoist_toolbox::boxed]
     pub async fn rebalance(&self, name: &str) -> Result<usize, ControlError> {
         self.inner
@@ -213,7 +216,7 @@ pub(crate) fn is_visible_to_clients(service: &Service) -> bool {
     service.spec.lifecycle != ServiceLifecycle::Removed
 }
 
-/// Returns a service by its id, its name, or the beginning of its id.
+/// Returns a service by its id, name or id prefix.
 pub(crate) fn find<'a>(tables: &'a Tables, name: &str) -> Result<&'a Arc<Service>, ControlError> {
     let missing = || ControlError::NoSuchService(name.to_owned());
     let by_id = name.parse().ok().and_then(|id| tables.services().get(&id));
@@ -257,7 +260,7 @@ pub(super) fn changed(
     if std::mem::discriminant(&spec.mode) != std::mem::discriminant(&there.spec.mode) {
         return Err(ControlError::Refused("service mode change is not allowed".into()));
     }
-    // Keep what the Engine API has no field for.
+    // Keep the settings that the Engine API has no field for.
     spec.compose.clone_from(&there.spec.compose);
     spec.depends_on.clone_from(&there.spec.depends_on);
     // The compose file's digest no longer describes the service.

@@ -20,7 +20,7 @@ impl ControlApi {
     /// Forgets that these volumes are on a node, so that tasks no longer have to run there.
     ///
     /// # Errors
-    /// Fails if the store does.
+    /// Fails if the store cannot be written.
     #[hoist_toolbox::boxed]
     pub async fn forget_volumes(&self, names: &[String], node: &NodeId) -> Result<(), ControlError> {
         let is_there = |volume: &ClusterVolume| names.contains(&volume.spec.name) && volume.nodes.contains(node);

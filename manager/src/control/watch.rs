@@ -32,8 +32,8 @@ pub(crate) use label::label;
 use order::StartOrder;
 pub(crate) use outcome::{OperationProgress, all_gone, all_stopped, all_up, is_stuck, out_of_reach};
 
-/// Each check reads all services of a request. The next one waits this many times as long as it took, so that following
-/// a large project costs little compared with starting it.
+/// Each check reads all services of a request. The delay before the next check is this multiple of the check's
+/// duration, so that watching a large project costs little compared with starting it.
 const CHECK_BACKOFF_FACTOR: u32 = 10;
 
 /// A failure that ends a request early.
@@ -54,7 +54,7 @@ pub(crate) struct ProgressWatcher {
     /// When the request began, before it changed anything.
     pub(crate) began: Timestamp,
     order: StartOrder,
-    /// When the latest task of each container was created, also if that task is gone.
+    /// When the latest task of each container was created, even if that task is gone.
     latest: HashMap<(Option<NodeId>, String), Timestamp>,
     told: BTreeMap<TaskId, (ReportedTaskState, Arc<Task>)>,
     /// Networks and volumes that agents removed or failed to remove, as `Network NAME`.
@@ -98,7 +98,7 @@ impl ProgressWatcher {
 
     /// Records the current state of the services' tasks, so that only later changes are reported.
     ///
-    /// Call it in the request's transaction: by the time that has returned, tasks may already have changed.
+    /// Call this inside the request's transaction: once the transaction has returned, tasks may already have changed.
     pub(crate) fn record_baseline(&mut self, tables: &Tables, services: impl IntoIterator<Item = ServiceId>) {
         self.services.extend(services);
         self.order = StartOrder::new(tables, &self.services);
@@ -152,7 +152,7 @@ impl ProgressWatcher {
         }
     }
 
-    /// Reports changes until `outcome` says that the request has ended.
+    /// Reports changes until `outcome` indicates that the request has finished.
     pub(crate) async fn watch_until(
         &mut self,
         mut outcome: impl FnMut(&Tables, &BTreeSet<String>) -> OperationProgress,
@@ -164,7 +164,8 @@ impl ProgressWatcher {
                 self.hear_pending().await;
                 let began = Instant::now();
                 changed = false;
-                // One view for both, so that the change that ends the request is reported too.
+                // Read the tasks and the outcome from one view, so that the change that completes the request is
+                // reported too.
                 let (tasks, outcome) = self.store.view(|tables| (self.tasks(tables), outcome(tables, &self.removed)));
                 self.report_changes(tasks).await;
                 match outcome {

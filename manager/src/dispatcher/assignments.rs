@@ -1,4 +1,4 @@
-//! Computes what a node has to do from the store, and sends its agent the differences.
+//! Computes a node's assignments from the store, and sends the differences to its agent.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use super::{
     topology::{self, SentTopology, StaleRecords},
 };
 
-/// Everything that an agent should hold.
+/// The complete set of assignments for an agent.
 #[derive(Default)]
 struct NodeAssignments {
     tasks: BTreeMap<TaskId, (TaskFingerprint, Arc<Task>)>,
@@ -28,16 +28,17 @@ struct NodeAssignments {
 /// The records that tasks need, each with its fingerprint.
 type TaskDependencies = BTreeMap<(RecordKind, String), (u64, AnyRecord)>;
 
-/// The most changes in a message. Both ends of the connection keep buffers as large as the largest one.
+/// The maximum number of changes in a message. Both ends of the connection keep buffers as large as the largest
+/// message.
 const MAX_CHANGES_PER_MESSAGE: usize = 32;
 
 /// A task's fingerprint: the parts of its record that an agent acts on and that can change.
 type TaskFingerprint = u32;
 
-/// What an agent was last sent. Of tasks only the fingerprint is kept: the record is soon outdated, and would stay in
-/// memory for this alone.
+/// The assignments that were last sent to an agent. Only the fingerprint of each task is kept, because the record is
+/// soon outdated and would otherwise stay in memory.
 struct SentAssignments {
-    /// In the order of their ids.
+    /// The tasks' fingerprints, sorted by task id.
     tasks: Box<[(TaskId, TaskFingerprint)]>,
     others: TaskDependencies,
 }
@@ -208,7 +209,7 @@ fn difference(before: &SentAssignments, now: &NodeAssignments) -> Vec<Assignment
     gone_tasks.chain(gone_others).chain(others).chain(tasks).collect()
 }
 
-/// Returns everything that a node has to know.
+/// Returns all assignments of a node.
 fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
     let mut all = NodeAssignments::default();
     let set = &mut all.others;
@@ -248,8 +249,8 @@ fn assigned(tables: &Tables, node: &NodeId) -> NodeAssignments {
     all
 }
 
-/// Returns a task's fingerprint. It leaves out the status, which the agent itself reports, and what the task runs,
-/// which never changes.
+/// Returns a task's fingerprint. It excludes the status, which the agent itself reports, and the task's spec, which
+/// never changes.
 fn mark(task: &Task) -> TaskFingerprint {
     let stop_timeout = task.spec.stop_timeout.map_or(0, |timeout| timeout.as_secs().min(0xfffe) as TaskFingerprint + 1);
     TaskFingerprint::from(task.checkpoint_on_stop) << 22

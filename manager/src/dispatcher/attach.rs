@@ -12,7 +12,7 @@ use tonic::Status;
 
 use super::unavailable;
 
-/// A working allocator assigns an address long before this.
+/// How long to wait for an address; a working allocator assigns one much sooner.
 const ADDRESS_ALLOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Finds a network that containers may be attached to by hand, by its name or id.
@@ -82,7 +82,7 @@ pub(super) async fn attach(store: &Store, node: &NodeId, asked: AttachRequest) -
                 return Err(found.message.clone());
             }
             if matches!(watch.next().await, WatchWakeup::Closed) {
-                return Err("the manager is being stopped".to_owned());
+                return Err("the manager is shutting down".to_owned());
             }
         }
     };
@@ -114,7 +114,7 @@ pub(super) async fn detach(store: &Store, node: &NodeId, container: &str, networ
     remove(store, gone).await
 }
 
-/// Removes the attachments of a node's containers, except for these containers, which still exist.
+/// Removes a node's attachments, except for those of the given containers, which still exist.
 pub(super) async fn retain_attachments(store: &Store, node: &NodeId, containers: &[String]) -> Result<(), StoreError> {
     let gone = store.view(|tables| {
         let all = of_node(tables, node).filter(|attachment| !containers.contains(&attachment.container));

@@ -13,8 +13,8 @@ use hoist_store::Tables;
 const MAX_IMAGE_HOLDERS: usize = 4;
 const MAX_HOLDERS_AFTER_REJECTION: usize = 16;
 
-/// Returns nodes that run the same image, and the one that had it when the service was created, but never the node that
-/// asks.
+/// Returns the nodes that run the same image, and the node that had it when the service was created, but never the
+/// requesting node.
 pub(super) fn nodes_with_image(tables: &Tables, task: &TaskId, asks: &NodeId) -> Vec<ManagerAddress> {
     let Some(task) = tables.tasks().get(task).filter(|task| task.node.as_ref() == Some(asks)) else {
         return Vec::new();
@@ -27,7 +27,8 @@ pub(super) fn nodes_with_image(tables: &Tables, task: &TaskId, asks: &NodeId) ->
     rotate(&mut nodes, &task.id);
     nodes.extend(task.spec.image.as_ref().map(|image| image.node.clone()));
     if !task.rejected_on.is_empty() {
-        // Those nodes may be the reason for the rejection. Any other may have the image, and each attempt asks different ones.
+        // The usual nodes may be the reason why the task was rejected. Any other node may have the image, so each
+        // attempt tries different ones.
         let mut all: Vec<NodeId> = tables.nodes().iter().map(|node| node.id.clone()).collect();
         rotate(&mut all, &task.id);
         nodes.extend(all);

@@ -87,10 +87,10 @@ pub(crate) struct DispatcherInner {
     callers: CallerPolicy,
 }
 
-/// Who may act as a node.
+/// Which callers may act as a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CallerPolicy {
-    /// Every caller: requests can only come from inside this process.
+    /// Any caller, because requests can only come from inside this process.
     Own,
     /// Callers that present the node's certificate.
     Certified,
@@ -121,7 +121,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sets the nodes whose machines do not answer. For simulations, which have no kernels to ask.
+    /// Sets the nodes whose machines do not respond. Used by simulations, which have no real machines to probe.
     pub fn simulate_lost(&self, nodes: BTreeSet<NodeId>) {
         *self.inner.lost.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
     }
@@ -155,7 +155,7 @@ impl Dispatcher {
         self.period() * MAX_MISSED_HEARTBEATS
     }
 
-    /// Checks that the caller is that node.
+    /// Checks that the caller is the given node.
     fn must_be<T>(&self, request: &Request<T>, node: &NodeId) -> Result<(), Status> {
         if self.inner.callers == CallerPolicy::Own {
             return Ok(());
@@ -165,7 +165,7 @@ impl Dispatcher {
             return Ok(());
         }
         tracing::warn!(node = %identity.subject.node, "request refused: the certificate does not belong to node {node}");
-        Err(Status::permission_denied(format!("the certificate is that of node {}", identity.subject.node)))
+        Err(Status::permission_denied(format!("the certificate belongs to node {}", identity.subject.node)))
     }
 
     /// Returns the session that a request names, after checking that it is the caller's.
@@ -263,7 +263,7 @@ impl dispatcher_server::Dispatcher for Dispatcher {
                     () = &mut feed => break,
                     message = messages.next() => match message {
                         Some(message) => {
-                            // For an older agent, sending the message is the best that can be done.
+                            // An older agent cannot confirm tickets, so sending the message counts as the confirmation.
                             if let Some(ticket) = message.ticket.filter(|_| !confirms) {
                                 router.confirm(&node, ticket);
                             }

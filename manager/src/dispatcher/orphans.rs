@@ -16,8 +16,8 @@ use crate::tasks::{is_exclusive, orphan_tasks};
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const ORPHAN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Gives up the replaced tasks of nodes that have been down for a day while this manager led; runs until cancelled. It uses a
-/// monotonic clock, which nobody can set.
+/// Orphans the replaced tasks of nodes that have been down for a day during this manager's leadership; runs until
+/// cancelled. It uses a monotonic clock, so changing the system time has no effect.
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let mut down: BTreeMap<NodeId, Instant> = BTreeMap::new();
     loop {
@@ -45,7 +45,7 @@ pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), S
         let outcome = store
             .update(|tx| {
                 for node in for_good(tx) {
-                    tracing::warn!(%node, "a node has been down for a day: giving up its tasks");
+                    tracing::warn!(%node, "a node has been down for a day: marking its tasks as orphaned");
                     orphan_tasks(tx, &node, "its node has been gone for too long", is_dispensable)?;
                 }
                 Ok(())

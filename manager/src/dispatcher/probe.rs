@@ -1,7 +1,8 @@
 //! Finds out whether a silent node's machine is lost, or only busy.
 //!
-//! A machine that works hard may not run its agent in time, but its kernel still answers a new connection, if only to
-//! refuse it. So a machine that is switched off or cut off is known long before three heartbeats are missed.
+//! A heavily loaded machine may not run its agent in time, but its kernel still responds to a new connection, if only
+//! to refuse it. A machine that is powered off or disconnected is therefore detected long before three heartbeats are
+//! missed.
 
 use std::{io::ErrorKind, time::Duration};
 

@@ -3,21 +3,21 @@
 use std::net::SocketAddr;
 
 use hoist_proto::{
+    clock::Timestamp,
     id::NodeId,
-    spec::{Node, NodeDescription, NodeStatus},
+    spec::{Node, NodeDescription, NodeState, NodeStatus},
     wire::{EXPELLED, Inventory, SessionRequest},
 };
 use hoist_store::{StoreError, Tx};
 use hoist_toolbox::json;
 use tonic::{Status, metadata::MetadataValue};
 
-use super::session::set_down;
 use crate::{peers, placement::inventory};
 
 /// A node's request for a session.
 pub(crate) struct NodeRegistration {
     pub(super) description: NodeDescription,
-    /// Empty for older agents.
+    /// The id of this run of the agent; empty for older agents.
     pub(super) instance: String,
     pub(super) address: Option<SocketAddr>,
     inventory: Option<Inventory>,
@@ -33,9 +33,10 @@ impl NodeRegistration {
         Ok(Self { description, instance, address, inventory, former_ids })
     }
 
-    /// Writes it to the node's record, and to those of its volumes.
+    /// Writes the registration to the node's record and to the records of its volumes.
     pub(super) fn write(self, tx: &mut Tx<'_>, node: &NodeId) -> Result<(), StoreError> {
-        // Later, it would let a copy of a machine take the original's place whenever that one is away.
+        // Accept former ids only at the first registration. Otherwise a clone of a machine could take the original's
+        // place whenever the original is offline.
         let is_first = tx.nodes().get(node).is_some_and(|node| node.status.since == NodeStatus::default().since);
         tx.modify::<Node>(node, |node| {
             node.description = self.description;
@@ -47,9 +48,7 @@ impl NodeRegistration {
         for former in self.former_ids.iter().filter(|former| is_first && *former != node) {
             if tx.nodes().get(former).is_some() {
                 let now = tx.now();
-                tx.modify::<Node>(former, |former| {
-                    set_down(former, now, "the machine has joined again as another node")
-                })?;
+                tx.modify::<Node>(former, |former| set_down(former, now, "the machine has rejoined as another node"))?;
                 inventory::inherit(tx, node, former, &found.volumes)?;
             }
         }
@@ -69,4 +68,12 @@ pub(super) fn expel(reason: &'static str, message: String) -> Status {
     let mut status = Status::permission_denied(message);
     status.metadata_mut().insert(EXPELLED, MetadataValue::from_static(reason));
     status
+}
+
+pub(super) fn set_down(node: &mut Node, now: Timestamp, why: &str) {
+    tracing::warn!(node = %node.id, "{why}");
+    node.status.state = NodeState::Down;
+    node.status.message = why.to_owned();
+    node.status.since = now;
+    node.status.late = false;
 }

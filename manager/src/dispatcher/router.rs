@@ -28,9 +28,9 @@ const MAX_NODES_PER_SWEEP: usize = 50;
 /// The parts of the tables that a stream has to read again.
 #[derive(Debug, Default)]
 pub(super) struct PendingUpdates {
-    /// What every session reports: the node's record, the managers, the roots.
+    /// Whether the session data has changed: the node's record, the managers or the root certificates.
     pub(super) session: bool,
-    /// The node's own tasks, and what they need.
+    /// Whether the node's own tasks or their dependencies have changed.
     pub(super) own: bool,
     /// Changes to other members of the node's networks.
     pub(super) stale: Vec<Arc<StaleRecords>>,
@@ -63,7 +63,7 @@ struct CommitRouterState {
     on: BTreeMap<NetworkId, BTreeSet<NodeId>>,
     /// Whether a service uses the routing mesh, which puts every node on its network.
     meshed: bool,
-    /// The last ticket that was given out. Each is higher than the one before.
+    /// The last ticket that was issued. Tickets increase monotonically.
     last_ticket: Option<u64>,
     /// The highest ticket that each node has confirmed.
     confirmed: BTreeMap<NodeId, watch::Sender<u64>>,
@@ -95,8 +95,8 @@ impl StreamSubscription {
         }
     }
 
-    /// Subscribes the stream to changes on these networks, in place of those that the node was on before. Has to be
-    /// called while the tables that the stream reports are being read, so that nothing is missed in between.
+    /// Subscribes the stream to changes on these networks, replacing the node's previous networks. Must be called while
+    /// the tables that the stream reports are being read, so that no change is missed in between.
     pub(super) fn follow(&self, before: &BTreeSet<NetworkId>, now: &BTreeSet<NetworkId>) {
         let mut boxes = self.router.boxes();
         for network in before.difference(now) {
@@ -203,7 +203,7 @@ impl CommitRouterState {
     }
 }
 
-/// Whether an agent must be notified of a task's change. It does not get its own reports back.
+/// Whether an agent must be notified of a task's change. An agent is not notified of its own status reports.
 fn is_told(before: &Task, after: &Task) -> bool {
     let stage = |task: &Task| {
         let state = task.status.state;
@@ -217,7 +217,8 @@ fn is_told(before: &Task, after: &Task) -> bool {
         || stage(before) != stage(after)
 }
 
-/// Whether tasks that nodes already have may need what has changed. No existing task uses a new secret or config.
+/// Whether tasks that are already assigned may depend on the changed record. No existing task uses a new secret or
+/// config.
 fn has_users(event: &RecordEvent) -> bool {
     let is_new = event.before.is_none();
     if event.of::<Secret>().is_some() || event.of::<Config>().is_some() {
@@ -251,7 +252,7 @@ impl CommitRouter {
         StreamSubscription { router: self.clone(), node: node.clone(), letterbox }
     }
 
-    /// Has the nodes' streams send the current state of `stale`, and returns when all of the nodes have applied it.
+    /// Makes the nodes' streams send the current state of `stale`, and returns when all of the nodes have applied it.
     pub(super) async fn request_confirmation(&self, nodes: &BTreeSet<NodeId>, stale: StaleRecords) {
         let (stale, mut waiting) = (Arc::new(stale), Vec::new());
         let ticket = {

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::{
     CallerPolicy, Dispatcher, SMALL_CLUSTER_HEARTBEAT, probe,
-    registration::{NodeRegistration, expel},
+    registration::{NodeRegistration, expel, set_down},
     unavailable,
 };
 use crate::protocol_version::{self, SupportedProtocols};
@@ -26,12 +26,12 @@ use crate::protocol_version::{self, SupportedProtocols};
 pub(crate) struct AgentSession {
     pub(crate) node: NodeId,
     pub(crate) deadline: Instant,
-    /// When the node has missed a heartbeat; `None` once that has been recorded.
+    /// The time at which the node counts as having missed a heartbeat; `None` once that has been recorded.
     pub(crate) late: Option<Instant>,
     closed: CancellationToken,
     /// Identifies the run of the agent that holds the session.
     instance: String,
-    /// Another instance that has asked for the node's session, and this one's deadline at that time.
+    /// Another agent instance that has requested the node's session, and this session's deadline at that time.
     rival: Option<(String, Instant)>,
 }
 
@@ -45,9 +45,9 @@ fn whose_key(tables: &Tables, node: &NodeId, description: &NodeDescription) -> O
 
 /// Why a node of the cluster does not get a session.
 enum SessionRefusal {
-    /// It announces the tunnel key of this other node as its own.
+    /// The node announces a tunnel key that belongs to this other node.
     Key(NodeId),
-    /// Its binary and the managers' do not support the same protocol versions.
+    /// The node and the managers have no protocol version in common.
     Protocol(String),
 }
 
@@ -74,14 +74,6 @@ impl Drop for SessionGuard {
     }
 }
 
-pub(super) fn set_down(node: &mut Node, now: Timestamp, why: &str) {
-    tracing::warn!(node = %node.id, "{why}");
-    node.status.state = NodeState::Down;
-    node.status.message = why.to_owned();
-    node.status.since = now;
-    node.status.late = false;
-}
-
 impl Dispatcher {
     /// Registers an agent, and ends any earlier session of its node.
     pub(crate) async fn open_session(
@@ -90,7 +82,7 @@ impl Dispatcher {
         mut registration: NodeRegistration,
     ) -> Result<(SessionId, CancellationToken), Status> {
         self.refuse_duplicate(node, &registration)?;
-        // A former id that is still connected belongs to the machine of which this one is a copy.
+        // If a former id is still connected, this machine is a clone of the machine that uses it.
         registration.former_ids.retain(|former| {
             !self.sessions().values().any(|session| session.node == *former && !session.closed.is_cancelled())
         });
@@ -104,7 +96,7 @@ impl Dispatcher {
                 }
                 let now = tx.now();
                 if let Some(why) = cannot_speak(tx, node, &registration.description, leader) {
-                    // Also show the reason to users who look at the node.
+                    // Also record the reason in the node's status, where users can see it.
                     if tx.get::<Node>(node).is_some_and(|node| node.status.message != why) {
                         tx.modify::<Node>(node, |node| node.status.message.clone_from(&why))?;
                     }
@@ -133,7 +125,7 @@ impl Dispatcher {
                 return Err(Status::permission_denied(why));
             }
             Err(StoreError::NotFound { .. }) => {
-                // The node stops its tasks at this answer, so it must not come from a leader that was deposed.
+                // This response makes the node stop its tasks, so it must not come from a deposed leader.
                 if !self.inner.leadership.caught_up().await || store.view(|tables| tables.nodes().get(node).is_some()) {
                     return Err(Status::unavailable("this manager's state is out of date"));
                 }
@@ -169,10 +161,10 @@ impl Dispatcher {
 
     /// Refuses an agent while another one has the node's session and is alive.
     ///
-    /// After a quick reboot, the old session only looks alive. So the newcomer is asked to wait, and is expelled only if the
-    /// other one has called since.
+    /// After a quick reboot, the old session only appears to be alive. The new agent is therefore told to wait, and is
+    /// expelled only if the old agent has made a call since then.
     fn refuse_duplicate(&self, node: &NodeId, registration: &NodeRegistration) -> Result<(), Status> {
-        // Longer than a call of the old agent could have been under way.
+        // This is longer than any call from the old agent could have been in flight.
         let proof = self.effective_heartbeat_period() * 2;
         let mut sessions = self.sessions();
         let is_other = |session: &&mut AgentSession| {
@@ -232,9 +224,10 @@ impl Dispatcher {
     /// Marks nodes that have missed their heartbeats as down; runs until cancelled. It starts without sessions, because
     /// those of an earlier leader are not valid here.
     ///
-    /// Nodes that have not called since this manager began to lead get one grace period. As soon as a node has missed a
-    /// heartbeat, this also checks whether its machine answers at all; if it does not, the node is down before the
-    /// grace period is over. Other managers are checked first: the loss of one is the usual reason for a new leader.
+    /// Nodes that have not made contact since this manager became the leader get one grace period. As soon as a node
+    /// has missed a heartbeat, its machine is probed; if it does not respond, the node is marked as down before the
+    /// grace period is over. Other managers are checked first, because the loss of a manager is the usual reason for a
+    /// new leader.
     pub(crate) async fn watch_nodes(&self, cancel: CancellationToken) -> Result<(), StoreError> {
         let started = Instant::now() + self.down_after();
         let mut first_look = Some((Instant::now() + self.late_after()).min(started));
@@ -265,7 +258,7 @@ impl Dispatcher {
                         && !self.give_up(&node).await?
                         && !graced
                     {
-                        // After a change of leaders, the other nodes call one after the other.
+                        // After a leader change, the other nodes reconnect one after the other.
                         first_look = Some(Instant::now() + SMALL_CLUSTER_HEARTBEAT);
                     }
                     continue;
@@ -344,8 +337,9 @@ impl Dispatcher {
     /// silent, this manager's own network is the more likely cause: they get their full grace period, and this returns
     /// false.
     ///
-    /// A manager that has not called since the election does not get that time. The other nodes may still be looking for
-    /// the new leader, and the votes that it has just received show that it reaches the managers.
+    /// A manager that has not made contact since the election does not get the full grace period. The other nodes may
+    /// still be looking for the new leader, and the votes that the leader has just received show that it can reach the
+    /// managers.
     async fn give_up(&self, node: &NodeId) -> Result<bool, StoreError> {
         let is_there = |node: &Node| node.status.state != NodeState::Down;
         if !self.inner.store.view(|tables| tables.get::<Node>(node).is_some_and(|node| is_there(node))) {

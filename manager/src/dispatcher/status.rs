@@ -47,8 +47,8 @@ pub(crate) async fn write(store: &Store, node: &NodeId, updates: Vec<(TaskId, Ta
         .await
 }
 
-/// Replaces times in the future by the present: delays are counted from these times, and a node's clock may be hours
-/// ahead. Returns whether nothing had to be changed.
+/// Clamps future timestamps to the current time: delays are counted from them, and a node's clock may be hours ahead.
+/// Returns true if nothing had to be changed.
 fn of_the_past(status: &mut TaskStatus, now: Timestamp) -> bool {
     let was = status.at <= now && status.running_since.is_none_or(|since| since <= now);
     status.at = status.at.min(now);
@@ -56,7 +56,7 @@ fn of_the_past(status: &mut TaskStatus, now: Timestamp) -> bool {
     was
 }
 
-/// Whether the report only repeats what is known, apart from the times.
+/// Whether the report equals the known status, apart from the timestamps.
 fn says_the_same(status: &TaskStatus, known: &TaskStatus) -> bool {
     TaskStatus { at: known.at, running_since: known.running_since, ..status.clone() } == *known
 }

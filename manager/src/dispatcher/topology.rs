@@ -65,7 +65,7 @@ impl StaleRecords {
     }
 }
 
-/// Returns what may differ from what was sent, by network.
+/// Returns the records that may have changed since they were sent, by network.
 pub(super) fn stale<'a>(
     tables: &'a Tables,
     mesh: Option<&NetworkId>,
@@ -104,7 +104,7 @@ pub(super) fn stale<'a>(
                 for network in virtual_ips.chain(service.mesh.iter().map(|mesh| &mesh.network)) {
                     all.entry(network.clone()).or_default().services.insert(service.id.clone());
                 }
-                // This may also have changed whether its tasks are behind a virtual address.
+                // The service's change may also affect whether its tasks are behind a virtual address.
                 tables.tasks_of(&service.id).for_each(|task| note_task(&mut all, task));
             }
         } else if let Some((before, after)) = event.of::<Node>() {
@@ -148,13 +148,14 @@ impl SentTopology {
         &self.networks
     }
 
-    /// Returns everything, for the first message.
+    /// Returns the whole topology, for the first message.
     pub(super) fn initial_changes(&self) -> Vec<AssignmentChange> {
         let services = self.services.values().map(|service| change(service_item(service), false));
         services.chain(self.members.values().map(|member| change(member_item(member), false))).collect()
     }
 
-    /// Updates itself from the tables, and returns the changes to send. `own` are the networks of the node's tasks.
+    /// Updates the topology from the tables, and returns the changes to send. `own` are the networks of the node's
+    /// tasks.
     pub(super) fn refresh(
         &mut self,
         tables: &Tables,
@@ -275,7 +276,7 @@ fn node_member(tables: &Tables, node: &Node, network: &NetworkId) -> Option<Netw
     })
 }
 
-/// Returns the public key by which others encrypt what they send to a node, if the network is encrypted.
+/// Returns the public key that other nodes use to encrypt traffic to a node, if the network is encrypted.
 fn key_of(tables: &Tables, node: &Node, network: &NetworkId) -> Option<String> {
     let encrypted = tables.get::<ClusterNetwork>(network).is_some_and(|network| network.is_encrypted());
     node.description.tunnel_key.clone().filter(|_| encrypted)
@@ -312,7 +313,7 @@ fn service_item(service: &VirtualService) -> assignment_change::Item {
     assignment_change::Item::VirtualService(json(service))
 }
 
-/// The networks that span nodes on which a node has tasks that have not ended.
+/// Returns the overlay networks on which a node has active tasks.
 pub(super) fn networks_of(tables: &Tables, node: &NodeId) -> BTreeSet<NetworkId> {
     let tasks = tables.tasks_on(node).filter(|task| holds_addresses(task) && task.status.state >= TaskState::Assigned);
     let own = tasks.flat_map(|task| task.addresses.iter().map(|given| given.network.clone()));
@@ -347,8 +348,8 @@ fn virtual_service(service: &Service, network: &NetworkId) -> Option<VirtualServ
     })
 }
 
-/// Returns a task as others on the network see it: from the moment it has a node, so that whoever receives its packets
-/// knows where they come from; with its names once it runs.
+/// Returns a task as a member of the network. It is a member as soon as it has a node, so that receivers can identify
+/// the source of its packets; its names are added once it is running.
 fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMember> {
     let given = on(&task.addresses, network)?;
     if !holds_addresses(task) || task.status.state < TaskState::Assigned {
@@ -361,7 +362,8 @@ fn member(tables: &Tables, task: &Task, network: &NetworkId) -> Option<NetworkMe
     let status = &task.status;
     let runs = status.state == TaskState::Running;
     let is_down = node.status.state == NodeState::Down;
-    // A silent node may only have lost the managers. Its task gets requests as long as no other can take them.
+    // A silent node may only have lost its connection to the managers. Its task receives requests as long as no other
+    // task can serve them.
     let is_offered =
         task.desired <= TaskState::Running && !((is_down || node.status.late) && is_served_elsewhere(tables, task));
     let mut names = Vec::new();

@@ -1,9 +1,10 @@
 //! Waits until every node has taken a task out of its load balancing, so that no connection is sent to a container
 //! that has stopped.
 //!
-//! Each node gets its assignments separately, and after an election the nodes register one after the other. So a
-//! task's own node may hear that it is to stop well before the others do. It asks here first. The other nodes then get
-//! a message with a ticket, and confirm the ticket when they have applied everything up to that message.
+//! Each node receives its assignments separately, and after an election the nodes register one after the other. A
+//! task's own node may therefore learn that the task must stop well before the other nodes do, so it calls this module
+//! first. The other nodes then receive a message with a ticket, and confirm the ticket when they have applied
+//! everything up to that message.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -24,7 +25,7 @@ pub(super) async fn wait(store: &Store, router: &CommitRouter, task: &TaskId) {
     let nodes = store.view(|tables| tables.tasks().get(task).map(|task| senders(tables, task))).unwrap_or_default();
     let confirmed = router.request_confirmation(&nodes, StaleRecords::task(task.clone()));
     if tokio::time::timeout(CONFIRMATION_TIMEOUT, confirmed).await.is_err() {
-        tracing::info!(%task, "stopping the task although not every node has confirmed that it sends no connections");
+        tracing::info!(%task, "stopping the task although some nodes have not confirmed its removal from load balancing");
     }
 }
 

@@ -1,12 +1,12 @@
-//! Records what jobs use, by account and day.
+//! Records the resource usage of jobs, by account and day.
 
 use hoist_proto::{
     clock::Timestamp,
     spec::{DeviceUsageTotals, FairShareRecord, Job, Queue, UsageRow},
 };
-use hoist_queue::DecayingUsage;
+use hoist_queue::{DecayingUsage, Millis};
 
-use super::{machines::devices_of, view::millis};
+use super::machines::devices_of;
 
 /// The resources that a job has used since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -63,4 +63,9 @@ pub(crate) fn record_attempt(queue: &mut Queue, job: &Job, now: Timestamp, measu
         Some(row) => (row.amount, row.at) = (usage.amount, usage.at),
         None => queue.fading.push(FairShareRecord { user, project, amount: usage.amount, at: usage.at }),
     }
+}
+
+/// Converts a time to milliseconds since the Unix epoch; earlier times become 0.
+pub(crate) fn millis(at: Timestamp) -> Millis {
+    u64::try_from(at.as_millisecond()).unwrap_or(0)
 }

@@ -11,7 +11,7 @@ use hoist_store::Tables;
 
 use crate::tasks::may_be_running;
 
-/// Whether a job has not ended, or may have containers that still run although it has.
+/// Whether a job has not finished, or has finished but may still have running containers.
 pub(crate) fn is_active(tables: &Tables, job: &Job) -> bool {
     let mut tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
     !job.status.state.is_final() || tasks.any(|task| may_be_running(tables, task))

@@ -1,4 +1,4 @@
-//! Checks of a job, and of the queue's rules, that need no other job.
+//! Validation of a job and of the queue's rules, as far as it does not depend on other jobs.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
         protocol_version::require(tx, Protocol::BATCH_SCRIPTS, what).map_err(JobRequestError::Precondition)?;
     }
     if spec.container.run_as.is_some() {
-        protocol_version::require(tx, Protocol::RUN_AS, "a job of a user without root")
+        protocol_version::require(tx, Protocol::RUN_AS, "a job of a non-root user")
             .map_err(JobRequestError::Precondition)?;
     }
     constraints(&spec.constraints)?;
@@ -73,8 +73,8 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
         }
     }
     if let (Some(_), Some(warning)) = (&spec.batch, &mut spec.warning) {
-        // Slurm accepts any warning time: without a limit there is nothing to warn of, and a job shorter than that is
-        // warned as soon as it has started.
+        // Slurm accepts any warning time: without a time limit no warning is sent, and a job whose limit is shorter
+        // than the warning time is warned as soon as it starts.
         match spec.time_limit {
             None => spec.warning = None,
             Some(limit) => warning.before = warning.before.min(limit.saturating_sub(MIN_WARNING_DELAY)),
@@ -105,7 +105,7 @@ pub(crate) fn check(tx: &Tx<'_>, spec: &mut JobSpec, user: &str) -> Result<(), J
     }
 }
 
-/// The earliest moment of a warning: by then the job has started.
+/// The minimum delay before a warning, so that the job has started when it is sent.
 const MIN_WARNING_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Assigns one CPU per task to a job that asks for none, so that a long array does not start all at once. Jobs with
@@ -123,7 +123,7 @@ fn give_processors(
     if bounded || !spec.each.all_requests().is_empty() {
         return view.why_unsatisfiable(tables, spec, user);
     }
-    // If it does not fit without CPUs, it does not fit with them either.
+    // If the job does not fit without CPUs, it does not fit with them either.
     if let Some(never) = view.why_unsatisfiable(tables, spec, user) {
         return Some(never);
     }
@@ -152,7 +152,7 @@ fn devices(spec: &mut JobSpec) -> Result<(), JobRequestError> {
         let names_all = request.device_ids.iter().any(all);
         if names_all || looked_at.which == hoist_choice::DeviceSelector::All {
             return Err(JobRequestError::invalid(
-                "a job cannot request all devices: give a number or names, or use layout whole-nodes to get nodes with \
+                "a job cannot request all devices: specify a number or names, or use layout whole-nodes to get nodes with \
                  all their devices",
             ));
         }

@@ -1,4 +1,4 @@
-//! Jobs whose processes are saved when they have to wait again, and restored when they continue.
+//! Checkpoints of jobs: their processes are saved when they are requeued, and restored when they resume.
 //!
 //! The agent saves the processes when it stops the task, and reports the result in the task's status. A checkpoint is
 //! only used by the next attempt. Later ones would find files that have changed since.
@@ -16,7 +16,7 @@ use hoist_store::{StoreError, Tables, Tx};
 pub(crate) struct AttemptCheckpoint {
     /// The checkpoint's name, if there is one.
     pub(crate) name: Option<String>,
-    /// The only node that has it, unless it is in a directory that all nodes share.
+    /// The only node that has the checkpoint, unless it is in a directory that all nodes share.
     pub(crate) node: Option<NodeId>,
     /// The result for users; empty for a job without checkpoints.
     pub(crate) words: String,
@@ -61,7 +61,7 @@ pub(crate) fn record_restore_outcome(tx: &mut Tx<'_>, job: &Job) -> Result<(), S
         return Ok(());
     }
     let words = match tasks(tx, job).first().and_then(|task| task.status.checkpoint.clone()) {
-        Some(CheckpointOutcome::Restored) => "the job continued from it".to_owned(),
+        Some(CheckpointOutcome::Restored) => "the job resumed from the checkpoint".to_owned(),
         Some(CheckpointOutcome::NotRestored(why)) => {
             format!("not usable, so the job started from the beginning: {why}")
         }
@@ -73,7 +73,7 @@ pub(crate) fn record_restore_outcome(tx: &mut Tx<'_>, job: &Job) -> Result<(), S
     tx.modify::<Job>(&job.id, |job| job.status.checkpoint_said = words)
 }
 
-/// Returns the name of the checkpoint that an attempt makes.
+/// Returns the name of the checkpoint that an attempt creates.
 pub(crate) fn checkpoint_name(job: &Job, attempt: u32) -> String {
     format!("job-{}-{}-{attempt}", job.label().replace('_', "-"), job.id)
 }

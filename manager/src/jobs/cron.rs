@@ -55,8 +55,8 @@ impl FromStr for CronSchedule {
             "@yearly" | "@annually" => "0 0 1 1 *",
             word if word.starts_with('@') => {
                 return Err(InvalidSchedule(format!(
-                    "schedule {word:?} is not supported: there are @hourly, @daily, @midnight, @weekly, @monthly, @yearly \
-                     and @annually"
+                    "schedule {word:?} is not supported: expected @hourly, @daily, @midnight, @weekly, @monthly, @yearly \
+                     or @annually"
                 )));
             }
             fields => fields,
@@ -71,7 +71,7 @@ impl FromStr for CronSchedule {
             )));
         };
         let mut weekdays = field("day of the week", weekday, 0, 7, &WEEKDAY_NAMES)?;
-        // Sunday is 0 and 7.
+        // Both 0 and 7 mean Sunday.
         weekdays |= weekdays >> 7 & 1;
         let schedule = Self {
             minutes: field("minute", minute, 0, 59, &[])?,

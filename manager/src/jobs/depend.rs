@@ -13,7 +13,7 @@ use hoist_store::Tables;
 pub(crate) enum DependencyStatus {
     /// The job may start.
     Met,
-    /// Not yet, for this reason; with the time from which it may start, if that is known.
+    /// The job must wait for this reason; includes its earliest start time, if known.
     Waits(String, Option<Timestamp>),
     /// The dependencies can no longer be met, because of this job.
     Never(u64),
@@ -25,7 +25,7 @@ struct CombinedJobState {
     over: bool,
     well: bool,
     ill: bool,
-    /// Whether none of them is waiting; `last_start` is the latest start.
+    /// Whether none of the jobs is pending; `last_start` is the latest start.
     started: bool,
     last_start: Option<Timestamp>,
 }
@@ -43,7 +43,7 @@ impl CombinedJobState {
 /// The states of all jobs, for those that depend on them.
 pub(crate) struct JobStateIndex<'a> {
     numbers: HashMap<u64, CombinedJobState>,
-    /// Jobs of arrays that others depend on one by one.
+    /// The states of array jobs that other jobs depend on individually.
     indices: HashMap<(u64, u32), CombinedJobState>,
     /// The lowest number of the jobs that have not ended, by name and user.
     open: HashMap<(&'a str, &'a str), u64>,
@@ -84,7 +84,10 @@ impl<'a> JobStateIndex<'a> {
             && let Some(first) = self.open.get(&(job.spec.name.as_str(), job.user.as_str()))
             && *first < job.number
         {
-            return DependencyStatus::Waits(format!("waits for the end of job {first}, which has the same name"), None);
+            return DependencyStatus::Waits(
+                format!("waiting for the end of job {first}, which has the same name"),
+                None,
+            );
         }
         let mut waits = None;
         let mut never = None;
@@ -125,7 +128,7 @@ impl<'a> JobStateIndex<'a> {
             (false, true) => DependencyStatus::Never(number),
             (false, false) => {
                 let index = needed.index.map(|index| format!("_{index}")).unwrap_or_default();
-                DependencyStatus::Waits(format!("waits for the {how} of job {number}{index}"), None)
+                DependencyStatus::Waits(format!("waiting for the {how} of job {number}{index}"), None)
             }
             (true, _) => {
                 let delay = needed.delay.zip(known.last_start);

@@ -29,6 +29,7 @@ pub(crate) fn end(tx: &mut Tx<'_>, job: &Arc<Job>, into: JobState, reason: Strin
     tx.modify::<Job>(&job.id, |job| {
         job.status.leaving = Some(into);
         job.status.reason = reason;
+        job.status.wait_cause = None;
     })
 }
 
@@ -40,7 +41,7 @@ pub(crate) struct AttemptOutcome {
     pub(crate) used: DeviceUsageTotals,
 }
 
-/// Ends a job that does not run.
+/// Ends a job that is not running.
 pub(crate) fn close(
     tx: &mut Tx<'_>,
     job: &Arc<Job>,
@@ -71,6 +72,7 @@ pub(crate) fn close_with_usage(
     tx.modify::<Job>(&job.id, |job| {
         job.status.state = state;
         job.status.reason = reason;
+        job.status.wait_cause = None;
         job.status.exit_code = code;
         job.status.ended = Some(now);
         job.status.expected = None;

@@ -5,15 +5,15 @@ use hoist_store::Tables;
 
 use super::JobRequestError;
 
-/// The most tasks of one job, which start together.
+/// The maximum number of tasks in one job; they all start together.
 pub const MAX_TASKS_PER_JOB: u32 = 20_000;
-/// The most jobs that can wait and run at once.
+/// The maximum number of pending and running jobs.
 const MAX_ACTIVE_JOBS: usize = 200_000;
 
 /// Refuses jobs that are larger than the queue's rules allow, and more jobs than the queue can hold.
 ///
 /// # Errors
-/// Names the limit, and who set it.
+/// The error names the limit and where it comes from.
 pub(super) fn check(tables: &Tables, tasks: u32, array: Option<&ArrayRequest>) -> Result<(), JobRequestError> {
     let rules = tables.queue().map(|queue| &queue.spec);
     let bound = |rule: Option<u32>, most: u32| match rule.filter(|rule| *rule < most) {

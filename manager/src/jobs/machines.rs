@@ -148,12 +148,13 @@ impl NodeDeviceTable {
         if to.parts.len() <= place {
             to.parts.resize(place + 1, 0);
         }
-        // 0 shares mean use side by side with others. That leaves no room for a job, which has its devices exclusively.
+        // 0 shares mean that the device is used concurrently with others. That leaves no room for a job, which needs
+        // its devices exclusively.
         let taken = parts.filter(|parts| *parts > 0).unwrap_or(*shares);
         to.parts[place] = to.parts[place].saturating_add(taken).min(*shares);
     }
 
-    /// Converts a pick of the queue to the device's name on its node.
+    /// Converts a device that the queue has chosen to the device's name on its node.
     pub(crate) fn assigned(&self, node: &Node, place: usize, pick: &DevicePick) -> Option<AssignedDevice> {
         let devices = node.description.devices.iter().flat_map(|kind| kind.devices.iter().map(move |one| (kind, one)));
         let (kind, device) = devices.into_iter().nth(pick.device)?;

@@ -1,13 +1,13 @@
-//! Jobs as the tables hold them: what the control plane's API and the queue's loop have in common.
+//! Job logic that the control plane's API and the queue's loop share.
 //!
-//! Both add jobs to the queue and end them, and both have to know what a job could ever run on. The loop in `queue`
-//! decides when a job starts and notices when it has ended.
+//! Both add jobs to the queue and end them, and both have to know which nodes a job could ever run on. The loop in
+//! `queue` decides when a job starts and detects when it has finished.
 //!
 //! - `submit` adds jobs; `check` and `limits` refuse those that could never run.
 //! - `end` ends jobs, or puts them back into the queue.
 //! - `view` turns the tables into the input of `hoist-queue`; `machines` describes the nodes' devices and the requests
 //!   for them, and `depend` the dependencies between jobs.
-//! - `account` counts what jobs use, `checkpoint` lets jobs that wait again continue from where they were.
+//! - `account` records the resource usage of jobs, and `checkpoint` lets requeued jobs resume where they stopped.
 //! - `cron` computes schedules.
 
 mod account;

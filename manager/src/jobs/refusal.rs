@@ -7,7 +7,7 @@ use hoist_store::StoreError;
 pub(crate) enum JobRequestError {
     #[error("no such job: {0}")]
     NoSuchJob(String),
-    /// The caller may not do this.
+    /// The caller is not authorized for this request.
     #[error("{0}")]
     Forbidden(String),
     #[error("{0}")]

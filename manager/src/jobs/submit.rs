@@ -64,7 +64,7 @@ pub(crate) fn is_admin(tables: &Tables, caller: &QueueCaller) -> bool {
     caller.uid == Some(0) || tables.queue().is_some_and(|queue| queue.spec.admins.contains(&caller.user))
 }
 
-/// Returns whether the caller may see what belongs to a user: non-root users see only their own.
+/// Returns whether the caller may see a user's jobs: non-root users see only their own.
 pub(crate) fn can_see(tables: &Tables, caller: &QueueCaller, owner: &str) -> bool {
     caller.run_as.is_none() || caller.user == owner || is_admin(tables, caller)
 }

@@ -15,15 +15,15 @@ use hoist_proto::{
     },
 };
 use hoist_queue::{
-    Account, AccountUsages, ArrayLimit, JobShape, Millis, NodeBooking, NodeCapacity, NodeInventory, NodePlacement,
-    Partition, PassInput, Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread,
-    UnsatisfiableRequest, WaitingJob, why_unsatisfiable,
+    Account, AccountUsages, ArrayLimit, JobShape, NodeBooking, NodeCapacity, NodeInventory, NodePlacement, Partition,
+    PassInput, Preemption, QueuePolicy, Quota, Quotas, ResourceAmount, RunningJob, TaskSpread, UnsatisfiableRequest,
+    WaitingJob, why_unsatisfiable,
 };
 use hoist_scheduler::{holds_devices, why_devices_unsatisfiable};
 use hoist_store::Tables;
 
 use super::{
-    account::usage_of,
+    account::{millis, usage_of},
     attempts,
     depend::{DependencyStatus, JobStateIndex},
     machines::{DeviceDemandSet, NodeDeviceTable},
@@ -36,12 +36,8 @@ fn default_partition() -> PartitionSpec {
     PartitionSpec { name: "default".into(), ..PartitionSpec::default() }
 }
 
-/// Converts a time to milliseconds since the Unix epoch; earlier times become 0.
-pub(crate) fn millis(at: Timestamp) -> Millis {
-    u64::try_from(at.as_millisecond()).unwrap_or(0)
-}
-
-/// What jobs demand of a node: constraints, whether it must be able to run them for users without root, and their data.
+/// A job's requirements for a node: its constraints, whether the node must be able to run jobs of non-root users, and
+/// the location of its data.
 type NodeEligibilityKey = (Vec<String>, bool, Option<DataNodes>);
 
 /// The input of a pass, with the ids that lead back to the tables.
@@ -181,7 +177,7 @@ impl QueuePassView {
         let Some(name) = name else { return Ok(0) };
         self.specs.iter().position(|spec| spec.name == name).ok_or_else(|| {
             let names: Vec<_> = self.specs.iter().map(|spec| spec.name.as_str()).collect();
-            format!("no such partition: {name:?}; there are {}", names.join(", "))
+            format!("no such partition: {name:?}; available partitions: {}", names.join(", "))
         })
     }
 
@@ -251,7 +247,7 @@ impl QueuePassView {
 
     fn jobs(&mut self, tables: &Tables, open: &[&Arc<Job>]) {
         let others = JobStateIndex::of(tables);
-        // All jobs of an array share one spec, so there are fewer of these than jobs.
+        // All jobs of an array share one spec, so there are fewer specs than jobs.
         let mut of_spec = HashMap::new();
         let unconfirmed = attempts::unconfirmed(tables);
         for job in open {
@@ -384,7 +380,7 @@ fn describe_data(tables: &Tables, data: &DataNodes) -> String {
     format!("the data of volume {} is on {place}", data.volumes.join(", "))
 }
 
-/// Returns why a job waits if none of the nodes that have its data takes jobs.
+/// Returns why a job is pending if none of the nodes that have its data accepts jobs.
 fn wait_for_data(tables: &Tables, data: &DataNodes) -> Option<String> {
     let mut nodes = data.nodes.iter().filter_map(|id| tables.nodes().get(id));
     let is_usable =
@@ -422,7 +418,7 @@ fn bookings(spec: &QueueSpec, nodes: &[Arc<Node>]) -> Vec<NodeBooking> {
         .collect()
 }
 
-/// Returns the nodes' resources, and how much of them is free of everything but jobs.
+/// Returns each node's total resources, and the part that is not used by anything other than jobs.
 fn lab(tables: &Tables, nodes: &[Arc<Node>], machines: &NodeDeviceTable, wants: &DeviceDemandSet) -> NodeInventory {
     let state = |(place, node): (usize, &Arc<Node>)| {
         let description = &node.description;

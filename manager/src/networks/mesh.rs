@@ -82,7 +82,7 @@ pub(crate) fn clear_node_addresses(tx: &mut Tx<'_>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Returns the ports that a definition publishes on every node; the published port is `None` where it is left open.
+/// Returns the ports that a definition publishes on every node; the published port is `None` if it is unspecified.
 fn wanted(spec: &ServiceSpec) -> Vec<(Protocol, Option<u16>, u16)> {
     let container = &spec.task.container;
     let meshed = container.network_mode == NetworkMode::Networks
@@ -124,7 +124,7 @@ fn taken(tables: &Tables, but: &ServiceId) -> BTreeMap<(Protocol, u16), String> 
 /// Checks whether a definition's ports are free.
 ///
 /// # Errors
-/// Names the port and the service that holds it, for users.
+/// The error is for users, and names the port and the service that holds it.
 pub(crate) fn check(tables: &Tables, id: &ServiceId, spec: &ServiceSpec) -> Result<(), String> {
     if !is_cluster(tables) {
         return Ok(());
@@ -164,7 +164,7 @@ pub(crate) fn ports(tables: &Tables, service: &Service) -> Option<MeshPorts> {
             kept.map(|port| port.published).or_else(free)
         });
         let Some(published) = published.filter(|published| !taken.contains_key(&(protocol, *published))) else {
-            tracing::warn!(service = service.spec.name, target, "no published port is left for the service");
+            tracing::warn!(service = service.spec.name, target, "no free port to publish for the service");
             continue;
         };
         taken.insert((protocol, published), service.spec.name.clone());

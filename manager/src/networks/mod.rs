@@ -1,4 +1,4 @@
-//! What the tables say about networks that span nodes: the routing mesh, its ports, and subnets.
+//! Queries about networks that span nodes: the routing mesh, its ports, and subnets.
 
 pub(crate) mod mesh;
 mod subnets;

@@ -6,12 +6,12 @@ use hoist_proto::spec::{ClusterNetwork, IpamPool, NetworkAllocation, NetworkSpec
 use hoist_store::Tables;
 use ipnet::{IpNet, Ipv6Net};
 
-/// The same as Docker's: lower identifiers are left for users to choose.
+/// The first automatically assigned VXLAN identifier, as in Docker; lower identifiers are left for users to choose.
 const FIRST_VNI: u32 = 4096;
 const LAST_VNI: u32 = (1 << 24) - 1;
 const VXLAN_ID_LIST_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// Decides everything that a network's definition leaves open. The error is for users.
+/// Fills in the settings that a network's definition leaves unspecified. The error is for users.
 pub(crate) fn allocate(tables: &Tables, network: &ClusterNetwork) -> Result<NetworkAllocation, String> {
     let cluster = tables.cluster().ok_or("there is no cluster")?;
     let vni = identifier(tables, network)?;
@@ -36,7 +36,7 @@ fn identifier(tables: &Tables, network: &ClusterNetwork) -> Result<u32, String> 
     (FIRST_VNI..=LAST_VNI).find(|vni| !used.contains(vni)).ok_or_else(|| "no VXLAN identifier is left".to_owned())
 }
 
-/// Returns a network's subnets with everything open filled in; `of` is the network itself when it has a record.
+/// Returns a network's subnets with all unspecified values filled in; `of` is the network itself if it has a record.
 ///
 /// # Errors
 /// Returns a message for users that names the part of the request that cannot be met.
@@ -79,8 +79,8 @@ pub(crate) fn plan(
                     size = 64;
                 }
                 if mesh && !v6 {
-                    // Every node and every task with a published port is on it, so it gets a large subnet, far from the
-                    // others.
+                    // Every node and every task with a published port is on the mesh's network, so it gets a large
+                    // subnet, far from the others.
                     size = size.min(16);
                 }
                 // `0.0.0.0/24` requests any subnet of that size.
@@ -98,7 +98,8 @@ pub(crate) fn plan(
                         false => parts.take(1 << 20).find(free),
                     }
                 };
-                // A VPN may route all private ranges, so a route is avoided only if something else is left.
+                // A VPN may route all private ranges, so the nodes' routes are avoided only if another subnet is
+                // available.
                 let subnet = choose(&routes(tables, &bases)).or_else(|| choose(&[]));
                 let subnet =
                     subnet.ok_or_else(|| format!("the cluster's address pools have no {family} subnet left"))?;
@@ -110,7 +111,7 @@ pub(crate) fn plan(
     Ok(pools)
 }
 
-/// Returns what a new subnet must not overlap: the subnets of other networks, and the nodes' own addresses.
+/// Returns the ranges that a new subnet must not overlap: the subnets of other networks, and the nodes' own addresses.
 fn taken(tables: &Tables, of: Option<&ClusterNetwork>) -> Vec<(IpNet, String)> {
     let others = tables.networks().iter().filter(|other| of.is_none_or(|of| of.id != other.id));
     let mut all = Vec::new();
@@ -160,7 +161,7 @@ fn given(spec: &NetworkSpec, v6: bool) -> Result<Option<(&IpamPool, IpNet)>, Str
         };
         let subnet: IpNet = text.parse().map_err(|_| format!("subnet {text:?} is not ADDRESS/BITS"))?;
         if matches!(subnet, IpNet::V6(_)) == v6 && found.replace((pool, subnet.trunc())).is_some() {
-            return Err("more than one subnet of a family is given".into());
+            return Err("only one subnet per IP family is allowed".into());
         }
     }
     Ok(found)

@@ -1,4 +1,4 @@
-//! Compares one service's tasks with what they should be.
+//! Compares one service's actual tasks with its desired state.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     tasks::{self, RestartVerdict, saturating_add_time, verdict},
 };
 
-/// The input of a pass, and what it has decided so far.
+/// The input of a pass, and its decisions so far.
 pub(crate) struct ReconcileContext<'a> {
     pub(crate) tables: &'a Tables,
     pub(crate) now: Timestamp,
@@ -24,7 +24,7 @@ pub(crate) struct ReconcileContext<'a> {
     pub(crate) decision: ReconcileDecision,
 }
 
-/// Decides what to do about one service.
+/// Decides the reconciliation steps for one service.
 pub(crate) fn decide(
     tables: &Tables,
     service: &Service,
@@ -102,7 +102,7 @@ fn start_waiting(context: &mut ReconcileContext<'_>, service: &Service) {
             _ => None,
         })
         .collect();
-    // A start time later than that was written by a clock that was ahead.
+    // A start time beyond the restart delay was written by a clock that was ahead.
     let delay = service.spec.task.restart.as_ref().map_or(Duration::ZERO, |policy| policy.delay);
     let mut start = |task: &Task, decision_wake: &mut Option<Timestamp>| {
         if let Some(at) = task.start_after.filter(|at| *at > now && *at <= saturating_add_time(now, delay)) {
@@ -159,7 +159,7 @@ pub(crate) fn displaced(tables: &Tables, service: &Service, task: &Task) -> Opti
         return Some("its node is drained");
     }
     if faulty_device(task, node).is_some() {
-        return Some("a device that it has is faulty");
+        return Some("one of its devices is faulty");
     }
     if placement::is_separated_from_companion(tables, task) {
         return Some("the container with which it shares namespaces or mounts is on another node");

@@ -32,7 +32,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service) {
         let desired = desired_now(task, &context.decision.steps);
         let unseen = task.node.is_none() && desired > TaskState::Running;
         if is_unreachable(tables, task) && is_exclusive(tables, task) {
-            // Its record keeps others from starting until it has provably stopped.
+            // The task's record keeps other tasks from starting until it has provably stopped.
             continue;
         }
         if task.status.state == TaskState::Remove || unseen {

@@ -1,4 +1,4 @@
-//! Moves tasks to nodes that have joined or come back, for services whose policy says so.
+//! Moves tasks to nodes that have joined or returned, for services whose policy enables rebalancing.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -20,7 +20,7 @@ const REBALANCE_DELAY: Duration = Duration::from_secs(10);
 pub(crate) async fn run(store: Store, cancel: CancellationToken) -> Result<(), StoreError> {
     let (mut usable, mut watch) = store.watch(usable_nodes);
     let mut sweep = SweepTimer::new("rebalancing");
-    // Nodes may have joined while no manager led.
+    // Nodes may have joined while the cluster had no leader.
     let mut due = Some(Instant::now() + REBALANCE_DELAY);
     loop {
         let timer = async {
@@ -77,7 +77,7 @@ fn is_usable(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
 }
 
-/// Moves what has to be moved; returns whether a service has to wait for its update.
+/// Rebalances the services whose policy requires it; returns whether a service has to wait for its update.
 pub(crate) async fn by_policy(store: &Store) -> Result<bool, StoreError> {
     let asks = |service: &Service| {
         matches!(service.spec.mode, ServiceMode::Replicated { .. })

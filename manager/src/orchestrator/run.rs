@@ -231,9 +231,9 @@ async fn sleep_until(now: Timestamp, wake: Option<Timestamp>) {
 /// The result of a pass.
 #[derive(Debug)]
 enum PassOutcome {
-    /// `later` are services for which the transaction had no room.
+    /// The pass succeeded; `later` are the services that did not fit into the transaction.
     Done { later: BTreeSet<ServiceId> },
-    /// The log could not be written; all is to be tried again.
+    /// The log could not be written; the whole pass must be retried.
     Failed(Timestamp),
 }
 
@@ -264,7 +264,7 @@ async fn pass(
                 }
                 let decision = decide(tx, &service, now, &mut TaskId::random);
                 if decision.steps.len() > left {
-                    // The next pass decides again from the new state, and so makes the remaining steps.
+                    // The next pass decides again from the new state, and so produces the remaining steps.
                     later.insert(service.id.clone());
                 }
                 for step in decision.steps.into_iter().take(left) {
@@ -371,8 +371,8 @@ struct UsedResources {
 }
 
 impl UsedResources {
-    /// Determines which of these are in use. While a large project is being removed, its first task is enough to
-    /// decide.
+    /// Determines which of the given networks and volumes are in use. While a large project is being removed, its first
+    /// task is enough to decide.
     fn among(tables: &Tables, networks: &[&Arc<ClusterNetwork>], volumes: &[&Arc<ClusterVolume>]) -> Self {
         let mut other_networks: BTreeSet<&NetworkId> = networks.iter().map(|network| &network.id).collect();
         let mut other_volumes: BTreeSet<&VolumeId> = volumes.iter().map(|volume| &volume.id).collect();

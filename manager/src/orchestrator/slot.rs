@@ -24,7 +24,7 @@ pub(crate) struct ServiceSlot {
     pub(crate) number: u32,
     /// The node, for a global service.
     pub(crate) node: Option<NodeId>,
-    /// Whether the service wants a task there.
+    /// Whether the service needs a task in this slot.
     pub(crate) wanted: bool,
     /// All tasks of the slot, oldest first.
     pub(crate) tasks: Vec<Arc<Task>>,

@@ -88,7 +88,7 @@ impl fmt::Display for ReconcileDecision {
             writeln!(f, "{step}")?;
         }
         match self.wake {
-            Some(at) => writeln!(f, "look again at {at}"),
+            Some(at) => writeln!(f, "check again at {at}"),
             None => Ok(()),
         }
     }

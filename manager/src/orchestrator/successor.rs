@@ -40,7 +40,7 @@ fn successor(context: &mut ReconcileContext<'_>, service: &Service, slot: &Servi
     task
 }
 
-/// Replaces a task that has ended, if its service asks for that; returns whether it did.
+/// Replaces a task that has exited, if its service's restart policy requires it; returns whether it did.
 pub(super) fn restart(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) -> bool {
     let is_rejected = task.status.state == TaskState::Rejected;
     // The engine handles `restart:`, but it never got to run this container. And in a cluster, another node may

@@ -200,7 +200,7 @@ services:
     demo-web-2 should be running, is running
     demo-web-3 should be running, is running
     ");
-    // The new one fails at once.
+    // The new task fails immediately.
     for _ in 0..6 {
         let now = world.clock.now();
         world
@@ -353,7 +353,8 @@ fn event() -> impl Strategy<Value = RandomEvent> {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
-    /// Whatever happens, no slot has two containers at once, and once nothing more happens, everything is as requested.
+    /// For any sequence of events, no slot has two containers at once, and the actual state converges to the desired
+    /// state.
     #[test]
     fn random_events_always_converge_to_the_desired_state(events in proptest::collection::vec(event(), 1..40)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -418,7 +419,7 @@ fn one_container_a_slot(world: &TestControlPlane) {
     assert!(names.values().all(|count| *count == 1), "{}", world.describe());
 }
 
-/// How many of its tasks run on each node.
+/// Returns how many of the service's tasks run on each node.
 fn spread_of(world: &TestControlPlane, service: &str) -> Vec<usize> {
     let mut counts: BTreeMap<_, usize> = Default::default();
     world.store.view(|tables| {

@@ -32,7 +32,7 @@ enum NewestSlotTask<'a> {
     Outdated(&'a Task),
 }
 
-/// Decides about all slots of a service that runs or is being created.
+/// Reconciles all slots of a service that is running or being created.
 pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: Vec<ServiceSlot>) {
     let tables = context.tables;
     let mut outdated = Vec::new();
@@ -84,7 +84,7 @@ pub(crate) fn run(context: &mut ReconcileContext<'_>, service: &Service, slots: 
     if is_paused(service) {
         return;
     }
-    // Replacing a task that has ended takes nothing away, so these come first.
+    // Replacing an exited task does not reduce availability, so those tasks come first.
     outdated.sort_by_key(|(_, task)| !task.status.state.is_final());
     let room = if config.parallelism == 0 { u32::MAX } else { config.parallelism.saturating_sub(busy) };
     for (slot, task) in outdated.iter().take(room as usize) {
@@ -141,7 +141,7 @@ fn cause_of_emptiness(slot: &ServiceSlot) -> &'static str {
     }
 }
 
-/// Decides about a task that has ended: it stays as it is, or the slot gets another one.
+/// Handles a task that has exited: either it stays as it is, or the slot gets a new task.
 fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, task: &Task) {
     if service.spec.lifecycle == ServiceLifecycle::Running
         && let Some(dependency) = tasks::updated_dependency(context.tables, service, task)
@@ -159,7 +159,8 @@ fn ended(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSl
 
 /// With start-first, the old task is removed once the new one serves. After a rollback, the failed successor is removed.
 ///
-/// If the new task can only get a node or an address without the old one, that one stops first; then returns true.
+/// If the new task can only get a node or an address once the old task is gone, the old task is stopped first and this
+/// returns true.
 fn settle_overlap(context: &mut ReconcileContext<'_>, service: &Service, slot: &ServiceSlot, current: &Task) -> bool {
     let tables = context.tables;
     for other in slot.live(tables, service).filter(|task| task.id != current.id) {
@@ -209,7 +210,7 @@ fn replace(context: &mut ReconcileContext<'_>, service: &Service, slot: &Service
     }
 }
 
-/// Whether less than `time` has passed since then. A time in the future was written by a clock that was ahead, and
+/// Whether less than `time` has passed since `since`. A time in the future was written by a clock that was ahead, and
 /// counts as long past.
 pub(super) fn is_within(since: Timestamp, time: Duration, now: Timestamp) -> bool {
     since <= now && now < saturating_add_time(since, time)
@@ -291,7 +292,7 @@ fn has_failed_early(status: &TaskStatus, monitor: Duration, now: Timestamp) -> b
         monitor.is_zero() || status.running_since.is_none_or(|since| at <= saturating_add_time(since, monitor))
     };
     if status.restart_count > 0 {
-        // Older agents do not say how long it had served.
+        // Older agents do not report how long the task had served.
         return monitor.is_zero() || status.served_before_restart.is_none_or(|served| served <= monitor);
     }
     match status.state {

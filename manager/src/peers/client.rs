@@ -59,7 +59,7 @@ impl RaftPeers {
 
     /// Sets the raft node that is notified of unreachable peers.
     pub(crate) fn set_raft(&self, raft: Raft) {
-        // Set once: a `RaftPeers` is made for one raft.
+        // This is set only once, because a `RaftPeers` belongs to one raft node.
         let _ = self.inner.raft.set(raft);
     }
 
@@ -138,7 +138,7 @@ impl RaftPeers {
             self.unreachable(id);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(MAX_RECONNECT_DELAY);
-            // Messages that waited are outdated by now; raft sends again what is still needed.
+            // Queued messages are outdated by now; raft resends those that are still needed.
             while queue.try_recv().is_ok() {}
         }
     }
@@ -157,7 +157,7 @@ impl RaftPeers {
                     bytes += self.pack(id, message, &mut batch, &channel);
                 }
                 if !batch.messages.is_empty() && sender.send(batch).await.is_err() {
-                    // The call is about to end, and will say why.
+                    // The call is about to end, and will report the reason.
                     return std::future::pending().await;
                 }
             }

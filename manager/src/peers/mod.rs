@@ -9,7 +9,7 @@ pub(crate) use addresses::managers;
 pub(crate) use client::RaftPeers;
 pub(crate) use server::RaftService;
 
-/// The most messages that wait for a peer; raft sends again what is lost.
+/// The maximum number of messages queued for a peer; raft resends lost messages.
 const PEER_QUEUE_CAPACITY: usize = 4096;
 /// The size of one batch, or of one part of a snapshot, in bytes.
 const RAFT_CHUNK_BYTES: usize = 1 << 20;

@@ -41,7 +41,7 @@ impl RaftService {
             .map_err(|err| Status::invalid_argument(format!("malformed raft message: {err}")))?;
         let id = self.raft.status().borrow().id;
         if message.to != id {
-            return Err(Status::failed_precondition(format!("this manager is {id}, not {}", message.to)));
+            return Err(Status::failed_precondition(format!("this manager's raft id is {id}, not {}", message.to)));
         }
         // Messages that a node only ever sends to itself must not come from elsewhere.
         if matches!(

@@ -16,17 +16,17 @@ use crate::tasks::{container_name, is_lost, node_name};
 /// The nodes on which a task must or should run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NodeAffinity {
-    /// Wherever it fits.
+    /// The task may run on any node where it fits.
     Anywhere,
-    /// On this node and no other: the container whose namespaces or mounts it shares is there.
+    /// The task must run on this node, because the container whose namespaces or mounts it shares is there.
     With { node: NodeId, container: String },
-    /// Nowhere yet, for this reason, which will soon pass.
+    /// The task cannot be placed yet, for this temporary reason.
     Waits(String),
-    /// On one of these nodes if it fits there, the likeliest first: something that the task uses is on them.
+    /// The task prefers these nodes if it fits there, the most likely first, because they have something that it uses.
     Rather(Vec<NodeId>),
-    /// On one of these nodes and no other: its volume is there.
+    /// The task must run on one of these nodes, because its volume is there.
     Data { nodes: Vec<NodeId>, volume: String },
-    /// Nowhere, for this reason.
+    /// The task cannot be placed on any node, for this reason.
     Nowhere(String),
 }
 
@@ -38,13 +38,13 @@ impl NodeAffinity {
             _ if tables.nodes().len() < 2 => None,
             Self::Anywhere => None,
             Self::With { node, container } => Some(format!(
-                "it must be on {}, where container {container} is, whose namespaces or mounts it shares",
+                "the task must run on {}, because it shares namespaces or mounts with container {container}",
                 name(node)
             )),
             Self::Waits(why) | Self::Nowhere(why) => Some(format!("it {why}")),
             Self::Data { nodes, volume } => {
                 let names: Vec<String> = nodes.iter().map(name).collect();
-                Some(format!("it must be where its volume {volume} is: {}", names.join(", ")))
+                Some(format!("the task must run on the node of volume {volume}: {}", names.join(", ")))
             }
             Self::Rather(nodes) if nodes.is_empty() => None,
             Self::Rather(nodes) => {
@@ -55,7 +55,7 @@ impl NodeAffinity {
                     }
                 }
                 Some(format!(
-                    "it runs where its last container or its project's files are, if it fits there: {}",
+                    "the task prefers the node of its previous container or of its project's files: {}",
                     names.join(", ")
                 ))
             }
@@ -85,7 +85,7 @@ impl AffinityResolver {
         for (container, service) in companions(tables, task) {
             let Some(node) = whereabouts(tables, service, task) else {
                 return NodeAffinity::Waits(format!(
-                    "waits for container {container}, whose namespaces or mounts it shares"
+                    "waiting for container {container}, whose namespaces or mounts it shares"
                 ));
             };
             with.get_or_insert((node, container));
@@ -102,11 +102,11 @@ impl AffinityResolver {
             VolumeAffinity::On { nodes, volume } => return NodeAffinity::Data { nodes, volume },
             VolumeAffinity::AfterStop(node) => {
                 let node = node_name(tables, &node);
-                return NodeAffinity::Waits(format!("waits until its last container has stopped on node {node}"));
+                return NodeAffinity::Waits(format!("waiting until its last container has stopped on node {node}"));
             }
             VolumeAffinity::Apart(volumes) => {
                 let [one, other] = volumes.map(|(volume, node)| format!("{volume} on {}", node_name(tables, &node)));
-                return NodeAffinity::Nowhere(format!("waits for its volumes to be on one node: {one}, {other}"));
+                return NodeAffinity::Nowhere(format!("waiting for its volumes to be on one node: {one}, {other}"));
             }
             VolumeAffinity::Anywhere => Vec::new(),
             VolumeAffinity::Rather(nodes) => nodes,
@@ -124,7 +124,7 @@ pub(crate) fn is_bound_to_nodes(tables: &Tables, task: &Task) -> bool {
         || task.spec.files_on.is_some()
 }
 
-/// Returns why no other node can take a task over, if that is so.
+/// Returns why the task cannot move to another node, or `None` if it can.
 pub(crate) fn why_bound(tables: &Tables, task: &Task) -> Option<String> {
     if let Some(volume) =
         volumes::names_of(tables, task).next().filter(|_| task.slot != 0 && volumes::is_pinned_to_data(tables, task))
@@ -195,7 +195,7 @@ mod tests {
     use super::*;
     use crate::testing::TestControlPlane;
 
-    /// On which nodes the tasks of each service run.
+    /// Returns the nodes on which the tasks of each service run.
     fn nodes(world: &TestControlPlane) -> BTreeMap<String, BTreeSet<NodeId>> {
         world.store.view(|tables| {
             let mut nodes = BTreeMap::<String, BTreeSet<NodeId>>::new();

@@ -1,4 +1,4 @@
-//! Which nodes have which volumes, and which volumes and images the cluster needs.
+//! Tracks which nodes have which volumes, and which volumes and images the cluster needs.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Resu
     for name in present {
         match tx.volumes().named(name).cloned() {
             None => tx.put(noted(name.to_owned(), None, node))?,
-            // At the front: the copy that tasks used last stays the one that counts.
+            // Insert the node at the front, so that the copy that tasks used last remains the current one.
             Some(volume) if !volume.nodes.contains(node) && is_directory(&volume) => {
                 tx.modify::<ClusterVolume>(&volume.id, |volume| volume.nodes.insert(0, node.clone()))?;
             }
@@ -45,7 +45,7 @@ pub(crate) fn record(tx: &mut Tx<'_>, node: &NodeId, volumes: &[String]) -> Resu
     Ok(())
 }
 
-/// Lets a machine that has joined again take the place of the node that it was, as far as it still has its volumes.
+/// Lets a rejoined machine take the place of its former node, for the volumes that it still has.
 pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: &[String]) -> Result<(), StoreError> {
     let inherited =
         volumes.iter().filter_map(|name| tx.volumes().named(name)).filter(|volume| volume.nodes.contains(former));
@@ -55,7 +55,7 @@ pub(crate) fn inherit(tx: &mut Tx<'_>, node: &NodeId, former: &NodeId, volumes: 
             volume.nodes.iter_mut().filter(|other| *other == former).for_each(|other| *other = node.clone());
         })?;
     }
-    orphan_tasks(tx, former, "its machine has joined again as another node", |_, _| true)
+    orphan_tasks(tx, former, "its machine has rejoined as another node", |_, _| true)
 }
 
 /// Returns the nodes that have a named volume, the one that tasks used last at the end.
@@ -67,7 +67,7 @@ pub(crate) fn holders<'a>(tables: &'a Tables, name: &str) -> impl DoubleEndedIte
 /// The nodes on which a job finds the data of its named volumes.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct DataNodes {
-    /// Empty if the volumes are on different nodes.
+    /// The nodes that have all of the volumes; empty if the volumes are on different nodes.
     pub(crate) nodes: BTreeSet<NodeId>,
     pub(crate) volumes: Vec<String>,
 }
@@ -129,7 +129,8 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     }
     for service in services {
         in_use.services.insert(service.spec.name.clone());
-        // Tasks have the names of volumes with placeholders, and the release that a paused update has left in their slot.
+        // Tasks contain the expanded names of templated volumes, and the release that a paused update has left in their
+        // slot.
         for task in tables.tasks_of(&service.id).filter(|task| task.desired <= TaskState::Running) {
             in_use.volumes.extend(names_of(tables, task).map(|name| (name, format!("service {}", service.spec.name))));
             in_use.images.insert(task.spec.image_key().to_owned());
@@ -138,8 +139,8 @@ pub(crate) fn in_use(tables: &Tables) -> ResourcesInUse {
     in_use
 }
 
-/// In a cluster, every service keeps what it needs. On a standalone machine only containers do, as in Docker, and services
-/// that are about to get one.
+/// Whether a service's volumes and images are protected from pruning. In a cluster they always are. On a standalone
+/// machine only containers protect them, as in Docker, and services that are about to get a container.
 fn needs_resources(tables: &Tables, service: &Service) -> bool {
     let is_active = || is_updating(service) || tables.tasks_of(&service.id).any(|task| !task.status.state.is_final());
     service.spec.lifecycle != ServiceLifecycle::Removed

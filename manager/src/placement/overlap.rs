@@ -6,7 +6,7 @@ use hoist_store::Tables;
 
 use crate::tasks::{is_lost, may_be_running};
 
-/// Whether a task has been refused a node or an address, and would get those of `old` if that one stopped.
+/// Whether a task was refused a node or an address, and would get it if the task `old` stopped.
 pub(crate) fn is_blocked_by(tables: &Tables, task: &Task, old: &Task) -> bool {
     let is_running = |task: &Task| may_be_running(tables, task) && !is_lost(tables, task);
     if task.status.error.is_none() || task.slot != old.slot || !is_running(old) {

@@ -12,8 +12,8 @@ use hoist_store::{StoreError, Tables, Tx};
 use super::affinity::is_bound_to_nodes;
 use crate::marks::MOVED_SPEC_HASH;
 
-/// Has tasks of a service replaced as in an update; the scheduler then puts the new ones on nodes that have fewer.
-/// Returns how many.
+/// Marks tasks of a service for replacement, as in an update; the scheduler then places the new tasks on nodes that
+/// have fewer. Returns the number of marked tasks.
 pub(crate) fn rebalance(tx: &mut Tx<'_>, service: &Service) -> Result<usize, StoreError> {
     let moves = surplus(tx, service);
     if moves.is_empty() {
@@ -25,7 +25,7 @@ pub(crate) fn rebalance(tx: &mut Tx<'_>, service: &Service) -> Result<usize, Sto
     }
     let started = tx.now();
     tx.modify::<Service>(&service.id, |service| {
-        let message = format!("{} tasks move to other nodes", moves.len());
+        let message = format!("{} tasks are moving to other nodes", moves.len());
         service.update = Some(UpdateStatus { state: UpdateState::Updating, started, completed: None, message });
     })?;
     Ok(moves.len())
@@ -58,14 +58,14 @@ fn surplus(tables: &Tables, service: &Service) -> Vec<TaskId> {
             return moves;
         }
         let Some(task) = counts.get_mut(&from).and_then(Vec::pop) else { return moves };
-        // Ask as the scheduler would: where there is no room, nothing is gained.
+        // Check the placement as the scheduler would: moving a task is pointless if the target node has no room.
         snapshot.apply_task_change(&task, None);
         let anew = Task { id: TaskId::random(), node: None, devices: Vec::new(), ..Task::clone(&probe) };
         let to = match snapshot.place(&anew) {
             Ok(placed) if placed.node != from => placed.node,
             _ => return moves,
         };
-        // If this node has to give up tasks as well, this one goes last.
+        // If the target node also has to give up tasks, this task is moved last.
         counts.entry(to).or_default().insert(0, task.clone());
         moves.push(task);
     }

@@ -21,15 +21,15 @@ use crate::tasks::{is_lost, is_moved, node_argument, node_name};
 /// The nodes on which a task can have its data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum VolumeAffinity {
-    /// It mounts no named volume.
+    /// The task mounts no named volume, so it may run on any node.
     Anywhere,
-    /// On any node, but preferably one of these: nothing is stored yet, or the data may be left behind.
+    /// The task may run on any node, but prefers these: nothing is stored yet, or the data may be left behind.
     Rather(Vec<NodeId>),
-    /// On one of these nodes and no other.
+    /// The task must run on one of these nodes.
     On { nodes: Vec<NodeId>, volume: String },
-    /// Nowhere: its volumes are on different nodes.
+    /// The task cannot run on any node, because its volumes are on different nodes.
     Apart([(String, NodeId); 2]),
-    /// On this node, as soon as the slot's last container has stopped there.
+    /// The task must run on this node, after the slot's last container has stopped there.
     AfterStop(NodeId),
 }
 
@@ -117,9 +117,9 @@ fn groups(tables: &Tables, project: &str) -> HashMap<VolumeId, Arc<BTreeSet<Volu
 
 /// A named volume that is a directory on the nodes that have it.
 struct NodeLocalVolume<'a> {
-    /// Its name on the node.
+    /// The volume's name on the node.
     name: String,
-    /// Whether only this slot uses it: its name contains the slot's number.
+    /// Whether only this slot uses the volume, because its name contains the slot's number.
     own: bool,
     record: Option<&'a Arc<ClusterVolume>>,
     /// The project's volume whose name contains the placeholders.
@@ -171,7 +171,7 @@ fn fill_in(source: &str, task: &Task) -> Option<(String, bool)> {
             }
             ".Service.Name" => name.push_str(&task.service_name),
             ".Service.ID" => name.push_str(task.service.as_str()),
-            // It depends on the node, which has not been chosen yet.
+            // This placeholder depends on the node, which has not been chosen yet.
             other => name.push_str(&format!("{{{{{other}}}}}")),
         }
         rest = after;
@@ -205,7 +205,7 @@ pub(crate) fn is_pinned_to_data(tables: &Tables, task: &Task) -> bool {
     mounts_any(tables, task) && policy(tables, task) == VolumePolicy::Stay
 }
 
-/// Returns where a task that waits for a node has its data.
+/// Returns the nodes that have the data of a pending task.
 pub(crate) fn find(
     tables: &Tables,
     task: &Task,
@@ -339,7 +339,7 @@ pub(crate) fn explain(tables: &Tables, node: &NodeId, volume: &str, reasons: &[S
         true => format!("if it never comes back: hoist node rm {}", node_argument(tables, node)),
         false => format!("to start elsewhere with an empty volume: label {}=anywhere", VolumePolicy::VOLUMES_LABEL),
     };
-    format!("waits for node {name}, which has its volume {volume} and {why} ({remedy})")
+    format!("waiting for node {name}, which has its volume {volume} and {why} ({remedy})")
 }
 
 #[cfg(test)]

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use hoist_proto::{clock::Timestamp, id::NodeId, spec::Job};
+use hoist_proto::{
+    clock::Timestamp,
+    id::NodeId,
+    spec::{Job, WaitCause},
+};
 use hoist_store::{StoreError, Tables, Tx};
 
 use crate::tasks::{is_unreachable, saturating_add_time, unreachable_hint};
 
 const DEFAULT_NODE_DOWN_GRACE: Duration = Duration::from_secs(300);
-/// The beginning of the reason of such a job.
-const NODE_DOWN_REASON_PREFIX: &str = "waiting for ";
 
 /// The node of a job that has been down for the longest time.
 pub(super) struct NodeOutage {
@@ -33,12 +35,14 @@ impl NodeOutage {
 
 /// Shows in a running job's reason that its node is down, and removes that when the node is back.
 pub(super) fn explain(tx: &mut Tx<'_>, job: &Job, absence: Option<&NodeOutage>) -> Result<(), StoreError> {
-    let reason = absence
-        .map(|absence| format!("{NODE_DOWN_REASON_PREFIX}{}", unreachable_hint(tx, &absence.node)))
-        .unwrap_or_default();
-    let is_own = absence.is_some() || job.status.reason.starts_with(NODE_DOWN_REASON_PREFIX);
+    let reason =
+        absence.map(|absence| format!("waiting for {}", unreachable_hint(tx, &absence.node))).unwrap_or_default();
+    let is_own = absence.is_some() || job.status.wait_cause == Some(WaitCause::NodeDown);
     if job.status.leaving.is_some() || !is_own || job.status.reason == reason {
         return Ok(());
     }
-    tx.modify::<Job>(&job.id, |job| job.status.reason = reason)
+    tx.modify::<Job>(&job.id, |job| {
+        job.status.reason = reason;
+        job.status.wait_cause = absence.map(|_| WaitCause::NodeDown);
+    })
 }

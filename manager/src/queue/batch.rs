@@ -1,4 +1,4 @@
-//! The environment of a job's script in its container: Slurm's variables, and the program that acts as `srun`.
+//! The environment of a job's script in its container: Slurm's variables, and the helper binary that acts as `srun`.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use hoist_store::Tx;
 
 use crate::tasks::node_name;
 
-/// Mounts the program that runs the script and its steps. If the job mounts a directory such as the machine's `/usr`, the
-/// program gets another place, as nothing may be created in that directory.
+/// Mounts the helper binary that runs the script and its steps. If the job mounts a directory such as the machine's
+/// `/usr`, the helper is mounted elsewhere, because nothing may be created in that directory.
 pub(super) fn prepare(container: &mut ContainerSpec) {
     let usual = Path::new(JobBatch::HELPER_PATHS[0]);
     let is_hidden = container

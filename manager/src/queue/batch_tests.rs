@@ -24,9 +24,9 @@ async fn jobs_wait_for_start_any_of_and_singleton_dependencies() {
     lab.submit("ann", JobSpec { singleton: true, ..job("first", 0) }).await;
     lab.run().await;
     let text = lab.text();
-    assert!(text.contains("3 start pending (waits for the start of job 2)"), "{text}");
-    assert!(text.contains("4 either pending (waits for the failure of job 1)"), "{text}");
-    assert!(text.contains("5 first pending (waits for the end of job 1, which has the same name)"), "{text}");
+    assert!(text.contains("3 start pending (waiting for the start of job 2)"), "{text}");
+    assert!(text.contains("4 either pending (waiting for the failure of job 1)"), "{text}");
+    assert!(text.contains("5 first pending (waiting for the end of job 1, which has the same name)"), "{text}");
     lab.finish("1", 0).await;
     let text = lab.text();
     assert!(text.contains("3 start running") && text.contains("5 first running"), "{text}");
@@ -43,7 +43,7 @@ async fn script_can_requeue_its_job() {
     lab.run().await;
     lab.finish("1", JobBatch::REQUEUE_EXIT_CODE).await;
     let again = lab.get("1");
-    assert_eq!((again.status.attempts, again.status.before.as_str()), (2, "it asked to run again"));
+    assert_eq!((again.status.attempts, again.status.before.as_str()), (2, "it requested a requeue"));
     let services = lab.get("1").status.service.unwrap();
     let env = lab.env_of(&services);
     for variable in ["SLURM_RESTART_COUNT=1", "SLURM_NTASKS=2", "SLURM_CPUS_ON_NODE=2", "SLURM_JOB_ID=1"] {

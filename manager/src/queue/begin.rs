@@ -28,7 +28,7 @@ pub(crate) struct JobTaskPlacement {
     pub(crate) devices: Vec<AssignedDevice>,
 }
 
-/// Writes the records that make a job run at these places, one for each task.
+/// Writes the records that start a job with these placements, one for each task.
 pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -> Result<(), StoreError> {
     let now = tx.now();
     let name = service_name(job);
@@ -79,6 +79,7 @@ pub(crate) fn start(tx: &mut Tx<'_>, job: &Job, places: Vec<JobTaskPlacement>) -
     tx.modify::<Job>(&job.id, |job| {
         job.status.state = JobState::Running;
         job.status.reason = String::new();
+        job.status.wait_cause = None;
         job.status.expected = None;
         job.status.started = Some(now);
         job.status.ended = None;

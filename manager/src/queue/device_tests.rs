@@ -51,7 +51,7 @@ async fn jobs_get_the_requested_gpu_model_or_share() {
     assert_eq!(
         lab.text(),
         "1 both running\n2 half running\n3 other half running\n\
-         4 third pending (waits for 1 gpu with share=0.5: 1 node has too little free)\n\
+         4 third pending (waiting for 1 gpu with share=0.5: 1 node has insufficient free resources)\n\
          5 ten pending (behind 4: resources are in use or reserved)\n"
     );
     let given = |name: &str| {
@@ -74,7 +74,7 @@ async fn jobs_get_the_requested_gpu_model_or_share() {
     };
     lab.world.store.update(aside).await.unwrap();
     lab.finish("1", 0).await;
-    assert!(lab.text().contains("4 third running\n5 ten pending (waits for"), "{}", lab.text());
+    assert!(lab.text().contains("4 third running\n5 ten pending (waiting for"), "{}", lab.text());
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn job_waits_for_devices_requested_by_name() {
     assert_eq!(
         lab.text(),
         "1 twice named running\n2 the other's running\n\
-         3 waits pending (waits for 1 gpu (0, 1): 2 nodes have too little free)\n"
+         3 waits pending (waiting for 1 gpu (0, 1): 2 nodes have insufficient free resources)\n"
     );
     lab.finish("2", 0).await;
     let tasks = lab.control.job_tasks(&QueueCaller::default(), "waits").unwrap();

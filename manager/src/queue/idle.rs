@@ -1,17 +1,16 @@
-//! Warns jobs that leave their devices idle, then ends or requeues them, as their partition's rules say.
+//! Warns jobs that leave their devices idle, then ends or requeues them according to their partition's rules.
 
 use std::{sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{IdleAction, Job, JobState, PartitionSpec, Task},
+    spec::{IdleAction, Job, JobBatch, JobState, JobWarning, PartitionSpec, Task},
 };
 use hoist_store::{StoreError, Tables, Tx};
 
-use super::settle::signal_of;
 use crate::{device_use::DeviceUsageTracker, jobs::end};
 
-/// Minutes that a job has after the warning, if the rules do not say.
+/// The default number of minutes that a job may stay idle after the warning.
 const DEFAULT_IDLE_GRACE_MINUTES: u32 = 5;
 
 /// The next step for a job.
@@ -102,4 +101,10 @@ fn step(job: &Job, idle: bool, now: Timestamp, minutes: u32, grace: u32) -> Idle
         (true, Some(since), None) if due(since, minutes) => IdleJobStep::Warn,
         (true, ..) => IdleJobStep::Nothing,
     }
+}
+
+/// Returns the signal that warns a job's containers. If the job runs a script, the helper binary receives a fixed
+/// signal, and forwards the signal that the job requested.
+pub(super) fn signal_of(job: &Job, warning: &JobWarning) -> String {
+    if job.spec.batch.is_some() { JobBatch::TIME_WARNING_SIGNAL.to_owned() } else { warning.signal.clone() }
 }

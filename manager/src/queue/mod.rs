@@ -5,10 +5,10 @@
 //! transaction: it starts once or not at all, even if a manager fails.
 //!
 //! - `settle` detects how running jobs ended, and ends those whose time is up.
-//! - `absence` has the grace period of jobs whose node is down.
+//! - `absence` handles the grace period of jobs whose node is down.
 //! - `begin` creates the service and the tasks of a job that starts.
 //! - `batch` prepares Slurm's variables and commands for a job's script.
-//! - `idle` ends jobs that leave devices idle, and `recur` creates the jobs of recurring ones.
+//! - `idle` ends jobs that leave devices idle, and `recur` creates the runs of recurring jobs.
 //! - `run` is the loop.
 
 mod absence;

@@ -1,4 +1,4 @@
-//! Creates the jobs of schedules when they are due, exactly once, whichever manager leads.
+//! Creates scheduled jobs when they are due, exactly once, regardless of which manager is the leader.
 
 use hoist_proto::{
     clock::Timestamp,
@@ -11,9 +11,9 @@ use crate::{
     jobs::{is_active, read_schedule, submit},
 };
 
-/// The label on such a job, whose value is the schedule's name.
+/// The label on a job that a schedule created; its value is the schedule's name.
 pub(crate) const CRON_LABEL: &str = "hoist.cron";
-/// If a job is created later than this, its time counts as missed.
+/// A run counts as missed if its job would be created later than this.
 const MISSED_RUN_THRESHOLD: std::time::Duration = std::time::Duration::from_secs(90);
 /// Maximum number of missed times that are counted at once.
 const MAX_MISSED_RUNS: u64 = 10_000;

@@ -1,10 +1,10 @@
-//! The loop: whenever jobs, their tasks or nodes change, and when a job's time is up.
+//! The queue's loop, which runs whenever jobs, their tasks or nodes change, and when a job reaches its time limit.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{ClusterVolume, Job, JobState, Node, Queue, Task},
+    spec::{ClusterVolume, Job, JobState, Node, Queue, Task, WaitCause},
 };
 use hoist_queue::{PendingReason, QueuePlan, plan};
 use hoist_store::{Commit, Store, StoreError, Tables, Tx, WatchWakeup};
@@ -24,10 +24,8 @@ const MAX_PASS_INTERVAL: Duration = Duration::from_secs(60);
 /// Whenever a job starts, the positions of all others change. Waiting jobs are only updated this often: otherwise each
 /// start would rewrite a thousand records.
 const POSITION_UPDATE_INTERVAL: Duration = Duration::from_secs(15);
-/// The beginning of the reason of a job that waits behind another one.
-const BEHIND_REASON_PREFIX: &str = "behind ";
 
-/// Runs until cancelled; an error is the store's.
+/// Runs until cancelled; fails only if the store does.
 pub(crate) async fn run(
     store: Store,
     uses: DeviceUsageTracker,
@@ -84,7 +82,7 @@ pub(super) fn concerns(store: &Store, commit: &Commit) -> bool {
                     return job_matters(tables, before.map(|job| &**job), after.map(|job| &**job));
                 }
                 event.of::<Queue>().is_some_and(|(before, after)| match (before, after) {
-                    // Not the usage, which the queue's own passes write.
+                    // Ignore changes of the usage, which the queue's own passes write.
                     (Some(before), Some(after)) => before.spec != after.spec || before.crons != after.crons,
                     _ => true,
                 }) || event.of::<Node>().is_some()
@@ -104,15 +102,15 @@ fn job_matters(tables: &Tables, before: Option<&Job>, after: Option<&Job>) -> bo
         return true;
     }
     match (was.state, is.state) {
-        // Only the reason for which it waits, as the last pass wrote it.
+        // Only the pending reason has changed, which the last pass wrote itself.
         (was, is) if was == is => false,
-        // The last pass started it; what has to happen while it runs is still to be found out.
+        // The last pass started the job, but has not determined what must happen while it runs.
         (JobState::Pending, JobState::Running) => {
             let spec = &after.spec;
             spec.time_limit.is_some() || spec.checkpoint.is_some() || !spec.each.all_requests().is_empty()
         }
-        // The pass that ended it has already given its resources to others, but has not updated the jobs that depend on
-        // it.
+        // The pass that ended the job has already given its resources to other jobs, but has not updated the jobs that
+        // depend on it.
         (JobState::Running, is) if is.is_final() => {
             let waits = |job: &Arc<Job>| !job.spec.depends.is_empty() || job.spec.singleton;
             tables.jobs().iter().any(|job| job.status.state == JobState::Pending && waits(job))
@@ -125,7 +123,7 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
     let of_job = before.or(after).is_some_and(|task| task.spec.container.labels.contains_key(JOB));
     let state = |task: &Task| {
         let (status, is_over) = (&task.status, task.status.state.is_final());
-        // It is of no interest whether a job's ended task is still wanted.
+        // The desired state of a job's task is irrelevant once the task has exited.
         let desired = (!of_job || !is_over).then_some(task.desired);
         (is_over, desired, status.error.is_some(), status.checkpoint.clone())
     };
@@ -188,19 +186,31 @@ fn carry_out(tx: &mut Tx<'_>, view: &QueuePassView, plan: QueuePlan<String>) -> 
     }
     for stay in &plan.stays {
         let Some(job) = job(tx, &stay.id) else { continue };
-        let is_in_line =
-            matches!(stay.reason, PendingReason::Behind(_)) && job.status.reason.starts_with(BEHIND_REASON_PREFIX);
+        let cause = wait_cause(&job, &stay.reason, view.now);
+        let is_in_line = cause == Some(WaitCause::Priority) && job.status.wait_cause == cause;
         if is_in_line && view.now.duration_since(job.meta.updated).unsigned_abs() < POSITION_UPDATE_INTERVAL {
             continue;
         }
         let reason = stay.reason.to_string();
         let expected = stay.expected.and_then(|at| Timestamp::from_millisecond(i64::try_from(at).ok()?).ok());
-        if job.status.reason != reason || job.status.expected != expected {
+        if job.status.reason != reason || job.status.wait_cause != cause || job.status.expected != expected {
             tx.modify::<Job>(&job.id, |job| {
                 job.status.reason = reason;
+                job.status.wait_cause = cause;
                 job.status.expected = expected;
             })?;
         }
     }
     Ok(())
+}
+
+fn wait_cause<I>(job: &Job, reason: &PendingReason<I>, now: Timestamp) -> Option<WaitCause> {
+    match reason {
+        PendingReason::Behind(_) => Some(WaitCause::Priority),
+        PendingReason::ArrayFull(_) => Some(WaitCause::ArrayLimit),
+        PendingReason::Blocked(_) if job.status.held => None,
+        PendingReason::Blocked(_) if job.spec.begin.is_some_and(|begin| begin > now) => Some(WaitCause::BeginTime),
+        PendingReason::Blocked(_) if job.spec.singleton || !job.spec.depends.is_empty() => Some(WaitCause::Dependency),
+        _ => None,
+    }
 }

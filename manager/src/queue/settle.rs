@@ -1,17 +1,17 @@
-//! Running jobs: how they ended, and whether their time is up.
+//! Detects how running jobs have ended, and enforces their time limits.
 
 use std::sync::Arc;
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{DeviceUsageTotals, Job, JobBatch, JobState, JobWarning, Task, TaskState},
+    spec::{DeviceUsageTotals, Job, JobBatch, JobState, Task, TaskState},
 };
 use hoist_scheduler::faulty_device;
 use hoist_store::{StoreError, Tables, Tx};
 
 use super::{
     absence::{self, NodeOutage},
-    idle,
+    idle::{self, signal_of},
 };
 use crate::{
     device_use::DeviceUsageTracker,
@@ -126,12 +126,6 @@ fn warn(
     tx.modify::<Job>(&job.id, |job| job.status.warned = true)
 }
 
-/// Returns the signal that warns a job's containers. Where a script runs, the program around it receives a fixed
-/// signal, and passes on the one that the job asked for.
-pub(super) fn signal_of(job: &Job, warning: &JobWarning) -> String {
-    if job.spec.batch.is_some() { JobBatch::TIME_WARNING_SIGNAL.to_owned() } else { warning.signal.clone() }
-}
-
 fn words(span: std::time::Duration) -> String {
     let seconds = span.as_secs();
     let parts = [(seconds / 3600, "h"), (seconds / 60 % 60, "m"), (seconds % 60, "s")];
@@ -154,14 +148,16 @@ enum AttemptState {
 /// A task's failure: the state that the job changes to, the exit code, and the reason.
 type TaskFailure = (JobState, Option<i32>, String);
 
-/// `is_overdue` says that one of the job's nodes has been down for longer than the grace period.
+/// Returns the state of a job's current attempt. `is_overdue` means that one of the job's nodes has been down for
+/// longer than the grace period.
 fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
     let tasks = job.status.service.iter().flat_map(|service| tables.tasks_of(service));
     let tasks: Vec<&Arc<Task>> = tasks.filter(|task| !may_be_needless(tables, task)).collect();
     if tasks.is_empty() {
         return AttemptState::Over { into: JobState::Failed, code: None, reason: "its tasks are gone".into() };
     }
-    // The job cannot start again before its tasks there have stopped. So it is given up only to free other nodes.
+    // The job cannot restart before its tasks on the lost node have stopped, so the attempt is abandoned only to free
+    // other nodes.
     let holds_other_nodes = tasks.iter().any(|task| may_be_running(tables, task) && !tasks::is_lost(tables, task));
     let is_given_up = job.status.leaving.is_some() || is_overdue && holds_other_nodes;
     let is_awaited = |task: &Task| is_unreachable(tables, task) && !is_given_up;
@@ -180,7 +176,8 @@ fn outcome(tables: &Tables, job: &Job, is_overdue: bool) -> AttemptState {
     }
 }
 
-/// Whether a task stands in for one on a drained node that has completed, or may have: that node may not have been heard yet.
+/// Whether a task replaces a task on a drained node that has completed, or may have: that node may not have reported
+/// yet.
 fn may_be_needless(tables: &Tables, task: &Task) -> bool {
     let replaced = task.replaces.as_ref().and_then(|id| tables.tasks().get(id));
     replaced.is_some_and(|replaced| replaced.status.state == TaskState::Complete || may_be_running(tables, replaced))
@@ -212,16 +209,16 @@ fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<TaskFailure> {
     let of_task = |why: String| if several { format!("task {rank}: {why}") } else { why };
     let state = task.status.state;
     match state {
-        // A lost node is not the job's fault: the job waits again.
+        // A lost node is not the job's fault, so the job is requeued.
         _ if !state.is_final() && is_lost(tables, task) => {
             let why = match &task.node {
                 Some(node) => format!("node {} is down", node_name(tables, node)),
-                // The scheduler has taken it off a node that could not run it.
-                None => "it was taken off its node".to_owned(),
+                // The scheduler has removed the task from a node that could not run it.
+                None => "the job was removed from its node".to_owned(),
             };
             Some((JobState::Pending, None, of_task(why)))
         }
-        // Neither is a faulty device.
+        // A faulty device is not the job's fault either.
         _ if !state.is_final() && faulty(tables, task).is_some() => {
             Some((JobState::Pending, None, of_task(faulty(tables, task)?)))
         }
@@ -230,12 +227,12 @@ fn trouble(tables: &Tables, task: &Task, several: bool) -> Option<TaskFailure> {
             Some((JobState::Pending, None, of_task(why)))
         }
         TaskState::Complete | TaskState::Shutdown | TaskState::Remove => None,
-        // Nor is a node that was removed or rebooted.
+        // A node that was removed or rebooted is not the job's fault either.
         TaskState::Orphaned => Some((JobState::Pending, None, of_task(task.status.message.to_string()))),
         TaskState::Failed if task.status.interrupted => {
             Some((JobState::Pending, None, of_task("its machine went down".into())))
         }
-        // The node has set these devices aside; others may do.
+        // The node has set these devices aside; other devices may work.
         TaskState::Rejected if task.status.lacks_devices => {
             Some((JobState::Pending, None, of_task(task.status.error.clone().unwrap_or_else(|| state.to_string()))))
         }
@@ -258,7 +255,7 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
     let (into, reason) = match job.status.leaving {
         // A cancelled job does not run again, even if it asks to.
         Some(JobState::Cancelled) => (JobState::Cancelled, job.status.reason.clone()),
-        _ if asks_again(job, code) => (JobState::Pending, "it asked to run again".to_owned()),
+        _ if asks_again(job, code) => (JobState::Pending, "it requested a requeue".to_owned()),
         Some(leaving) => (leaving, job.status.reason.clone()),
         None => (into, reason),
     };
@@ -287,7 +284,8 @@ fn over(tx: &mut Tx<'_>, job: &Arc<Job>, ended: AttemptOutcome, now: Timestamp) 
         status.checkpoint = kept.name;
         status.checkpoint_node = kept.node;
         status.checkpoint_said = kept.words;
-        status.reason = if reason.is_empty() { "waits again".into() } else { format!("waits again: {reason}") };
+        status.reason = if reason.is_empty() { "requeued".into() } else { format!("requeued: {reason}") };
+        status.wait_cause = None;
         status.before = reason;
         status.leaving = None;
         status.service = None;

@@ -140,7 +140,10 @@ async fn a_job_waits_for_devices_runs_and_ends() {
     lab.submit("ann", job("first", 2)).await;
     lab.submit("bob", job("second", 1)).await;
     lab.run().await;
-    assert_eq!(lab.text(), "1 first running\n2 second pending (waits for 1 gpu: 1 node has too little free)\n");
+    assert_eq!(
+        lab.text(),
+        "1 first running\n2 second pending (waiting for 1 gpu: 1 node has insufficient free resources)\n"
+    );
     lab.finish("1", 0).await;
     assert_eq!(lab.text(), "1 first completed\n2 second running\n");
     lab.finish("2", 3).await;
@@ -158,7 +161,7 @@ async fn only_relevant_commits_wake_the_queue() {
     lab.finish("1", 0).await;
     let WatchWakeup::Commits(commits) = watch.next().await else { panic!("the commits were not kept") };
     let news = commits.iter().filter(|commit| super::run::concerns(&lab.world.store, commit)).count();
-    // The two submissions and the end of the task, but none of what the queue and the other loops wrote.
+    // Only the two submissions and the task's exit count, not the writes of the queue and the other loops.
     assert_eq!(news, 3, "of {} commits", commits.len());
 }
 
@@ -199,7 +202,7 @@ async fn cron_job_recurs_without_overlapping_runs() {
     let later = lab.control.crons(&QueueCaller::default())["nightly"].clone();
     assert_eq!((later.missed, later.last_job), (5, Some(1)));
     let forbidden = lab.control.pause_cron(caller("bob"), "nightly", true).await.unwrap_err();
-    assert_eq!(forbidden.to_string(), "cron nightly is ann's");
+    assert_eq!(forbidden.to_string(), "cron nightly belongs to user ann");
     lab.control.pause_cron(caller("ann"), "nightly", true).await.unwrap();
     wait(&lab, later.next.unwrap().checked_add(Duration::from_secs(3600)).unwrap());
     lab.run().await;
@@ -247,7 +250,7 @@ async fn unsatisfiable_job_is_refused_with_the_nearest_alternative() {
     let mut lost = job("lost", 1);
     lost.partition = Some("fast".into());
     let error = lab.control.submit(caller("ann"), request(lost)).await.unwrap_err();
-    assert_eq!(error.to_string(), "no such partition: \"fast\"; there are default");
+    assert_eq!(error.to_string(), "no such partition: \"fast\"; available partitions: default");
     assert!(lab.control.jobs(&QueueCaller::default()).is_empty(), "what is refused leaves nothing");
 }
 
@@ -294,7 +297,7 @@ async fn the_result_of_a_job_counts_however_late_its_node_returns() {
     lab.run().await;
     let node = lab.get("1").status.nodes[0].clone();
     let index = lab.world.store.view(|tables| tables.nodes().iter().position(|other| other.id == node).unwrap());
-    // It is drained before anyone knows that it is gone.
+    // The node is drained before it is known to be down.
     let drain = |node: &mut Node| node.spec.availability = hoist_proto::spec::Availability::Drain;
     lab.world.store.update(|tx| tx.modify::<Node>(&node, drain)).await.unwrap();
     lab.world.settle().await;
@@ -375,7 +378,7 @@ async fn array_limits_concurrency_and_dependents_wait_for_all_its_jobs() {
     assert_eq!(
         lab.text(),
         "1_1 sweep running\n1_2 sweep running\n1_3 sweep pending (its array runs at most 2 at once)\n\
-         2 after pending (waits for the success of job 1)\n3 instead pending (waits for the failure of job 1)\n"
+         2 after pending (waiting for the success of job 1)\n3 instead pending (waiting for the failure of job 1)\n"
     );
     for label in ["1_1", "1_2", "1_3"] {
         lab.finish(label, 0).await;
@@ -456,7 +459,7 @@ async fn only_the_owner_and_admins_can_modify_a_job() {
     lab.submit("ann", job("hers", 1)).await;
     lab.run().await;
     let error = lab.control.cancel_jobs(caller("bob"), "hers").await.unwrap_err();
-    assert_eq!(error.to_string(), "job 1 is ann's");
+    assert_eq!(error.to_string(), "job 1 belongs to user ann");
     assert_eq!(lab.control.cancel_jobs(caller("ann"), "1").await.unwrap(), ["1"]);
     lab.run().await;
     assert_eq!(lab.text(), "1 hers cancelled (cancelled)\n");

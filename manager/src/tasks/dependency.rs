@@ -13,13 +13,13 @@ use super::{RestartVerdict, is_held_by_pause, is_lost, is_unreachable, may_be_ru
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DependencyState {
     Met,
-    /// Not yet; says what is missing.
+    /// The condition is not met yet; contains what is missing.
     Waiting(String),
-    /// Never, unless someone intervenes; says why.
+    /// The condition will never be met without intervention; contains the reason.
     Failed(String),
 }
 
-/// Returns the tasks that count: the newest one of each slot.
+/// Returns the newest task of each slot.
 fn current<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Task> {
     let mut newest: BTreeMap<(u32, Option<&str>), &Task> = BTreeMap::new();
     // A global service does not count on nodes that are down.
@@ -59,7 +59,7 @@ fn required_state(tables: &Tables, dependency: &ServiceDependency) -> Dependency
     };
     let name = short_name(service);
     if service.spec.lifecycle != ServiceLifecycle::Running {
-        return DependencyState::Waiting(format!("{name} is not to run"));
+        return DependencyState::Waiting(format!("{name} is not set to run"));
     }
     let tasks = current(tables, service);
     if tasks.len() < wanted(service.spec.mode) {
@@ -89,7 +89,7 @@ fn task_state(service: &Service, task: &Task, condition: DependencyCondition, na
             TaskState::Rejected if fails_for_good => {
                 DependencyState::Failed(format!("container {container} could not be started: {}", cause()))
             }
-            // It was started, which is all that this condition asks for.
+            // The container was started, which is all that this condition requires.
             TaskState::Failed if status.exit_code.is_some() => DependencyState::Met,
             TaskState::Failed if fails_for_good => {
                 DependencyState::Failed(format!("container {container}: {}", cause()))
@@ -126,7 +126,7 @@ fn task_state(service: &Service, task: &Task, condition: DependencyCondition, na
     }
 }
 
-/// Whether everything that the service waits for is ready.
+/// Whether all of the service's dependencies are ready.
 pub(crate) fn may_start(tables: &Tables, service: &Service) -> bool {
     waited_for(service).all(|dependency| dependency_state(tables, dependency) == DependencyState::Met)
 }

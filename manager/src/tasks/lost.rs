@@ -13,7 +13,7 @@ use hoist_store::{StoreError, Tables, Tx};
 
 use super::{node_argument, node_name};
 
-/// Whether the task's node is down or removed, so that nothing is heard of the task.
+/// Whether the task's node is down or removed, so that the task's status is no longer reported.
 pub(crate) fn is_lost(tables: &Tables, task: &Task) -> bool {
     task.node.as_ref().is_some_and(|id| tables.nodes().get(id).is_none_or(|node| node.status.state == NodeState::Down))
 }
@@ -55,11 +55,11 @@ fn writes_shared_volume(tables: &Tables, mount: &Mount) -> bool {
 
 /// The state of the task that a waiting task [replaces](Task::replaces).
 pub(crate) enum PredecessorState<'a> {
-    /// There is none, it has stopped, or it may run beside its successor.
+    /// There is no predecessor, or it has stopped, or it may run alongside its successor.
     NoObstacle,
-    /// Its node came back before the successor had one, so it stays.
+    /// The predecessor's node came back before the successor was placed, so the predecessor stays.
     Returned,
-    /// It has to stop first.
+    /// The predecessor has to stop first.
     Exclusive(&'a Task),
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn unreachable_hint(tables: &Tables, node: &NodeId) -> String {
     )
 }
 
-/// Returns a task as lists show it: what a node last reported before it went down is not the present state.
+/// Returns a task as it is displayed in lists: the last status from a node that is now down is not the current state.
 pub(crate) fn displayed(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
     let mut task = task.clone();
     if let Some(node) = task.node.as_ref().filter(|_| is_unreachable(tables, &task)) {
@@ -93,8 +93,8 @@ pub(crate) fn displayed(tables: &Tables, task: &Arc<Task>) -> Arc<Task> {
     task
 }
 
-/// Marks those of a node's unfinished tasks as orphaned that `which` selects: nobody will report what became of them, so
-/// others take their places and addresses.
+/// Marks a node's unfinished tasks that `which` selects as orphaned. Their outcome will never be reported, so other
+/// tasks take over their slots and addresses.
 pub(crate) fn orphan_tasks(
     tx: &mut Tx<'_>,
     node: &NodeId,

@@ -1,8 +1,8 @@
-//! Questions about a task that several parts of the control plane ask, answered from the tables.
+//! Queries about tasks that several parts of the control plane share.
 //!
-//! The orchestrator, the queue, the scheduler and the control plane's API do not know each other. What they have to
-//! agree on is here: which tasks are lost and which must not run twice, what tasks and containers are called, what a
-//! new task looks like, whether an ended one gets a successor, and how far a dependency has got.
+//! The orchestrator, the queue, the scheduler and the control plane's API do not depend on each other. The logic that
+//! they have to agree on is here: which tasks are lost and which must not run twice, how tasks and containers are
+//! named, how a new task is built, whether an exited task gets a successor, and the state of a dependency.
 
 mod definition;
 mod dependency;
@@ -49,7 +49,7 @@ pub(crate) fn node_name(tables: &Tables, node: &NodeId) -> String {
     tables.nodes().get(node).map_or_else(|| node.short(), |node| node.display_name()).to_owned()
 }
 
-/// Returns what a user has to type for a node: its name, or its id if another node has the same name.
+/// Returns the argument that identifies a node in a command: its name, or its id if another node has the same name.
 pub(crate) fn node_argument(tables: &Tables, node: &NodeId) -> String {
     let hostname = tables.nodes().get(node).map(|node| node.description.hostname.as_str()).unwrap_or_default();
     if tables.nodes().by(RecordIndex::Name, hostname).count() == 1 && !hostname.is_empty() {

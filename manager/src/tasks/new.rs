@@ -37,7 +37,7 @@ fn task_name(service: &Service, slot: u32, node: Option<&NodeId>, id: &TaskId) -
     }
     let name = container_name(service, slot);
     let overlapping = super::update_config(service).order == UpdateOrder::StartFirst;
-    // Old and new run side by side for a while, and only one of them can have the name.
+    // The old and the new container overlap for a while, and only one of them can have the name.
     if overlapping { format!("{name}-{}", &id.as_str()[..8]) } else { name }
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn new_task(service: &Service, slot: u32, node: Option<NodeId>, id: T
         spec: spec.into(),
         spec_hash: (&service.spec_hash).into(),
         desired: TaskState::Ready,
-        status: TaskStatus { message: "waits for a node".into(), ..TaskStatus::default() },
+        status: TaskStatus { message: "waiting for a node".into(), ..TaskStatus::default() },
         start_after: None,
         restarts: 0,
         started_with: Default::default(),
@@ -84,7 +84,7 @@ fn may_use_service_labels(container: &ContainerSpec) -> bool {
     !container.files.is_empty() || texts.any(|text| text.contains(".Service.Labels"))
 }
 
-/// Whether the allocator has yet to look at a task.
+/// Whether the allocator has not processed the task yet.
 pub(crate) fn is_new(task: &Task) -> bool {
     task.status.state == TaskState::New && task.desired <= TaskState::Running
 }

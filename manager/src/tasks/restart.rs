@@ -10,7 +10,7 @@ use hoist_proto::{
 /// The decision about a slot whose task has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RestartVerdict {
-    /// It stays ended.
+    /// The task is not replaced.
     Leave,
     Restart {
         after: Duration,
@@ -18,7 +18,7 @@ pub(crate) enum RestartVerdict {
     },
 }
 
-/// Decides about a task that has ended by itself.
+/// Decides whether to replace a task that has exited by itself.
 ///
 /// The engine handles `restart:` of a compose file: a container that it restarts in place has not ended. This function
 /// handles `deploy.restart_policy`, and the replacement of unhealthy tasks.

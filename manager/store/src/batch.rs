@@ -11,7 +11,7 @@ type CommitResult = Result<(), ProposeError>;
 /// Transactions that wait to be proposed.
 #[derive(Default)]
 pub(crate) struct TransactionBatch {
-    /// The index up to which their tables include the log.
+    /// The last log index that the transactions' tables include.
     base: u64,
     members: Vec<BatchedTransaction>,
     keys: HashSet<RecordKey>,
@@ -41,7 +41,7 @@ impl TransactionBatch {
         self.changes
     }
 
-    /// Whether there is no transaction in it.
+    /// Whether the batch has no transactions.
     pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
@@ -67,7 +67,7 @@ fn notify_waiters(members: Vec<BatchedTransaction>, outcome: &CommitResult) {
 pub(crate) struct InFlightBatch {
     pub(crate) keys: HashSet<RecordKey>,
     base: u64,
-    /// A record that it writes, whose version shows whether the batch has been applied.
+    /// A record that the batch writes, whose version shows whether the batch has been applied.
     witness: Option<RecordKey>,
 }
 
@@ -87,7 +87,7 @@ impl InFlightBatch {
         Self { keys: batch.keys.clone(), base: batch.base, witness }
     }
 
-    /// Whether these tables include it: nobody else writes between its base and the batch itself.
+    /// Whether these tables include the batch: no other write happens between its base and the batch itself.
     pub(crate) fn is_applied(&self, tables: &Tables) -> bool {
         let version = self.witness.as_ref().and_then(|(kind, id)| tables.version(*kind, id));
         version.is_some_and(|version| version > self.base)
@@ -107,7 +107,7 @@ impl Store {
                 }
                 let batch = std::mem::take(&mut working.open);
                 if batch.changes == 0 {
-                    // What these transactions saw is committed by now.
+                    // The changes that these transactions read are committed by now.
                     drop(working);
                     notify_waiters(batch.members, &Ok(()));
                     continue;
@@ -129,8 +129,8 @@ impl Store {
             let mut left = members;
             if matches!(outcome, Err(ProposeError::TooLarge { .. })) && left.len() > 1 {
                 if let Some(in_flight) = &mut self.inner.working.lock().await.in_flight {
-                    // It is written in several parts from here on, and the witness would only show that the first is
-                    // applied.
+                    // From here on the batch is written in several parts, and the witness would only show that the
+                    // first part is applied.
                     in_flight.witness = None;
                 }
                 (outcome, left) = one_by_one(&**proposer, &mut base, left).await;
@@ -139,19 +139,20 @@ impl Store {
             working.in_flight = None;
             match outcome {
                 Ok(index) => {
-                    // The only writes between the two indices are those that its transactions saw.
+                    // The only writes between the two indices are those that the open batch's transactions saw.
                     working.open.base = working.open.base.max(index);
                     drop(working);
                     notify_waiters(left, &Ok(()));
                 }
                 Err(error) => {
-                    // Its transactions saw changes that were not committed.
+                    // The open batch's transactions saw changes that were not committed.
                     let open = std::mem::take(&mut working.open);
                     keys.extend(open.keys.iter().cloned());
                     self.forget(keys);
                     drop(working);
                     self.inner.room.notify_waiters();
-                    // The size of the failed proposal says nothing about theirs.
+                    // The failed proposal's size does not apply to the later transactions, so they get a different
+                    // error.
                     let theirs = match &error {
                         ProposeError::TooLarge { .. } => ProposeError::Dropped,
                         other => other.clone(),

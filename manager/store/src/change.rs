@@ -66,7 +66,7 @@ impl RecordChange {
         }
     }
 
-    /// Returns the kind and id of the record that it changes.
+    /// Returns the kind and id of the changed record.
     pub fn key(&self) -> (RecordKind, &str) {
         match self {
             Self::Put { object } => (object.kind(), object.id()),
@@ -137,8 +137,8 @@ pub fn encode_changes(changes: &[RecordChange]) -> Vec<u8> {
 /// Decodes the output of [`encode_changes`], for a binary that supports protocol versions up to `spoken`.
 ///
 /// # Errors
-/// When the bytes cannot be read, or were written by a newer version: a manager that skipped them would have different
-/// tables from the others.
+/// Fails if the bytes cannot be read, or were written by a newer version: a manager that skipped them would have
+/// different tables from the others.
 pub fn decode_changes(bytes: &[u8], spoken: Protocol) -> Result<Vec<RecordChange>, DecodeError> {
     let malformed = |source| DecodeError::Malformed { what: LOG_ENTRY_NOUN, source };
     let changes = if let Some(json) = packed::legacy_json(bytes) {

@@ -24,10 +24,10 @@ pub enum StoreError {
 /// Why a proposal was not committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// There is no proposer yet, or it has ended.
+    /// There is no proposer yet, or it has stopped.
     #[error("the store is not serving")]
     Stopped,
-    /// This node does not lead; another may.
+    /// This node is not the leader; another node may be.
     #[error("this manager is not the leader{}", .leader.as_ref().map(|id| format!(" (manager {id} is)")).unwrap_or_default())]
     NotLeader { leader: Option<u64> },
     /// Leadership was lost while the proposal was under way: it may or may not have been committed.
@@ -47,12 +47,12 @@ pub enum DecodeError {
     /// There are no bytes at all, not even a format version.
     #[error("the {what} is empty")]
     Empty { what: &'static str },
-    /// Written by a newer version.
-    #[error("the {what} has format version {found}, and this program reads up to {known}")]
+    /// The data was written by a newer version.
+    #[error("the {what} has format version {found}, but this binary supports versions up to {known}")]
     Version { what: &'static str, found: u8, known: u8 },
     /// The cluster uses a protocol version that this binary does not support.
     #[error(
-        "the {what} uses version {needed} of the cluster's protocol, and this program supports versions up to {spoken}: install a newer hoist here"
+        "the {what} uses version {needed} of the cluster's protocol, but this binary supports versions up to {spoken}: install a newer hoist here"
     )]
     Protocol { what: &'static str, needed: Protocol, spoken: Protocol },
     /// The compressed data was cut off or changed.

@@ -8,7 +8,7 @@
 //!   older one is refused with [`StoreError::Conflict`].
 //! - [`encode_snapshot`] and [`Store::restore`] turn the tables into bytes and back.
 //!
-//! The store knows nothing of the network, the disk or any policy. Read [`store`](Store) first, then `table`.
+//! The store is independent of the network, the disk and any policy. Read [`store`](Store) first, then `table`.
 #![forbid(unsafe_code)]
 
 mod batch;

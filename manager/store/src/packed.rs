@@ -14,7 +14,7 @@ use crate::DecodeError;
 const FORMAT_LEGACY: u8 = 1;
 const FORMAT_PLAIN: u8 = 2;
 const FORMAT_COMPRESSED: u8 = 3;
-/// The fastest level: it already saves nine tenths.
+/// The fastest compression level, which already saves 90 %.
 const COMPRESSION_LEVEL: i32 = 1;
 const WRITE_BUFFER_BYTES: usize = 64 << 10;
 
@@ -37,12 +37,12 @@ pub(crate) fn pack(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Vec<
     compressed().expect("writing to memory cannot fail")
 }
 
-/// Returns the JSON if it was written in the first form.
+/// Returns the JSON if it was written in the legacy format.
 pub(crate) fn legacy_json(bytes: &[u8]) -> Option<&[u8]> {
     bytes.split_first().filter(|(version, _)| **version == FORMAT_LEGACY).map(|(_, json)| json)
 }
 
-/// Returns the JSON from either of the present forms.
+/// Returns the JSON from either of the current formats, plain or compressed.
 pub(crate) fn unpack<'a>(bytes: &'a [u8], what: &'static str) -> Result<Cow<'a, [u8]>, DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty { what }),

@@ -1,4 +1,4 @@
-//! How changes are committed.
+//! The interface through which changes are committed.
 
 use std::{
     future::Future,

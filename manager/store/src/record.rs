@@ -69,7 +69,7 @@ impl RecordIndex {
 pub trait Record: Clone + fmt::Debug + Send + Sync + Sized + 'static {
     type Id: Clone + Ord + Hash + fmt::Debug + fmt::Display + Send + Sync + 'static;
     const KIND: RecordKind;
-    /// Whether two records may have the same [`RecordIndex::KeyDeserializer`].
+    /// Whether the names of records of this kind must be unique.
     const UNIQUE_NAME: bool;
 
     fn id(&self) -> &Self::Id;

@@ -21,12 +21,12 @@ const SNAPSHOT_NOUN: &str = "snapshot";
 /// Records are read one at a time, as reading takes a multiple of the memory of their JSON.
 #[derive(Deserialize)]
 struct RawSnapshot<'a> {
-    /// The index of the last write that it includes.
+    /// The index of the last write that the snapshot includes.
     index: u64,
     /// All records except tasks.
     #[serde(borrow)]
     objects: Vec<&'a RawValue>,
-    /// The tasks' definitions, each of them once. The first form has none, and its tasks are among the objects.
+    /// The tasks' definitions, without duplicates. The legacy format has none, and its tasks are among the objects.
     #[serde(borrow)]
     specs: Option<Vec<&'a RawValue>>,
     /// The tasks without their definitions, each after the position of its definition in `specs`.

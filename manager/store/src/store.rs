@@ -21,7 +21,7 @@ use crate::{
 
 /// How many commits a slow watcher may fall behind before it has to read everything again.
 const MAX_WATCH_BACKLOG: usize = 1024;
-/// The most changes that wait to be proposed together.
+/// The maximum number of changes that wait to be proposed together.
 const MAX_BATCH_CHANGES: usize = 4000;
 /// Versions from here on belong to changes that are not committed yet.
 const FIRST_PROVISIONAL_VERSION: u64 = 1 << 62;
@@ -55,9 +55,9 @@ pub(crate) struct StoreInner {
 pub struct CommitStats {
     /// Transactions that changed something.
     pub transactions: u64,
-    /// Writes to the log that they took.
+    /// The number of log writes that these transactions needed.
     pub writes: u64,
-    /// How long those writes took in total.
+    /// The total duration of the log writes.
     pub seconds: f64,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct WorkingTables {
 }
 
 impl WorkingTables {
-    /// Whether everything in it is committed.
+    /// Whether all changes in the working tables are committed.
     fn is_settled(&self) -> bool {
         self.in_flight.is_none() && self.open.is_empty()
     }
@@ -126,11 +126,11 @@ impl Store {
     /// Sets the proposer that commits changes; only the first call counts.
     pub fn serve(&self, proposer: Arc<dyn Proposer>) {
         if self.inner.proposer.set(proposer).is_err() {
-            tracing::warn!("the store has a proposer already");
+            tracing::warn!("the store already has a proposer");
         }
     }
 
-    /// Returns the clock that dates the store's writes.
+    /// Returns the clock that timestamps the store's writes.
     pub fn clock(&self) -> &SharedClock {
         &self.inner.clock
     }
@@ -164,7 +164,7 @@ impl Store {
         self.read(|committed| read(&committed.tables))
     }
 
-    /// Does the same, with the index of the last write that the tables include.
+    /// Like `view`, but also passes the index of the last write that the tables include.
     pub fn view_at<R>(&self, read: impl FnOnce(&Tables, u64) -> R) -> R {
         self.read(|committed| read(&committed.tables, committed.index))
     }

@@ -297,7 +297,7 @@ impl Tables {
         })
     }
 
-    /// Applies one committed change, and returns what it did; `None` when it did nothing.
+    /// Applies one committed change and returns the resulting event; `None` if nothing changed.
     pub(crate) fn apply(&mut self, index: u64, change: RecordChange) -> Option<RecordEvent> {
         match change {
             RecordChange::Put { object } => {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use hoist_proto::{spec::Task, text::Text};
 
-/// With fewer texts than this, unused ones are not looked for.
+/// The minimum number of interned strings before unused ones are cleaned up.
 const MIN_TEXTS_FOR_CLEANUP: usize = 1_000;
 /// The number of interned strings per task above which the pool is reset. A task has at most five.
 const MAX_TEXTS_PER_TASK: usize = 16;
@@ -13,12 +13,12 @@ const MAX_TEXTS_PER_TASK: usize = 16;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TaskStringInterner {
     known: HashSet<Text>,
-    /// How many were left when unused texts were last dropped.
+    /// The number of strings that remained after the last cleanup.
     left: usize,
 }
 
 impl TaskStringInterner {
-    /// Makes a task share its texts with those before it.
+    /// Replaces a task's strings with the interned copies from earlier tasks.
     pub(crate) fn share(&mut self, task: &mut Task) {
         self.forget_unused();
         let Task { service_name, project, spec_hash, status, .. } = task;
@@ -31,8 +31,8 @@ impl TaskStringInterner {
         }
     }
 
-    /// Starts again if far more texts are known than `tasks` can use, as after a large project was removed. The few
-    /// that are still in use only cease to be shared with later tasks.
+    /// Resets the pool if it has far more strings than `tasks` can use, as after a large project was removed. The few
+    /// that are still in use merely stop being shared with later tasks.
     pub(crate) fn fit(&mut self, tasks: usize) {
         if self.known.len() > MAX_TEXTS_PER_TASK * (tasks + 1) {
             *self = Self::default();

@@ -10,11 +10,11 @@ use crate::{AnyRecord, Record, RecordChange, RecordIndex, RecordKind, StoreError
 #[derive(Debug)]
 pub struct Tx<'a> {
     tables: &'a mut Tables,
-    /// In the order in which they were made; `None` where a later change of the same record replaced it.
+    /// The changes in the order in which they were made; `None` where a later change of the same record replaced one.
     changes: Vec<Option<RecordChange>>,
     touched: HashMap<RecordKey, TouchedRecord>,
     now: Timestamp,
-    /// The version of the records that it writes, until the commit assigns the real one.
+    /// The version of the records that the transaction writes, until the commit assigns the real one.
     provisional: u64,
     committed: Option<u64>,
 }
@@ -28,7 +28,7 @@ struct TouchedRecord {
     before: Option<AnyRecord>,
     /// The version known to a caller that read the record before the transaction; 0 when it did not exist.
     version: u64,
-    /// The position of its last change.
+    /// The position of the record's last change.
     change: usize,
 }
 

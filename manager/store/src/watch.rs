@@ -25,7 +25,7 @@ pub struct RecordEvent {
 
 impl RecordEvent {
     /// Returns the record before and after, if it is of kind `T`.
-    #[expect(clippy::type_complexity, reason = "a pair of maybe-records says more than a name for it would")]
+    #[expect(clippy::type_complexity, reason = "a pair of optional records is clearer than a type alias")]
     pub fn of<T: Record>(&self) -> Option<(Option<&Arc<T>>, Option<&Arc<T>>)> {
         let before = self.before.as_ref().map(|object| T::unwrap(object));
         let after = self.after.as_ref().map(|object| T::unwrap(object));
@@ -58,9 +58,9 @@ impl CommitWatch {
         Self { receiver }
     }
 
-    /// Waits for something to happen, and returns everything that has happened by then.
+    /// Waits for the next commit, and returns all commits that are available by then.
     ///
-    /// Cancel-safe: what was not returned is returned by the next call.
+    /// Cancel-safe: commits that were not returned are returned by the next call.
     pub async fn next(&mut self) -> WatchWakeup {
         let mut commits = Vec::new();
         match self.receiver.recv().await {

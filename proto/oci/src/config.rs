@@ -15,7 +15,7 @@ use crate::{health, or_default};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct ImageConfig {
-    /// The time of its creation, RFC 3339.
+    /// The image's creation time, RFC 3339.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "String::is_empty")]
@@ -76,19 +76,19 @@ pub struct ContainerConfig {
     /// The signal that asks the program to stop, by name or number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
-    /// Seconds between that signal and SIGKILL (Docker's).
+    /// Seconds between the stop signal and SIGKILL (a Docker extension).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<i64>,
-    /// The health check (Docker's).
+    /// The health check (a Docker extension).
     #[serde(with = "health", skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
-    /// Instructions for images that are built on this one (Docker's).
+    /// Instructions for images that are built on this one (a Docker extension).
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub on_build: Vec<String>,
-    /// The shell of the shell forms of `RUN`, `CMD` and `ENTRYPOINT` (Docker's).
+    /// The shell for the shell forms of `RUN`, `CMD` and `ENTRYPOINT` (a Docker extension).
     #[serde(deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub shell: Vec<String>,
-    /// Windows only (Docker's).
+    /// Whether the arguments are already escaped; Windows only (a Docker extension).
     #[serde(deserialize_with = "or_default", skip_serializing_if = "std::ops::Not::not")]
     pub args_escaped: bool,
     /// All other fields (`Hostname`, `Tty`, …).

@@ -46,7 +46,7 @@ pub type ImageId = Digest;
 /// Why a string is not a valid digest.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DigestError {
-    /// It does not have the form `algorithm:hex`.
+    /// The string does not have the form `algorithm:hex`.
     #[error("invalid digest {0:?}: expected \"sha256:\" and 64 lower-case hexadecimal digits")]
     Form(String),
     /// An algorithm that is not registered, or not supported.
@@ -125,7 +125,7 @@ impl<'de> Deserialize<'de> for Digest {
 /// A running hash of one of the registered algorithms.
 #[derive(Clone)]
 pub enum DigestHasher {
-    /// SHA-256 (uses the processor's SHA instructions where it has them).
+    /// SHA-256 (uses the CPU's SHA instructions if available).
     Sha256(Sha256),
     /// SHA-512.
     Sha512(Sha512),

@@ -4,8 +4,8 @@
 //! - [`ImageConfig`] is an image's configuration, and [`Manifest`] and [`Index`] list its parts.
 //! - [`Compression`] and [`LayerCompressionOptions`] describe layers as they are sent or written.
 //!
-//! The image store and the builder share these types. The crate reads and writes no files and knows no registry: see
-//! `hoist-image` for both.
+//! The image store and the builder share these types. The crate does not access files or registries: see `hoist-image`
+//! for both.
 #![forbid(unsafe_code)]
 
 mod config;

@@ -39,17 +39,17 @@ pub mod media_type {
     /// The types that a client accepts for a manifest request, in order of preference.
     pub const ACCEPTED_MANIFEST_TYPES: [&str; 4] = [OCI_INDEX, DOCKER_LIST, OCI_MANIFEST, DOCKER_MANIFEST];
 
-    /// Returns whether it is the type of an index.
+    /// Returns whether the media type is that of an index.
     pub fn is_index(media_type: &str) -> bool {
         matches!(media_type, OCI_INDEX | DOCKER_LIST)
     }
 
-    /// Returns whether it is the type of an image's manifest.
+    /// Returns whether the media type is that of an image manifest.
     pub fn is_manifest(media_type: &str) -> bool {
         matches!(media_type, OCI_MANIFEST | DOCKER_MANIFEST)
     }
 
-    /// Returns whether it is the type of a file system layer, in any form.
+    /// Returns whether the media type is that of a file system layer, in any form.
     pub fn is_layer(media_type: &str) -> bool {
         matches!(
             media_type,
@@ -57,20 +57,20 @@ pub mod media_type {
         ) || is_foreign(media_type)
     }
 
-    /// Returns whether it is the type of a layer that only its publisher may distribute.
+    /// Returns whether the media type is that of a layer that only its publisher may distribute.
     pub fn is_foreign(media_type: &str) -> bool {
         media_type.starts_with("application/vnd.oci.image.layer.nondistributable.v1.tar")
             || media_type.starts_with("application/vnd.docker.image.rootfs.foreign.diff.tar")
     }
 
-    /// Returns whether it can be the type of an image's configuration. Registries serve some old images with unusual
-    /// ones.
+    /// Returns whether the media type can be that of an image configuration. Registries serve some old images with
+    /// unusual types.
     pub fn is_config(media_type: &str) -> bool {
         is_standard_config(media_type)
             || matches!(media_type, "" | "application/octet-stream" | "application/json" | "text/html")
     }
 
-    /// Returns whether it is the type of an image's configuration and of nothing else.
+    /// Returns whether the media type is used only for image configurations.
     pub fn is_standard_config(media_type: &str) -> bool {
         matches!(media_type, OCI_CONFIG | DOCKER_CONFIG)
     }
@@ -182,14 +182,14 @@ pub enum ManifestError {
         "manifest has the obsolete schema version 1, which is not supported; push the image again with a newer client"
     )]
     Schema1,
-    /// Some other schema version.
+    /// An unknown schema version.
     #[error("manifest has the unknown schema version {0}")]
     Schema(u64),
     /// The media type is not that of an image.
     #[error("unsupported manifest media type {0:?}")]
     MediaType(String),
     /// Programs that look at different parts of the document would get different images.
-    #[error("it is ambiguous: an image's manifest and an index at once")]
+    #[error("the document is ambiguous: it is both an image manifest and an index")]
     Ambiguous,
 }
 

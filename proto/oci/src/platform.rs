@@ -16,13 +16,13 @@ pub struct Platform {
     /// The architecture, such as `amd64` or `arm64`; empty if it is unknown.
     #[serde(default, deserialize_with = "or_default")]
     pub architecture: String,
-    /// Such as `v7` for arm, `v3` for amd64.
+    /// The CPU variant, such as `v7` for arm or `v3` for amd64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub variant: Option<String>,
-    /// Windows only.
+    /// The operating system's version; Windows only.
     #[serde(default, rename = "os.version", skip_serializing_if = "Option::is_none")]
     pub os_version: Option<String>,
-    /// Windows only.
+    /// The required operating system features; Windows only.
     #[serde(default, rename = "os.features", skip_serializing_if = "Option::is_none")]
     pub os_features: Option<Vec<String>>,
 }
@@ -147,7 +147,7 @@ fn variant_level(platform: &Platform) -> Option<u32> {
 }
 
 fn host_arm_variant() -> &'static str {
-    // /proc/cpuinfo is the only place where a 32-bit process sees the processor's generation.
+    // /proc/cpuinfo is the only place where a 32-bit process can see the CPU's generation.
     let info = fs_err::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let field = info.lines().find_map(|l| l.strip_prefix("CPU architecture")).unwrap_or_default();
     match field.trim_start_matches([' ', '\t', ':']) {

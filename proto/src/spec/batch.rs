@@ -79,7 +79,7 @@ pub struct QueueNode {
     /// Resources that the node's jobs use.
     pub taken_nano_cpus: u64,
     pub taken_memory: u64,
-    /// Number of jobs that run there.
+    /// Number of jobs that run on the node.
     pub jobs: u32,
     /// Names of the partitions that the node belongs to.
     pub partitions: Vec<String>,

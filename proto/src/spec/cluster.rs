@@ -32,13 +32,13 @@ pub struct Node {
     /// The address for traffic between containers; empty for the host of `address`.
     #[serde(default)]
     pub data_address: String,
-    /// Its raft membership, once it has asked to become a manager.
+    /// The node's raft membership, once it has requested to become a manager.
     #[serde(default)]
     pub raft: Option<RaftMember>,
-    /// Its own address on the routing mesh's network, assigned by the allocator.
+    /// The node's own address on the routing mesh's network, assigned by the allocator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh_address: Option<IpAddr>,
-    /// The same for IPv6, if the network has it.
+    /// The node's IPv6 address on the routing mesh's network, if the network has IPv6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh_address6: Option<Ipv6Addr>,
 }
@@ -51,7 +51,7 @@ impl Node {
         names.into_iter().find(|name| !name.is_empty()).unwrap_or_else(|| self.id.short())
     }
 
-    /// Returns its own addresses on the routing mesh's network, at most one of each family.
+    /// Returns the node's own addresses on the routing mesh's network, at most one of each family.
     pub fn mesh_addresses(&self) -> Vec<IpAddr> {
         self.mesh_address.into_iter().chain(self.mesh_address6.map(IpAddr::V6)).collect()
     }
@@ -59,7 +59,7 @@ impl Node {
     /// Returns the address for traffic between containers; `None` while the cluster is this node alone.
     pub fn data_path(&self) -> Option<IpAddr> {
         let text = if self.data_address.is_empty() { &self.address } else { &self.data_address };
-        // With or without a port; an IPv6 address that has one is in brackets.
+        // The address may have a port; an IPv6 address with a port is in brackets.
         let bare = text.parse().ok();
         bare.or_else(|| text.parse::<std::net::SocketAddr>().ok().map(|socket| socket.ip()))
     }
@@ -69,7 +69,7 @@ impl Node {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftMember {
     pub id: u64,
-    /// Whether the leader could reach it at the last attempt.
+    /// Whether the leader could reach this manager at the last attempt.
     pub reachable: bool,
 }
 
@@ -113,7 +113,7 @@ pub struct NodeDescription {
     pub engine_labels: BTreeMap<String, String>,
     /// Counted generic resources by kind.
     pub generic_resources: BTreeMap<String, u64>,
-    /// Its devices, which are assigned to tasks.
+    /// The node's devices, which are assigned to tasks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceKind>,
     /// The public key with which other nodes encrypt traffic to this one on encrypted networks. Older agents do not
@@ -123,12 +123,12 @@ pub struct NodeDescription {
     /// The destinations of the machine's own routes, which the subnets of the cluster's networks avoid.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<String>,
-    /// The issuer of its certificate, and the roots that it trusts.
+    /// The issuer of the node's certificate, and the roots that the node trusts.
     pub tls: Option<NodeTls>,
-    /// The newest version of the cluster's protocol that its binary supports.
+    /// The newest version of the cluster's protocol that the node's binary supports.
     #[serde(skip_serializing_if = "Protocol::is_first")]
     pub protocol: Protocol,
-    /// The oldest version that its binary supports.
+    /// The oldest protocol version that the node's binary supports.
     #[serde(skip_serializing_if = "Protocol::is_first")]
     pub oldest_protocol: Protocol,
 }
@@ -137,7 +137,7 @@ pub struct NodeDescription {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeTls {
-    /// PEM of the roots that it trusts.
+    /// PEM of the root certificates that the node trusts.
     pub trust: String,
     /// DER of the issuer's name.
     pub issuer: Vec<u8>,
@@ -152,7 +152,7 @@ pub struct NodeStatus {
     pub message: String,
     pub address: String,
     pub since: Timestamp,
-    /// Whether it has missed a heartbeat. Its tasks keep running, but new connections go to tasks on other nodes.
+    /// Whether the node has missed a heartbeat. Its tasks keep running, but new connections go to tasks on other nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub late: bool,
 }
@@ -173,13 +173,13 @@ pub struct ClusterNetwork {
     pub id: NetworkId,
     pub meta: RecordMeta,
     pub spec: NetworkSpec,
-    /// The compose project that owns it.
+    /// The compose project that owns the network.
     pub project: Option<String>,
     /// Key under `networks:` in the project's file.
     pub key: Option<String>,
-    /// Whether it already exists, and must not be created or removed here.
+    /// Whether the network is external: it already exists, and must not be created or removed here.
     pub external: bool,
-    /// Whether it is removed as soon as no task uses it.
+    /// Whether the network is removed as soon as no task uses it.
     #[serde(default)]
     pub removing: bool,
     /// Set by the allocator, for a network that spans nodes.
@@ -193,7 +193,7 @@ impl ClusterNetwork {
         !self.external && self.spec.driver == OVERLAY_DRIVER
     }
 
-    /// Whether traffic between its nodes is encrypted.
+    /// Whether the network's traffic between nodes is encrypted.
     pub fn is_encrypted(&self) -> bool {
         let option = self.spec.options.get(ENCRYPTED_OPTION);
         self.spans_nodes() && option.is_some_and(|value| encrypted(value) != Some(false))
@@ -209,15 +209,15 @@ pub struct ClusterVolume {
     pub project: Option<String>,
     pub key: Option<String>,
     pub external: bool,
-    /// Whether it belongs to no project: a node reported it or a service mounts it, and this record only shows where it
-    /// is.
+    /// Whether the volume belongs to no project: a node reported it or a service mounts it, and this record only shows
+    /// where it is.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub noted: bool,
-    /// Whether it is removed, with its data, as soon as no task uses it.
+    /// Whether the volume is removed, with its data, as soon as no task uses it.
     #[serde(default)]
     pub removing: bool,
-    /// The nodes that have it: first those that only reported it, then those that were given a task with it, the latest
-    /// one last.
+    /// The nodes that have the volume: first those that only reported it, then those that were assigned a task with it,
+    /// the most recent last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeId>,
 }
@@ -330,9 +330,9 @@ impl Default for ClusterSpec {
 /// The certificates by which nodes trust each other, and the secrets with which new ones join.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pki {
-    /// PEM of the root.
+    /// PEM of the root certificate.
     pub root: String,
-    /// PEM of its key.
+    /// PEM of the root certificate's private key.
     pub key: String,
     pub worker_secret: String,
     pub manager_secret: String,
@@ -349,7 +349,7 @@ pub struct Pki {
 pub struct RootCaRotation {
     pub root: String,
     pub key: String,
-    /// Its certificate, cross-signed by the previous root.
+    /// The new root's certificate, cross-signed by the previous root.
     pub vouched: String,
 }
 

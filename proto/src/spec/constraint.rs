@@ -12,7 +12,7 @@ pub struct Constraint {
     value: String,
 }
 
-/// What a constraint or a placement preference refers to.
+/// The node attribute that a constraint or a placement preference refers to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum NodeAttribute {
     /// An address or a subnet.

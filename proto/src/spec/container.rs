@@ -19,9 +19,9 @@ pub struct ContainerSpec {
     pub platform: Option<String>,
     /// When to fetch the image.
     pub pull: PullPolicy,
-    /// `None` keeps the image's; an empty list clears it.
+    /// The entrypoint. `None` keeps the image's; an empty list clears it.
     pub entrypoint: Option<Vec<String>>,
-    /// `None` keeps the image's (unless `entrypoint` is given).
+    /// The command. `None` keeps the image's, unless `entrypoint` is given.
     pub command: Option<Vec<String>>,
     /// `KEY=VALUE`; a bare `KEY` removes the image's variable.
     pub env: Vec<String>,
@@ -36,16 +36,16 @@ pub struct ContainerSpec {
     pub tty: bool,
     pub open_stdin: bool,
     pub stdin_once: bool,
-    /// Name or number; `None` is the image's, else SIGTERM.
+    /// The stop signal's name or number; `None` means the image's signal, or else SIGTERM.
     pub stop_signal: Option<String>,
     /// How long to wait for a container to stop before it is killed; `None` means ten seconds.
     pub stop_grace_period: Option<Duration>,
-    /// `None` keeps the image's.
+    /// The health check; `None` keeps the image's.
     pub healthcheck: Option<Healthcheck>,
     /// Whether an init process runs as PID 1, which reaps zombies and forwards signals.
     pub init: Option<bool>,
     pub restart: RestartPolicy,
-    /// Whether it is removed, with its anonymous volumes, once it has stopped.
+    /// Whether the container is removed, with its anonymous volumes, once it has stopped.
     pub auto_remove: bool,
     pub read_only: bool,
     pub mounts: Vec<Mount>,
@@ -54,7 +54,7 @@ pub struct ContainerSpec {
     /// Secrets and configs that are provided as files.
     pub files: Vec<FileMount>,
     pub network_mode: NetworkMode,
-    /// In order; used when `network_mode` is [`NetworkMode::Networks`].
+    /// The networks to connect to, in order; used when `network_mode` is [`NetworkMode::Networks`].
     pub networks: Vec<NetworkAttachment>,
     pub ports: Vec<PortSpec>,
     /// `port[-port][/protocol]`, exposed but not published.
@@ -116,7 +116,7 @@ pub struct StoredClientSettings {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PullPolicy {
-    /// If the node does not have it.
+    /// Pull only if the node does not have the image.
     #[default]
     Missing,
     Always,
@@ -144,7 +144,7 @@ pub enum RestartPolicy {
     No,
     Always,
     UnlessStopped,
-    /// Only after a failure, and at most this many times; `None` means without limit.
+    /// Restart only after a failure, and at most this many times; `None` means without limit.
     OnFailure {
         max_retries: Option<u32>,
     },
@@ -154,13 +154,13 @@ pub enum RestartPolicy {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkMode {
-    /// A separate one, connected to `networks`, or to the default network if there are none.
+    /// A separate namespace, connected to `networks`, or to the default network if there are none.
     #[default]
     Networks,
-    /// A separate one that only has loopback.
+    /// A separate namespace that only has loopback.
     None,
     Host,
-    /// Another container's, by name or id.
+    /// Another container's namespace, by the container's name or id.
     Container(String),
 }
 
@@ -232,7 +232,7 @@ pub enum PublishMode {
 }
 
 impl PortSpec {
-    /// Whether a cluster publishes it on every node. A port on one particular address belongs to a single host.
+    /// Whether a cluster publishes the port on every node. A port on one particular address belongs to a single host.
     pub fn is_meshed(&self) -> bool {
         self.mode == PublishMode::Ingress && self.host_ip.is_none()
     }
@@ -256,12 +256,12 @@ pub enum NamespaceMode {
     #[default]
     Default,
     Private,
-    /// (ipc) private, but others may join it.
+    /// A private namespace that other containers may join (IPC only).
     Shareable,
-    /// (ipc) private, with no `/dev/shm`.
+    /// A private namespace without `/dev/shm` (IPC only).
     None,
     Host,
-    /// Another container's, by name or id.
+    /// Another container's namespace, by the container's name or id.
     Container(String),
 }
 
@@ -282,7 +282,7 @@ pub struct Security {
     /// Whether `/sys/fs/cgroup` is writable (`writable-cgroups`); by default only in privileged containers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writable_cgroups: Option<bool>,
-    /// Explicit lists instead of the defaults.
+    /// Explicit lists of paths, which replace the defaults.
     pub masked_paths: Option<Vec<String>>,
     pub readonly_paths: Option<Vec<String>>,
 }
@@ -301,7 +301,7 @@ pub enum SeccompChoice {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Logging {
-    /// `None` is the daemon's default, `json-file` with rotation.
+    /// The log driver; `None` means the daemon's default, `json-file` with rotation.
     pub driver: Option<String>,
     pub options: BTreeMap<String, String>,
 }
@@ -328,7 +328,7 @@ pub struct FileMount {
     pub gid: u32,
     /// Permission bits, `0o444` by default.
     pub mode: Option<u32>,
-    /// Whether it is a secret, which is only ever stored on a tmpfs.
+    /// Whether the file is a secret, which is only ever stored on a tmpfs.
     pub secret: bool,
     pub content: FileContent,
 }

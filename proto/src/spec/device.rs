@@ -16,13 +16,14 @@ pub struct DeviceKind {
     /// Names that stand for several devices, such as `all`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub groups: BTreeSet<String>,
-    /// Any container can use them at any time; their use is not counted.
+    /// Whether any container can use these devices at any time; their use is not counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// Containers that request no share use them concurrently, as with Docker. Jobs get theirs exclusively.
+    /// Whether containers that request no share use these devices concurrently, as with Docker. Jobs always get their
+    /// devices exclusively.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub common: bool,
-    /// In the order of their index.
+    /// The devices, sorted by index.
     pub devices: Vec<NodeDevice>,
 }
 
@@ -30,9 +31,9 @@ pub struct DeviceKind {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DeviceSource {
-    /// The driver's own library.
+    /// The NVIDIA driver's own library.
     Nvidia,
-    /// sysfs.
+    /// The kernel's sysfs.
     Sysfs,
     /// A CDI specification.
     Cdi,
@@ -47,13 +48,13 @@ pub enum DeviceSource {
 pub struct NodeDevice {
     /// The unique name under which the device is counted: a UUID if it has one.
     pub name: String,
-    /// Other names by which it can be requested.
+    /// Other names by which the device can be requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
-    /// Its index on its machine.
+    /// The device's index on its machine.
     pub index: u32,
     pub facts: DeviceAttributes,
-    /// Number of shares that it can be split into; 1 means exclusive use only.
+    /// Number of shares that the device can be split into; 1 means exclusive use only.
     pub shares: u32,
     /// Why the device is out of service, if it is: it is not assigned then.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,21 +84,21 @@ pub struct LocalDeviceClaim {
 pub struct DeviceAttributes {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub model: String,
-    /// Bytes.
+    /// The device's memory, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
-    /// `0000:65:00.0`
+    /// The PCI address, such as `0000:65:00.0`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub pci: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub driver_version: String,
-    /// `8.0`
+    /// The compute capability, such as `8.0`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub compute: String,
-    /// `1g.5gb`, for a part of a GPU.
+    /// The MIG profile of a part of a GPU, such as `1g.5gb`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub mig_profile: String,
-    /// The GPU that it is a part of.
+    /// The GPU that this device is a part of.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub parent: String,
     /// Assigned only to requests that name its driver or kind. This is set for the CPU's integrated graphics.
@@ -127,7 +128,7 @@ pub struct AssignedDevice {
     /// The group name by which the device was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// Index of the request that it meets, from 0.
+    /// Index of the request that this device satisfies, from 0.
     pub request: u32,
 }
 
@@ -138,20 +139,20 @@ pub struct DeviceMetrics {
     /// Percentage of the last sampling period in which the device was busy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub utilisation: Option<u32>,
-    /// Bytes.
+    /// Used memory, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_used: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_total: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub power_milliwatts: Option<u64>,
-    /// Degrees Celsius.
+    /// The temperature, in degrees Celsius.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub temperature: Option<i32>,
-    /// MHz.
+    /// The clock speed, in MHz.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock: Option<u32>,
-    /// MHz.
+    /// The memory clock speed, in MHz.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory_clock: Option<u32>,
     /// Energy used since some point in the past.
@@ -179,7 +180,7 @@ pub struct DeviceProcess {
 pub struct DeviceUsageTotals {
     /// Measured device time; a share of a device counts as that fraction.
     pub measured_millis: u64,
-    /// The part of it in which the devices were busy.
+    /// The part of the measured time in which the devices were busy.
     pub busy_millis: u64,
     pub energy_millijoules: u64,
 }

@@ -59,7 +59,7 @@ pub struct ArrayIndex {
 pub struct JobSpec {
     pub name: String,
     pub project: Option<String>,
-    /// `None` is the default partition.
+    /// The partition; `None` means the default one.
     pub partition: Option<String>,
     /// Jobs with higher priority start first.
     pub priority: i32,
@@ -69,7 +69,7 @@ pub struct JobSpec {
     /// Resources of each task.
     pub each: JobResources,
     pub layout: JobLayout,
-    /// Written like a service's placement constraints.
+    /// Placement constraints, in the same syntax as a service's.
     pub constraints: Vec<String>,
     /// The job is terminated after this time; `None` is the partition's default. In a request, zero means the
     /// partition's maximum.
@@ -81,7 +81,7 @@ pub struct JobSpec {
     pub grace: Option<Duration>,
     /// Maximum number of restarts after a failure.
     pub retries: u32,
-    /// If set, the job's processes are checkpointed when it has to wait again, and continue from there.
+    /// If set, the job's processes are checkpointed when it is requeued, and resume from there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<JobCheckpoint>,
     pub depends: Vec<JobDependency>,
@@ -93,7 +93,7 @@ pub struct JobSpec {
     pub singleton: bool,
     /// The job does not start before this time.
     pub begin: Option<Timestamp>,
-    /// The job is terminated if it has not started by then.
+    /// The job is terminated if it has not started by this time.
     pub deadline: Option<Timestamp>,
     pub labels: BTreeMap<String, String>,
     /// The exact image, if a node of the cluster had it when the job was submitted.
@@ -131,7 +131,7 @@ pub struct JobWarning {
 pub struct JobResources {
     /// Billionths of a CPU.
     pub nano_cpus: u64,
-    /// Bytes.
+    /// Memory, in bytes.
     pub memory: u64,
     /// Number of devices by kind.
     pub devices: BTreeMap<String, u32>,
@@ -196,28 +196,31 @@ pub enum JobCondition {
 #[serde(default)]
 pub struct JobStatus {
     pub state: JobState,
-    /// Why it waits or how it ended, as shown to users.
+    /// Why the job is pending or how it ended, as shown to users.
     pub reason: String,
+    /// The kind of `reason` while the job waits, for code that depends on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_cause: Option<WaitCause>,
     /// The job does not start until it is released.
     pub held: bool,
-    /// When it is expected to start, as of the last scheduling pass.
+    /// The job's expected start time, as of the last scheduling pass.
     pub expected: Option<Timestamp>,
     pub started: Option<Timestamp>,
     pub ended: Option<Timestamp>,
     pub exit_code: Option<i32>,
-    /// Number of times that it was started.
+    /// Number of times that the job was started.
     pub attempts: u32,
     /// Why the previous attempt ended, as shown to users.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub before: String,
-    /// The service that its tasks belong to, while it runs and afterwards.
+    /// The service that the job's tasks belong to, while it runs and afterwards.
     pub service: Option<ServiceId>,
     /// The node of each task, by rank.
     pub nodes: Vec<NodeId>,
     /// The names of these nodes, without duplicates. Only set in answers to callers, never stored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub node_names: Vec<String>,
-    /// Whether its tasks have received the signal that precedes the time limit.
+    /// Whether the job's tasks have received the signal that precedes the time limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub warned: bool,
     /// The state that the job changes to once its containers have stopped.
@@ -233,7 +236,7 @@ pub struct JobStatus {
     pub checkpoint_said: String,
     /// Device milliseconds that the recorded usage already contains.
     pub counted: u64,
-    /// Since when its device utilisation has been below the partition's threshold.
+    /// Since when the job's device utilisation has been below the partition's threshold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<Timestamp>,
     /// When the job was warned about idle devices.
@@ -241,6 +244,23 @@ pub struct JobStatus {
     pub idle_warned: Option<Timestamp>,
     /// Device use of the job's attempts that have ended.
     pub used: DeviceUsageTotals,
+}
+
+/// What a job is waiting for, other than free resources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WaitCause {
+    BeginTime,
+    Dependency,
+    /// Jobs that are ahead of it in the queue.
+    Priority,
+    /// The limit on the running jobs of its array.
+    ArrayLimit,
+    /// The job is running, but its node is down.
+    NodeDown,
+    /// A cause that only a later release knows.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -252,7 +272,7 @@ pub enum JobState {
     Completed,
     Failed,
     Cancelled,
-    /// Its time limit or deadline has passed.
+    /// The job's time limit or deadline has passed.
     TimedOut,
 }
 
@@ -390,7 +410,7 @@ impl Default for QueueSpec {
 #[serde(default, deny_unknown_fields)]
 pub struct PartitionSpec {
     pub name: String,
-    /// The partition contains the nodes that meet all of these; an empty list means every node.
+    /// The partition contains the nodes that meet all of these constraints; an empty list means every node.
     pub constraints: Vec<String>,
     pub default_time_hours: Option<u32>,
     pub max_time_hours: Option<u32>,
@@ -399,9 +419,9 @@ pub struct PartitionSpec {
     /// A job is warned if its devices are busy less than this percentage of the time for `idle_minutes`.
     pub idle_percent: Option<u32>,
     pub idle_minutes: Option<u32>,
-    /// Minutes that the job then has to start using its devices.
+    /// Minutes that a job has after the idle warning to start using its devices.
     pub idle_grace_minutes: Option<u32>,
-    /// What happens to the job after that.
+    /// The action for a job that is still idle after the grace period.
     pub idle_action: IdleAction,
     /// Users and projects that can use the partition; if both lists are empty, everyone can.
     pub users: Vec<String>,
@@ -436,7 +456,7 @@ pub struct AccountSpec {
 #[serde(deny_unknown_fields)]
 pub struct ReservationSpec {
     pub name: String,
-    /// The reservation contains the nodes that meet all of these.
+    /// The reservation contains the nodes that meet all of these constraints.
     pub constraints: Vec<String>,
     pub from: Timestamp,
     pub until: Timestamp,
@@ -449,7 +469,7 @@ pub struct ReservationSpec {
 /// An account's usage on one day.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsageRow {
-    /// `2026-11-28`, UTC, of the job's end.
+    /// The UTC date on which the job ended, such as `2026-11-28`.
     pub day: String,
     pub user: String,
     pub project: Option<String>,
@@ -477,7 +497,7 @@ pub struct FairShareRecord {
 pub struct JobRequest {
     pub spec: JobSpec,
     pub array: Option<ArrayRequest>,
-    /// Does not start until it is released.
+    /// Whether the job is held: it does not start until it is released.
     pub hold: bool,
     /// The user that the job is for, if not the caller.
     pub user: Option<String>,

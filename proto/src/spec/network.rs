@@ -12,10 +12,11 @@ use crate::id::{AttachmentId, NetworkId, NodeId, ServiceId};
 
 /// The driver of networks that span nodes.
 pub const OVERLAY_DRIVER: &str = "overlay";
-/// The option that encrypts the traffic between the nodes of such a network.
+/// The option that encrypts an overlay network's traffic between nodes.
 pub const ENCRYPTED_OPTION: &str = "encrypted";
 
-/// Parses that option: the name alone means yes. Returns `None` for an invalid value.
+/// Parses the value of the `encrypted` option; the name without a value means true. Returns `None` for an invalid
+/// value.
 pub fn encrypted(value: &str) -> Option<bool> {
     if value.is_empty() { Some(true) } else { hoist_toolbox::parse_bool(value) }
 }
@@ -29,16 +30,16 @@ pub struct NetworkSpec {
     pub driver: String,
     pub options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
-    /// Whether it has no connection to other networks.
+    /// Whether the network has no connection to other networks.
     pub internal: bool,
     pub attachable: bool,
-    /// Whether it carries the routing mesh, which connects the published ports of every node.
+    /// Whether the network carries the routing mesh, which connects the published ports of every node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ingress: bool,
-    /// Whether it is only a template for other networks, to which nothing can be connected.
+    /// Whether the network is only a template for other networks; nothing can be connected to it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub config_only: bool,
-    /// The template that it was created from.
+    /// The template that the network was created from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_from: Option<String>,
     pub enable_ipv4: bool,
@@ -69,7 +70,7 @@ impl Default for NetworkSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpamSpec {
-    /// Empty or `default`.
+    /// The IPAM driver: empty or `default`.
     pub driver: String,
     pub options: BTreeMap<String, String>,
     pub pools: Vec<IpamPool>,
@@ -78,7 +79,7 @@ pub struct IpamSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct IpamPool {
-    /// `address/prefix`.
+    /// The subnet, as `address/prefix`.
     pub subnet: Option<String>,
     /// The part of `subnet` from which containers get their addresses.
     pub ip_range: Option<String>,
@@ -125,7 +126,7 @@ pub struct NetworkAllocation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkAddresses {
     pub network: NetworkId,
-    /// At most one of each family.
+    /// The addresses, at most one of each family.
     pub addresses: Vec<IpAddr>,
     /// The names that resolve to these addresses, besides the container's own.
     pub names: Vec<String>,
@@ -143,7 +144,7 @@ pub struct Attachment {
     pub names: Vec<String>,
     /// The requested addresses.
     pub wanted: NetworkAttachment,
-    /// Assigned by the allocator.
+    /// The addresses that the allocator has assigned.
     pub addresses: Vec<IpAddr>,
     /// Why no address can be assigned.
     pub message: String,
@@ -157,25 +158,27 @@ pub struct NetworkMember {
     pub id: String,
     pub network: NetworkId,
     pub node: NodeId,
-    /// The address of its node for tunnels.
+    /// The tunnel address of the member's node.
     pub node_address: IpAddr,
-    /// Its node's public key, on an encrypted network. Nothing is sent to a node that has none.
+    /// The public key of the member's node, on an encrypted network. Nothing is sent to a node without a key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_key: Option<String>,
     pub addresses: Vec<IpAddr>,
-    /// All names that resolve to it, its container's first.
+    /// All names that resolve to the member, starting with its container's name.
     pub names: Vec<String>,
-    /// The service whose virtual address or published ports lead to it.
+    /// The service whose virtual address or published ports lead to this member.
     pub service: Option<ServiceId>,
-    /// Its node's own address on the routing mesh, if this is the mesh's network.
+    /// The address of the member's node on the routing mesh, if this is the mesh's network.
     #[serde(default)]
     pub via: Option<IpAddr>,
-    /// Whether it accepts new connections: it runs, is not unhealthy, and should keep running.
+    /// Whether the member accepts new connections: it is running, is not unhealthy, and should keep running.
     pub serving: bool,
-    /// Whether it is running, but its health check has no result yet. It gets connections while no member serves.
+    /// Whether the member is running, but its health check has no result yet. It receives connections while no other
+    /// member is serving.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub starting: bool,
-    /// Whether its node is down and others have taken over, so that existing connections to it are reset.
+    /// Whether the member's node is down and other members have taken over, so that existing connections to it are
+    /// reset.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
 }
@@ -185,10 +188,10 @@ pub struct NetworkMember {
 pub struct VirtualService {
     pub service: ServiceId,
     pub network: NetworkId,
-    /// At most one of each family.
+    /// The virtual addresses, at most one of each family.
     pub addresses: Vec<IpAddr>,
     pub names: Vec<String>,
-    /// The ports that it publishes on every node, if this is the routing mesh's network.
+    /// The ports that the service publishes on every node, if this is the routing mesh's network.
     #[serde(default)]
     pub ports: Vec<MeshPort>,
 }

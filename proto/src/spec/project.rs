@@ -138,7 +138,7 @@ pub enum ImageRemoval {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StopOptions {
-    /// Empty means all.
+    /// The services to stop; empty means all.
     pub services: Vec<String>,
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -151,7 +151,7 @@ pub struct StopOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StartOptions {
-    /// Empty means all.
+    /// The services to start; empty means all.
     pub services: Vec<String>,
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -172,7 +172,7 @@ pub struct ScaleOptions {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RmOptions {
-    /// Empty means all.
+    /// The services whose containers are removed; empty means all.
     pub services: Vec<String>,
     /// Services of profiles that are not active. They are left alone, unless `services` names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -213,7 +213,7 @@ pub struct PlanStep {
 pub enum PlanAction {
     Create,
     Recreate,
-    /// Stopped and started again without a change.
+    /// The container is stopped and started again without a change.
     Restart,
     Start,
     Stop,

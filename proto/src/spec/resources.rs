@@ -17,27 +17,27 @@ pub struct Resources {
     pub cpu_rt_period: Option<u64>,
     pub cpuset_cpus: Option<String>,
     pub cpuset_mems: Option<String>,
-    /// Bytes.
+    /// The memory limit, in bytes.
     pub memory: Option<u64>,
-    /// Soft limit, bytes.
+    /// The soft memory limit, in bytes.
     pub memory_reservation: Option<u64>,
-    /// Memory plus swap, bytes; -1 is unlimited.
+    /// The limit of memory plus swap, in bytes; -1 is unlimited.
     pub memory_swap: Option<i64>,
-    /// 0 to 100.
+    /// The swappiness, from 0 to 100.
     pub memory_swappiness: Option<u64>,
-    /// -1 is unlimited.
+    /// The maximum number of processes; -1 is unlimited.
     pub pids: Option<i64>,
-    /// 10 to 1000.
+    /// The relative block I/O weight, from 10 to 1000.
     pub blkio_weight: Option<u16>,
     pub blkio_weight_device: Vec<(String, u16)>,
-    /// `(device path, bytes per second)`.
+    /// Read rate limits, as `(device path, bytes per second)`.
     pub device_read_bps: Vec<(String, u64)>,
     pub device_write_bps: Vec<(String, u64)>,
     pub device_read_iops: Vec<(String, u64)>,
     pub device_write_iops: Vec<(String, u64)>,
     pub cgroup_parent: Option<String>,
     pub devices: Vec<DeviceMapping>,
-    /// `c 1:3 rwm`.
+    /// Device cgroup rules, such as `c 1:3 rwm`.
     pub device_cgroup_rules: Vec<String>,
     /// Devices to be chosen for the container: GPUs, CDI names, generic resources.
     pub device_requests: Vec<DeviceRequest>,
@@ -75,7 +75,7 @@ impl Resources {
 #[serde(default)]
 pub struct DeviceRequest {
     pub driver: Option<String>,
-    /// -1 means all.
+    /// The number of devices; -1 means all.
     pub count: Option<i64>,
     pub device_ids: Vec<String>,
     /// A device has to have all capabilities of any one inner list.

@@ -12,7 +12,7 @@ use crate::id::ServiceId;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecordMeta {
-    /// The log index of its last change. An update names the version on which it is based.
+    /// The log index of the record's last change. An update names the version on which it is based.
     pub version: u64,
     pub created: Timestamp,
     pub updated: Timestamp,
@@ -29,10 +29,10 @@ pub struct Service {
     /// A digest of those parts of `spec` whose change replaces the tasks.
     pub spec_hash: String,
     pub update: Option<UpdateStatus>,
-    /// Its virtual addresses on networks that span nodes, assigned by the allocator.
+    /// The service's virtual addresses on networks that span nodes, assigned by the allocator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub virtual_ips: Vec<NetworkAddresses>,
-    /// Its ports on every node, assigned by the allocator.
+    /// The service's ports on every node, assigned by the allocator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshPorts>,
 }
@@ -55,7 +55,7 @@ pub struct ServiceSpec {
     pub remove_volumes: bool,
     pub task: TaskSpec,
     pub depends_on: Vec<ServiceDependency>,
-    /// Whether it starts without waiting for `depends_on` (`up --no-deps`).
+    /// Whether the service starts without waiting for `depends_on` (`up --no-deps`).
     pub start_alone: bool,
     pub update: Option<UpdateConfig>,
     pub rollback: Option<UpdateConfig>,
@@ -98,7 +98,7 @@ pub struct ProjectInputs {
     pub profiles: Vec<String>,
     /// The variables that the files use and that had a value.
     pub variables: Vec<String>,
-    /// Those of them that were set in the user's shell.
+    /// The subset of `variables` that was set in the user's shell.
     pub shell_variables: Vec<String>,
     /// The directory that `~` stood for.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,7 +112,7 @@ pub enum ServiceMode {
     Replicated {
         replicas: u32,
     },
-    /// One on every suitable node.
+    /// One task on every suitable node.
     Global,
     ReplicatedJob {
         max_concurrent: u32,
@@ -122,7 +122,7 @@ pub enum ServiceMode {
 }
 
 impl ServiceMode {
-    /// Returns whether its tasks are expected to run to completion.
+    /// Returns whether the service's tasks are expected to run to completion.
     pub fn is_job(self) -> bool {
         matches!(self, Self::ReplicatedJob { .. } | Self::GlobalJob)
     }
@@ -154,12 +154,12 @@ pub struct ServiceDependency {
     /// The dependency's [`ServiceSpec::name`].
     pub service: String,
     pub condition: DependencyCondition,
-    /// When false, a missing or failed dependency only warns.
+    /// When false, a missing or failed dependency only causes a warning.
     pub required: bool,
-    /// Whether this service restarts when the other one is updated or restarted.
+    /// Whether the dependent service restarts when the dependency is updated or restarted.
     pub restart: bool,
-    /// Whether the other one is a step of this service's own preparation. This service waits for it even if it is
-    /// started without its dependencies.
+    /// Whether the dependency is a preparation step of the dependent service, which waits for it even when started
+    /// without its dependencies.
     #[serde(default)]
     pub own: bool,
 }
@@ -179,7 +179,7 @@ pub enum DependencyCondition {
 pub struct ServiceRestart {
     pub condition: RestartCondition,
     pub delay: Duration,
-    /// `None` means without limit.
+    /// The maximum number of restarts; `None` means no limit.
     pub max_attempts: Option<u32>,
     /// The period for which attempts count towards `max_attempts`; zero means for ever.
     pub window: Duration,
@@ -209,7 +209,7 @@ pub enum RestartCondition {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
-    /// `node.labels.disk==ssd`, …
+    /// Placement constraints, such as `node.labels.disk==ssd`.
     pub constraints: Vec<String>,
     /// Node attributes to spread over, the most important first.
     pub spread: Vec<String>,
@@ -223,27 +223,27 @@ pub struct Placement {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PlacementStrategy {
-    /// The one with the fewest tasks.
+    /// The node with the fewest tasks.
     #[default]
     Spread,
-    /// The fullest one that has room, so that others stay free for large tasks.
+    /// The fullest node that has room, so that other nodes stay free for large tasks.
     Binpack,
 }
 
 impl PlacementStrategy {
-    /// The service label that sets this: `spread` or `binpack`.
+    /// The service label that sets the placement strategy: `spread` or `binpack`.
     pub const PLACEMENT_LABEL: &str = "hoist.placement";
 
     /// Reads the strategy from a service's labels.
     ///
     /// # Errors
-    /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    /// Fails if the value is neither `spread` nor `binpack`.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, InvalidLabel> {
         match labels.get(Self::PLACEMENT_LABEL).map(String::as_str) {
             None | Some("spread") => Ok(Self::Spread),
             Some("binpack") => Ok(Self::Binpack),
             Some(other) => {
-                Err(format!("invalid label {}={other:?}: expected spread or binpack", Self::PLACEMENT_LABEL))
+                Err(InvalidLabel { key: Self::PLACEMENT_LABEL, value: other.into(), expected: "spread or binpack" })
             }
         }
     }
@@ -257,27 +257,27 @@ impl PlacementStrategy {
 /// Whether tasks of a replicated service move to nodes that join or come back.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum RebalancePolicy {
-    /// Only when a user asks for it.
+    /// Tasks move only when a user requests it.
     #[default]
     OnRequest,
-    /// Automatically, within the service's update settings.
+    /// Tasks move automatically, following the service's update settings.
     Auto,
 }
 
 impl RebalancePolicy {
-    /// The service label that sets this: `auto` or `on-request`.
+    /// The service label that sets the rebalance policy: `auto` or `on-request`.
     pub const REBALANCE_LABEL: &str = "hoist.rebalance";
 
     /// Reads the setting from a service's labels.
     ///
     /// # Errors
-    /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    /// Fails if the value is neither `auto` nor `on-request`.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, InvalidLabel> {
         match labels.get(Self::REBALANCE_LABEL).map(String::as_str) {
             None | Some("on-request") => Ok(Self::OnRequest),
             Some("auto") => Ok(Self::Auto),
             Some(other) => {
-                Err(format!("invalid label {}={other:?}: expected auto or on-request", Self::REBALANCE_LABEL))
+                Err(InvalidLabel { key: Self::REBALANCE_LABEL, value: other.into(), expected: "auto or on-request" })
             }
         }
     }
@@ -286,26 +286,28 @@ impl RebalancePolicy {
 /// Whether tasks wait for the node that has their named volumes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum VolumePolicy {
-    /// They run where their data is, or wait.
+    /// Tasks run on the node that has their data, or wait for it.
     #[default]
     Stay,
-    /// They start elsewhere if they have to, with empty volumes: for data that can be created again, such as caches.
+    /// Tasks start on another node with empty volumes if necessary: for data that can be recreated, such as caches.
     Anywhere,
 }
 
 impl VolumePolicy {
-    /// The service label that sets this: `stay` or `anywhere`.
+    /// The service label that sets the volume policy: `stay` or `anywhere`.
     pub const VOLUMES_LABEL: &str = "hoist.volumes";
 
     /// Reads the setting from a service's labels.
     ///
     /// # Errors
-    /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, String> {
+    /// Fails if the value is neither `stay` nor `anywhere`.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Self, InvalidLabel> {
         match labels.get(Self::VOLUMES_LABEL).map(String::as_str) {
             None | Some("stay") => Ok(Self::Stay),
             Some("anywhere") => Ok(Self::Anywhere),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected stay or anywhere", Self::VOLUMES_LABEL)),
+            Some(other) => {
+                Err(InvalidLabel { key: Self::VOLUMES_LABEL, value: other.into(), expected: "stay or anywhere" })
+            }
         }
     }
 }
@@ -315,19 +317,21 @@ impl VolumePolicy {
 pub struct ExclusiveTasks(pub bool);
 
 impl ExclusiveTasks {
-    /// The service label that sets this: `true` or `false`.
+    /// The service label that makes tasks exclusive: `true` or `false`.
     pub const EXCLUSIVE_LABEL: &str = "hoist.exclusive";
 
     /// Reads the setting from a service's labels; `None` if there is no such label.
     ///
     /// # Errors
-    /// Fails if the value is neither of the two.
-    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    /// Fails if the value is neither `true` nor `false`.
+    pub fn of_labels(labels: &BTreeMap<String, String>) -> Result<Option<Self>, InvalidLabel> {
         match labels.get(Self::EXCLUSIVE_LABEL).map(String::as_str) {
             None => Ok(None),
             Some("true") => Ok(Some(Self(true))),
             Some("false") => Ok(Some(Self(false))),
-            Some(other) => Err(format!("invalid label {}={other:?}: expected true or false", Self::EXCLUSIVE_LABEL)),
+            Some(other) => {
+                Err(InvalidLabel { key: Self::EXCLUSIVE_LABEL, value: other.into(), expected: "true or false" })
+            }
         }
     }
 }
@@ -336,12 +340,12 @@ impl ExclusiveTasks {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpdateConfig {
-    /// How many at once; 0 means all.
+    /// How many tasks are replaced at once; 0 means all.
     pub parallelism: u32,
     pub delay: Duration,
     pub failure_action: FailureAction,
     pub monitor: Duration,
-    /// 0 to 1.
+    /// The tolerated fraction of failed tasks, from 0 to 1.
     pub max_failure_ratio: f32,
     pub order: UpdateOrder,
 }
@@ -402,4 +406,13 @@ pub enum UpdateState {
     RollbackStarted,
     RollbackPaused,
     RollbackCompleted,
+}
+
+/// A label that configures a service has a value that Hoist does not know.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("invalid label {key}={value:?}: expected {expected}")]
+pub struct InvalidLabel {
+    key: &'static str,
+    value: String,
+    expected: &'static str,
 }

@@ -27,15 +27,15 @@ pub struct Task {
     /// The name of the task's container.
     #[serde(default)]
     pub name: String,
-    /// Tasks with the same definition share it.
+    /// The task's definition, shared by all tasks that have the same one.
     #[serde(default, skip_serializing_if = "is_left_out")]
     pub spec: Arc<TaskSpec>,
     /// The [`super::Service::spec_hash`] when the task was created: it differs once a change of the service requires a
     /// new task.
     pub spec_hash: Text,
-    /// Written by managers only.
+    /// The desired state; written by managers only.
     pub desired: TaskState,
-    /// Written by the task's agent only, once it is assigned.
+    /// The reported status; once the task is assigned, only its agent writes it.
     pub status: TaskStatus,
     /// The task does not start before this time (`deploy.restart_policy.delay`).
     #[serde(default)]
@@ -161,13 +161,13 @@ impl TaskSpec {
 pub struct TaskCheckpoint {
     /// A directory on the node, which other nodes may share; `None` means a directory of the agent.
     pub dir: Option<String>,
-    /// The name of the checkpoint that the task makes.
+    /// The name of the checkpoint that the task creates.
     pub name: String,
     /// The name of the checkpoint that the task continues from.
     pub restore: Option<String>,
 }
 
-/// The result of restoring or making a task's checkpoint.
+/// The result of restoring or creating a task's checkpoint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CheckpointOutcome {
@@ -175,9 +175,9 @@ pub enum CheckpointOutcome {
     Restored,
     /// The task started from the beginning, for this reason.
     NotRestored(String),
-    /// A checkpoint was made when the task stopped.
+    /// A checkpoint was created when the task stopped.
     Made,
-    /// No checkpoint was made when the task stopped, for this reason.
+    /// No checkpoint was created when the task stopped, for this reason.
     NotMade(String),
 }
 
@@ -320,7 +320,7 @@ impl std::fmt::Display for TaskState {
 pub struct TaskStatus {
     pub state: TaskState,
     pub at: Timestamp,
-    /// What the task does or waits for, as shown to users.
+    /// What the task is doing or waiting for, as shown to users.
     pub message: Text,
     /// Why the task failed.
     pub error: Option<String>,

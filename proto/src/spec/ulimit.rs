@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ulimit {
     pub name: String,
-    /// -1 is unlimited.
+    /// The soft limit; -1 is unlimited.
     pub soft: i64,
     pub hard: i64,
 }
@@ -42,7 +42,7 @@ pub enum BadUlimit {
     Name(String),
     #[error("{0:?} is not a number")]
     Number(String),
-    #[error("the soft limit is above the hard one")]
+    #[error("the soft limit exceeds the hard limit")]
     Order,
 }
 

@@ -68,7 +68,7 @@ pub enum MountKind {
 #[serde(default)]
 pub struct VolumeSpec {
     pub name: String,
-    /// Empty is `local`.
+    /// The volume driver; empty means `local`.
     pub driver: String,
     pub driver_options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,

@@ -41,7 +41,7 @@ impl TrustedRoot {
     /// Reads a root certificate from PEM.
     ///
     /// # Errors
-    /// Fails if it is not a certificate that may sign others.
+    /// Fails if the input is not a CA certificate.
     pub fn from_pem(pem: &str) -> Result<Self, LinkError> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|err| LinkError::malformed("root certificate", err))?;
@@ -129,7 +129,7 @@ impl RootAuthority {
     /// Creates a new root.
     ///
     /// # Errors
-    /// Fails if it cannot be signed.
+    /// Fails if the certificate cannot be signed.
     pub fn generate(now: Timestamp) -> Result<Self, LinkError> {
         let key = NodeKey::generate()?.0;
         let certificate = root_params(now)
@@ -141,11 +141,11 @@ impl RootAuthority {
     /// Reads a root from its certificate and key.
     ///
     /// # Errors
-    /// Fails if they are malformed or do not belong together.
+    /// Fails if the certificate or key is malformed, or if they do not match.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, LinkError> {
         let (trust, key) = (TrustedRoot::from_pem(certificate)?, NodeKey::from_pem(key)?.0);
         if rcgen::PublicKeyData::subject_public_key_info(&key) != trust.public_key() {
-            return Err(LinkError::malformed("root certificate", "the key does not belong to it"));
+            return Err(LinkError::malformed("root certificate", "the key does not match the certificate"));
         }
         Ok(Self { trust, key })
     }
@@ -209,7 +209,7 @@ impl RootAuthority {
     /// trusts the successor's certificates, if this one is presented with them.
     ///
     /// # Errors
-    /// Fails if it cannot be signed.
+    /// Fails if the certificate cannot be signed.
     pub fn cross_sign(&self, next: &Self, now: Timestamp) -> Result<String, LinkError> {
         let mut params = root_params(now);
         params.use_authority_key_identifier_extension = true;

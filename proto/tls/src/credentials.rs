@@ -15,7 +15,7 @@ use crate::{LinkError, NodeIdentity, NodeKey, TrustedRoot, tls};
 /// A node's key, its certificate with the intermediate ones, and the roots that it trusts.
 pub struct NodeCredentials {
     key: NodeKey,
-    /// The node's own certificate, then those between it and a root.
+    /// The node's own certificate, followed by the intermediate certificates.
     chain: Vec<CertificateDer<'static>>,
     roots: Vec<TrustedRoot>,
     identity: NodeIdentity,
@@ -47,7 +47,7 @@ impl NodeCredentials {
     /// Creates credentials from PEM.
     ///
     /// # Errors
-    /// Fails if something is malformed, or the parts do not belong together.
+    /// Fails if the key or a certificate is malformed, or if they do not match.
     pub fn new(key: NodeKey, chain: &str, roots: &str) -> Result<Self, LinkError> {
         let chain = certificates(chain, "certificate")?;
         let identity = NodeIdentity::of(&chain[0])?;
@@ -63,8 +63,11 @@ impl NodeCredentials {
     /// Reads credentials from `dir`; `None` when there are none. `open` turns the contents of the key's file into PEM.
     ///
     /// # Errors
-    /// Fails if they exist but cannot be used.
-    pub fn load(dir: &Path, open: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, String>) -> Result<Option<Self>, LinkError> {
+    /// Fails if the credentials exist but cannot be used.
+    pub fn load<E: std::error::Error>(
+        dir: &Path,
+        open: impl FnOnce(Vec<u8>) -> Result<Vec<u8>, E>,
+    ) -> Result<Option<Self>, LinkError> {
         let wrong = |name: &str, reason: String| LinkError::Credentials { path: dir.join(name), reason };
         let key = match fs_err::read(dir.join(NODE_KEY_FILE)) {
             Ok(bytes) => bytes,
@@ -78,7 +81,7 @@ impl NodeCredentials {
                 format!("other users can read it (mode {mode:o}): change its mode to 600"),
             ));
         }
-        let key = open(key).map_err(|reason| wrong(NODE_KEY_FILE, reason))?;
+        let key = open(key).map_err(|err| wrong(NODE_KEY_FILE, err.to_string()))?;
         let key =
             NodeKey::from_pem(&String::from_utf8_lossy(&key)).map_err(|err| wrong(NODE_KEY_FILE, err.to_string()))?;
         let (chain, roots) =
@@ -107,7 +110,7 @@ impl NodeCredentials {
         Ok(())
     }
 
-    /// Returns what the certificate says about the node.
+    /// Returns the node's identity from its certificate.
     pub fn identity(&self) -> &NodeIdentity {
         &self.identity
     }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 /// Why a certificate, a token or a connection could not be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// Not a certificate, a key or a request for one.
+    /// The input is not a valid certificate, key or certificate request.
     #[error("malformed {what}: {reason}")]
     Malformed { what: &'static str, reason: String },
-    /// It could not be created or signed.
+    /// A certificate, key or request could not be created or signed.
     #[error("cannot create a {what}")]
     Make {
         what: &'static str,

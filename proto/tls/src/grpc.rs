@@ -32,7 +32,7 @@ pub fn serve(
 /// Returns a channel that is connected.
 ///
 /// # Errors
-/// When `connect` or the handshake of HTTP/2 fails.
+/// Fails if `connect` or the HTTP/2 handshake fails.
 #[hoist_toolbox::boxed]
 pub async fn channel(endpoint: Endpoint, connect: ConnectFn) -> Result<Channel, Error> {
     endpoint.connect_with_connector(connector(connect)).await

@@ -45,7 +45,7 @@ impl NodeIdentity {
     /// Reads a node's certificate. TLS has already decided whether to trust it.
     ///
     /// # Errors
-    /// Fails if it is not a node's certificate.
+    /// Fails if the input is not a node's certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, LinkError> {
         let wrong = |reason: &str| LinkError::malformed("certificate", reason);
         let (_, parsed) = X509Certificate::from_der(certificate).map_err(|err| wrong(&err.to_string()))?;

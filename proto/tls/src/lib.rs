@@ -8,7 +8,7 @@
 //! - [`NodeListener`] is a node's only port: it identifies the caller before it reads any request.
 //! - [`grpc`] starts servers and channels on a [`PeerConnection`]; [`pipe`] connects the two within one process.
 //!
-//! It does not decide who may join or what a role may do: the manager does.
+//! This crate does not decide who may join or what a role may do: the manager does.
 #![forbid(unsafe_code)]
 
 mod authority;

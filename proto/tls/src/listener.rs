@@ -78,7 +78,7 @@ impl NodeListener {
 #[derive(Default)]
 struct PendingHandshakes {
     tasks: JoinSet<()>,
-    /// Their addresses and tasks, the oldest first.
+    /// The addresses and tasks of the pending handshakes, oldest first.
     from: VecDeque<(IpAddr, AbortHandle)>,
 }
 

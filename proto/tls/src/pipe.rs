@@ -15,7 +15,7 @@ use crate::{
 const PIPE_BUFFER_BYTES: usize = 64 << 10;
 
 /// Returns a channel for the agent, and the resulting connections for
-/// [`tonic::transport::server::CommitRouter::serve_with_incoming`].
+/// [`tonic::transport::server::Router::serve_with_incoming`].
 pub fn pipe() -> (Channel, IncomingConnections) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let connect: ConnectFn = Arc::new(move || {

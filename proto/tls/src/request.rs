@@ -38,7 +38,7 @@ impl NodeKey {
     /// Returns a request for a certificate, in DER. The issuer decides who the certificate is for.
     ///
     /// # Errors
-    /// Fails if it cannot be signed.
+    /// Fails if the request cannot be signed.
     pub fn request(&self) -> Result<Vec<u8>, LinkError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();

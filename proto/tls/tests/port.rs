@@ -114,7 +114,7 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
     let cluster = TestCluster::new();
     let (address, _, mut peers, stop) = manager(&cluster).await;
 
-    // Issued by another root with the same name.
+    // A certificate issued by another root with the same name.
     let forger = TestCluster { id: cluster.id.clone(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
     let key = NodeKey::generate().unwrap();
     let subject = CertificateSubject { node: NodeId::random(), cluster: cluster.id.clone(), role: Role::Manager };
@@ -122,7 +122,7 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
     let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
     call(forged.channel(&address, DialTarget::Manager)).await;
 
-    // Expired an hour ago.
+    // A certificate that expired an hour ago.
     let past = SystemClock.now() - Duration::from_secs(3600) - CERT_VALIDITY;
     let expired = NodeLink::new(cluster.node_at(Role::Manager, past, CERT_VALIDITY));
     call(expired.channel(&address, DialTarget::Manager)).await;
@@ -137,7 +137,7 @@ async fn forged_certificates_are_refused_and_expired_ones_are_flagged() {
     let forged = NodeLink::new(NodeCredentials::new(key, &chain, cluster.root.trust().pem()).unwrap());
     call(forged.channel(&address, DialTarget::Manager)).await;
 
-    // For another cluster, although its root is trusted.
+    // A certificate for another cluster, although its root is trusted.
     let other = TestCluster { id: ClusterId::random(), root: RootAuthority::generate(SystemClock.now()).unwrap() };
     let subject = CertificateSubject { node: NodeId::random(), cluster: other.id, role: Role::Manager };
     let key = NodeKey::generate().unwrap();
@@ -202,9 +202,9 @@ fn credentials_round_trip_through_disk() {
     let dir = tempfile::tempdir().unwrap();
     let node = TestCluster::new().node(Role::Manager);
     node.save(dir.path(), |key| key).unwrap();
-    let loaded = NodeCredentials::load(dir.path(), Ok).unwrap().unwrap();
+    let loaded = NodeCredentials::load(dir.path(), Ok::<_, std::io::Error>).unwrap().unwrap();
     assert_eq!(loaded.identity(), node.identity());
     let path = dir.path().join("node.key");
     fs_err::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
-    assert!(NodeCredentials::load(dir.path(), Ok).unwrap_err().to_string().contains("mode"));
+    assert!(NodeCredentials::load(dir.path(), Ok::<_, std::io::Error>).unwrap_err().to_string().contains("mode"));
 }

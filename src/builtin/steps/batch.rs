@@ -18,8 +18,8 @@ use super::{
     sys::{self, SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGTERM},
 };
 
-/// The queue sends this signal when the job's time is nearly up. An option says which signal the programs receive then.
-/// This one must differ from SIGTERM, which ends the job.
+/// The queue sends this signal when the job is close to its time limit. An option sets the signal that the programs
+/// then receive. This signal must differ from SIGTERM, which ends the job.
 const TIME_WARNING_SIGNAL: i32 = 59;
 /// `scontrol requeue` sends this signal from inside the job.
 pub const REQUEUE_SIGNAL: i32 = 60;
@@ -222,7 +222,7 @@ impl JobProcesses {
         }
         match ended.unwrap_or(0) {
             _ if again => REQUEUE_EXIT_CODE,
-            // The script did not ask to run again.
+            // The script exited with this code without requesting a requeue.
             REQUEUE_EXIT_CODE => 1,
             code => code,
         }

@@ -48,11 +48,11 @@ pub struct JobStep {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepTask {
     pub rank: u32,
-    /// Its index among the tasks on its node.
+    /// The task's index among the tasks on its node.
     pub local: u32,
     pub node: u32,
     pub is_here: bool,
-    /// Number of tasks on its node.
+    /// Number of tasks on the task's node.
     pub on_node: u32,
 }
 

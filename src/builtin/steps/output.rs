@@ -34,7 +34,7 @@ fn make_directories(dir: &Path) -> io::Result<()> {
     for dir in missing.into_iter().rev() {
         match std::fs::create_dir(dir) {
             Ok(()) => drop(sys::chown_to_submitter(dir)),
-            // Another job of the array has just created it.
+            // Another job of the array has just created the directory.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error),
         }
@@ -123,7 +123,8 @@ impl OutputCapture {
         self.threads.extend(self.copies.drain(..).map(|copy| thread::spawn(move || copy.run())));
     }
 
-    /// Waits until everything has been written. That requires that no process holds the other ends any longer.
+    /// Waits until all output has been written, which requires that every process has closed the write ends of the
+    /// pipes.
     pub fn finish(self) {
         for thread in self.threads {
             let _ = thread.join();

@@ -169,7 +169,7 @@ impl RemoteTask {
         let until = Instant::now() + CONTAINER_START_TIMEOUT;
         let mut stream = loop {
             let connected = resolve::lookup(host).map_err(io::Error::other).and_then(|addresses| {
-                let address = addresses.first().ok_or_else(|| io::Error::other("it has no address"))?;
+                let address = addresses.first().ok_or_else(|| io::Error::other("the host has no address"))?;
                 TcpStream::connect_timeout(&SocketAddr::new(*address, SLURMD_PORT), Duration::from_secs(5))
             });
             match connected {

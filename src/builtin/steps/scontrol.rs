@@ -11,7 +11,7 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     match words.as_slice() {
         ["show", "hostnames" | "hostname", rest @ ..] => {
             let own =
-                || super::variable("SLURM_JOB_NODELIST").ok_or("SLURM_JOB_NODELIST is not set: give a list of hosts");
+                || super::variable("SLURM_JOB_NODELIST").ok_or("SLURM_JOB_NODELIST is not set: pass a list of hosts");
             let list = match rest {
                 [] => own()?,
                 lists => lists.join(","),

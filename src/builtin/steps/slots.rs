@@ -52,7 +52,7 @@ pub fn take(wanted: u32, all: u32) -> Option<CpuSlots> {
         }
         drop(held);
         if say_at.take_if(|at| *at <= Instant::now()).is_some() {
-            eprintln!("srun: waiting: other steps use the job's CPUs; use --overlap to share them");
+            eprintln!("srun: waiting: other steps are using the job's CPUs; use --overlap to share them");
         }
         thread::sleep(CPU_POLL_INTERVAL);
     }

@@ -252,7 +252,8 @@ pub fn main(arguments: &[OsString]) -> Result<u8, String> {
     if options.command.is_empty() {
         return Err("missing command: usage: srun [OPTIONS] COMMAND [ARG...]".to_owned());
     }
-    let nodes = hosts(&variable("SLURM_JOB_NODELIST").ok_or("SLURM_JOB_NODELIST is not set: srun runs inside a job")?)?;
+    let nodes =
+        hosts(&variable("SLURM_JOB_NODELIST").ok_or("SLURM_JOB_NODELIST is not set: srun must run inside a job")?)?;
     let step = slots::next_step();
     // If every task of the job runs the script, each one runs the step only for itself.
     let is_alone = nodes.len() > 1 && variable("HOIST_STEP_KEY").is_none();

@@ -148,7 +148,7 @@ fn page(
 pub fn fetch(target: &str, path: &str) -> Result<String, String> {
     let (host, port) = match target.rsplit_once(':') {
         Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-            (host, port.parse().map_err(|_| format!("{target:?} has no valid port"))?)
+            (host, port.parse().map_err(|_| format!("{target:?} has an invalid port"))?)
         }
         _ => (target, 80),
     };

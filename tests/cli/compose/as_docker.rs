@@ -215,3 +215,24 @@ fn run_splits_the_entrypoint_into_words() {
     let host = project("services: {web: {IDLE}}");
     assert_eq!(host.hoist(&["compose", "run", "--rm", "--entrypoint", "sh -c", "web", "echo a"]).ok(), "a\n");
 }
+
+#[test]
+fn json_progress_with_quiet_pull_has_steps_warnings_and_errors() {
+    let host = project("services: {web: {IDLE, environment: ['A=$NOT_SET']}}");
+    let lines = |service: &str| -> Vec<Value> {
+        let done = host.hoist(&["compose", "--progress", "json", "up", "-d", "--quiet-pull", service]);
+        done.stderr.lines().map(|line| serde_json::from_str(line).expect(line)).collect()
+    };
+    let first = lines("web");
+    assert!(first.iter().any(|line| line["level"] == "warning"), "{first:?}");
+    assert!(first.iter().any(|line| line["id"] == "Container p-web-1" && line["status"] == "Creating"), "{first:?}");
+    assert_eq!(lines("other").last().unwrap()["error"], true);
+}
+
+#[test]
+fn ps_uses_the_format_from_the_client_configuration() {
+    let host = project("services: {web: {IDLE}}");
+    host.write(".docker/config.json", r#"{"psFormat": "table {{.Names}}"}"#);
+    host.hoist(&["up", "-d"]).ok();
+    assert_eq!(host.hoist(&["compose", "ps"]).ok(), "NAMES\np-web-1\n");
+}

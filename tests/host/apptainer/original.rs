@@ -27,7 +27,7 @@ fn image_written_by_apptainer_runs_and_inspects_the_same() {
     let wanted = "#!/bin/sh\n\n    echo \"run $WHO $*\"\n    Read this.\n=== /.singularity.d/env/90-environment.sh ===\n\n    \
         export WHO=image\n    export PATH=/opt/bin:$PATH\n\nAuthor: Some One\norg.label-schema.build-arch: amd64\n";
     assert!(shown.starts_with(wanted), "{shown}");
-    // It can be the base of another one.
+    // The image can be the base of another image.
     says("build --sandbox box written.sif");
     assert_eq!(says("run -B base/bin:/bin box"), "run image \n");
     // Apptainer runs this script in an image that has no tests, and expects it to succeed.

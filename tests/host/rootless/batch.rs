@@ -29,7 +29,7 @@ impl SlurmFixture {
         let root = user.root.path().display().to_string();
         let name = run(Command::new("uname").arg("-n")).ok();
         let name = name.trim().split('.').next().unwrap();
-        // It finds a job's processes by their parents, so that the machine's cgroups stay as they are.
+        // Slurm is configured to find a job's processes by their parents, so that the machine's cgroups stay unchanged.
         let settings = format!(
             "ClusterName=test\nSlurmctldHost={name}(127.0.0.1)\nSlurmUser=root\nAuthInfo=socket={root}/munge\n\
              StateSaveLocation={root}/state\nSlurmdSpoolDir={root}/spool\nSlurmctldPidFile={root}/slurmctld.pid\n\

@@ -72,7 +72,7 @@ fn twenty_compose_files_come_up_for_root() {
 
 #[test]
 fn twenty_compose_files_come_up_with_one_id() {
-    // One of them publishes port 81. The setting belongs to the user's network namespace.
+    // One of the files publishes port 81. The setting belongs to the user's network namespace.
     let user = TestUser::on(64112, "", "sysctl -qw net.ipv4.ip_unprivileged_port_start=80");
     bring_up(&user.home(), user.id, &|args| run(user.command("env").arg("TOKEN=x").arg(&user.program).args(args)));
 }

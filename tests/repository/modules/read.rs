@@ -1,7 +1,7 @@
 //! Reads which modules a crate's source files use, without compiling them.
 //!
-//! It knows as much of Rust's grammar as that needs: comments and literals, `use` with nested braces, and paths that
-//! begin with `crate`, `super` or `self`. Code that is only compiled for tests is left out.
+//! It parses only as much of Rust's grammar as necessary: comments and literals, `use` with nested braces, and paths
+//! that begin with `crate`, `super` or `self`. Code that is only compiled for tests is left out.
 
 use std::path::{Path, PathBuf};
 
@@ -93,7 +93,7 @@ impl UseParser {
     }
 
     fn read(&mut self) {
-        // How deep each module inside the file began.
+        // The brace depth at which each inline module began.
         let (mut depth, mut inner) = (0_usize, Vec::new());
         while self.at < self.tokens.len() {
             if self.is_next(&["#", "[", "cfg", "(", "test", ")", "]"]) {

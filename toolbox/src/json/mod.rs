@@ -25,7 +25,7 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     JsonDocument::parse(bytes)?.read()
 }
 
-/// As [`from_slice`].
+/// Like [`from_slice`], for a string.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     from_slice(text.as_bytes())
 }
@@ -78,7 +78,8 @@ impl JsonDocument {
         self
     }
 
-    /// An error begins with the path of the wrong value, such as `map.a[1]: `, unless that is the whole document.
+    /// Deserializes the document. An error begins with the path of the invalid value, such as `map.a[1]: `, unless that
+    /// is the whole document.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
         match self.read_bare() {
             Ok(value) => Ok(value),
@@ -86,7 +87,7 @@ impl JsonDocument {
         }
     }
 
-    /// As [`Self::read`], but the error only has the reason. [`Self::path`] says where.
+    /// Like [`Self::read`], but the error contains only the reason; [`Self::path`] returns the location.
     pub fn read_bare<T: DeserializeOwned>(&self) -> Result<T, Error> {
         self.tape.rewind();
         let read = T::deserialize(TapeDeserializer { tape: &self.tape, at: 0 });
@@ -130,7 +131,7 @@ pub fn to_string_pretty<T: Serialize + ?Sized>(value: &T) -> Result<String, Erro
 /// Returns the SHA-256 of a record's JSON, in hexadecimal.
 ///
 /// # Panics
-/// If the value has a map whose keys are not strings.
+/// Panics if the value has a map whose keys are not strings.
 pub fn digest(value: &impl Serialize) -> String {
     let json = serde_json::to_vec(value).expect("records have string keys");
     crate::hex(&Sha256::digest(json))

@@ -55,7 +55,7 @@ impl<'a> TapeDeserializer<'a> {
         }
     }
 
-    /// As [`Self::items`], for a visitor that stops after so many.
+    /// Like [`Self::items`], for a visitor that stops after `length` items.
     #[inline(never)]
     fn tuple(self, length: usize, expected: &dyn Expected) -> Result<RemainingItems<'a>, Error> {
         match self.items(expected)? {
@@ -202,7 +202,7 @@ impl<'de> Deserializer<'de> for TapeDeserializer<'_> {
     }
 }
 
-/// What is left of an array or an object.
+/// The remaining items of an array or an object.
 struct RemainingItems<'a> {
     outer: TapeDeserializer<'a>,
     next: usize,
@@ -212,7 +212,8 @@ struct RemainingItems<'a> {
 }
 
 impl<'a> RemainingItems<'a> {
-    /// Counts one more item or entry. An error that follows, such as a missing field, is about the whole.
+    /// Counts one more item or entry. An error that follows, such as a missing field, refers to the whole array or
+    /// object.
     #[inline(never)]
     fn has_more(&mut self) -> bool {
         self.outer.enter(self.outer.at);

@@ -43,7 +43,7 @@ pub(super) struct JsonTape {
     pub(super) any_case: bool,
     /// The value that was read last, which is the one that an error is about.
     pub(super) last: Cell<usize>,
-    /// Whether that value is the name of a variant whose content is missing.
+    /// Whether the last value read is the name of a variant whose content is missing.
     pub(super) lacks_content: Cell<bool>,
     /// Whether a [`JsonToken::Undecodable`] was read, as an empty text.
     pub(super) met_undecodable: Cell<bool>,
@@ -67,7 +67,7 @@ impl JsonTape {
         }
     }
 
-    /// Forgets what was read.
+    /// Resets the record of which values were read.
     pub(super) fn rewind(&self) {
         self.last.set(0);
         self.lacks_content.set(false);

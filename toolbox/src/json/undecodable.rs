@@ -23,7 +23,7 @@ pub(super) fn replaced(document: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns the document with those strings emptied, and their positions among all its strings.
+/// Returns the document with its non-Unicode strings emptied, and their positions among all its strings.
 pub(super) fn emptied(document: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let (mut kept, mut positions) = (Vec::with_capacity(document.len()), Vec::new());
     let (mut rest, mut position) = (document, 0);

@@ -6,9 +6,9 @@ use super::UnitError;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum DurationSyntax {
     Go,
-    /// Days and weeks.
+    /// Also accepts days and weeks.
     Compose,
-    /// Days and weeks, and spaces around the parts.
+    /// Also accepts days and weeks, and spaces around the parts.
     Flag,
 }
 

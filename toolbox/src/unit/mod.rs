@@ -11,13 +11,13 @@ pub use duration::{compose_duration, format_duration, format_nanoseconds, go_dur
 /// The error for a string that is not a valid size or duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
-    /// Not `NUMBER[b|k|m|g|t|p][b|ib]`.
+    /// The string does not have the form `NUMBER[b|k|m|g|t|p][b|ib]`.
     #[error("invalid size {0:?}: expected a number with an optional unit, such as 512m or 1.5gb")]
     Size(String),
-    /// More bytes than fit into 64 bits.
+    /// The size does not fit into 64 bits.
     #[error("invalid size {0:?}: it is too large")]
     TooLarge(String),
-    /// Not a sequence of `NUMBER UNIT`.
+    /// The string is not a sequence of `NUMBER UNIT`.
     #[error("invalid duration {0:?}: expected numbers with units, such as 1m30s or 500ms")]
     Duration(String),
 }

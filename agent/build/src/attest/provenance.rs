@@ -1,4 +1,4 @@
-//! Describes how an image was made: SLSA's provenance predicate, version 1 or 0.2.
+//! Describes how an image was built, as a SLSA provenance predicate, version 1 or 0.2.
 
 use base64::Engine as _;
 use hoist_oci::{Attestation, Platform};
@@ -112,7 +112,7 @@ fn locals<W: BuildBackend>(solve: &GraphSolver<W>) -> Vec<Value> {
     main.chain(named).collect()
 }
 
-/// Returns everything that came from elsewhere: images, downloads, repositories; each with what identifies it.
+/// Returns the build's external inputs (images, downloads and repositories), each with its identifier.
 fn materials<W: BuildBackend>(solve: &GraphSolver<W>, platform: &Platform) -> Vec<(String, Map<String, Value>)> {
     let digest = |text: &str| -> Map<String, Value> {
         let (algorithm, hex) = text.split_once(':').unwrap_or(("sha256", text));

@@ -46,12 +46,12 @@ pub(super) async fn make<W: BuildBackend>(
     })
 }
 
-/// Reads the databases that exist.
+/// Reads the package databases in a root filesystem.
 fn scan(root: &ConfinedRoot) -> Result<(Vec<InstalledPackage>, (String, String)), BuildError> {
     if let Some(rpm) = RPM_DATABASE_PATHS.iter().find(|path| root.lstat(Path::new(path)).is_ok()) {
         return Err(BuildError::Request(format!(
-            "a bill of materials (--sbom) of an image with rpm packages is not supported: /{rpm} is a database that is \
-             not read here"
+            "a bill of materials (--sbom) of an image with rpm packages is not supported: /{rpm} is a database that Hoist \
+             cannot read"
         )));
     }
     let read = |path: &str| -> Result<Option<String>, BuildError> {

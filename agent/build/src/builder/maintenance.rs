@@ -13,18 +13,18 @@ use crate::{BuildBackend, BuildError, CacheEntry, PruneOptions, PruneReport};
 
 /// Docker's record type for cache mounts.
 const CACHE_MOUNT_TYPE: &str = "exec.cachemount";
-/// After a run, the cache is left alone for this many times the run's duration. Trimming thus takes at most about 1/20
-/// of a busy builder's time.
+/// After a trim, the next one is delayed by this multiple of its duration. Trimming thus takes at most about 1/20 of a
+/// busy builder's time.
 const TRIM_PAUSE_FACTOR: u32 = 20;
 
 /// When the cache is trimmed, and to which size.
 pub(super) struct CacheMaintenance {
-    /// The size in bytes to which it is trimmed after a build.
+    /// The size in bytes to which the cache is trimmed after a build.
     cache_limit: u64,
     /// Held while entries are chosen and removed.
     collecting: tokio::sync::Mutex<()>,
     schedule: Mutex<TrimSchedule>,
-    /// The planned and current runs. They keep the cache's database open, and thus locked.
+    /// The scheduled and running trim tasks. They keep the cache's database open, and thus locked.
     runs: TaskTracker,
     closing: CancellationToken,
 }

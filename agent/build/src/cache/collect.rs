@@ -63,11 +63,11 @@ impl<'a> CacheRefCounts<'a> {
     }
 }
 
-/// Returns the keys to remove, in this order.
+/// Returns the keys of the records to evict, in order of removal.
 ///
-/// Removing a record frees space only if no other record builds on it, so such records come first. Among them the least
-/// useful comes first: a record is worth more the longer it took to make and the more often it was used, and less the
-/// longer ago that was and the more space it takes.
+/// Removing a record frees space only if no other record builds on it, so such records come first, starting with the
+/// least useful. A record's usefulness grows with its build time and use count, and shrinks with its size and the time
+/// since its last use.
 pub(crate) fn select_for_eviction(
     all: &CacheRecords,
     options: &PruneOptions,

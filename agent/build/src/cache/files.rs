@@ -3,7 +3,8 @@
 use redb::ReadableDatabase;
 use rustix::fs::Stat;
 
-use super::store::{BuildCacheStore, FILE_DIGESTS_TABLE, now};
+use super::schema::FILE_DIGESTS_TABLE;
+use super::store::{BuildCacheStore, now};
 use crate::tree::FileDigests;
 
 /// A file modified less than this many seconds before it was read may be modified again without its timestamps

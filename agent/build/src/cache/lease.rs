@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::tree::TreeLink;
 
-/// Layers that must not be removed while this exists.
+/// A guard that protects layers from removal until it is dropped.
 pub(crate) struct LayerLease {
     /// For each layer, how many leases hold it.
     in_use: Arc<Mutex<HashMap<String, usize>>>,
@@ -24,7 +24,7 @@ impl LayerLease {
         Self { in_use, held: Mutex::default() }
     }
 
-    /// Holds a layer that is about to be kept.
+    /// Adds a layer that is about to be stored to the lease.
     pub(crate) fn add(&self, layer: &str) {
         self.with(|held, in_use| hold(held, in_use, layer));
     }

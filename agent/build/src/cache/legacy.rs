@@ -5,7 +5,7 @@ use redb::{ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransacti
 use serde::Deserialize;
 
 use super::StepRecord;
-use super::store::{LINKS_TABLE, RECORDS_TABLE};
+use super::schema::{LINKS_TABLE, RECORDS_TABLE};
 use super::tree::SavedLink;
 
 const LEGACY_STEPS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("steps");
@@ -34,7 +34,8 @@ pub(super) fn convert_all(txn: &WriteTransaction) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// Stores a record of an earlier release in today's form. Damaged ones are left out, as their steps can be run again.
+/// Stores a record of an earlier release in the current format. Damaged records are skipped, as their steps can be run
+/// again.
 pub(super) fn convert(txn: &WriteTransaction, key: &str, bytes: &[u8]) -> Result<(), redb::Error> {
     let Ok(LegacyRecord { chain, mut record }) = json::from_slice(bytes) else { return Ok(()) };
     let mut links = txn.open_table(LINKS_TABLE)?;
@@ -63,7 +64,7 @@ mod tests {
 
     use super::*;
     use crate::cache::BuildCacheStore;
-    use crate::cache::store::transact;
+    use crate::cache::schema::transact;
 
     /// Writes a cache as an earlier release did: one step in the database, and a later one in the journal.
     fn earlier(path: &Path) {

@@ -7,11 +7,13 @@ mod collect;
 mod files;
 mod lease;
 mod legacy;
+mod schema;
 mod store;
 mod tree;
 mod write_behind;
 
 pub(crate) use collect::select_for_eviction;
 pub(crate) use lease::LayerLease;
-pub(crate) use store::{BuildCacheStore, StepRecord, now};
+pub(crate) use schema::StepRecord;
+pub(crate) use store::{BuildCacheStore, now};
 pub(crate) use tree::{CacheRecords, TreeLink};

@@ -7,23 +7,17 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hoist_toolbox::json;
-use redb::{Database, Durability, ReadableTable, ReadableTableMetadata, TableDefinition};
-use serde::{Deserialize, Serialize};
+use redb::{Database, ReadableTable, ReadableTableMetadata, TableDefinition};
+use serde::Deserialize;
 
 use super::lease::LayerLease;
 use super::legacy;
+use super::schema::{
+    ALIASES_TABLE, FILE_DIGESTS_TABLE, LAYERS_TABLE, LINKS_TABLE, RECORDS_TABLE, StepRecord, transact,
+};
 use super::tree::{CacheRecords, LiveLinks, SavedLink, TreeLink};
 use super::write_behind::{self, PendingWrites, WriteBehindDatabase};
 use crate::{BuildError, LayerDigest};
-
-/// The records of steps by key.
-pub(super) const RECORDS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("records");
-/// The links of their trees by id.
-pub(super) const LINKS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("links");
-pub(super) const ALIASES_TABLE: TableDefinition<'_, &str, &str> = TableDefinition::new("aliases");
-pub(super) const LAYERS_TABLE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("layers");
-/// Maps the identity of a file (device, inode, size, changes) to the digest of its content.
-pub(super) const FILE_DIGESTS_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("files");
 
 /// The maximum number of file digests. Beyond it all are deleted, after which files must be read again.
 const MAX_FILE_DIGESTS: u64 = 2_000_000;
@@ -31,29 +25,6 @@ const MAX_FILE_DIGESTS: u64 = 2_000_000;
 const DATABASE_CACHE_BYTES: usize = 16 << 20;
 /// How long changes are collected before they are written together.
 const WRITE_BATCH_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The record of a step.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct StepRecord {
-    /// The id of the last link of its tree.
-    pub tree: String,
-    /// The layer that this step has created.
-    pub own: Option<String>,
-    /// The keys of the steps that it is based on.
-    pub parents: Vec<String>,
-    /// `regular`, `source.local`, `exec.cachemount`.
-    pub kind: String,
-    pub description: String,
-    /// The size of its own layer in bytes.
-    pub size: u64,
-    /// Seconds since 1970.
-    pub created_at: i64,
-    pub last_used_at: i64,
-    pub uses: u64,
-    /// The duration of the step in milliseconds.
-    pub took: u64,
-}
 
 /// The build cache of one builder.
 pub(crate) struct BuildCacheStore {
@@ -67,18 +38,6 @@ pub(crate) struct BuildCacheStore {
 
 pub(crate) fn now() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs().cast_signed())
-}
-
-/// Changes the database; the change survives a power failure.
-pub(super) fn transact<T>(
-    db: &Database,
-    change: impl FnOnce(&redb::WriteTransaction) -> Result<T, redb::Error>,
-) -> Result<T, redb::Error> {
-    let mut txn = db.begin_write()?;
-    txn.set_durability(Durability::Immediate)?;
-    let value = change(&txn)?;
-    txn.commit()?;
-    Ok(value)
 }
 
 /// Opens or creates the database with all its tables, and adds the steps from an earlier daemon's journal.
@@ -133,7 +92,7 @@ impl BuildCacheStore {
         let failed = |error: String| BuildError::Cache { path: path.display().to_string(), message: error };
         let db = match open_database(path) {
             Ok(db) => db,
-            Err(error) if is_in_use(&error) => return Err(failed("another daemon uses it".into())),
+            Err(error) if is_in_use(&error) => return Err(failed("another daemon is using the build cache".into())),
             Err(error) if is_full(&error) => return Err(failed(error.to_string())),
             Err(error) => {
                 let aside = path.with_extension("damaged");
@@ -154,7 +113,7 @@ impl BuildCacheStore {
         self.behind.error(error)
     }
 
-    /// Waits until everything so far would survive a power failure.
+    /// Waits until all changes so far are synced to disk.
     #[cfg(test)]
     pub(crate) fn wait_until_durable(&self) {
         self.behind.wait_until_written();
@@ -453,7 +412,7 @@ mod tests {
             let found: Vec<String> = write_behind::recover(&path).into_iter().map(|step| step.key).collect();
             assert_eq!(found, ["one"], "{what}");
         }
-        // A line that a full disk has cut off does not spoil the next one.
+        // A line that was truncated by a full disk does not corrupt the next line.
         let mut full = journal[..whole[1] - 4].to_vec();
         full.extend_from_slice(&journal[whole[1] + 1..]);
         std::fs::write(path.with_extension("journal"), full).unwrap();

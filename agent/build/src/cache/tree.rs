@@ -17,7 +17,7 @@ pub(crate) struct TreeLink {
     pub id: String,
     /// The step's key.
     pub key: String,
-    /// The layer that the step made, if it changed anything.
+    /// The layer that the step created, if it changed anything.
     pub own: Option<String>,
     /// Seconds since 1970.
     pub created_at: i64,
@@ -135,7 +135,7 @@ pub(crate) struct CacheRecords {
 }
 
 impl CacheRecords {
-    /// Returns the keys of the steps whose trees have a layer for which `meant` is true.
+    /// Returns the keys of the steps whose trees contain a layer that matches the predicate.
     pub(crate) fn with_layer(&self, meant: impl Fn(&str) -> bool) -> HashSet<&str> {
         self.having(|link| link.is_some_and(|link| link.own.as_deref().is_some_and(&meant)))
     }
@@ -145,7 +145,8 @@ impl CacheRecords {
         self.having(|link| link.is_none_or(|link| link.own.as_deref().is_some_and(|own| !is_there(own))))
     }
 
-    /// Returns the keys of the steps with such a link in their trees; a missing link is `None`.
+    /// Returns the keys of the steps whose trees contain a link that matches the predicate; a missing link is passed as
+    /// `None`.
     fn having(&self, meant: impl Fn(Option<&SavedLink>) -> bool) -> HashSet<&str> {
         let (mut known, mut path, mut keys) = (HashMap::new(), Vec::new(), HashSet::new());
         for (key, record) in &self.steps {
@@ -163,7 +164,7 @@ impl CacheRecords {
                 }
                 next = link.and_then(|link| link.below.as_deref());
             }
-            // All links above have it below them.
+            // The result also applies to the links above, as their trees include this link.
             known.extend(path.drain(..).map(|id| (id, found)));
             if found {
                 keys.insert(key.as_str());

@@ -16,7 +16,7 @@ use hoist_toolbox::{DiskReservation, hex};
 use redb::{Database, ReadableDatabase};
 use sha2::{Digest, Sha256};
 
-use super::store::{ALIASES_TABLE, FILE_DIGESTS_TABLE, LAYERS_TABLE, LINKS_TABLE, RECORDS_TABLE, transact};
+use super::schema::{ALIASES_TABLE, FILE_DIGESTS_TABLE, LAYERS_TABLE, LINKS_TABLE, RECORDS_TABLE, transact};
 use super::tree::SavedLink;
 use crate::BuildError;
 
@@ -154,7 +154,7 @@ impl WriteBehindDatabase {
             }
         };
         let body = serde_json::to_vec(&(key, String::from_utf8_lossy(record), links))?;
-        // Begin with a line end: if a full disk has left half a line, it must not spoil this one.
+        // Start with a newline, so that a partial line left by a full disk does not corrupt this line.
         let mut line = vec![b'\n'];
         line.extend_from_slice(digest(&body).as_bytes());
         line.push(b' ');

@@ -18,14 +18,14 @@ pub enum ContextError {
     Kind { path: PathBuf, what: &'static str },
     /// The directory was modified while it was read.
     #[error(
-        "{path} changed while the context was sent: {how}; build again when nothing writes it, or exclude it in .dockerignore"
+        "{path} changed while the context was sent: {how}; retry when it is no longer being written, or exclude it in .dockerignore"
     )]
     Changed { path: PathBuf, how: &'static str },
     /// The connection was closed.
     #[error("the client stopped sending its context too early, at {0}")]
     Cut(String),
     /// The client has sent an inconsistent list of files, which only a broken client does.
-    #[error("the list of files is wrong: {0}")]
+    #[error("invalid list of context files: {0}")]
     Manifest(String),
     #[error("the files that were sent do not match the list: {0}")]
     Stream(String),

@@ -30,7 +30,8 @@ pub enum EntryKind {
     Directory,
     File {
         size: u64,
-        /// Differs whenever the content may differ: derived from inode, size and times. 0 never equals anything.
+        /// A fingerprint derived from the inode, size and timestamps, which changes whenever the content may have
+        /// changed. A stamp of 0 never matches.
         stamp: u64,
     },
     Link {

@@ -41,14 +41,14 @@ struct ContextStoreInner {
 struct StoredContext {
     key: String,
     manifest: Arc<ContextManifest>,
-    /// The number of builds that use it.
+    /// The number of builds that use the tree.
     users: usize,
-    /// Whether a build is changing it.
+    /// Whether a build is updating the tree.
     changing: bool,
     last_used: SystemTime,
 }
 
-/// A tree that a build uses; it does not change until this is dropped.
+/// A lease on a tree that a build uses. The tree does not change until the lease is dropped.
 #[derive(Debug)]
 pub struct ContextLease {
     store: ContextStore,
@@ -56,7 +56,7 @@ pub struct ContextLease {
     path: PathBuf,
 }
 
-/// A tree that still lacks files.
+/// A context whose files have not all been received yet.
 #[derive(Debug)]
 pub struct IncomingContext {
     store: ContextStore,
@@ -70,7 +70,7 @@ impl ContextStore {
     /// Opens the store, and removes trees that were being modified when the previous daemon exited.
     ///
     /// # Errors
-    /// A directory that cannot be created or read.
+    /// If a directory cannot be created or read.
     pub fn open(root: &Path) -> Result<Self, ContextError> {
         std::fs::create_dir_all(root).map_err(ContextError::io("make", root))?;
         let mut trees = BTreeMap::new();
@@ -98,7 +98,7 @@ impl ContextStore {
     /// Begins an update to the current contents of a client's directory, which `key` identifies. Blocks on the disk.
     ///
     /// # Errors
-    /// A manifest with paths outside the tree; a full disk.
+    /// If the manifest has paths outside the tree, or the disk is full.
     pub fn begin(&self, key: &str, manifest: ContextManifest) -> Result<IncomingContext, ContextError> {
         manifest.validate()?;
         let manifest = Arc::new(manifest);
@@ -152,7 +152,7 @@ impl ContextStore {
     /// Removes all trees that no build uses; returns the size of their files in bytes.
     ///
     /// # Errors
-    /// A tree that cannot be removed.
+    /// If a tree cannot be removed.
     pub fn prune(&self) -> Result<u64, ContextError> {
         self.collect(|_| true)
     }
@@ -199,7 +199,7 @@ impl IncomingContext {
     /// Receives the files in the format that [`write_files`](super::write_files) writes. Blocks.
     ///
     /// # Errors
-    /// A stream that ends early or contains other files; a full disk. The tree is then removed.
+    /// If the stream ends early or contains unexpected files, or the disk is full. The tree is then removed.
     pub fn receive(mut self, from: &mut impl Read) -> Result<ContextLease, ContextError> {
         let home = self.store.home(self.id);
         let root = home.join("tree");
@@ -208,7 +208,7 @@ impl IncomingContext {
             return Ok(self.finished(manifest, root));
         }
         let mut kept = (*manifest).clone();
-        // Larger than the buffers of the readers, so that large files bypass those and are not copied twice.
+        // This buffer is larger than those of the readers, so that large files bypass them and are not copied twice.
         let mut buffer = vec![0; 512 << 10];
         for expected in self.change.files.iter().map(|index| *index as u32).chain([u32::MAX]) {
             let mut number = [0; 4];

@@ -36,7 +36,7 @@ fn only_changed_files_are_sent() {
     std::fs::write(from.join("skip"), "3").unwrap();
     std::os::unix::fs::symlink("../one", from.join("a/b/link")).unwrap();
     std::fs::set_permissions(from.join("a/one"), std::fs::Permissions::from_mode(0o4751)).unwrap();
-    // A pipe is part of the context, but nobody reads it; a socket has no meaning elsewhere and is left out.
+    // A named pipe is part of the context, but is never read; a socket is meaningless elsewhere and is skipped.
     let cwd = rustix::fs::CWD;
     rustix::fs::mknodat(cwd, from.join("a/pipe"), rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU, 0).unwrap();
     let _socket = std::os::unix::net::UnixListener::bind(from.join("a/socket")).unwrap();
@@ -63,7 +63,7 @@ fn only_changed_files_are_sent() {
     std::fs::remove_file(from.join("skip")).unwrap();
     std::fs::create_dir(from.join("skip")).unwrap();
     settle();
-    // Reopened, as after a restart of the daemon.
+    // Reopen the store, as after a restart of the daemon.
     drop(store);
     let store = ContextStore::open(&root).unwrap();
     let (lease, sent) = send(&store, &from, "");
@@ -126,7 +126,7 @@ impl std::io::Write for FileTamperingWriter<'_> {
 fn error_names_file_that_changed_during_transfer() {
     let dir = tempfile::tempdir().unwrap();
     let from = dir.path();
-    for (gone, how) in [(false, "became shorter"), (true, "is gone")] {
+    for (gone, how) in [(false, "was truncated"), (true, "was removed")] {
         std::fs::write(from.join("a"), "a").unwrap();
         std::fs::write(from.join("b"), vec![0; 2 << 20]).unwrap();
         let manifest = walk(from, &IgnoreFile::default()).unwrap();

@@ -24,9 +24,10 @@ struct WalkLevel {
     /// The path in the manifest.
     relative: String,
     matches: RuleMatches,
-    /// Names that are not processed yet, the next one last.
+    /// The names that remain to be processed, in reverse order.
     left: Vec<OsString>,
-    /// Its index among the entries, if it is excluded and only listed because something below it is not.
+    /// The directory's index among the entries, if it is excluded and only listed because something below it is
+    /// included.
     skipped: Option<usize>,
 }
 
@@ -130,7 +131,7 @@ fn stamp(meta: &std::fs::Metadata, now: i128) -> u64 {
     if now - changed < RACY_WINDOW_NS {
         return 0;
     }
-    // FNV-1a: fast, and nobody gains anything from a collision in their own context.
+    // FNV-1a is fast, and users gain nothing from a collision in their own context.
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let parts = [
         meta.dev(),
@@ -159,7 +160,7 @@ pub fn write_files(
     to: &mut impl Write,
     sent: &mut dyn FnMut(u64),
 ) -> Result<(), ContextError> {
-    // Larger than the buffers of writers, so that large files are not copied once more.
+    // This buffer is larger than those of the writers, so that large files are not copied twice.
     let mut buffer = vec![0; 512 << 10];
     for index in missing {
         let Some(entry) = manifest.entries.get(*index as usize) else {
@@ -170,7 +171,7 @@ pub fn write_files(
         let nonblocking = rustix::fs::OFlags::NONBLOCK.bits().cast_signed();
         let open = std::fs::OpenOptions::new().read(true).custom_flags(nonblocking).open(&path);
         let mut file = open.map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => ContextError::Changed { path: path.clone(), how: "it is gone" },
+            std::io::ErrorKind::NotFound => ContextError::Changed { path: path.clone(), how: "it was removed" },
             _ => ContextError::io("open", &path)(error),
         })?;
         let mut left = file.metadata().map_err(ContextError::io("read", &path))?.len();
@@ -180,7 +181,7 @@ pub fn write_files(
             let room = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
             let read = file.read(&mut buffer[..room]).map_err(ContextError::io("read", &path))?;
             if read == 0 {
-                return Err(ContextError::Changed { path, how: "it became shorter" });
+                return Err(ContextError::Changed { path, how: "it was truncated" });
             }
             to.write_all(&buffer[..read]).map_err(ContextError::io("send", &path))?;
             left -= read as u64;

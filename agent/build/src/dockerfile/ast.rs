@@ -9,13 +9,13 @@ pub struct SpannedWord {
     pub span: Span,
 }
 
-/// A whole file.
+/// A parsed Dockerfile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dockerfile {
     /// The name of the file in errors and warnings.
     pub name: String,
     pub directives: ParserDirectives,
-    /// In the order of the file, including the global `ARG`s before the first `FROM`.
+    /// The instructions in file order, including the global `ARG`s before the first `FROM`.
     pub instructions: Vec<Instruction>,
     /// Instructions that contain an empty line, which is deprecated: the index in `instructions`, and the position of
     /// the line.
@@ -26,7 +26,7 @@ pub struct Dockerfile {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParserDirectives {
     pub syntax: Option<SpannedWord>,
-    /// `\` unless the file says `` ` ``.
+    /// The escape character: `\` by default, or `` ` ``.
     pub escape: char,
     pub check: Option<CheckDirective>,
 }
@@ -43,15 +43,14 @@ pub struct CheckDirective {
     pub span: Span,
 }
 
-/// One instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Instruction {
-    /// As written; comparisons must ignore case.
+    /// The keyword as written; comparisons must ignore case.
     pub keyword: SpannedWord,
     pub span: Span,
     /// The instruction as one line (continued lines joined, no comments): for progress and history.
     pub source: String,
-    /// The comment lines directly above it, without `#`.
+    /// The comment lines directly above the instruction, without `#`.
     pub doc: Vec<SpannedWord>,
     pub kind: InstructionKind,
 }
@@ -100,11 +99,11 @@ pub struct ArgDecl {
 pub struct NameValuePair {
     pub name: SpannedWord,
     pub value: SpannedWord,
-    /// Whether it was written as `ENV name value`.
+    /// Whether the pair was written in the legacy form `ENV name value`.
     pub legacy: bool,
 }
 
-/// A command in one of its two forms.
+/// A command in shell form or exec form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandForm {
     /// A command for the current shell, without its heredocs.
@@ -118,11 +117,11 @@ pub enum CommandForm {
 pub struct Heredoc {
     /// The delimiter without quotes; for `COPY` and `ADD` also the file's name if the destination is a directory.
     pub name: String,
-    /// The lines with their ends; for `<<-`, the leading tabs are already removed.
+    /// The lines, including line endings; for `<<-`, the leading tabs are already removed.
     pub content: String,
     /// Whether variables are expanded, because the delimiter was not quoted (`COPY`, `ADD`).
     pub expand: bool,
-    /// Whether it was written as `<<-`.
+    /// Whether the heredoc was opened with `<<-`.
     pub strip_tabs: bool,
     /// The descriptor before `<<`, 0 if none.
     pub fd: u32,
@@ -139,7 +138,7 @@ pub struct BoolFlag {
     pub span: Option<Span>,
 }
 
-/// `RUN`.
+/// The `RUN` instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunInstruction {
     pub mounts: Vec<MountFlag>,
@@ -147,7 +146,7 @@ pub struct RunInstruction {
     pub security: Option<(SecurityMode, Span)>,
     pub devices: Vec<RunDevice>,
     pub command: CommandForm,
-    /// In the order of their `<<` words; see [`RunInstruction::script`].
+    /// The heredocs in the order of their `<<` markers; see [`RunInstruction::script`].
     pub heredocs: Vec<Heredoc>,
 }
 
@@ -181,7 +180,7 @@ pub struct MountFlag {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MountKind {
-    /// From the context, unless `from` is given.
+    /// A bind mount from the build context, or from `from` if it is set.
     Bind { from: Option<SpannedWord>, source: Option<SpannedWord>, writable: bool },
     Cache {
         /// Defaults to the target's path.
@@ -235,7 +234,7 @@ pub struct CopyArguments {
     pub chmod: Option<SpannedWord>,
     pub link: BoolFlag,
     pub exclude: Vec<SpannedWord>,
-    /// Whether it was written as a JSON array.
+    /// Whether the arguments were written as a JSON array.
     pub exec_form: bool,
 }
 
@@ -247,7 +246,7 @@ pub enum CopySource {
     Heredoc(Heredoc),
 }
 
-/// `COPY`.
+/// The `COPY` instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyInstruction {
     pub transfer: CopyArguments,
@@ -255,7 +254,7 @@ pub struct CopyInstruction {
     pub parents: BoolFlag,
 }
 
-/// `ADD`.
+/// The `ADD` instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddInstruction {
     pub transfer: CopyArguments,
@@ -265,11 +264,11 @@ pub struct AddInstruction {
     pub unpack: Option<BoolFlag>,
 }
 
-/// `HEALTHCHECK`.
+/// The `HEALTHCHECK` instruction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Healthcheck {
     None,
-    /// The times are Go durations. They and the retries are 0 if not given.
+    /// The times are Go durations. Omitted times and retries are 0.
     Cmd {
         command: CommandForm,
         interval_ns: u64,
@@ -281,7 +280,7 @@ pub enum Healthcheck {
 }
 
 impl Instruction {
-    /// Returns the keyword in capitals.
+    /// Returns the keyword in upper case.
     pub fn name(&self) -> String {
         self.keyword.text.to_ascii_uppercase()
     }

@@ -37,12 +37,12 @@ impl std::str::FromStr for DescribeRequest {
     }
 }
 
-/// A description in both forms.
+/// A description of a Dockerfile, as JSON and as text.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DockerfileDescription {
     pub json: String,
     pub text: String,
-    /// Whether the checks have found anything.
+    /// Whether the checks reported any warnings.
     pub found: bool,
 }
 

@@ -11,7 +11,7 @@ pub struct Error {
     pub file: String,
     /// Where the error starts.
     pub at: SourcePos,
-    /// The text that is wrong.
+    /// The span of the invalid text.
     pub span: Span,
     pub message: String,
     /// The word that was probably meant.

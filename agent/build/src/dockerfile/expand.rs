@@ -5,7 +5,7 @@ use super::pattern;
 /// Why a word cannot be expanded. The caller adds the file and the position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExpandError {
-    #[error("found no closing {0} in {1:?}, expected one")]
+    #[error("found no closing {0} in {1:?}")]
     Open(char, String),
     #[error("found ${{}} with no name in {0:?}, expected ${{NAME}}")]
     NoName(String),
@@ -16,7 +16,7 @@ pub enum ExpandError {
     Required(String, String),
     #[error("found expansions nested more than {0} deep")]
     Deep(usize),
-    #[error("found a word that expands to more than {0} MiB, expected less")]
+    #[error("found a word that expands to more than {0} MiB")]
     Long(usize),
     #[error("found a value of {0} characters, which is too long for this pattern")]
     Slow(usize),
@@ -26,7 +26,7 @@ pub enum ExpandError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpandedWord {
     pub text: String,
-    /// In the order of the word, without repetitions, and without variables that have a default.
+    /// The unset variables in order of appearance, without duplicates and without those that have a default.
     pub unset: Vec<String>,
 }
 
@@ -39,9 +39,10 @@ pub struct Lexer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QuoteHandling {
-    /// Removed, as in an instruction's words.
+    /// Quotes are removed, as in an instruction's words.
     Removed,
-    /// Ordinary characters, as in a heredoc; the escape character only has an effect before `$`, itself and a line end.
+    /// Quotes are ordinary characters, as in a heredoc; the escape character only has an effect before `$`, itself and
+    /// a newline.
     Kept,
 }
 
@@ -72,7 +73,7 @@ impl Lexer {
     /// Like [`Lexer::expand`], and also returns which variables were not set.
     ///
     /// # Errors
-    /// As [`Lexer::expand`].
+    /// See [`Lexer::expand`].
     pub fn expand_tracking_unset(
         &self,
         word: &str,
@@ -87,7 +88,7 @@ impl Lexer {
     /// variable; an empty word is kept only if it was quoted. For `EXPOSE`.
     ///
     /// # Errors
-    /// As [`Lexer::expand`].
+    /// See [`Lexer::expand`].
     pub fn expand_fields(
         &self,
         text: &str,
@@ -440,12 +441,12 @@ mod tests {
     #[test]
     fn invalid_expansions_are_reported() {
         for (word, message) in [
-            ("'a", "error: found no closing ' in \"'a\", expected one"),
-            ("\"a", "error: found no closing \" in \"\\\"a\", expected one"),
-            ("${foo", "error: found no closing } in \"${foo\", expected one"),
-            ("${foo:-a", "error: found no closing } in \"${foo:-a\", expected one"),
+            ("'a", "error: found no closing ' in \"'a\""),
+            ("\"a", "error: found no closing \" in \"\\\"a\""),
+            ("${foo", "error: found no closing } in \"${foo\""),
+            ("${foo:-a", "error: found no closing } in \"${foo:-a\""),
             ("${}", "error: found ${} with no name in \"${}\", expected ${NAME}"),
-            ("${foo/a", "error: found no closing / in \"${foo/a\", expected one"),
+            ("${foo/a", "error: found no closing / in \"${foo/a\""),
             ("${none:?give it}", "error: none: give it"),
             ("${none?}", "error: none: not set, expected a value"),
             ("${empty:?}", "error: empty: not set or empty, expected a value"),

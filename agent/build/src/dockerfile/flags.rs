@@ -153,7 +153,7 @@ impl<'t> InstructionFlags<'t> {
     pub fn word(&mut self, name: &'static str) -> Result<Option<SpannedWord>, Error> {
         let mut found = self.values(name)?;
         if let Some((_, second)) = found.get(1) {
-            return Err(Error::at(*second, format!("found --{name} a second time, expected it once")));
+            return Err(Error::at(*second, format!("found --{name} a second time, but it is allowed only once")));
         }
         Ok(found.pop().map(|(value, _)| value.word()))
     }
@@ -164,7 +164,7 @@ impl<'t> InstructionFlags<'t> {
             std::mem::take(&mut self.flags).into_iter().partition(|flag| flag.name == name);
         self.flags = rest;
         if let Some(second) = found.get(1) {
-            return Err(Error::at(second.span, format!("found --{name} a second time, expected it once")));
+            return Err(Error::at(second.span, format!("found --{name} a second time, but it is allowed only once")));
         }
         let Some(flag) = found.pop() else { return Ok(None) };
         let on = match flag.value.map(|value| value.word()) {

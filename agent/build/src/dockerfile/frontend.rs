@@ -7,7 +7,7 @@ impl ParserDirectives {
     /// is the build's replacement for the file's own directive (`BUILDKIT_SYNTAX`).
     ///
     /// # Errors
-    /// Another language, with the position of the directive.
+    /// If the file requests another frontend. The error has the position of the directive.
     pub fn check_frontend(&self, chosen: Option<&str>) -> Result<(), Error> {
         let expected = "expected docker/dockerfile: other frontends are not supported";
         match (chosen.filter(|text| !text.is_empty()), &self.syntax) {
@@ -22,8 +22,8 @@ impl ParserDirectives {
     }
 }
 
-/// Returns whether a reference names Docker's own frontend, in any version and at any registry, as closed networks use
-/// a mirror.
+/// Returns whether a reference names Docker's own frontend, in any version and at any registry, as air-gapped networks
+/// use a mirror.
 pub fn is_dockerfile(reference: &str) -> bool {
     // Arguments may follow the reference.
     let reference = reference.split_whitespace().next().unwrap_or_default();

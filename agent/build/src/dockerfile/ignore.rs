@@ -12,7 +12,7 @@ pub struct IgnoreFile {
 
 #[derive(Clone, Debug)]
 struct IgnoreRule {
-    /// Whether it is a `!pattern`, which keeps what it matches.
+    /// Whether the rule is an exception (`!pattern`), which includes the paths that it matches.
     keep: bool,
     regex: Regex,
     /// Only for rules that keep: the components of the pattern, with `None` for one that matches any number of
@@ -29,6 +29,11 @@ pub struct RuleMatches(Vec<bool>);
 pub fn ignore_file_names(dockerfile: &str) -> [String; 2] {
     [format!("{dockerfile}.dockerignore"), ".dockerignore".to_owned()]
 }
+
+/// A pattern that does not have the syntax of `.dockerignore`.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidPattern(String);
 
 impl IgnoreFile {
     /// Parses a file; `name` is its name in errors.
@@ -56,10 +61,10 @@ impl IgnoreFile {
     ///
     /// # Errors
     /// As [`IgnoreFile::parse`], as a message without a position.
-    pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
+    pub fn from_patterns<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, InvalidPattern> {
         let mut rules = Vec::new();
         for pattern in patterns {
-            rules.extend(IgnoreRule::read(pattern.trim())?);
+            rules.extend(IgnoreRule::read(pattern.trim()).map_err(InvalidPattern)?);
         }
         Ok(Self { rules })
     }
@@ -105,7 +110,7 @@ impl IgnoreRule {
         };
         if pattern.is_empty() {
             return match keep {
-                true => Err("found ! with no pattern, expected one".to_owned()),
+                true => Err("found ! with no pattern after it".to_owned()),
                 false => Ok(None),
             };
         }

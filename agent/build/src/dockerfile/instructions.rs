@@ -356,9 +356,7 @@ impl InstructionParser<'_> {
             "NONE" => {
                 Err(Error::at(self.text.span(arguments), "found arguments after HEALTHCHECK NONE, expected none"))
             }
-            "CMD" if arguments.is_empty() => {
-                Err(Error::at(form.span, "found HEALTHCHECK CMD without a command, expected one"))
-            }
+            "CMD" if arguments.is_empty() => Err(Error::at(form.span, "found HEALTHCHECK CMD without a command")),
             "CMD" => {
                 self.rest = arguments;
                 let command = self.command(false)?;

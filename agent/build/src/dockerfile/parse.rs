@@ -64,7 +64,7 @@ pub fn parse_trigger(name: &str, source: &str) -> Result<Instruction, Error> {
         instructions::check_trigger(&trigger)?;
         match reader.next() {
             Some(next) => {
-                Err(Error::at(next.text.full_span(), "found a second instruction in a trigger, expected one"))
+                Err(Error::at(next.text.full_span(), "found a second instruction in a trigger, expected only one"))
             }
             None => Ok(trigger),
         }
@@ -142,7 +142,7 @@ pub(super) fn single(
     let (kind, heredocs) = if name == "ONBUILD" {
         let rest = text.trim(arguments);
         if rest.is_empty() {
-            return Err(Error::at(keyword.span, "found ONBUILD without an instruction, expected one"));
+            return Err(Error::at(keyword.span, "found ONBUILD without an instruction"));
         }
         if !outermost {
             return Err(Error::at(keyword.span, "found ONBUILD in ONBUILD, expected another instruction"));

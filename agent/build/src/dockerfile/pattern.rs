@@ -55,7 +55,7 @@ fn pick(lengths: &[usize], longest: bool) -> Option<usize> {
     if longest { lengths.last().copied() } else { lengths.first().copied() }
 }
 
-/// The maximum number of steps for a match, which take some tenths of a second.
+/// The maximum number of steps for a match, which corresponds to a few tenths of a second.
 const MAX_MATCH_STEPS: usize = 50_000_000;
 
 /// Why a pattern was not applied.

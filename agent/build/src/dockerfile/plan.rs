@@ -20,19 +20,18 @@ pub enum StageOrigin {
     Context(String),
 }
 
-/// A stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedStage {
-    /// In lower case.
+    /// The stage's name in lower case.
     pub name: Option<String>,
-    /// The index of its `FROM` in the file's instructions.
+    /// The index of the stage's `FROM` in the file's instructions.
     pub from: usize,
     /// The instructions that follow the `FROM`.
     pub body: Range<usize>,
     pub base: StageOrigin,
     /// The platform that `FROM` requests, expanded; without one, the target's platform is used.
     pub platform: Option<String>,
-    /// The stages that it uses, and where the file refers to them; its base comes first.
+    /// The stages that this stage depends on, and where the file refers to them; the base stage comes first.
     pub needs: Vec<(usize, Span)>,
 }
 
@@ -167,7 +166,7 @@ impl StagePlan {
     /// Returns each origin that an instruction names, with its position.
     ///
     /// # Errors
-    /// As [`StagePlan::origin`].
+    /// See [`StagePlan::origin`].
     pub fn origins(&self, instruction: &Instruction, stage: usize) -> Result<Vec<(StageOrigin, Span)>, Error> {
         let mut words: Vec<&SpannedWord> = Vec::new();
         match &instruction.kind {
@@ -262,7 +261,7 @@ impl StagePlan {
             format!("{} ({from})", self.label(*stage))
         });
         let cycle = format!("{} → {}", steps.collect::<Vec<_>>().join(" → "), self.label(need));
-        Error::at(span, format!("found a cycle of stages: {cycle}, expected none"))
+        Error::at(span, format!("found a cycle of stages: {cycle}"))
     }
 
     /// Returns a stage and all stages that it depends on, in dependency order.
@@ -375,7 +374,7 @@ mod tests {
         assert_eq!(
             plan_with("FROM x AS a\nCOPY --from=b / /\nFROM x AS b\nRUN --mount=from=a,target=/t y", &[], None)
                 .unwrap_err(),
-            "Dockerfile:4:18: found a cycle of stages: a (2:13) → b (4:18) → a, expected none"
+            "Dockerfile:4:18: found a cycle of stages: a (2:13) → b (4:18) → a"
         );
         assert!(plan_with("FROM x AS a\nCOPY --from=a / /\nFROM y", &[], None).unwrap_err().contains("a (2:13) → a"));
         assert!(plan_with("FROM $none", &[], None).unwrap_err().starts_with("Dockerfile:1:6: found \"$none\", which"));

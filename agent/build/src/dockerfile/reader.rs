@@ -8,13 +8,13 @@ use super::{
 pub(super) struct LogicalLine {
     pub text: InstructionText,
     pub doc: Vec<SpannedWord>,
-    /// Empty lines after a continued one.
+    /// The empty lines that follow a line continuation.
     pub empty: Vec<Span>,
 }
 
 /// A reader for a file's lines.
 pub(super) struct DockerfileReader<'a> {
-    /// The lines with their ends, `\n` or `\r\n`.
+    /// The lines, including their line endings (`\n` or `\r\n`).
     lines: Vec<&'a str>,
     at: usize,
     pub directives: ParserDirectives,
@@ -38,7 +38,7 @@ impl<'a> DockerfileReader<'a> {
             if seen.contains(&name) {
                 return Err(Error::at(
                     key.span,
-                    format!("found the parser directive `{name}` a second time, expected it once"),
+                    format!("found the parser directive `{name}` a second time, but it is allowed only once"),
                 ));
             }
             match name.as_str() {

@@ -56,7 +56,7 @@ fn room(bytes: usize, word: &SpannedWord) -> Result<(), Error> {
         return Ok(());
     }
     let most = MAX_VARIABLES_BYTES >> 20;
-    Err(Error::at(word.span, format!("found variables with more than {most} MiB together, expected less")))
+    Err(Error::at(word.span, format!("found variables that total more than {most} MiB")))
 }
 
 impl SpannedWord {
@@ -64,7 +64,7 @@ impl SpannedWord {
     /// file.
     ///
     /// # Errors
-    /// As [`Lexer::expand`].
+    /// See [`Lexer::expand`].
     pub fn expand(&self, lexer: Lexer, lookup: &dyn Fn(&str) -> Option<String>) -> Result<String, Error> {
         lexer.expand(&self.text, lookup).map_err(|error| self.wrong(error))
     }
@@ -79,7 +79,7 @@ impl SpannedWord {
 pub struct GlobalScope {
     build_args: BTreeMap<String, String>,
     values: BTreeMap<String, String>,
-    /// Declared by the file, with or without a value.
+    /// The names that the file declares, with or without a value.
     declared: Vec<String>,
     /// The size of all names and values in bytes.
     bytes: usize,
@@ -156,7 +156,7 @@ impl GlobalScope {
         self.values.contains_key(name) || self.declared.iter().any(|declared| declared == name)
     }
 
-    /// Returns all names for which [`GlobalScope::knows`] is true.
+    /// Returns all names for which [`GlobalScope::is_declared`] is true.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.values.keys().chain(self.declared.iter()).map(String::as_str)
     }
@@ -198,9 +198,9 @@ impl GlobalScope {
 /// The variables that a stage's instructions see, which change from one instruction to the next.
 #[derive(Clone, Debug, Default)]
 pub struct StageScope {
-    /// In the order of their declaration.
+    /// The arguments in declaration order.
     args: IndexMap<String, DeclaredArg>,
-    /// In the order in which they were first set.
+    /// The environment variables, in the order in which they were first set.
     env: IndexMap<String, String>,
     /// The size of all names and values in bytes.
     bytes: usize,
@@ -210,7 +210,7 @@ pub struct StageScope {
 
 #[derive(Clone, Debug)]
 struct DeclaredArg {
-    /// `None` if it was declared without a value.
+    /// `None` if the argument was declared without a value.
     value: Option<String>,
     /// Whether a later `ENV` has the same name.
     hidden: bool,
@@ -317,7 +317,7 @@ impl StageScope {
         self.args.contains_key(name) || self.env.contains_key(name)
     }
 
-    /// Returns all names for which [`StageScope::knows`] is true.
+    /// Returns all names for which [`StageScope::is_declared`] is true.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.args.keys().chain(self.env.keys()).map(String::as_str)
     }

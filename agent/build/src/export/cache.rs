@@ -187,7 +187,7 @@ async fn put<W: BuildBackend>(
         CacheLayerSource::Here(name) => name,
         CacheLayerSource::There(number) => {
             let layer = there.and_then(|layers| layers.get(number)).cloned();
-            return layer.ok_or_else(|| BuildError::Engine("a layer of a cache was lost".into()));
+            return layer.ok_or_else(|| BuildError::Engine("a cache layer is missing".into()));
         }
     };
     let mut digest = solve.describe(name.clone()).await?;

@@ -74,7 +74,7 @@ async fn trees<W: BuildBackend>(
 }
 
 struct BuildExporter<'a, W: BuildBackend> {
-    /// Used for everything that is the same for all platforms.
+    /// The first platform's solver, used for everything that is the same for all platforms.
     first: &'a Arc<GraphSolver<W>>,
     built: Vec<(Arc<GraphSolver<W>>, Arc<LayeredTree>)>,
     platforms: Vec<Platform>,
@@ -146,7 +146,7 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
                 BuildOutput::Image(how) => {
                     let names = self.names(how);
                     if how.push.is_some() && names.is_empty() {
-                        return Err(BuildError::Request("a push needs a name: build with -t".into()));
+                        return Err(BuildError::Request("cannot push an image without a name: build with -t".into()));
                     }
                     let (image, mut manifest) = self.image(how, names.clone()).await?;
                     if let Some(push) = how.push {
@@ -263,7 +263,7 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
         if annotated && !needed {
             return Err(BuildError::Request(
                 "there is no index to annotate: an image for one platform has none, unless BUILDKIT_MULTI_PLATFORM=1 or \
-                 attestations ask for it"
+                 attestations require one"
                     .into(),
             ));
         }
@@ -319,7 +319,7 @@ impl<W: BuildBackend> BuildExporter<'_, W> {
 async fn root<W: BuildBackend>(solve: &GraphSolver<W>, tree: &LayeredTree) -> Result<ConfinedRoot, BuildError> {
     let dirs = solve.dirs(tree);
     if dirs.is_empty() {
-        return Err(BuildError::Request("the target has no files at all".into()));
+        return Err(BuildError::Request("the target has no files".into()));
     }
     Ok(ConfinedRoot::new(solve.shared.worker.mount(dirs, None).await?))
 }

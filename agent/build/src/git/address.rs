@@ -5,13 +5,13 @@ use crate::BuildError;
 /// A repository, the requested version, and the directory in it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GitSource {
-    /// Its URL.
+    /// The repository's URL.
     pub url: String,
     /// A branch, a tag, a commit or a full reference; the default branch when `None`.
     pub reference: Option<String>,
-    /// The directory to use; `None` means all of it.
+    /// The subdirectory to use; `None` means the whole repository.
     pub directory: Option<String>,
-    /// The required beginning of the commit, in lower case; a full commit can be used without a reference.
+    /// The required prefix of the commit hash, in lower case; a full hash can be used without a reference.
     pub checksum: Option<String>,
     /// Whether git's own directory is kept, if the address specifies it.
     pub keep_git_dir: Option<bool>,
@@ -45,7 +45,7 @@ impl GitSource {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             source
                 .apply_query_key(key, &percent_decode(value))
-                .map_err(|why| BuildError::Request(format!("{url}: {why} in the query of its address")))?;
+                .map_err(|why| BuildError::Request(format!("{url}: {why} in the URL's query string")))?;
         }
         Ok(Some(source))
     }
@@ -80,7 +80,7 @@ impl GitSource {
             "subdir" => (&mut self.directory, value.to_owned()),
             "checksum" | "commit" => {
                 if !value.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                    return Err(format!("found {key}={value}, expected a commit or its beginning"));
+                    return Err(format!("found {key}={value}, expected a full or abbreviated commit hash"));
                 }
                 (&mut self.checksum, value.to_ascii_lowercase())
             }
@@ -92,7 +92,7 @@ impl GitSource {
         };
         match slot.replace(value.clone()) {
             Some(before) if before != value => {
-                Err(format!("found {key}={value} beside {before:?}, expected one of them"))
+                Err(format!("found {key}={value} together with {before:?}, expected only one of them"))
             }
             _ => Ok(()),
         }
@@ -163,10 +163,10 @@ mod tests {
         assert_eq!(read("?ref=pull/42/head#").unwrap().unwrap().reference.as_deref(), Some("pull/42/head"));
         for (query, words) in [
             ("?brunch=x", "did you mean branch?"),
-            ("?tag=a&branch=b", "found branch=refs/heads/b beside \"refs/tags/a\""),
-            ("?ref=a#b", "beside \"b\""),
+            ("?tag=a&branch=b", "found branch=refs/heads/b together with \"refs/tags/a\""),
+            ("?ref=a#b", "together with \"b\""),
             ("?ref", "found ref without a value"),
-            ("?checksum=xyz", "expected a commit"),
+            ("?checksum=xyz", "abbreviated commit hash"),
             ("?submodules=maybe", "expected true or false"),
         ] {
             let error = read(query).unwrap_err().message();

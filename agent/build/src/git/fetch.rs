@@ -1,7 +1,7 @@
 //! Fetches repositories.
 //!
-//! This is left to the program `git`: it works with every server, and users have already configured it for theirs. Only
-//! builds that name a repository need it, and they report if it is not installed.
+//! Fetching is delegated to the `git` command: it works with every server, and users have already configured it for
+//! theirs. Only builds that refer to a repository need it, and they report an error if it is not installed.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -86,7 +86,7 @@ impl GitSource {
             let hint = match crate::dockerfile::closest_match(wanted, there.iter().map(String::as_str)) {
                 Some(near) => format!("; did you mean {near}?"),
                 None if wanted.len() >= 4 && wanted.bytes().all(|b| b.is_ascii_hexdigit()) => {
-                    "; a commit must be written with all its 40 digits".to_owned()
+                    "; a commit hash must have all its 40 digits".to_owned()
                 }
                 None => String::new(),
             };
@@ -183,7 +183,7 @@ impl GitSource {
             command.env("SSH_AUTH_SOCK", agent);
         }
         if let Some(header) = access.authorization()? {
-            // Passed through the environment, because every user can read command lines.
+            // The setting is passed through the environment, because every user can read command lines.
             command.env("GIT_CONFIG_COUNT", "1");
             command.env("GIT_CONFIG_KEY_0", format!("http.{}.extraHeader", self.url));
             command.env("GIT_CONFIG_VALUE_0", format!("Authorization: {header}"));
@@ -212,7 +212,7 @@ impl GitAccess {
         let text = |secret: &BuildSecret, name: &str| {
             let text = String::from_utf8(secret.0.clone()).ok().map(|text| text.trim().to_owned());
             text.filter(|text| !text.contains(char::is_control))
-                .ok_or_else(|| BuildError::Request(format!("the secret {name} is not one line of text")))
+                .ok_or_else(|| BuildError::Request(format!("the secret {name} must be a single line of text")))
         };
         if let Some(header) = &self.header {
             return text(header, "GIT_AUTH_HEADER").map(Some);

@@ -34,7 +34,7 @@ pub(crate) struct GraphLowerer<'a> {
     pub(super) done: BTreeMap<usize, LoweredStage>,
     /// For each stage, how many of the remaining ones are based on it.
     begins: Vec<usize>,
-    /// Stages that wait for one that a trigger of their base image names.
+    /// Stages that are waiting for another stage, which an `ONBUILD` trigger of their base image refers to.
     open: Vec<usize>,
     /// The total size of all expanded words in bytes.
     expanded: AtomicUsize,
@@ -187,7 +187,8 @@ impl GraphLowerer<'_> {
                     return Err(self.instruction_error(user, format!("found a cycle of stages: {}", names.join(" → "))));
                 }
                 if self.open.len() == MAX_TRIGGER_DEPTH {
-                    let why = format!("triggers of base images lead through more than {MAX_TRIGGER_DEPTH} stages");
+                    let why =
+                        format!("ONBUILD triggers of base images form a chain of more than {MAX_TRIGGER_DEPTH} stages");
                     return Err(self.instruction_error(user, why));
                 }
                 self.open.push(index);
@@ -269,12 +270,14 @@ impl GraphLowerer<'_> {
         let (reference, written) = match origin {
             dockerfile::StageOrigin::Scratch => return Ok(FileOrigin::Tree(None)),
             dockerfile::StageOrigin::Stage(_) => {
-                return Err(self.instruction_error(instruction, "a stage is looked up where it is used"));
+                return Err(self.instruction_error(instruction, "internal error: unresolved reference to a stage"));
             }
             dockerfile::StageOrigin::Context(name) => match named(self.request, name) {
                 Some((key, NamedContext::Directory(_))) => return Ok(FileOrigin::Context(Some(key.clone()))),
                 Some((_, NamedContext::Image(reference))) => (reference.clone(), false),
-                None => return Err(self.instruction_error(instruction, format!("there is no context {name:?}"))),
+                None => {
+                    return Err(self.instruction_error(instruction, format!("build context {name:?} does not exist")));
+                }
             },
             dockerfile::StageOrigin::Image { reference } => (reference.clone(), true),
         };

@@ -38,7 +38,6 @@ pub(crate) struct FinishedStage {
     pub history: Vec<(History, Option<NodeId>)>,
 }
 
-/// A step.
 pub(crate) struct StepNode {
     /// `[build 2/5] RUN make`
     pub name: String,
@@ -46,10 +45,10 @@ pub(crate) struct StepNode {
     pub span: Span,
     /// The instruction as one line.
     pub instruction: String,
-    /// The tree that it changes; `None` means the empty one.
+    /// The tree that the step modifies; `None` means the empty tree.
     pub parent: Option<NodeId>,
     pub op: StepOp,
-    /// Whether the cache must not be used for its result.
+    /// Whether the cache must not be used for the step's result.
     pub fresh: bool,
 }
 
@@ -95,9 +94,9 @@ pub(crate) struct RunOp {
     pub insecure: bool,
     /// A separate script file: its name and content.
     pub script: Option<(String, String)>,
-    /// The full names of the devices that it gets.
+    /// The full names of the devices that the command can access.
     pub devices: Vec<String>,
-    /// The platform of its programs, if it differs from this machine's.
+    /// The platform of the image's executables, if it differs from this machine's.
     pub foreign: Option<String>,
 }
 
@@ -152,7 +151,7 @@ pub(crate) struct CopyOp {
     pub sources: Vec<String>,
     pub inline: Vec<InlineFile>,
     pub remote: Vec<RemoteSource>,
-    /// An absolute path.
+    /// The absolute destination path.
     pub destination: String,
     /// Whether it was written with a trailing slash.
     pub directory: bool,
@@ -183,7 +182,7 @@ pub(crate) struct RemoteSource {
 }
 
 impl StepNode {
-    /// Returns the steps whose trees it needs.
+    /// Returns the steps whose trees this step needs.
     pub(crate) fn inputs(&self) -> Vec<NodeId> {
         let tree = |origin: &FileOrigin| match origin {
             FileOrigin::Tree(node) => *node,

@@ -134,7 +134,7 @@ impl StageLowering {
                 step.unpack = add.unpack.is_none_or(|flag| flag.on);
                 let checksum = add.checksum.as_ref().map(|word| self.expand(lower, instruction, word)).transpose()?;
                 if checksum.is_some() && (step.remote.len() != 1 || !step.sources.is_empty()) {
-                    return Err(lower.instruction_error(instruction, "--checksum is for one remote source"));
+                    return Err(lower.instruction_error(instruction, "--checksum requires exactly one remote source"));
                 }
                 for remote in &mut step.remote {
                     remote.checksum.clone_from(&checksum);
@@ -205,7 +205,7 @@ impl StageLowering {
             InstructionKind::Stopsignal(word) => {
                 let signal = self.expand(lower, instruction, word)?;
                 if signal.is_empty() || !signal.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-')) {
-                    return Err(lower.instruction_error(instruction, format!("{signal:?} is not a signal")));
+                    return Err(lower.instruction_error(instruction, format!("{signal:?} is not a valid signal")));
                 }
                 self.stage.config.config.stop_signal = Some(signal);
             }

@@ -53,23 +53,22 @@ pub(crate) struct ExportedSteps {
     pub aliases: BTreeMap<String, String>,
 }
 
-/// A step.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ExportedStep {
-    /// The key of the step that it is based on.
+    /// The key of the step that this step is based on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub below: Option<String>,
-    /// The index of its layer in the manifest, if it has changed anything.
+    /// The index of the step's layer in the manifest, if the step changed anything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub layer: Option<usize>,
     /// In seconds since 1970.
     pub created_at: i64,
     pub kind: String,
     pub description: String,
-    /// The size of its layer in bytes.
+    /// The size of the step's layer in bytes.
     pub size: u64,
-    /// In milliseconds.
+    /// The duration of the step in milliseconds.
     pub took: u64,
 }
 
@@ -104,7 +103,7 @@ pub(crate) struct ParsedCache {
 /// Reads a cache's document, or the inline cache in an image's configuration.
 ///
 /// # Errors
-/// If it contains no usable cache, with the reason as text.
+/// If the document contains no usable cache. The error is the reason as text.
 pub(crate) fn read(found: CacheDocument) -> Result<ParsedCache, String> {
     let wrong = |error: serde_json::Error| format!("its configuration is not a valid cache config: {error}");
     if found.kind == CACHE_CONFIG_MEDIA_TYPE {
@@ -129,7 +128,7 @@ pub(crate) fn read(found: CacheDocument) -> Result<ParsedCache, String> {
         diff_ids: Vec<String>,
     }
     let image: InlineCacheImageConfig = json::from_slice(&found.config).map_err(wrong)?;
-    let steps = image.cache.ok_or("it is an image without an inline cache (--cache-to type=inline puts one in)")?;
+    let steps = image.cache.ok_or("it is an image without an inline cache (add one with --cache-to type=inline)")?;
     if image.rootfs.diff_ids.len() != found.layers.len() {
         return Err("its configuration and its manifest have different numbers of layers".into());
     }

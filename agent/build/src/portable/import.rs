@@ -33,7 +33,7 @@ impl ImportedCaches {
                 tell(BuildEvent::Started { step });
                 let found = match worker.read_cache(place.clone(), platform.clone()).await {
                     Ok(Some(found)) => document::read(found),
-                    Ok(None) => Err("there is none yet".to_owned()),
+                    Ok(None) => Err("it does not exist yet".to_owned()),
                     Err(error) => Err(error.message()),
                 };
                 tell(BuildEvent::Done { step });
@@ -64,8 +64,8 @@ impl ImportedCaches {
         self.found.iter().any(|(_, read)| read.steps.steps.contains_key(key))
     }
 
-    /// Returns the steps of the cache at a place, if that was read as well. When the cache is written there again,
-    /// their layers need not be uploaded.
+    /// Returns the steps of the cache at a location, if that cache was imported. When the cache is exported there
+    /// again, their layers need not be uploaded.
     pub(crate) fn steps_at_location(&self, place: &ExternalCache) -> Option<(&ExportedSteps, &[(LayerBlob, String)])> {
         let same = |other: &ExternalCache| match (other, place) {
             (ExternalCache::Registry { reference: one, .. }, ExternalCache::Registry { reference: other, .. }) => {

@@ -13,7 +13,7 @@ pub(crate) struct CacheExportTarget {
     /// Whether the steps of all stages are included, not only those of the result.
     pub all: bool,
     pub compression: Compression,
-    /// On the compression's own scale; the default level when `None`.
+    /// The compression level, on the algorithm's own scale; `None` means the default.
     pub level: Option<i32>,
     /// Whether layers that already exist with another compression are compressed again.
     pub force: bool,
@@ -58,7 +58,7 @@ impl<'l> CacheOptionParser<'l> {
         match self.left.remove(key) {
             None => Ok(default),
             Some(value) => hoist_toolbox::parse_bool(value)
-                .ok_or_else(|| self.wrong(format!("{key} is true or false, not {value:?}"))),
+                .ok_or_else(|| self.wrong(format!("{key} must be true or false, not {value:?}"))),
         }
     }
 
@@ -92,14 +92,14 @@ impl<'l> CacheOptionParser<'l> {
         } else {
             "is unknown"
         };
-        self.wrong(format!("this kind of cache {why}; there are {known}"))
+        self.wrong(format!("this kind of cache {why}; the supported types are {known}"))
     }
 }
 
 /// Returns the caches to read, each with its name for progress messages.
 ///
 /// # Errors
-/// Invalid or unsupported options; the message names them.
+/// If an option is invalid or unsupported.
 pub(crate) fn sources(request: &BuildRequest) -> Result<Vec<(String, ExternalCache)>, BuildError> {
     let mut found = Vec::new();
     for location in &request.cache_from {
@@ -125,7 +125,7 @@ pub(crate) fn sources(request: &BuildRequest) -> Result<Vec<(String, ExternalCac
 /// Returns the caches to write.
 ///
 /// # Errors
-/// Invalid or unsupported options; the message names them.
+/// If an option is invalid or unsupported.
 pub(crate) fn targets(request: &BuildRequest) -> Result<CacheExportTargets, BuildError> {
     let mut targets =
         CacheExportTargets { inline: request.bool_setting("BUILDKIT_INLINE_CACHE")?, ..CacheExportTargets::default() };
@@ -134,12 +134,12 @@ pub(crate) fn targets(request: &BuildRequest) -> Result<CacheExportTargets, Buil
         let all = match options.left.remove("mode") {
             None | Some("min") => false,
             Some("max") => true,
-            Some(other) => return Err(options.wrong(format!("mode is min or max, not {other:?}"))),
+            Some(other) => return Err(options.wrong(format!("mode must be min or max, not {other:?}"))),
         };
         let (name, place) = match location.kind.as_str() {
             "inline" => {
                 if all {
-                    return Err(options.wrong("an image has its own layers only, so mode=max is not possible"));
+                    return Err(options.wrong("an image contains only its own layers, so mode=max is not possible"));
                 }
                 targets.inline = true;
                 options.end()?;
@@ -161,10 +161,10 @@ pub(crate) fn targets(request: &BuildRequest) -> Result<CacheExportTargets, Buil
             Some("zstd") => Compression::Zstd,
             Some("uncompressed") => Compression::Uncompressed,
             Some("estargz") => {
-                return Err(options.wrong("compression=estargz is not supported: gzip, zstd and uncompressed are"));
+                return Err(options.wrong("compression=estargz is not supported: use gzip, zstd or uncompressed"));
             }
             Some(other) => {
-                return Err(options.wrong(format!("compression is gzip, zstd or uncompressed, not {other:?}")));
+                return Err(options.wrong(format!("compression must be gzip, zstd or uncompressed, not {other:?}")));
             }
         };
         let level = options.level(compression)?;
@@ -211,8 +211,8 @@ mod tests {
         assert!(to("type=inline").unwrap().inline);
         for (text, words) in [
             ("type=registry", "needs ref="),
-            ("type=registry,ref=a,mode=all", "mode is min or max"),
-            ("type=registry,ref=a,force-compression=perhaps", "force-compression is true or false"),
+            ("type=registry,ref=a,mode=all", "mode must be min or max"),
+            ("type=registry,ref=a,force-compression=perhaps", "force-compression must be true or false"),
             ("type=registry,ref=a,image-manifest=false", "image-manifest=false is not supported"),
             ("type=inline,mode=max", "mode=max is not possible"),
             ("type=registry,ref=a,compression=estargz", "compression=estargz is not supported"),
@@ -228,6 +228,6 @@ mod tests {
         }
         assert!(from("type=local,src=/x").is_ok());
         assert!(from("type=inline").unwrap_err().contains("type=registry,ref=IMAGE"));
-        assert!(from("type=locl").unwrap_err().contains("is unknown; there are registry and local"));
+        assert!(from("type=locl").unwrap_err().contains("is unknown; the supported types are registry and local"));
     }
 }

@@ -11,7 +11,7 @@ use crate::{BuildError, BuildRequest, LocalContext, NamedContext};
 pub(super) struct ContextSource {
     pub root: PathBuf,
     pub ignore: Option<IgnoreFile>,
-    /// Whether layers may share its files.
+    /// Whether layers may share the context's files.
     pub lasting: bool,
 }
 
@@ -46,9 +46,10 @@ impl BuildContexts {
     pub(super) fn get(&self, name: Option<&str>) -> Result<&ContextSource, BuildError> {
         match name {
             None => self.main.as_ref().ok_or_else(|| BuildError::Request("this build has no context".into())),
-            Some(name) => {
-                self.named.get(name).ok_or_else(|| BuildError::Request(format!("there is no context {name:?}")))
-            }
+            Some(name) => self
+                .named
+                .get(name)
+                .ok_or_else(|| BuildError::Request(format!("build context {name:?} does not exist"))),
         }
     }
 }

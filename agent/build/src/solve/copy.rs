@@ -54,13 +54,13 @@ impl<W: BuildBackend> GraphSolver<W> {
             hasher.update(repository.identity().as_bytes());
         }
         for download in &downloads {
-            // Its name is used if the destination is a directory.
+            // The file name matters, as it is used if the destination is a directory.
             hasher.update(download.name.as_bytes());
             hasher.update(download.digest.as_bytes());
             hasher.update(download.modified.unwrap_or_default().to_le_bytes());
         }
-        let exclude =
-            IgnoreFile::from_patterns(copy.exclude.iter().map(String::as_str)).map_err(BuildError::Request)?;
+        let exclude = IgnoreFile::from_patterns(copy.exclude.iter().map(String::as_str))
+            .map_err(|error| BuildError::Request(error.to_string()))?;
         let exclude = Some(exclude).filter(|exclude| !exclude.is_empty());
         let (sources, parents) = (copy.sources.clone(), copy.parents);
         let (selections, content) = if sources.is_empty() {
@@ -120,7 +120,7 @@ impl<W: BuildBackend> GraphSolver<W> {
     async fn mount(&self, tree: &LayeredTree) -> Result<OwnedFd, BuildError> {
         let dirs = self.dirs(tree);
         if dirs.is_empty() {
-            return Err(BuildError::NotFound("the stage has no files at all".into()));
+            return Err(BuildError::NotFound("the stage has no files".into()));
         }
         self.shared.worker.mount(dirs, None).await
     }
@@ -217,7 +217,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         }
         for inline in &step.inline {
             let (inline, tree, to) = (inline.clone(), Arc::clone(&tree), to.clone());
-            // Without the current time, so that the same text creates the same layer.
+            // The current time is not used, so that the same text creates the same layer.
             blocking(move || write_inline(&tree, &to, &inline.name, inline.content.as_bytes(), 0o644, 0)).await?;
         }
         for repository in &chosen.repositories {
@@ -267,7 +267,7 @@ impl<W: BuildBackend> GraphSolver<W> {
             return Ok((uid, gid));
         }
         if dirs.is_empty() {
-            return Err(BuildError::NotFound(format!("{asked}: there is no /etc/passwd yet; use numbers")));
+            return Err(BuildError::NotFound(format!("{asked}: there is no /etc/passwd yet; use numeric IDs")));
         }
         let root = ConfinedRoot::new(self.shared.worker.mount(dirs.to_vec(), None).await?);
         let (asked, text) = (asked.to_owned(), text.to_owned());

@@ -16,11 +16,11 @@ use crate::{BuildBackend, BuildError, BuildEvent, BuildRequest, BuildSecret};
 pub(super) struct DownloadedFile {
     pub url: String,
     pub name: String,
-    /// Removed at the end of the build.
+    /// The temporary file, which is removed at the end of the build.
     pub file: tempfile::TempPath,
     /// The SHA-256 digest of its contents.
     pub digest: String,
-    /// In seconds since 1970.
+    /// The modification time in seconds since 1970.
     pub modified: Option<i64>,
     pub unpack: bool,
 }
@@ -109,7 +109,7 @@ impl<W: BuildBackend> GraphSolver<W> {
             && expected != digest
         {
             return Err(BuildError::Request(format!(
-                "{url} has the digest sha256:{digest}, --checksum says sha256:{expected}"
+                "{url} has the digest sha256:{digest}, but --checksum requires sha256:{expected}"
             )));
         }
         Ok(DownloadedFile {

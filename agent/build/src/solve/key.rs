@@ -88,7 +88,7 @@ impl<W: BuildBackend> GraphSolver<W> {
                 // The contents of a cache mount must not change the key.
                 MountKind::Cache { id, read_only, .. } => json!(["cache", target, id, read_only]),
                 MountKind::Tmpfs { size } => json!(["tmpfs", target, size]),
-                // Neither must the value of a secret.
+                // The value of a secret must not change the key.
                 MountKind::Secret { id, file, env, mode, uid, gid } => {
                     json!(["secret", target, id, file, env, mode, uid, gid])
                 }

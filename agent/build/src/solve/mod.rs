@@ -192,7 +192,7 @@ impl<W: BuildBackend> GraphSolver<W> {
             return Ok(Arc::new(tree));
         }
         let this = Arc::clone(self);
-        // A separate task, which runs to its end even if the caller no longer waits for it.
+        // Use a separate task, which runs to completion even if the caller stops waiting for it.
         let work = self.tasks.spawn(async move {
             let begun = Instant::now();
             let done = Arc::clone(&this).work(id, key.clone(), inputs).await;
@@ -223,7 +223,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         BuildError::Canceled
     }
 
-    /// Adds the step in which an error occurred.
+    /// Adds the failed step to an error as context.
     pub(crate) fn at(&self, id: NodeId, error: BuildError) -> BuildError {
         let node = &self.graph.nodes[id];
         match error {
@@ -274,7 +274,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         self.aliases.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reports a step and everything that it was made from as cached.
+    /// Reports a step and all its dependencies as cached.
     fn report_cached(&self, id: NodeId) {
         let mut todo = vec![id];
         while let Some(id) = todo.pop() {

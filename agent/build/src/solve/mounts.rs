@@ -172,7 +172,7 @@ impl<W: BuildBackend> GraphSolver<W> {
                 let _ = new.keep();
                 Ok(())
             }
-            // Another command that shares it was faster.
+            // Another command that shares the mount has created the directory first.
             Err(_) if path.exists() => Ok(()),
             Err(error) => Err(fail(error)),
         }

@@ -24,7 +24,7 @@ impl NoCacheReruns {
         all.insert(key.to_owned(), begun);
     }
 
-    /// Returns whether a step was started again since then and has succeeded, so that its result can be used.
+    /// Returns whether a step was rerun successfully after `since`, so that its result can be used.
     pub(super) fn succeeded_since(&self, key: &str, since: Instant) -> bool {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner).get(key).is_some_and(|at| *at >= since)
     }

@@ -115,7 +115,7 @@ impl<W: BuildBackend> GraphSolver<W> {
     /// needs.
     async fn find_keys(self: &Arc<Self>) -> Result<(), BuildError> {
         let ids = || (0..self.graph.nodes.len()).filter(|id| !self.fresh[*id]);
-        // In the order of the file, so that the first error is the one reported.
+        // Process the steps in file order, so that the first error is the one reported.
         let copies: Vec<NodeId> = ids().filter(|id| self.copies_from_outside(*id)).collect();
         let mut reading = stream::iter(copies)
             .map(|id| {
@@ -149,7 +149,7 @@ impl<W: BuildBackend> GraphSolver<W> {
         Ok(SolverMessage::Read)
     }
 
-    /// Creates a step's tree; the trees that it needs exist.
+    /// Creates a step's tree. Its input trees must already exist.
     async fn make(self: Arc<Self>, id: NodeId) -> Result<SolverMessage, BuildError> {
         let inputs: HashMap<NodeId, Arc<LayeredTree>> =
             self.node(id).inputs().into_iter().filter_map(|id| Some((id, self.trees[id].get().cloned()?))).collect();

@@ -10,7 +10,7 @@ use rustix::fs::{AtFlags, FileType, Timespec, Timestamps, statat, utimensat};
 use crate::tree::{ConfinedRoot, DirWalker, names};
 use crate::{BuildError, BuildEvent, BuildEventSender, StepId, StepOutputStream};
 
-/// The maximum number of bytes reported of a step's output; nobody could read more.
+/// The maximum number of bytes of a step's output that are reported.
 const MAX_REPORTED_OUTPUT_BYTES: usize = 2 << 20;
 /// Longer lines are split.
 const MAX_OUTPUT_LINE_BYTES: usize = 16 << 10;
@@ -61,7 +61,7 @@ impl OutputLineSplitter {
         }
         state.told += line.len() + 1;
         let line = if state.told > MAX_REPORTED_OUTPUT_BYTES {
-            format!("[output is cut after {MAX_REPORTED_OUTPUT_BYTES} bytes]")
+            format!("[output truncated after {MAX_REPORTED_OUTPUT_BYTES} bytes]")
         } else {
             line
         };

@@ -17,7 +17,7 @@ pub(super) struct ResolvedRepository {
 }
 
 impl ResolvedRepository {
-    /// Returns its address and the commit.
+    /// Returns the repository's address and commit.
     pub(super) fn material(&self) -> (String, String) {
         (self.source.url.clone(), format!("sha1:{}", self.commit))
     }
@@ -62,11 +62,11 @@ impl<W: BuildBackend> GraphSolver<W> {
             if !hex {
                 let url = &source.url;
                 return Err(BuildError::Request(format!(
-                    "--checksum={wanted}: expected a commit of {url} or its beginning"
+                    "--checksum={wanted}: expected a full or abbreviated commit hash of {url}"
                 )));
             }
             if !commit.starts_with(&wanted.to_ascii_lowercase()) {
-                let message = format!("{} is at the commit {commit}, --checksum says {wanted}", remote.url);
+                let message = format!("{} is at commit {commit}, but --checksum requires {wanted}", remote.url);
                 return Err(BuildError::Request(message));
             }
         }
@@ -93,7 +93,8 @@ impl<W: BuildBackend> GraphSolver<W> {
             checkout = source.checkout(commit, dir.path(), *keep_git_dir, &access) => checkout?,
             () = self.cancel.cancelled() => return Err(BuildError::Canceled),
         };
-        let exclude = IgnoreFile::from_patterns(exclude.iter().map(String::as_str)).map_err(BuildError::Request)?;
+        let exclude = IgnoreFile::from_patterns(exclude.iter().map(String::as_str))
+            .map_err(|error| BuildError::Request(error.to_string()))?;
         let exclude = Some(exclude).filter(|exclude| !exclude.is_empty());
         let latest = to.latest.map_or(checkout.committed_at, |latest| latest.min(checkout.committed_at));
         let to = CopyDestination { directory: true, latest: Some(latest), ..to.clone() };

@@ -120,7 +120,7 @@ impl<W: BuildBackend> GraphSolver<W> {
                             .filter(|text| !text.contains('\0'))
                             .ok_or_else(|| {
                                 BuildError::Request(format!(
-                                    "the secret {id:?} is not text, so it cannot be a variable"
+                                    "the secret {id:?} is not text, so it cannot be used as an environment variable"
                                 ))
                             })?;
                         mounted.env.push(format!("{name}={text}"));

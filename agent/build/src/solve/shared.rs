@@ -1,4 +1,4 @@
-//! What all builds of one builder share.
+//! State shared by all builds of one builder.
 
 use std::collections::HashMap;
 use std::path::PathBuf;

@@ -29,7 +29,7 @@ const MAX_OPEN_DIRS: usize = 32;
 pub(crate) struct CopyDestination {
     /// The absolute path in the tree.
     pub path: PathBuf,
-    /// Whether it was written with a trailing slash, or there are several sources.
+    /// Whether the destination has a trailing slash, or there are several sources.
     pub directory: bool,
     /// Whether a source directory is copied itself, with its owner and mode. `COPY` only copies its contents.
     pub whole: bool,
@@ -40,7 +40,7 @@ pub(crate) struct CopyDestination {
     pub below: HashMap<PathBuf, (u32, u32, u32)>,
     /// Whether extended attributes are copied.
     pub xattrs: bool,
-    /// Later times are replaced by this one, in seconds since 1970.
+    /// Timestamps are clamped to this time, in seconds since 1970.
     pub latest: Option<i64>,
     /// Whether large files are left empty if the source's own can be used: see [`share`].
     pub share: bool,
@@ -57,7 +57,7 @@ pub(crate) struct DestinationWriter<'a> {
     open: Vec<(PathBuf, OwnedFd)>,
     /// The times that directories get once everything below them is written.
     times: Vec<(PathBuf, Timestamps)>,
-    /// The first name of each file that has several.
+    /// The first path written for each file that has several hard links.
     links: HashMap<(u64, u64), PathBuf>,
     left: Vec<DeferredFile>,
 }
@@ -115,7 +115,7 @@ pub(crate) fn write_inline(
 /// Like [`write_inline`], with the contents of an open file.
 ///
 /// # Errors
-/// As [`write_inline`].
+/// See [`write_inline`].
 pub(crate) fn write_file(
     root: &ConfinedRoot,
     to: &CopyDestination,
@@ -280,7 +280,7 @@ impl<'a> DestinationWriter<'a> {
             more.push((at.clone(), dir.try_clone().map_err(|error| BuildError::io("open", &at, error))?));
         }
         self.open.extend(more);
-        // The others are opened again from the base when they are needed.
+        // Closed directories are reopened from the base when they are needed.
         if self.open.len() > MAX_OPEN_DIRS {
             self.open.drain(1..self.open.len() + 1 - MAX_OPEN_DIRS);
         }

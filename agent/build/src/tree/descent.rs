@@ -9,14 +9,15 @@ use rustix::fs::{Mode, OFlags, openat};
 
 use super::root::names;
 
-/// The maximum number of open directories; those above are opened again from below.
+/// The maximum number of open directories. Ancestors beyond it are closed, and reopened from their children when
+/// needed.
 const MAX_OPEN_DIRS: usize = 32;
 
 const OPEN_DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 struct DirWalkLevel<T> {
     dir: Option<OwnedFd>,
-    /// Names that were not visited yet, the next one last.
+    /// The names that remain to be visited, in reverse order.
     left: Vec<OsString>,
     about: T,
 }
@@ -30,7 +31,7 @@ impl<T> DirWalker<T> {
     /// Starts at an open directory.
     ///
     /// # Errors
-    /// If it cannot be listed.
+    /// If the directory cannot be listed.
     pub(crate) fn new(dir: OwnedFd, about: T) -> io::Result<Self> {
         let mut descent = Self { levels: Vec::new() };
         descent.push(dir, about)?;
@@ -58,7 +59,7 @@ impl<T> DirWalker<T> {
     /// Enters a directory below the current one.
     ///
     /// # Errors
-    /// If it cannot be opened or listed.
+    /// If the directory cannot be opened or listed.
     pub(crate) fn enter(&mut self, name: &OsString, about: T) -> io::Result<()> {
         let Some(dir) = self.levels.last().and_then(|level| level.dir.as_ref()) else {
             return Err(io::Error::other("the walk has ended"));

@@ -1,5 +1,5 @@
-//! File trees: contexts and mounted layers. Finds the sources of a `COPY`, hashes and copies them, always below an open
-//! directory that no link leads out of.
+//! File trees: contexts and mounted layers. Finds, hashes and copies the sources of a `COPY`, always below an open
+//! directory that symbolic links cannot escape.
 
 mod copy;
 mod descent;

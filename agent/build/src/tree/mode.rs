@@ -7,7 +7,7 @@ pub(crate) enum ModeChange {
     Clauses(Vec<ChmodClause>),
 }
 
-/// `u+rwX`: whose bits, the operator, and the permissions.
+/// A clause such as `u+rwX`: the user classes, the operator, and the permissions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChmodClause {
     who: u32,

@@ -10,7 +10,7 @@ use hoist_toolbox::ids::{AvailableIds, RecordedOwner};
 use rustix::fs::{CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat, openat, openat2};
 use rustix::io::Errno;
 
-/// Files such as `/etc/passwd` are small; a larger one is an attack.
+/// The size limit for files such as `/etc/passwd`. They are small, so a larger one is treated as malicious.
 const MAX_SMALL_FILE_BYTES: u64 = 8 << 20;
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
@@ -56,7 +56,7 @@ impl ConfinedRoot {
         let mut tries = 0;
         loop {
             match openat2(&self.fd, &path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
-                // The kernel returns this if something on the path was renamed in the meantime.
+                // The kernel returns these errors if a component of the path was renamed during the lookup.
                 Err(Errno::AGAIN | Errno::INTR) if tries < 100 => tries += 1,
                 other => return other.map_err(io::Error::from),
             }
@@ -93,7 +93,7 @@ impl ConfinedRoot {
     /// Returns the path without symbolic links, relative to the root.
     ///
     /// # Errors
-    /// If it does not exist.
+    /// If the path does not exist.
     pub(crate) fn resolve(&self, path: &Path) -> io::Result<PathBuf> {
         let place = |fd: &OwnedFd| std::fs::read_link(format!("/proc/self/fd/{}", fd.as_raw_fd()));
         let (own, found) = (place(&self.fd)?, place(&self.open(path, OFlags::PATH)?)?);

@@ -55,9 +55,9 @@ pub(crate) enum SelectedFileKind {
 /// A file to be copied.
 #[derive(Debug, Clone)]
 pub(crate) struct SelectedItem {
-    /// Relative to the root, without symbolic links.
+    /// The source path relative to the root, without symbolic links.
     pub source: PathBuf,
-    /// Relative to the destination; empty for a directory whose contents go there.
+    /// The path relative to the destination; empty for a directory whose contents are copied there.
     pub target: PathBuf,
     pub kind: SelectedFileKind,
     pub stat: Stat,
@@ -104,7 +104,7 @@ fn kind(stat: &Stat) -> Option<SelectedFileKind> {
     })
 }
 
-/// Selects the files that are wanted.
+/// Selects the files that match the sources and filters.
 ///
 /// # Errors
 /// `NotFound` for a source that does not exist, with similar names. A pattern may match nothing.
@@ -148,7 +148,7 @@ fn dangling(root: &ConfinedRoot, path: &Path) -> String {
             && root.stat(&at).is_err()
             && let Ok(target) = root.read_link(&at)
         {
-            let why = "which is not there: links are followed within what is copied from, never out of it";
+            let why = "which does not exist: links are resolved inside the copy source and cannot point outside it";
             return format!(": {:?} is a link to {:?}, {why}", at.display().to_string(), target.to_string_lossy());
         }
     }
@@ -158,7 +158,7 @@ fn dangling(root: &ConfinedRoot, path: &Path) -> String {
 /// Returns everything below a directory, starting with the directory itself, whose target is empty.
 ///
 /// # Errors
-/// A directory that cannot be read.
+/// If a directory cannot be read.
 pub(crate) fn subtree(
     root: &ConfinedRoot,
     path: &Path,
@@ -327,7 +327,7 @@ struct WalkedDirectory {
     /// The path relative to the source.
     below: PathBuf,
     target: PathBuf,
-    /// Its index among the items, if it is excluded and only listed in case something below it is kept.
+    /// The directory's index among the items, if it is excluded and only listed in case something below it is kept.
     hidden: Option<usize>,
 }
 

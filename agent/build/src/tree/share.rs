@@ -15,14 +15,14 @@ use crate::BuildError;
 pub(crate) struct DeferredFile {
     pub source: OwnedFd,
     pub identity: (u64, u64),
-    /// Its path in the selection.
+    /// The file's path in the selection.
     pub target: PathBuf,
-    /// Its path relative to the tree's root, without links.
+    /// The file's path relative to the tree's root, without links.
     pub place: PathBuf,
     pub times: Timestamps,
 }
 
-/// The minimum size in bytes; smaller files are copied quickly.
+/// The minimum size in bytes of a file that is shared; smaller files are quick to copy.
 pub(super) const MIN_SHARED_FILE_BYTES: i64 = 1 << 20;
 
 /// Replaces the empty files that were left: by links to their sources, so that nothing is written, or else by copies.

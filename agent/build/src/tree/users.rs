@@ -46,5 +46,7 @@ fn numbers(text: &str, name: &str) -> Option<(u32, Vec<String>)> {
 }
 
 fn unknown(asked: &str, what: &str, name: &str, file: &str) -> BuildError {
-    BuildError::NotFound(format!("{asked}: the image's {file} has no {what} {name:?}; use a number, or add it before"))
+    BuildError::NotFound(format!(
+        "{asked}: the image's {file} has no {what} {name:?}; use a numeric ID, or create it first"
+    ))
 }

@@ -14,10 +14,10 @@ pub enum ChoiceError {
     /// The request is invalid.
     #[error("invalid device request: {0}")]
     Request(String),
-    /// It could not be met even if all devices were free.
+    /// The request could not be met even if all devices were free.
     #[error("{0}")]
     Impossible(String),
-    /// Others hold the requested devices.
+    /// The requested devices are in use by other holders.
     #[error("{0}")]
     Held(String),
 }

@@ -54,7 +54,7 @@ impl DeviceLedger {
         self.holds.entry(key).or_default().push(hold);
     }
 
-    /// Releases everything that a holder has; returns whether it had anything.
+    /// Releases all devices of a holder; returns whether it held any.
     pub fn release(&mut self, holder: &str) -> bool {
         let mut any = false;
         self.holds.retain(|_, holds| {

@@ -4,7 +4,7 @@
 //! [`choose_all`], so that they agree on which devices are free. A queue that checks many jobs and nodes calls
 //! [`offer`] once for each request and kind of node, and then only counts. Start reading at `select.rs`.
 //!
-//! Nothing here waits, writes, or knows where devices come from: that is the task of hoist-device.
+//! This crate does not block, write files or discover devices: that is the task of hoist-device.
 #![forbid(unsafe_code)]
 
 mod error;
@@ -16,7 +16,7 @@ mod select;
 
 pub use error::ChoiceError;
 pub use ledger::{DeviceHold, DeviceKey, DeviceLedger};
-pub use name::{QualifiedName, check_device, check_kind, is_qualified};
+pub use name::{InvalidDeviceName, QualifiedName, check_device, check_kind, is_qualified};
 pub use offer::{DeviceOffer, OfferAlternative, OfferedDevice, offer};
 pub use request::{DeviceRequirements, DeviceSelector, DeviceShare, ParsedDeviceRequest};
 pub use select::{DevicePool, GpuFallbacks, choose_all, gpu_fallbacks, nearest_group};

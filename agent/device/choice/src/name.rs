@@ -51,13 +51,30 @@ pub fn is_qualified(text: &str) -> bool {
     QualifiedName::parse(text).is_some()
 }
 
+/// Why a text is not a valid kind or name of a device.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidDeviceName {
+    #[error("{0:?} is not of the form vendor.com/class")]
+    NoClass(String),
+    #[error("the vendor of {0:?} must have 1 to 253 characters")]
+    VendorLength(String),
+    #[error("the vendor of {kind:?} is not a DNS name: invalid label {label:?}")]
+    VendorLabel { kind: String, label: String },
+    #[error("the class of {0:?} is longer than 63 characters")]
+    ClassLength(String),
+    #[error("the class of {kind:?} {problem}")]
+    Class { kind: String, problem: String },
+    #[error("the device name {name:?} {problem}")]
+    Device { name: String, problem: String },
+}
+
 /// Checks that a kind consists of a DNS subdomain, a slash, and a name of at most 63 characters.
-pub fn check_kind(kind: &str) -> Result<(), String> {
+pub fn check_kind(kind: &str) -> Result<(), InvalidDeviceName> {
     let Some((vendor, class)) = kind.split_once('/') else {
-        return Err(format!("{kind:?} is not of the form vendor.com/class"));
+        return Err(InvalidDeviceName::NoClass(kind.into()));
     };
     if vendor.is_empty() || vendor.len() > 253 {
-        return Err(format!("the vendor of {kind:?} must have 1 to 253 characters"));
+        return Err(InvalidDeviceName::VendorLength(kind.into()));
     }
     for label in vendor.split('.') {
         let good = (1..=63).contains(&label.len())
@@ -65,19 +82,19 @@ pub fn check_kind(kind: &str) -> Result<(), String> {
             && !label.starts_with('-')
             && !label.ends_with('-');
         if !good {
-            return Err(format!("the vendor of {kind:?} is not a DNS name: invalid label {label:?}"));
+            return Err(InvalidDeviceName::VendorLabel { kind: kind.into(), label: label.into() });
         }
     }
     if class.len() > 63 {
-        return Err(format!("the class of {kind:?} is longer than 63 characters"));
+        return Err(InvalidDeviceName::ClassLength(kind.into()));
     }
-    well_formed(class, "_-.").map_err(|why| format!("the class of {kind:?} {why}"))
+    well_formed(class, "_-.").map_err(|problem| InvalidDeviceName::Class { kind: kind.into(), problem })
 }
 
 /// Checks the characters of a device's name.
-pub fn check_device(name: &str) -> Result<(), String> {
+pub fn check_device(name: &str) -> Result<(), InvalidDeviceName> {
     // CDI's reference implementation also permits colons, which occur in NVIDIA's names of MIG devices.
-    well_formed(name, "_-.:").map_err(|why| format!("the device name {name:?} {why}"))
+    well_formed(name, "_-.:").map_err(|problem| InvalidDeviceName::Device { name: name.into(), problem })
 }
 
 fn well_formed(text: &str, between: &str) -> Result<(), String> {
@@ -88,7 +105,7 @@ fn well_formed(text: &str, between: &str) -> Result<(), String> {
         return Err("must begin and end with a letter or a digit".into());
     }
     match text.chars().find(|c| !c.is_ascii_alphanumeric() && !between.contains(*c)) {
-        Some(bad) => Err(format!("cannot have {bad:?}")),
+        Some(bad) => Err(format!("cannot contain {bad:?}")),
         None => Ok(()),
     }
 }

@@ -15,14 +15,14 @@ pub struct DeviceOffer {
     pub alternatives: Vec<OfferAlternative>,
 }
 
-/// Devices of which `count` meet a request.
+/// A set of devices, any `count` of which satisfy a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OfferAlternative {
     pub count: usize,
-    /// Whether only a part of each device is requested. Those with the least left are then used first, so that whole
-    /// ones stay whole.
+    /// Whether only a part of each device is requested. The devices with the least free capacity are then used first,
+    /// so that unused devices stay available as a whole.
     pub shared: bool,
-    /// In the order of their index.
+    /// The devices, sorted by index.
     pub parts: Vec<OfferedDevice>,
 }
 
@@ -39,7 +39,7 @@ pub struct OfferedDevice {
 /// Finds the devices that could meet a request. Those that are set aside are included, as they may return.
 ///
 /// # Errors
-/// A request that is invalid for every machine.
+/// If the request is invalid on any machine, regardless of its devices.
 pub fn offer(kinds: &[DeviceKind], request: &DeviceRequest, stand_ins: GpuFallbacks) -> Result<DeviceOffer> {
     let request = ParsedDeviceRequest::of(request)?;
     let alternatives = match &request.which {

@@ -38,7 +38,7 @@ impl Default for DeviceSelector {
 /// A part of a device.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DeviceShare {
-    /// Above 0 and below 1.
+    /// The fraction of the device, strictly between 0 and 1.
     pub fraction: f64,
     /// Whether NVIDIA's multi-process service (MPS) keeps the parts apart.
     pub mps: bool,
@@ -66,11 +66,11 @@ impl ParsedDeviceRequest {
     /// Parses and checks a request.
     ///
     /// # Errors
-    /// [`ChoiceError::ParsedDeviceRequest`] for invalid requests and unknown options.
+    /// [`ChoiceError::Request`] for invalid requests and unknown options.
     pub fn of(given: &DeviceRequest) -> Result<Self> {
         let refuse = |why: String| Err(ChoiceError::Request(why));
         let which = match (given.count.unwrap_or(0), &given.device_ids[..]) {
-            (0, []) => return refuse("it must set either Count or DeviceIDs".into()),
+            (0, []) => return refuse("the request must set either Count or DeviceIDs".into()),
             (0, names) => DeviceSelector::Names(names.to_vec()),
             (_, [_, ..]) => return refuse("cannot set both Count and DeviceIDs on device request".into()),
             (-1, []) => DeviceSelector::All,
@@ -85,10 +85,10 @@ impl ParsedDeviceRequest {
         let names_kind =
             matches!(&which, DeviceSelector::Names(names) if names.iter().all(|name| crate::is_qualified(name)));
         if driver == "cdi" && !names_kind {
-            return refuse("the driver cdi needs full device names: vendor.com/class=name".into());
+            return refuse("the cdi driver requires fully qualified device names: vendor.com/class=name".into());
         }
         if driver.is_empty() && given.capabilities.is_empty() && !names_kind {
-            return refuse("it must name a driver or a capability".into());
+            return refuse("the request must name a driver or a capability".into());
         }
         Ok(Self { driver, which, capabilities: given.capabilities.clone(), share, exclusive, needs })
     }

@@ -24,8 +24,8 @@ pub struct DevicePool<'a> {
     pub exclusive: bool,
 }
 
-/// What can replace a whole GPU in a request that does not ask for it by name. In a cluster, that depends on all machines:
-/// requests wait for better devices if there are any.
+/// The devices that can substitute for a whole GPU in a request that does not name one. In a cluster, this depends on
+/// all machines: requests wait for better devices if there are any.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GpuFallbacks {
     /// A part of a GPU, on a machine that only has parts.
@@ -207,8 +207,8 @@ fn no_driver(pool: &DevicePool<'_>, request: &ParsedDeviceRequest) -> ChoiceErro
 fn counted(view: &AllocationInput<'_>, kind: &Kind, request: &ParsedDeviceRequest) -> Result<Vec<AssignedDevice>> {
     if is_too_many_parts(kind, request) {
         return Err(ChoiceError::Impossible(format!(
-            "{} has only parts of GPUs here (MIG), of which a program can use one: ask for 1, or for several by \
-             mig-profile or by their names",
+            "{} has only GPU partitions (MIG) here, and a process can use only one: request 1, or select several by \
+             mig-profile or by name",
             kind.name
         )));
     }
@@ -227,12 +227,12 @@ fn counted(view: &AllocationInput<'_>, kind: &Kind, request: &ParsedDeviceReques
             .filter_map(|device| Some(format!("{} is set aside: {}", device.short(), device.set_aside.as_ref()?)))
             .collect();
         let mut text =
-            format!("{} {} asked for, and this machine has {}", many(wanted.max(1)), were(wanted.max(1)), usable.len());
+            format!("{} {} requested, but this machine has {}", many(wanted.max(1)), were(wanted.max(1)), usable.len());
         if usable.len() < meant.len() && request.needs != DeviceRequirements::default() {
             text.push_str(&format!(" matching, out of {}", meant.len()));
         }
         if meant.is_empty() && has_only_partitions(kind) {
-            text.push_str("; to use its parts of GPUs (MIG), request them by mig-profile");
+            text.push_str("; to use its GPU partitions (MIG), request them by mig-profile");
         }
         if !aside.is_empty() {
             text.push_str(&format!(" ({})", aside.join(", ")));
@@ -248,7 +248,7 @@ fn counted(view: &AllocationInput<'_>, kind: &Kind, request: &ParsedDeviceReques
     }
     if able.len() < wanted {
         return Err(ChoiceError::Held(format!(
-            "{} {} asked for: {}",
+            "{} {} requested: {}",
             many(wanted),
             were(wanted),
             holders(view, kind, &usable)
@@ -302,7 +302,7 @@ fn one_name(view: &AllocationInput<'_>, request: &ParsedDeviceRequest, name: &st
             let parts = view.parts(kind, device, request)?;
             if !free(view, kind, device, parts) {
                 return Err(ChoiceError::Held(format!(
-                    "device {}={} was asked for: {}",
+                    "device {}={} was requested: {}",
                     kind.name,
                     device.short(),
                     holders(view, kind, &[device])
@@ -358,7 +358,7 @@ pub(crate) fn parts(kind: &Kind, device: &Device, share: Option<&DeviceShare>) -
             share.fraction, kind.name, device.shares
         )));
     }
-    // This is less than `shares`, as the fraction is less than 1.
+    // The number of parts is less than `shares`, as the fraction is less than 1.
     Ok(Some(parts as u32))
 }
 
@@ -394,7 +394,7 @@ fn had(view: &AllocationInput<'_>, kind: &Kind, device: &Device) -> bool {
         .any(|before| before.request == view.place && before.kind == kind.name && before.name == device.name)
 }
 
-/// Chooses the devices with the least left for shares, so that whole devices stay whole.
+/// Chooses the devices with the least free capacity for shares, so that unused devices stay available as a whole.
 fn packed<'a>(
     view: &AllocationInput<'_>,
     kind: &Kind,

@@ -114,7 +114,9 @@ fn whole_gpus_are_the_default_and_mig_partitions_need_a_profile() {
     let alone = self::pool(&divided);
     assert_eq!(take(&alone, &mut DeviceLedger::default(), "a", gpus(1, &[])).unwrap(), "3g");
     assert!(
-        take(&alone, &mut DeviceLedger::default(), "a", gpus(2, &[])).unwrap_err().contains("a program can use one")
+        take(&alone, &mut DeviceLedger::default(), "a", gpus(2, &[]))
+            .unwrap_err()
+            .contains("a process can use only one")
     );
     // Another machine has whole GPUs, so parts do not replace them.
     let machines = [&mixed[..], &divided[..]];

@@ -132,7 +132,7 @@ fn intel_rdt(rdt: &IntelRdt) -> LinuxIntelRdt {
     made
 }
 
-/// Adds a mount before those that are mounted below it, because it would hide them.
+/// Inserts a mount before any mounts below its path, which it would otherwise hide.
 fn add_mount(mounts: &mut Vec<Mount>, mount: &model::Mount) -> Result<()> {
     let bind = mount.options.iter().any(|option| option == "bind" || option == "rbind");
     if bind && let Err(error) = std::fs::metadata(&mount.host_path) {

@@ -19,13 +19,13 @@ pub struct CdiSpecCache {
     errors: Vec<DeviceError>,
 }
 
-/// Changes whenever the file does.
+/// A fingerprint that changes whenever the specification file changes.
 type SpecFileStamp = (PathBuf, u64, Option<SystemTime>, u64);
 
 #[derive(Debug)]
 struct CachedSpecFile {
     path: PathBuf,
-    /// The index of its directory.
+    /// The index of the file's directory.
     rank: usize,
     spec: CdiSpec,
 }

@@ -13,22 +13,22 @@ pub(super) fn check(spec: &CdiSpec) -> Result<(), SpecViolation> {
     let Some(said) = rank(&spec.cdi_version) else {
         return Err(("cdiVersion".into(), format!("unknown version {:?} of the specification", spec.cdi_version)));
     };
-    check_kind(&spec.kind).map_err(|why| ("kind".to_owned(), why))?;
+    check_kind(&spec.kind).map_err(|why| ("kind".to_owned(), why.to_string()))?;
     annotations(&spec.annotations, "annotations")?;
     if spec.devices.is_empty() {
-        return Err(("devices".into(), "there must be at least one device".into()));
+        return Err(("devices".into(), "at least one device is required".into()));
     }
     let mut names = HashSet::new();
     for (index, device) in spec.devices.iter().enumerate() {
         let at = format!("devices[{index}]");
-        check_device(&device.name).map_err(|why| (format!("{at}.name"), why))?;
+        check_device(&device.name).map_err(|why| (format!("{at}.name"), why.to_string()))?;
         if !names.insert(&device.name) {
             return Err((format!("{at}.name"), format!("another device also has the name {:?}", device.name)));
         }
         annotations(&device.annotations, &format!("{at}.annotations"))?;
         let key = format!("{at}.containerEdits");
         if device.container_edits.is_empty() {
-            return Err((key, "a device must change something".into()));
+            return Err((key, "a device must have at least one container edit".into()));
         }
         edits(&device.container_edits, &key)?;
     }
@@ -43,7 +43,7 @@ pub(super) fn check(spec: &CdiSpec) -> Result<(), SpecViolation> {
 fn annotations(annotations: &BTreeMap<String, String>, at: &str) -> Result<(), SpecViolation> {
     let size: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
     if size > 256 << 10 {
-        return Err((at.to_owned(), format!("{size} bytes are more than 256 KiB")));
+        return Err((at.to_owned(), format!("the size of {size} bytes exceeds 256 KiB")));
     }
     for key in annotations.keys() {
         let (prefix, name) = key.rsplit_once('/').map_or((None, key.as_str()), |(prefix, name)| (Some(prefix), name));
@@ -113,13 +113,10 @@ fn edits(edits: &ContainerEdits, at: &str) -> Result<(), SpecViolation> {
             (1..16).contains(&name.len()) && !name.contains(['/', ':', ' ']) && name != "." && name != ".."
         };
         if !good(&device.host_interface_name) {
-            return wrong(
-                format!("netDevices[{index}].hostInterfaceName"),
-                "is not a valid name of a network interface",
-            );
+            return wrong(format!("netDevices[{index}].hostInterfaceName"), "is not a valid network interface name");
         }
         if !good(&device.name) {
-            return wrong(format!("netDevices[{index}].name"), "is not a valid name of a network interface");
+            return wrong(format!("netDevices[{index}].name"), "is not a valid network interface name");
         }
         if !inside.insert(&device.name) {
             return wrong(format!("netDevices[{index}].name"), "another interface has this name");
@@ -128,7 +125,7 @@ fn edits(edits: &ContainerEdits, at: &str) -> Result<(), SpecViolation> {
     if let Some(clos) = edits.intel_rdt.as_ref().and_then(|rdt| rdt.clos_id.as_deref())
         && (clos.is_empty() || clos.len() >= 4096 || matches!(clos, "." | "..") || clos.contains(['/', '\n']))
     {
-        return wrong("intelRdt.closID".into(), "is not a valid name of a directory");
+        return wrong("intelRdt.closID".into(), "is not a valid directory name");
     }
     Ok(())
 }

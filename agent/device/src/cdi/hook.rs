@@ -71,7 +71,8 @@ fn update(arguments: &[String], state: impl Read) -> io::Result<()> {
     let mut wanted = HookRequests::default();
     wanted.add("update-ldcache", arguments);
     let state = read_json(state)?;
-    let bundle = state["bundle"].as_str().ok_or_else(|| io::Error::other("the container's state names no bundle"))?;
+    let bundle =
+        state["bundle"].as_str().ok_or_else(|| io::Error::other("the container's state has no bundle path"))?;
     let bundle = Path::new(bundle);
     let spec = read_json(fs_err::File::open(bundle.join("config.json"))?)?;
     let root = spec["root"]["path"].as_str().unwrap_or("rootfs");

@@ -71,7 +71,7 @@ pub(crate) fn replace_toolkit_hooks(edits: &mut ContainerEdits, image: &dyn Imag
 }
 
 /// Returns the hook with which other engines add the libraries of these edits to a container's loader cache. It runs
-/// this program, so that NVIDIA's toolkit need not be installed.
+/// Hoist's binary, so that NVIDIA's toolkit need not be installed.
 pub(crate) fn hook_for_other_engines(edits: &ContainerEdits, driver: &str) -> Result<Hook> {
     let program = std::env::current_exe().map_err(|error| DeviceError::Missing(format!("/proc/self/exe: {error}")))?;
     let program = program.to_string_lossy().into_owned();
@@ -109,7 +109,8 @@ impl HookRequests {
                     Some((target.to_owned(), link.to_owned()))
                 }));
             }
-            // The toolkit has a hook for each; generated specifications have one for both.
+            // The toolkit has a separate hook for each of these commands; generated specifications have one hook for
+            // both.
             "update-ldcache" | "enable-cuda-compat" => {
                 self.folders.extend(values(arguments, "--folder").map(str::to_owned));
                 let driver = values(arguments, "--host-driver-version").last().map(str::to_owned);
@@ -186,7 +187,11 @@ fn links(edits: &mut ContainerEdits, mut links: Vec<(String, String)>) {
         }
     }
     for (target, link) in links {
-        tracing::debug!(target, link, "ignoring a link of a CDI specification: the container does not get its target");
+        tracing::debug!(
+            target,
+            link,
+            "ignoring a link of a CDI specification: its target is not available in the container"
+        );
     }
 }
 

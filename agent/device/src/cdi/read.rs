@@ -23,7 +23,7 @@ pub fn read(path: &Path) -> Result<CdiSpec> {
 /// Checks the text of a file.
 ///
 /// # Errors
-/// Those of [`read`].
+/// See [`read`].
 pub fn parse(path: &Path, text: &str) -> Result<CdiSpec> {
     let fail = |key: String, reason: String| DeviceError::Cdi { path: path.to_owned(), key, reason };
     let spec: CdiSpec = if path.extension().is_some_and(|ending| ending == "json") {

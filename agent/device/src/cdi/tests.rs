@@ -62,7 +62,7 @@ fn every_edit_is_applied_to_the_oci_spec() {
         oci["linux"]["resources"]["devices"],
         json!([{ "allow": true, "type": "c", "access": "rw", "major": 1, "minor": 3 }])
     );
-    // What is mounted below another mount is mounted after it.
+    // A nested mount comes after its parent mount.
     let places: Vec<&str> =
         oci["mounts"].as_array().unwrap().iter().filter_map(|m| m["destination"].as_str()).collect();
     assert_eq!(places, ["/proc", "/opt", "/opt/below", "/opt/scratch"]);
@@ -98,7 +98,7 @@ fn spec_errors_name_the_invalid_key() {
     for (text, key, reason) in [
         (with("0.3.0", "vendor.com/class", "envs: []"), "devices[0].containerEdits", "unknown field `envs`"),
         (with("0.3.0", "vendor.com/class", "env: [A]"), "devices[0].containerEdits.env[0]", "NAME=value"),
-        (with("0.3.0", "vendor.com/class", "env: []"), "devices[0].containerEdits", "must change something"),
+        (with("0.3.0", "vendor.com/class", "env: []"), "devices[0].containerEdits", "at least one container edit"),
         (with("0.3.0", "vendor.com/class", "additionalGids: [1]"), "devices[0].containerEdits.additionalGids", "0.7.0"),
         (with("0.6.0", "vendor.com/class", "intelRdt: {}"), "devices[0].containerEdits.intelRdt", "0.7.0"),
         (with("1.0.0", "vendor.com/class", "intelRdt: { schemata: [x] }"), "intelRdt.schemata", "1.1.0"),
@@ -116,7 +116,7 @@ fn spec_errors_name_the_invalid_key() {
         (with("0.5.0", "vendor.com/a.b", good), "kind", "0.6.0"),
         (with("0.3.0", "vendor.com", good), "kind", "vendor.com/class"),
         (with("0.3.0", "-x.com/class", good), "kind", "not a DNS name"),
-        (with("0.3.0", "vendor.com/class/more", good), "kind", "cannot have '/'"),
+        (with("0.3.0", "vendor.com/class/more", good), "kind", "cannot contain '/'"),
         (with("0.2.9", "vendor.com/class", good), "cdiVersion", "0.2.9"),
         (with("v0.5.0", "vendor.com/class", good), "cdiVersion", "v0.5.0"),
         (with("0.3.0", "vendor.com/class", "deviceNodes: [{path: dev}]"), "deviceNodes[0].path", "absolute"),

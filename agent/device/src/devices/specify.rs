@@ -12,7 +12,7 @@ pub(super) fn find(inventory: &DeviceInventory, kind: &str) -> Result<InventoryK
     inventory.kinds.iter().find(fits).cloned().ok_or_else(|| {
         let there: Vec<&str> = inventory.kinds.iter().map(|kind| kind.name.as_str()).collect();
         DeviceError::Impossible(format!(
-            "nothing to generate{}: no driver, sysfs entry or setting describes such devices (there are: {}){}",
+            "nothing to generate{}: no driver, sysfs entry or setting describes such devices (available: {}){}",
             if kind.is_empty() { String::new() } else { format!(" for {kind}") },
             there.join(", "),
             inventory.warnings.iter().map(|warning| format!("; {warning}")).collect::<String>(),
@@ -32,7 +32,7 @@ pub(super) fn specify(kind: &InventoryKind, common: ContainerEdits) -> Result<Cd
         }
         if edits.is_empty() {
             return Err(DeviceError::Impossible(format!(
-                "{}={} is a plain counter: a CDI device must change something",
+                "{}={} is a plain counter: a CDI device must have at least one container edit",
                 kind.name, device.name
             )));
         }

@@ -65,7 +65,7 @@ impl InventoryState {
         self.cache.dirs().to_vec()
     }
 
-    /// Combines everything that is known now. Without `nvidia`, no hardware is searched for.
+    /// Rebuilds the list of devices from all sources. Without `nvidia`, hardware discovery is skipped.
     pub fn refresh(&mut self, nvidia: Option<&NvidiaGpus>, side_by_side: bool) {
         self.cache.refresh();
         let (mut found, mut warnings) = (Vec::new(), Vec::new());
@@ -112,8 +112,8 @@ impl InventoryState {
         self.faults.clear_fault(key);
     }
 
-    /// Sets devices aside until a file exists that containers with them need, so that no further requests are sent here
-    /// in vain.
+    /// Sets devices aside until a file that their containers need exists, so that no further requests are sent to this
+    /// node only to fail.
     pub fn set_aside_for_missing_file(&mut self, devices: &[Assigned], path: PathBuf, reason: &str) {
         for one in devices {
             tracing::warn!(

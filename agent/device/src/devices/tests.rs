@@ -39,9 +39,9 @@ fn claim_fails_with_the_holders_names_when_all_devices_are_held() {
     assert_eq!(claim(&devices, "b", gpus(1, &[])).unwrap(), ["1"]);
     let error = claim(&devices, "c", gpus(1, &[])).unwrap_err();
     assert!(matches!(error, DeviceError::Held(_)));
-    assert_eq!(error.to_string(), "1 device of lab.example/gpu was asked for: 2 of 2 are held by <a>, <b>");
+    assert_eq!(error.to_string(), "1 device of lab.example/gpu was requested: 2 of 2 are held by <a>, <b>");
     let error = claim(&devices, "c", these(&["1"])).unwrap_err().to_string();
-    assert_eq!(error, "device lab.example/gpu=1 was asked for: 1 of 1 is held by <b>");
+    assert_eq!(error, "device lab.example/gpu=1 was requested: 1 of 1 is held by <b>");
     devices.release("a");
     assert_eq!(claim(&devices, "c", these(&["lab.example/gpu=0"])).unwrap(), ["0"]);
     devices.release("b");
@@ -57,7 +57,7 @@ fn impossible_requests_are_distinguished_from_held_devices() {
     // A check ignores the current holders.
     devices.check(&[gpus(2, &[])]).unwrap();
     for (request, words) in [
-        (gpus(3, &[]), "3 devices of lab.example/gpu were asked for, and this machine has 2"),
+        (gpus(3, &[]), "3 devices of lab.example/gpu were requested, but this machine has 2"),
         (gpus(1, &[("model", "other")]), "this machine has 0 matching, out of 2"),
         (gpus(1, &[("memory", "20g")]), "this machine has 0 matching"),
         (gpus(1, &[("colour", "red")]), "option colour is not supported"),
@@ -69,7 +69,7 @@ fn impossible_requests_are_distinguished_from_held_devices() {
         (gpus(-2, &[]), "-2 is not a valid number of devices"),
         (DeviceRequest { count: Some(1), ..these(&["0"]) }, "cannot set both Count and DeviceIDs"),
         (DeviceRequest { driver: Some("nvidia".into()), ..gpus(1, &[]) }, "could not select device driver \"nvidia\""),
-        (DeviceRequest { driver: Some("cdi".into()), ..these(&["0"]) }, "full device names"),
+        (DeviceRequest { driver: Some("cdi".into()), ..these(&["0"]) }, "fully qualified device names"),
     ] {
         let error = devices.check(std::slice::from_ref(&request)).unwrap_err().to_string();
         assert!(error.contains(words), "{request:?}: {error}");

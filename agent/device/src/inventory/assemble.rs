@@ -140,7 +140,7 @@ fn stale(cache: &CdiSpecCache, known: &InventoryKind, cdi: &InventoryKind) -> Op
     let name = cdi.devices.first()?.name.clone();
     let file = cache.find(&QualifiedName { kind: cdi.name.clone(), name }).ok()?.path.display().to_string();
     Some(format!(
-        "CDI file {file} is for NVIDIA's driver {version}, but {running} is running: it is ignored; regenerate it with \
+        "CDI file {file} is for NVIDIA's driver {version}, but {running} is running: the file is ignored; regenerate it with \
          \"nvidia-ctk cdi generate\", or remove it"
     ))
 }

@@ -91,10 +91,10 @@ impl DeclaredDevices {
             }
         }
         if self.count == Some(0) {
-            return wrong(".count", "must be above zero".into());
+            return wrong(".count", "must be greater than zero".into());
         }
         if self.shares == Some(0) {
-            return wrong(".shares", "must be above zero".into());
+            return wrong(".shares", "must be greater than zero".into());
         }
         let paths = self.nodes.iter().flat_map(DeclaredNode::paths).chain(&self.shared_nodes).chain(&self.inside);
         for path in paths {
@@ -170,11 +170,11 @@ pub fn parse_generic(list: &[String]) -> Result<Vec<InventoryKind>> {
             .ok_or_else(|| wrong(text, "expected NAME=number or NAME=id"))?;
         let known = kinds.iter().position(|kind| kind.name == name);
         match (value.parse::<u32>(), known) {
-            (Ok(0), _) => return Err(wrong(text, "the number must be above zero")),
+            (Ok(0), _) => return Err(wrong(text, "the number must be greater than zero")),
             (Ok(count), None) => {
                 kinds.push(DeclaredDevices { count: Some(count), ..DeclaredDevices::default() }.kind(name))
             }
-            (Ok(_), Some(_)) => return Err(wrong(text, "it is listed twice")),
+            (Ok(_), Some(_)) => return Err(wrong(text, "the device is listed twice")),
             (Err(_), known) => {
                 let place = known.unwrap_or_else(|| {
                     kinds.push(InventoryKind { devices: Vec::new(), ..DeclaredDevices::default().kind(name) });
@@ -182,7 +182,7 @@ pub fn parse_generic(list: &[String]) -> Result<Vec<InventoryKind>> {
                 });
                 let devices = &mut kinds[place].devices;
                 if devices.iter().any(|device| device.name == value) {
-                    return Err(wrong(text, "it is listed twice"));
+                    return Err(wrong(text, "the device is listed twice"));
                 }
                 let index = u32::try_from(devices.len()).unwrap_or(u32::MAX);
                 devices.push(InventoryDevice::named(value, index));

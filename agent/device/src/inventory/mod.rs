@@ -27,7 +27,7 @@ pub struct InventoryKind {
     /// The edits for a container with any of the devices.
     #[serde(skip)]
     pub common: ContainerEdits,
-    /// In the order of their index.
+    /// The devices, sorted by index.
     pub devices: Vec<InventoryDevice>,
     /// Names that stand for several devices, such as `all`.
     #[serde(skip)]
@@ -64,26 +64,25 @@ impl InventoryKind {
 pub struct DeviceGroup {
     /// Indices into [`InventoryKind::devices`].
     pub members: Vec<usize>,
-    /// Used instead of the members' edits.
+    /// The edits that are used instead of those of the members.
     pub edits: ContainerEdits,
 }
 
-/// One device.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct InventoryDevice {
-    /// Its unique name in the ledger: a UUID if it has one.
+    /// The device's unique name in the ledger: its UUID if it has one.
     pub name: String,
-    /// Other names by which it can be requested.
+    /// Other names by which the device can be requested.
     pub aliases: Vec<String>,
-    /// Its index on this machine.
+    /// The device's index on this machine.
     pub index: u32,
     pub facts: Facts,
-    /// The number of parts in which it can be shared; 1 means that it is always exclusive.
+    /// The number of parts in which the device can be shared; 1 means that it is always exclusive.
     pub shares: u32,
-    /// The reason why it is set aside.
+    /// The reason why the device is set aside.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<String>,
-    /// Whether it is set aside because of a fault.
+    /// Whether the device is set aside because of a fault.
     pub faulty: bool,
     /// The annotations from its CDI specification.
     #[serde(skip)]
@@ -97,7 +96,7 @@ pub struct InventoryDevice {
 
 /// Scores for how close two devices are to each other.
 pub mod near {
-    /// For each active NVLink between them.
+    /// The score for each active NVLink between two devices.
     pub const NVLINK: u32 = 100;
     pub const SAME_BOARD: u32 = 60;
     pub const SAME_SWITCH: u32 = 50;

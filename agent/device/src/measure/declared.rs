@@ -12,13 +12,13 @@ use crate::DeclaredDevices;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 struct MetricsFile {
-    /// Percent.
+    /// The utilisation in percent.
     utilisation: Option<u32>,
     memory_used: Option<BytesOrText>,
-    /// Watts.
+    /// The power draw in watts.
     power: Option<f64>,
     temperature: Option<i32>,
-    /// MHz.
+    /// The clock frequency in MHz.
     clock: Option<u32>,
     memory_clock: Option<u32>,
     /// A cumulative counter in joules.

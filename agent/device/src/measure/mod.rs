@@ -14,6 +14,7 @@ pub(crate) use faults::{DeviceFault, FaultTracker};
 pub(crate) use uses::UsageByHolder;
 
 use crate::DeclaredDevices;
+use crate::check_result::DeviceCheckResult;
 use crate::inventory::{InventoryDevice, InventoryKind, Source};
 use crate::nvidia::NvidiaGpus;
 
@@ -26,14 +27,6 @@ pub struct MeasuredDevice {
     pub kind: String,
     pub name: String,
     pub figures: DeviceMetrics,
-}
-
-/// The result of checking a device once.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct DeviceCheckResult {
-    pub(crate) figures: Option<DeviceMetrics>,
-    /// A description of its fault, if it has one.
-    pub(crate) fault: Option<String>,
 }
 
 /// Checks one device. The node's settings for its kind take precedence over the driver.

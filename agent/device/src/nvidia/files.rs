@@ -9,7 +9,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::library::WSL_NODE;
 use crate::cdi::{ContainerEdits, Mount};
 use crate::loader_cache::LoaderCache;
 
@@ -97,13 +96,13 @@ pub(crate) struct NvidiaFileSet {
 struct DriverSearchDirs {
     libraries: Vec<PathBuf>,
     programs: Vec<PathBuf>,
-    /// Each with the directory for its files in a container.
+    /// The data directories, each with the corresponding directory in a container.
     data: Vec<(PathBuf, &'static str)>,
 }
 
 impl DriverSearchDirs {
-    /// Returns the directories near the library that answered, then those where the loader finds NVIDIA's libraries,
-    /// then the usual ones.
+    /// Returns the directories near the loaded NVML library, then those where the loader finds NVIDIA's libraries, then
+    /// the usual ones.
     fn of(library: Option<&Path>) -> Self {
         let near = library.and_then(Path::parent).map(Path::to_owned);
         let cache = std::fs::read("/etc/ld.so.cache").ok().and_then(|file| LoaderCache::parse(&file));
@@ -144,10 +143,10 @@ fn said_mismatch(running: &str, places: &DriverSearchDirs) -> String {
     });
     match installed {
         Some(installed) if installed != running => format!(
-            "NVIDIA's driver {running} runs, and {installed} is installed: restart the machine, or load the new module"
+            "NVIDIA's driver {running} is running, but {installed} is installed: restart the machine, or load the new module"
         ),
         _ => format!(
-            "NVIDIA's driver {running} runs, and its libraries were not found: install those of this version, or describe \
+            "NVIDIA's driver {running} is running, but its libraries were not found: install the matching version, or describe \
              them in a CDI specification"
         ),
     }
@@ -157,7 +156,7 @@ impl NvidiaFileSet {
     /// Finds the files of the running driver, and ignores leftovers of other versions.
     ///
     /// # Errors
-    /// A message that says which version is installed instead.
+    /// If the files are missing; the message names the version that is installed instead.
     pub(crate) fn find(version: &str, library: Option<&Path>) -> Result<Self, String> {
         if Path::new(WSL_NODE).exists() && Path::new(WSL_DIR).is_dir() {
             return Ok(Self::of_wsl(Path::new(WSL_DIR)));
@@ -295,6 +294,9 @@ fn bind(file: &Path, place: &Path) -> Mount {
     }
 }
 
+/// The one device node for all GPUs under WSL.
+pub(super) const WSL_NODE: &str = "/dev/dxg";
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;
@@ -362,9 +364,9 @@ mod tests {
         assert_eq!(places(&files, &dir, &[]).len(), 10);
         // An update has replaced the files of the driver that is still running.
         let told = NvidiaFileSet::find_in("530.1", &roots).unwrap_err();
-        assert!(told.contains("530.1 runs, and 550.54 is installed: restart"), "{told}");
+        assert!(told.contains("530.1 is running, but 550.54 is installed: restart"), "{told}");
         let none = DriverSearchDirs { libraries: vec![dir.join("none")], ..roots };
-        assert!(NvidiaFileSet::find_in("530.1", &none).unwrap_err().contains("install those of this version"));
+        assert!(NvidiaFileSet::find_in("530.1", &none).unwrap_err().contains("install the matching version"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use nvml_wrapper::enums::event::XidError;
 use nvml_wrapper::error::NvmlError;
 use nvml_wrapper::{Device as Gpu, EventSet, Nvml};
 
-use super::files::NvidiaFileSet;
+use super::files::{NvidiaFileSet, WSL_NODE};
 use super::metrics::{in_fabric, memory_total, read_metrics, recovery, remapped_rows};
 use super::xid::GpuRecoveryAction;
 use crate::cdi::DeviceNode;
@@ -20,8 +20,6 @@ use crate::inventory::{Facts, InventoryDevice, near};
 
 /// Maximum number of NVLinks of a GPU; queries beyond it return an error.
 const MAX_NVLINKS: u32 = 18;
-/// The one device node for all GPUs under WSL.
-pub(super) const WSL_NODE: &str = "/dev/dxg";
 
 /// The reason why the driver does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +30,7 @@ pub(crate) enum DriverFailure {
     NoDriver,
     #[error("its installed libraries have a different version")]
     Mismatch,
-    #[error("the driver has lost it: it has fallen off the bus")]
+    #[error("the GPU has fallen off the bus")]
     Lost,
     #[error("{0}")]
     Other(String),
@@ -55,7 +53,7 @@ pub(crate) trait GpuDriver: Send + Sync {
     /// Opens the driver while `work` runs. During this time, it cannot be reset or replaced.
     ///
     /// # Errors
-    /// A driver that cannot be opened.
+    /// If the driver cannot be opened.
     fn open(&self, work: &mut dyn FnMut(&mut dyn DriverSession)) -> Result<(), DriverFailure>;
 }
 
@@ -80,13 +78,13 @@ pub(crate) trait DriverSession {
 /// The measurements of a GPU.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct GpuMeasurement {
-    /// Of the GPU, or of each of its parts, by name.
+    /// The metrics of the GPU, or of each of its parts, by name.
     pub figures: BTreeMap<String, DeviceMetrics>,
-    /// Whether rows of its memory are broken and could not be remapped.
+    /// Whether rows of the GPU's memory are broken and could not be remapped.
     pub broken_rows: bool,
     /// Whether rows will be remapped at the next reset; until then, the GPU continues to work.
     pub waiting_rows: bool,
-    /// `None` if the driver does not report it.
+    /// The recommended recovery action; `None` if the driver does not report one.
     pub recovery: Option<GpuRecoveryAction>,
     /// Whether NVIDIA's fabric manager has connected the GPU to the machine's NVLink switches; `None` on machines
     /// without any.

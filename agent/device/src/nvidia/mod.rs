@@ -14,8 +14,8 @@ use std::time::Duration;
 pub(crate) use files::{LIB32_DIR, NvidiaFileSet, is_32_bit};
 
 use crate::cdi::{ContainerEdits, Mount};
+use crate::check_result::DeviceCheckResult;
 use crate::inventory::{InventoryDevice, InventoryKind, Source};
-use crate::measure::DeviceCheckResult;
 use library::{DriverFailure, NvmlDriver};
 use watch::DriverWatcher;
 
@@ -67,7 +67,7 @@ impl NvidiaGpus {
                 Some(files::mismatch(&running, answer.library.as_deref()))
             }
             Some(DriverFailure::NoLibrary) => Some(
-                "NVIDIA's driver is loaded, and its library libnvidia-ml.so.1 is not found: install the driver's \
+                "NVIDIA's driver is loaded, but its library libnvidia-ml.so.1 was not found: install the driver's \
                  user-space libraries of the same version"
                     .to_owned(),
             ),
@@ -120,7 +120,7 @@ impl NvidiaGpus {
         self.watch.clear_fault(name);
     }
 
-    /// Updates the list of GPUs in any case, and looks for the driver's files again.
+    /// Updates the list of GPUs unconditionally, and searches for the driver's files again.
     pub(crate) fn force_refresh(&self) {
         self.watch.force_refresh(DRIVER_TIMEOUT);
     }
@@ -136,7 +136,7 @@ impl NvidiaGpus {
     /// Returns the driver's current files.
     ///
     /// # Errors
-    /// A message that says why there are none.
+    /// If the files are unavailable; the message explains why.
     pub(crate) fn files(&self) -> Result<NvidiaFileSet, String> {
         let answer = self.watch.last_snapshot();
         NvidiaFileSet::find(&answer.version, answer.library.as_deref())
@@ -152,10 +152,10 @@ pub struct DriverFiles {
     pub problem: Option<String>,
 }
 
-/// Finds the files of the running driver without asking it anything; `None` if none runs.
+/// Finds the files of the running driver without querying it; `None` if no driver is running.
 pub fn driver_files() -> Option<DriverFiles> {
     let version = files::running_version();
-    if version.is_none() && !Path::new(library::WSL_NODE).exists() {
+    if version.is_none() && !Path::new(files::WSL_NODE).exists() {
         return None;
     }
     // Compute workloads do not need the 32-bit libraries.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 
-use super::library::WSL_NODE;
+use super::files::WSL_NODE;
 use crate::cdi::DeviceNode;
 
 const UVM_NODE: &str = "/dev/nvidia-uvm";
@@ -35,7 +35,7 @@ pub(crate) fn display(sys: &Path, pci: &str) -> Vec<DeviceNode> {
 /// only loads the main module.
 ///
 /// # Errors
-/// A message that says what failed.
+/// If the node cannot be created; the message names the step that failed.
 pub(crate) fn create_uvm_node() -> Result<(), String> {
     let is_there = || Path::new(UVM_NODE).exists() || Path::new(WSL_NODE).exists();
     if is_there() {
@@ -51,7 +51,7 @@ pub(crate) fn create_uvm_node() -> Result<(), String> {
     }
     let Some(major) = major() else {
         return Err(format!(
-            "{UVM_NODE} is missing, which CUDA needs, and the module nvidia-uvm cannot be loaded: see \"dmesg\""
+            "{UVM_NODE}, which CUDA needs, is missing, and the module nvidia-uvm cannot be loaded: see \"dmesg\""
         ));
     };
     for (path, minor) in [(UVM_NODE, 0), ("/dev/nvidia-uvm-tools", 1)] {

@@ -145,7 +145,7 @@ fn lost_or_removed_gpu_does_not_affect_the_others() {
     watch.force_refresh(LONG_TIMEOUT);
     let told = faults(&watch);
     assert_eq!(told[0], ("B".into(), String::new()));
-    assert!(told[1].0 == "A" && told[1].1.contains("no longer lists it"), "{told:?}");
+    assert!(told[1].0 == "A" && told[1].1.contains("no longer lists the GPU"), "{told:?}");
     watch.clear_fault("A");
     watch.force_refresh(LONG_TIMEOUT);
     assert_eq!(faults(&watch), [("B".into(), String::new())]);
@@ -176,10 +176,10 @@ fn unresponsive_gpu_is_set_aside_without_affecting_the_others() {
     fake.machine().gpus[1].hangs = true;
     watch.force_refresh(LONG_TIMEOUT);
     let told = faults(&watch);
-    assert!(told[1].1.contains("has not answered"), "{told:?}");
+    assert!(told[1].1.contains("has not responded"), "{told:?}");
     assert!(told[0].1.is_empty() && told[2].1.is_empty(), "{told:?}");
     fake.machine().gpus[1].hangs = false;
-    // The thread that waited for it may not have received the answer when the next one asks.
+    // The thread that waited for the GPU may not have received its answer yet when the next thread queries it.
     until(|| {
         watch.force_refresh(LONG_TIMEOUT);
         faults(&watch).iter().all(|(_, fault)| fault.is_empty())
@@ -230,7 +230,7 @@ fn driver_version_mismatch_sets_gpus_aside() {
     devices.check(&[gpus()]).unwrap();
     // There are no files for version 0.0 of the driver.
     let told = devices.claim("a", &[gpus()], &[], &[], &str::to_owned).unwrap_err();
-    assert!(matches!(told, DeviceError::Missing(_)) && told.to_string().contains("driver 0.0 runs"), "{told}");
+    assert!(matches!(told, DeviceError::Missing(_)) && told.to_string().contains("driver 0.0 is running"), "{told}");
     assert!(devices.holds(NVIDIA_GPU_KIND, "A").is_empty());
     // The library on the disk has another version: current holders keep their GPUs, and no new requests are met.
     fake.machine().failure = Some(DriverFailure::Mismatch);
@@ -243,7 +243,7 @@ fn driver_version_mismatch_sets_gpus_aside() {
     // The driver may still be open from the last query, and only reports the mismatch when it is opened again.
     until(|| {
         devices.make_available(NVIDIA_GPU_KIND, "A").unwrap();
-        gpu().is_some_and(|(reason, _)| reason.contains("runs"))
+        gpu().is_some_and(|(reason, _)| reason.contains("is running"))
     });
     assert!(!gpu().unwrap().1);
     let told = devices.check(&[gpus()]).unwrap_err().to_string();

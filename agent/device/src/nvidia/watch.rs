@@ -14,8 +14,8 @@ use hoist_proto::spec::DeviceMetrics;
 use super::library::{DriverFailure, DriverSession, GpuDriver, GpuMeasurement};
 use super::xid::XidTracker;
 use crate::MEASURE_INTERVAL;
+use crate::check_result::DeviceCheckResult;
 use crate::inventory::InventoryDevice;
-use crate::measure::DeviceCheckResult;
 
 /// A GPU that has not answered for this long is set aside.
 const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ const MAX_QUERY_THREADS: usize = 2;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct DriverSnapshot {
     pub version: String,
-    /// The library that answered.
+    /// The path of the loaded NVML library.
     pub library: Option<PathBuf>,
     /// GPUs and parts of GPUs, including those that the driver has lost.
     pub devices: Vec<InventoryDevice>,
@@ -49,14 +49,14 @@ pub(crate) struct DriverSnapshot {
 #[derive(Debug)]
 struct FailedGpu {
     reason: String,
-    /// Its index, if the driver still lists it.
+    /// The GPU's index, if the driver still lists it.
     index: Option<u32>,
 }
 
 #[derive(Default)]
 struct DriverWatchState {
     answer: DriverSnapshot,
-    /// Indexed by the names of whole GPUs.
+    /// The failed GPUs, by the name of the whole GPU.
     troubles: BTreeMap<String, FailedGpu>,
     measures: BTreeMap<u32, GpuMeasurement>,
     /// GPUs that were connected to the NVLink switches at some time. What happens later is for their programs to handle.
@@ -255,11 +255,11 @@ impl DriverWatchState {
             return Some(trouble.reason.clone());
         }
         if self.silent(now, silent).contains(&device.index) {
-            return Some(format!("it has not answered its driver for {} seconds", silent.as_secs()));
+            return Some(format!("the GPU has not responded to its driver for {} seconds", silent.as_secs()));
         }
         let measure = self.measures.get(&device.index);
         if measure.is_some_and(|measure| measure.broken_rows) {
-            return Some("rows of its memory are broken and could not be remapped".into());
+            return Some("the GPU has failed memory rows that could not be remapped".into());
         }
         if measure.is_some_and(|one| one.in_fabric == Some(false)) && !self.in_fabric.contains(&device.index) {
             return Some("NVIDIA's fabric manager has not connected it to the NVLink switches yet".into());
@@ -282,7 +282,7 @@ impl DriverWatchState {
             }
             let trouble = match failed.get(&before.index) {
                 Some(reason) => FailedGpu { reason: reason.clone(), index: Some(before.index) },
-                None => FailedGpu { reason: "the driver no longer lists it".into(), index: None },
+                None => FailedGpu { reason: "the driver no longer lists the GPU".into(), index: None },
             };
             troubles.insert(owner(&before).to_owned(), trouble);
             found.push(before);
@@ -375,7 +375,7 @@ impl DriverWatchShared {
         }
     }
 
-    /// Asks the driver a question; returns `None` if another thread has taken over in the meantime.
+    /// Runs a driver query; returns `None` if another thread has taken over in the meantime.
     fn query_driver<T>(&self, number: u64, index: Option<u32>, question: impl FnOnce() -> T) -> Option<T> {
         self.state().waiting.insert(number, (index, Instant::now()));
         let answer = question();
@@ -405,7 +405,10 @@ impl DriverWatchShared {
         let (mut found, mut failed) = (Vec::new(), BTreeMap::new());
         for index in 0..count {
             if self.is_waited_for(number, index) {
-                failed.insert(index, format!("it has not answered its driver for {} seconds", self.silent.as_secs()));
+                failed.insert(
+                    index,
+                    format!("the GPU has not responded to its driver for {} seconds", self.silent.as_secs()),
+                );
                 continue;
             }
             match self.query_driver(number, Some(index), || session.describe(index, &version)) {

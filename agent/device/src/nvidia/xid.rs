@@ -8,19 +8,19 @@ use std::{
 /// Serious errors of the hardware or the driver, from NVIDIA's catalogue. All others are caused by programs, or were
 /// already handled by the driver.
 const SERIOUS_XIDS: &[(u64, UsableAfter, &str)] = &[
-    (46, UsableAfter::Reset, "it has stopped processing"),
-    (48, UsableAfter::Rest, "a double bit error in its memory"),
-    (62, UsableAfter::Reset, "its micro-controller has halted"),
-    (64, UsableAfter::Reset, "a row of its memory could not be remapped"),
+    (46, UsableAfter::Reset, "the GPU has stopped processing"),
+    (48, UsableAfter::Rest, "double-bit error in GPU memory"),
+    (62, UsableAfter::Reset, "the GPU's micro-controller has halted"),
+    (64, UsableAfter::Reset, "GPU memory row remapping failed"),
     (74, UsableAfter::Rest, "an NVLink error"),
-    (79, UsableAfter::Reset, "it has fallen off the bus"),
-    (95, UsableAfter::Reset, "an uncontained error in its memory"),
+    (79, UsableAfter::Reset, "the GPU has fallen off the bus"),
+    (95, UsableAfter::Reset, "uncontained error in GPU memory"),
     (110, UsableAfter::Rest, "a security fault"),
-    (119, UsableAfter::Reset, "its system processor does not answer"),
-    (120, UsableAfter::Reset, "its system processor has failed"),
+    (119, UsableAfter::Reset, "the GPU's system processor is not responding"),
+    (120, UsableAfter::Reset, "the GPU's system processor has failed"),
     (136, UsableAfter::Reset, "a link could not be trained"),
-    (140, UsableAfter::Reset, "an unrecovered error of its memory"),
-    (143, UsableAfter::Reset, "it could not be initialised"),
+    (140, UsableAfter::Reset, "unrecovered error in GPU memory"),
+    (143, UsableAfter::Reset, "the GPU could not be initialised"),
     (144, UsableAfter::Reset, "an NVLink error (SAW)"),
     (145, UsableAfter::Reset, "an NVLink error (RLW)"),
     (146, UsableAfter::Reset, "an NVLink error (TLW)"),
@@ -28,11 +28,11 @@ const SERIOUS_XIDS: &[(u64, UsableAfter, &str)] = &[
     (148, UsableAfter::Reset, "an NVLink error (NVLPW)"),
     (149, UsableAfter::Reset, "an NVLink error (NETIR)"),
     (150, UsableAfter::Reset, "an NVLink error (MSE)"),
-    (155, UsableAfter::Reset, "an NVLink error detected by its firmware"),
-    (156, UsableAfter::Reset, "a part of it was retired"),
-    (158, UsableAfter::Reset, "it has not answered in time"),
-    (160, UsableAfter::Reset, "a channel of its memory was retired"),
-    (162, UsableAfter::Reset, "its power smoothing has failed"),
+    (155, UsableAfter::Reset, "NVLink error detected by the GPU's firmware"),
+    (156, UsableAfter::Reset, "a unit of the GPU was retired"),
+    (158, UsableAfter::Reset, "the GPU did not respond in time"),
+    (160, UsableAfter::Reset, "a GPU memory channel was retired"),
+    (162, UsableAfter::Reset, "GPU power smoothing has failed"),
 ];
 
 /// When a GPU can be used again, if its driver does not report that itself.
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(xids.fault("A", None, now), None);
         xids.record_xid("A", 119, now);
         let told = xids.fault("A", None, later).unwrap();
-        assert!(told.starts_with("XID 119: its system processor does not answer: reset the GPU"), "{told}");
+        assert!(told.starts_with("XID 119: the GPU's system processor is not responding: reset the GPU"), "{told}");
         assert!(xids.fault("A", Some(GpuRecoveryAction::Reset), later).unwrap().ends_with(": reset the GPU"));
         // The driver may need a moment to decide on a recovery.
         assert!(xids.fault("A", Some(GpuRecoveryAction::Nothing), now).is_some());

@@ -57,7 +57,7 @@ pub(super) async fn take(
     let mut grant = loop {
         let returned = turns.returned.notified();
         tokio::pin!(returned);
-        // From here on, no release is missed.
+        // Enable the notification now, so that no device release is missed.
         returned.as_mut().enable();
         let asking = turns.asking.lock().await;
         let others = turns.holders.load(Ordering::SeqCst) > 0;

@@ -32,14 +32,17 @@ fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> O
     let mut parts = platform.split('/');
     let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if os != host.os {
-        return Some(format!("commands of {platform} cannot be run on {}: no emulator runs another system", host.os));
+        return Some(format!(
+            "commands of {platform} cannot be run on {}: other operating systems cannot be emulated",
+            host.os
+        ));
     }
     // Some CPUs also run programs of an older architecture natively.
     let itself = architecture == host.architecture || (host.architecture == "amd64" && architecture == "386");
     if itself {
         return None;
     }
-    let advice = "or have the stage built on this machine's platform: FROM --platform=$BUILDPLATFORM";
+    let advice = "or build the stage for this machine's platform: FROM --platform=$BUILDPLATFORM";
     let here = format!("commands of {platform} cannot be run on this {}/{} machine", host.os, host.architecture);
     let Some(start) = start_of(architecture) else {
         return Some(format!("{here}: the architecture {architecture:?} is unknown; {advice}"));
@@ -52,7 +55,7 @@ fn why_not(platform: &str, host: &hoist_image::Platform, registered: &Path) -> O
     match fitting {
         Some(interpreter) if interpreter.everywhere => None,
         Some(interpreter) => Some(format!(
-            "{here}: their emulator {} is set up without the flag F, so that containers do not find it; set it up with \
+            "{here}: their emulator {} is registered without the F flag, so containers cannot find it; register it with \
              that flag, {advice}",
             interpreter.program
         )),
@@ -77,7 +80,7 @@ fn start_of(architecture: &str) -> Option<[u8; 20]> {
 /// An interpreter, parsed from the lines that the kernel prints for it.
 struct BinfmtInterpreter {
     program: String,
-    /// Whether it was opened at registration, so that it works in every file tree.
+    /// Whether the interpreter was opened at registration, so that it works in every root filesystem.
     everywhere: bool,
     offset: usize,
     magic: Vec<u8>,
@@ -135,7 +138,7 @@ mod tests {
         let why = |platform: &str| why_not(platform, &host, dir.path());
         assert_eq!((why("linux/amd64/v2"), why("linux/386")), (None, None));
         assert!(why("linux/arm64").unwrap().contains("no emulator is set up"));
-        assert!(why("windows/amd64").unwrap().contains("another system"));
+        assert!(why("windows/amd64").unwrap().contains("other operating systems"));
         assert!(why("linux/z80").unwrap().contains("\"z80\" is unknown"));
         let entry = dir.path().join("qemu-aarch64");
         std::fs::write(dir.path().join("status"), "enabled\n").unwrap();
@@ -143,7 +146,7 @@ mod tests {
         assert_eq!(why("linux/arm64"), None);
         assert!(why("linux/riscv64").is_some());
         std::fs::write(&entry, ARM64_BINFMT_ENTRY.replace("OCF", "OC")).unwrap();
-        assert!(why("linux/arm64").unwrap().contains("without the flag F"));
+        assert!(why("linux/arm64").unwrap().contains("without the F flag"));
         std::fs::write(&entry, ARM64_BINFMT_ENTRY.replace("enabled", "disabled")).unwrap();
         assert!(why("linux/arm64").unwrap().contains("no emulator is set up"));
     }

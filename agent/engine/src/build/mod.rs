@@ -1,7 +1,7 @@
 //! Builds: connects the builder of `hoist-build` to this engine's images, networks and processes.
 //!
 //! - `worker`: provides images and layers to the builder. `run`: runs a command in a temporary container that is not
-//!   listed. `mounts`: the mounts of such a command. `sweep`: removes what a build has left whose daemon was killed.
+//!   listed. `mounts`: the mounts of such a command. `sweep`: cleans up after builds whose daemon was killed.
 //!   `devices`: the devices that a build holds while it runs.
 //! - `caches`: external caches, and indexes. `emulate`: which platforms' commands can run here.
 

@@ -67,7 +67,7 @@ impl BuildStepMounts {
                 MountSource::Secret { bytes, uid, gid, mode } => {
                     let path = place.engine.secrets.create_dir(&place.id)?.join(number.to_string());
                     fs_err::write(&path, &bytes.0)?;
-                    std::os::unix::fs::chown(&path, Some(*uid), Some(*gid))?;
+                    fs_err::os::unix::fs::chown(&path, Some(*uid), Some(*gid))?;
                     fs_err::set_permissions(&path, std::fs::Permissions::from_mode(*mode))?;
                     place.label(&path, LabelSharing::Private).await?;
                     (bind(path, true), false)

@@ -24,7 +24,7 @@ pub(super) fn forward(
     mode: u32,
 ) -> std::io::Result<SshAgentForwarder> {
     let listener = UnixListener::bind(socket)?;
-    std::os::unix::fs::chown(socket, Some(uid), Some(gid))?;
+    fs_err::os::unix::fs::chown(socket, Some(uid), Some(gid))?;
     fs_err::set_permissions(socket, std::fs::Permissions::from_mode(mode))?;
     let task = tokio::spawn(async move {
         let mut connections = tokio::task::JoinSet::new();

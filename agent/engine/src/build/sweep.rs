@@ -15,7 +15,7 @@ pub(super) const CGROUP_FILE: &str = "cgroup";
 pub(crate) fn sweep(engine: &EngineInner) {
     let root = engine.options.run_root.join("build");
     for entry in std::fs::read_dir(&root).into_iter().flatten().flatten() {
-        tracing::info!(build = %entry.file_name().to_string_lossy(), "removing the remains of an interrupted build");
+        tracing::info!(build = %entry.file_name().to_string_lossy(), "cleaning up after an interrupted build");
         remove(&entry.path());
     }
 }
@@ -25,7 +25,7 @@ pub(super) fn remove(run_dir: &Path) {
     if let Ok(path) = std::fs::read_to_string(run_dir.join(CGROUP_FILE)) {
         let removed = CgroupPath::new(path.trim()).and_then(|path| match Cgroup::open(&path) {
             Ok(cgroup) => cgroup.kill_all(nix::libc::SIGKILL).and_then(|()| cgroup.delete()),
-            // It does not exist if nothing was started.
+            // The cgroup file does not exist if nothing was started.
             Err(_) => Ok(()),
         });
         if let Err(error) = removed {

@@ -254,7 +254,7 @@ impl BuildBackend for BuildWorker {
         let devices = self.engine.options.devices.clone();
         match blocking(move || devices.matching(&pattern)).await {
             Ok(found) => Ok(NamedDevices { names: found.names, allowed: found.allowed }),
-            Err(there) => Err(BuildError::NotFound(format!("no such device: {there}"))),
+            Err(error) => Err(BuildError::NotFound(error.to_string())),
         }
     }
 

@@ -24,7 +24,7 @@ pub(crate) struct ExecRegistry {
 #[derive(Default)]
 struct ExecTable {
     by_id: HashMap<ExecId, Arc<Exec>>,
-    /// Oldest first.
+    /// The IDs of the execs, oldest first.
     order: VecDeque<ExecId>,
 }
 
@@ -34,13 +34,13 @@ pub(crate) struct Exec {
     pub container: ContainerId,
     pub spec: ExecSpec,
     live: Mutex<ExecRuntimeState>,
-    /// Its exit code, once it has ended.
+    /// The exit code, once the process has exited.
     pub exit: watch::Sender<Option<i32>>,
 }
 
 #[derive(Default)]
 pub(crate) struct ExecRuntimeState {
-    /// Whether a start was requested; there is only one.
+    /// Whether a start was requested; an exec can only be started once.
     pub started: bool,
     pub pid: Option<i32>,
     pub channel: Option<Arc<SupervisorChannel>>,

@@ -46,13 +46,13 @@ fn fallback_state_path(run_dir: &Path) -> PathBuf {
 pub(crate) struct ContainerCell {
     pub record: Arc<ContainerRecord>,
     pub state: ContainerRunState,
-    /// The number of runs that have ended.
+    /// The number of times that the container has exited.
     pub exits: u64,
-    /// Whether its removal has begun.
+    /// Whether the container's removal has begun.
     pub removed: bool,
-    /// Whether its removal is complete: nothing of it is left, and it can no longer be found.
+    /// Whether the removal is complete: nothing of the container is left, and it can no longer be found.
     pub gone: bool,
-    /// Whether a call is stopping it, so that its end is not a failure.
+    /// Whether a call is stopping the container, so that its exit is not a failure.
     pub stopping: bool,
     /// Clients that wait for the container to start.
     pub attached: Vec<(OwnedFd, AttachedStreamSet)>,
@@ -60,10 +60,10 @@ pub(crate) struct ContainerCell {
     pub size: Option<TerminalSize>,
     /// Cancels the tasks of the current run: health checks, a pending restart.
     pub care: CancellationToken,
-    /// The number of restarts since it last ran for a while; determines the next pause.
+    /// The number of restarts since the container last ran for a while; determines the next restart delay.
     pub quick_restarts: u32,
     pub execs: Vec<ExecId>,
-    /// The networks that it is connected to while it runs, as events name them.
+    /// The networks that the running container is connected to, as events name them.
     pub connected: Vec<EventActor>,
 }
 
@@ -139,7 +139,7 @@ impl ContainerHandle {
     /// Changes the state in memory only, and notifies waiting calls. Used for a container that is about to be removed,
     /// whose state need not be written to disk.
     pub(crate) fn change_in_memory<T>(&self, change: impl FnOnce(&mut ContainerCell) -> T) -> T {
-        // What is being written belongs to an earlier state.
+        // Wait for a write in progress, which belongs to an earlier state.
         let _disk = self.disk();
         let result = change(&mut self.cell());
         self.notify_waiters();
@@ -169,7 +169,7 @@ impl ContainerHandle {
             Ok(()) => {}
             Err(error) => {
                 if !behind.0 {
-                    tracing::warn!(container = %self.id, %error, "cannot write a container's state; trying again later");
+                    tracing::warn!(container = %self.id, %error, "cannot write a container's state; will retry later");
                 }
                 behind.0 = true;
                 if let Err(error) = write_json(&aside, state, false) {

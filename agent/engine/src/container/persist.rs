@@ -1,4 +1,4 @@
-//! Reads and writes files that are either complete or absent.
+//! Reads and writes files atomically.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 const OWNER_ONLY_MODE: u32 = 0o600;
 
-/// Replaces a file in one step. Only its owner can read it, as environments contain passwords. With `durable`, the file
+/// Replaces a file atomically. Only its owner can read it, as environments contain passwords. With `durable`, the file
 /// also survives a power failure.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T, durable: bool) -> io::Result<()> {
     AtomicWrite::PRIVATE.durable(durable).write(path, &serde_json::to_vec(value)?)

@@ -8,8 +8,8 @@ use crate::Result;
 use crate::events::EventActor;
 
 impl Engine {
-    /// Builds an image, or whatever the request's outputs specify. Events report the progress. Cancelling kills what
-    /// runs, and leaves nothing of the build except the completed steps.
+    /// Builds an image, or whatever the request's outputs specify. Events report the progress. Cancelling kills running
+    /// commands, and leaves nothing of the build except the completed steps.
     ///
     /// # Errors
     /// See [`hoist_build::BuildError`].
@@ -34,7 +34,7 @@ impl Engine {
     /// Returns the contents of the build cache.
     ///
     /// # Errors
-    /// If its records cannot be read.
+    /// If the cache's records cannot be read.
     #[hoist_toolbox::boxed]
     pub async fn build_cache(&self) -> Result<Vec<CacheEntry>> {
         Ok(self.builder.cache().await?)
@@ -43,7 +43,7 @@ impl Engine {
     /// Removes entries from the build cache.
     ///
     /// # Errors
-    /// If its records cannot be changed.
+    /// If the cache's records cannot be changed.
     #[hoist_toolbox::boxed]
     pub async fn prune_build_cache(&self, options: PruneOptions) -> Result<PruneReport> {
         let report = self.builder.prune(options).await?;

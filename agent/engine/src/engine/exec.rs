@@ -29,7 +29,7 @@ impl Engine {
     /// Waits for an exec to end; returns its exit code.
     ///
     /// # Errors
-    /// `NoSuchExec`.
+    /// Fails with `NoSuchExec`.
     #[hoist_toolbox::boxed]
     pub async fn exec_wait(&self, id: &str) -> Result<i32> {
         self.inner.exec_wait(id).await
@@ -38,7 +38,7 @@ impl Engine {
     /// Returns the details of an exec.
     ///
     /// # Errors
-    /// `NoSuchExec`.
+    /// Fails with `NoSuchExec`.
     #[hoist_toolbox::boxed]
     pub async fn exec_inspect(&self, id: &str) -> Result<ExecInfo> {
         self.inner.exec_inspect(id)
@@ -47,7 +47,7 @@ impl Engine {
     /// Sets the size of an exec's terminal.
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the exec is not running.
     #[hoist_toolbox::boxed]
     pub async fn exec_resize(&self, id: &str, size: TerminalSize) -> Result<()> {
         self.inner.exec_resize(id, size)
@@ -56,7 +56,7 @@ impl Engine {
     /// Sends a signal to an exec's process.
     ///
     /// # Errors
-    /// `Conflict` if it is not running.
+    /// `Conflict` if the exec is not running.
     #[hoist_toolbox::boxed]
     pub async fn exec_kill(&self, id: &str, signal: &str) -> Result<()> {
         self.inner.exec_kill(id, signal).await

@@ -26,7 +26,7 @@ impl Engine {
     /// Returns the properties of a file in a container. If the path ends in a symbolic link, that is not followed.
     ///
     /// # Errors
-    /// `NoSuchPath`.
+    /// Fails with `NoSuchPath`.
     #[hoist_toolbox::boxed]
     pub async fn stat_path(&self, name: &str, path: &str) -> Result<PathStat> {
         self.inner.stat_path(name, path).await
@@ -35,7 +35,7 @@ impl Engine {
     /// Returns a file or directory of a container as a tar archive.
     ///
     /// # Errors
-    /// `NoSuchPath`.
+    /// Fails with `NoSuchPath`.
     #[hoist_toolbox::boxed]
     pub async fn copy_from(&self, name: &str, path: &str) -> Result<(PathStat, Box<dyn AsyncRead + Send + Unpin>)> {
         self.inner.copy_from(name, path).await

@@ -28,7 +28,7 @@ pub(crate) async fn stat_path(images: &ImageStore, place: &ContainerFileSource, 
     stat_found_path(place, &found, path)
 }
 
-/// Returns the status of a path that was found; one that ends like a directory's must be a directory.
+/// Returns the status of a resolved path. A path written in directory form must be a directory.
 fn stat_found_path(place: &ContainerFileSource, found: &RootedPath, path: &str) -> Result<PathStat> {
     let stat = stat_at(&found.root, &found.path, follows(path)).map_err(|error| missing(place, path, error))?;
     if follows(path) && !FileType::from_raw_mode(stat.mode).is_dir() {
@@ -163,7 +163,7 @@ fn stream(
     tokio::task::spawn_blocking(move || match write(root.as_fd(), &path, &options, bridge) {
         // The reader has closed the stream and needs no message.
         Ok(()) | Err(ArchiveError::Write(_)) => {}
-        Err(error) => tracing::warn!(container = %name, %error, "cannot complete an archive"),
+        Err(error) => tracing::warn!(container = %name, %error, "cannot finish writing an archive"),
     });
     Box::new(reader)
 }

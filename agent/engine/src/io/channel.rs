@@ -55,8 +55,8 @@ impl SupervisorChannel {
         match self.receive_reply().await?.map(|received| received.message) {
             Some(SupervisorReply::Done) => Ok(()),
             Some(SupervisorReply::Refused { message }) => Err(io::Error::other(message)),
-            Some(_) => Err(io::Error::other("unexpected answer from the container's supervisor")),
-            None => Err(io::Error::other("the container has just ended")),
+            Some(_) => Err(io::Error::other("unexpected reply from the container's supervisor")),
+            None => Err(io::Error::other("the container has just exited")),
         }
     }
 }

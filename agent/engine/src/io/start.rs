@@ -17,7 +17,7 @@ fn spawn(heir: &[String]) -> io::Result<AsyncFd<Zygote>> {
     crate::io::register_async_fd(Zygote::spawn(filter.ok().flatten().into_iter().collect(), heir.to_vec())?)
 }
 
-/// The starter of supervisors. It uses the zygote, and starts a new one if it has died.
+/// Starts supervisors through the zygote, and restarts the zygote if it has died.
 pub(crate) struct SupervisorStarter {
     zygote: Mutex<Option<AsyncFd<Zygote>>>,
     heir: Vec<String>,

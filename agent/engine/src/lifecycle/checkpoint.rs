@@ -49,7 +49,7 @@ impl EngineInner {
         let spec = json::from_slice(&fs_err::read(handle.run_dir.join(SPEC_FILE))?)
             .map_err(|error| EngineError::Internal(format!("reading the container's spec: {error}")))?;
         let Some(init) = handle.cell().state.pid else { return Err(not_running(name)) };
-        // If the container is to end, its restart policy must not start it again.
+        // If the checkpoint stops the container, its restart policy must not start it again.
         let ending = if options.leave_running { None } else { self.mark_stopping(&handle) };
         handle.cell().state.stopped_by_hand = ending.is_some();
         let (bundle, log) = (handle.run_dir.clone(), words(&handle, "dump"));
@@ -105,7 +105,7 @@ impl EngineInner {
             ContainerStatus::Running => {}
             ContainerStatus::Paused => {
                 return Err(EngineError::Conflict(format!(
-                    "container {name} is paused: unpause it before a checkpoint is made"
+                    "container {name} is paused: unpause it before creating a checkpoint"
                 )));
             }
             _ => return Err(not_running(name)),
@@ -113,12 +113,12 @@ impl EngineInner {
         if self.other_runtime(record)?.is_some() {
             let runtime = record.spec.runtime.as_deref().unwrap_or_default();
             return Err(EngineError::InvalidParameter(format!(
-                "checkpoints of containers of the runtime {runtime} are not supported: use Hoist's own"
+                "checkpoints are not supported with the runtime {runtime}: use Hoist's own runtime"
             )));
         }
         if record.spec.auto_remove && !options.leave_running && options.dir.is_none() {
             return Err(EngineError::Conflict(format!(
-                "container {name} is removed when it ends (--rm), and its checkpoint with it: \
+                "container {name} is removed when it exits (--rm), together with its checkpoint: \
                  use --checkpoint-dir or --leave-running"
             )));
         }
@@ -172,7 +172,7 @@ async fn streams(channel: &SupervisorChannel) -> Result<[Option<u64>; 3]> {
         Some(SupervisorReply::Streams { inodes }) => Ok(inodes),
         // Supervisors close the connection on requests that they do not know.
         _ => Err(CheckpointError::Unsupported(
-            "the container was started by an earlier version of Hoist: restart it once to have checkpoints".into(),
+            "the container was started by an earlier version of Hoist: restart it once to enable checkpoints".into(),
         )
         .into()),
     }

@@ -235,10 +235,10 @@ fn storage_size(options: &BTreeMap<String, String>) -> Result<Option<u64>> {
     let mut size = None;
     for (option, value) in options {
         if !option.eq_ignore_ascii_case("size") {
-            return refuse(format!("storage option {option:?} is not supported: there is only \"size\""));
+            return refuse(format!("storage option {option:?} is not supported: the only option is \"size\""));
         }
         match parse_bytes(value) {
-            Ok(0) => return refuse("storage option size: it must be above zero".into()),
+            Ok(0) => return refuse("storage option size must be greater than zero".into()),
             Ok(bytes) => size = Some(bytes),
             Err(error) => return refuse(format!("storage option size: {error}")),
         }
@@ -296,10 +296,10 @@ fn check(spec: &ContainerSpec) -> Result<Vec<String>> {
         warnings.push("Published ports are discarded when using host or none network mode".into());
     }
     if spec.security.seccomp == SeccompChoice::Unconfined && spec.security.no_new_privileges {
-        tracing::debug!(container = %spec.name, "no system call filter");
+        tracing::debug!(container = %spec.name, "the container has no seccomp filter");
     }
     if let Some(size) = spec.hostname.as_ref().map(String::len).filter(|len| *len > 63) {
-        return refuse(format!("invalid hostname: {size} characters are more than 63"));
+        return refuse(format!("invalid hostname: it has {size} characters, but the maximum is 63"));
     }
     for hook in spec.post_start.iter().chain(&spec.pre_stop) {
         if hook.command.is_empty() {

@@ -58,7 +58,7 @@ impl EngineInner {
         let mut new = new_mount_points(&grant.edits, root);
         handle.change(false, |cell| {
             cell.state.devices = grant.assigned;
-            // Those of earlier starts are still there.
+            // The mount points from earlier starts still exist.
             new.retain(|place| !cell.state.device_places.contains(place));
             cell.state.device_places.append(&mut new);
         });

@@ -105,7 +105,7 @@ impl EngineInner {
             if next.is_some() {
                 cell.care = tokio_util::sync::CancellationToken::new();
             }
-            // Published before callers that wait for the exit can cause further events.
+            // Publish the event before callers that wait for the exit can cause further events.
             self.events.publish("container", "die", died);
             for (kind, action, actor) in parting {
                 self.events.publish(kind, action, actor);

@@ -95,7 +95,7 @@ impl EngineInner {
         self.missing_secrets(record).next().is_some()
     }
 
-    /// Stores those of `files` that the container lacks. They must be the files that it was created with.
+    /// Stores any of `files` that the container is missing. They must be the files that it was created with.
     pub(crate) fn restore_secrets(&self, record: &ContainerRecord, files: &[FileMount]) -> Result<()> {
         for (index, path) in self.missing_secrets(record) {
             if let Some(FileContent::Inline(bytes)) = files.get(index).map(|file| &file.content) {
@@ -143,7 +143,7 @@ pub(super) fn ready_files(engine: &EngineInner, record: &ContainerRecord) -> Res
                 file.source
             )));
         }
-        std::os::unix::fs::chown(&path, Some(file.uid), Some(file.gid))?;
+        fs_err::os::unix::fs::chown(&path, Some(file.uid), Some(file.gid))?;
         fs_err::set_permissions(&path, std::fs::Permissions::from_mode(file.mode.unwrap_or(0o444) & 0o7777))?;
         let target = match (file.target.as_str(), file.secret) {
             ("", true) => format!("/run/secrets/{}", file.source),
@@ -211,7 +211,7 @@ fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
             fs_err::create_dir(&dest)?;
             copy_dir(&source, &dest)?;
         } else if kind.is_symlink() {
-            std::os::unix::fs::symlink(fs_err::read_link(&source)?, &dest)?;
+            fs_err::os::unix::fs::symlink(fs_err::read_link(&source)?, &dest)?;
         } else if kind.is_file() {
             fs_err::copy(&source, &dest)?;
         } else if kind.is_char_device() || kind.is_block_device() || kind.is_fifo() {
@@ -228,7 +228,7 @@ fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
 /// Copies the owner, mode, extended attributes and times of `source` to `dest`.
 fn copy_metadata(source: &Path, dest: &Path, meta: &std::fs::Metadata) -> std::io::Result<()> {
     use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
-    std::os::unix::fs::lchown(dest, Some(meta.uid()), Some(meta.gid()))?;
+    fs_err::os::unix::fs::lchown(dest, Some(meta.uid()), Some(meta.gid()))?;
     if !meta.is_symlink() {
         fs_err::set_permissions(dest, meta.permissions())?;
     }

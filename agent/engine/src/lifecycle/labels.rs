@@ -104,7 +104,7 @@ pub(super) async fn apply(
             (_, Some(option)) if is_spared(engine, source) => {
                 return Err(refusal(mount.source.as_deref().unwrap_or_default(), option));
             }
-            // With `volumes_from`, the files stay private to the container that asked for it.
+            // With `volumes_from`, the files stay private to the container that requested `Z`.
             (_, Some("Z")) if !record.spec.mounts.iter().any(|own| own.target == mount.target) => {}
             (_, Some("Z")) => paths.push((source.clone(), LabelSharing::Private)),
             (MountKind::Volume, None) | (_, Some(_)) => paths.push((source.clone(), LabelSharing::All)),

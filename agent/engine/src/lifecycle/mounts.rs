@@ -208,7 +208,7 @@ pub(super) async fn prepare_sources(
                     ("read/write", if mount.read_only { "false" } else { "true" }),
                 ];
                 engine.events.publish("volume", "mount", actor(&source, &seen));
-                // Containers that copy nothing wait here too, so that they never see a part of the files.
+                // Containers that copy nothing wait here too, so that they never see a partly populated volume.
                 let (store, name) = (volumes.clone(), source.clone());
                 let first = blocking(move || store.first_copy(&name)).await?;
                 if let Some(first) = first.filter(|_| !mount.no_copy && root.is_dir(&target)) {
@@ -277,7 +277,7 @@ fn from_host(mount: &Mount, source: String, target: String, root: &LayerUnion) -
         }
         if root.is_file(&target) {
             return Err(EngineError::InvalidParameter(format!(
-                "cannot mount {source} on {target}: {source} does not exist, and a directory made in its place could not \
+                "cannot mount {source} on {target}: {source} does not exist, and a directory created in its place could not \
                  cover {target}, which is a file in the image: create the file {source}"
             )));
         }

@@ -221,8 +221,7 @@ fn exposed(record: &ContainerRecord) -> Vec<PortSpec> {
 
 pub(super) fn dns(spec: &ContainerSpec) -> Result<DnsConfig> {
     let servers = spec.dns.iter().map(|text| {
-        text.parse()
-            .map_err(|_| EngineError::InvalidParameter(format!("{text:?} is not a valid address of a name server")))
+        text.parse().map_err(|_| EngineError::InvalidParameter(format!("{text:?} is not a valid DNS server address")))
     });
     Ok(DnsConfig {
         servers: servers.collect::<Result<_>>()?,

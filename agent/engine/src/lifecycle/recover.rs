@@ -1,4 +1,4 @@
-//! Recovers the containers of an earlier engine: finds those that run, handles those that have ended, and removes
+//! Recovers the containers of an earlier engine: adopts running ones, handles those that have exited, and removes
 //! leftovers.
 
 use std::collections::HashSet;

@@ -150,7 +150,7 @@ impl EngineInner {
                     report.removed.push(handle.id.clone());
                     report.reclaimed += size;
                 }
-                // It was started in the meantime.
+                // The container was started in the meantime.
                 Err(EngineError::Conflict(_)) => {}
                 Err(error) => return Err(error),
             }

@@ -73,7 +73,7 @@ fn is_systems(path: &Path) -> bool {
 fn open(path: &Path, create: bool) -> io::Result<OwnedFd> {
     match rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) {
         Err(rustix::io::Errno::NOENT) if create => {
-            std::fs::create_dir_all(path)?;
+            fs_err::create_dir_all(path)?;
             Ok(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?)
         }
         other => Ok(other?),
@@ -147,8 +147,8 @@ pub(super) fn check(record: &ContainerRecord, root: &LayerUnion, opened: &[Opene
     });
     if !is_there {
         return refuse(format!(
-            "the working directory {dir} does not exist in the container, or is reached by a symbolic link: name it as \
-             \"pwd -P\" prints it"
+            "the working directory {dir} does not exist in the container, or is reached by a symbolic link: use the path that \
+             \"pwd -P\" prints"
         ));
     }
     Ok(())

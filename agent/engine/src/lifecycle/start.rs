@@ -28,7 +28,7 @@ use crate::{EngineError, Result, logging};
 /// The mount point of the root file system in a container's run directory.
 const ROOTFS_DIR: &str = "rootfs";
 
-/// The result of a start: the container runs.
+/// A container that was started successfully.
 struct StartedContainer {
     channel: SupervisorChannel,
     pid: i32,
@@ -170,7 +170,7 @@ impl EngineInner {
         };
         // Wait for both even if one fails, so that it is known what the other has created.
         let (attached, prepared) = tokio::join!(attach, prepare);
-        // What was opened must stay open until the container runs.
+        // The opened mount sources must stay open until the container runs.
         let ((sandbox, endpoints), (mut mounts, _opened, user)) = (attached?, prepared?);
         let names = files::write_network_files(self, handle, record, &endpoints).await?;
         labels::apply(self, record, (&snapshot.upper, &snapshot.lower), &mut mounts, &names).await?;
@@ -197,7 +197,7 @@ impl EngineInner {
         })?;
         fs_err::write(run_dir.join(SPEC_FILE), serde_json::to_vec(&oci).map_err(std::io::Error::from)?)?;
         let logging = logging::settings(record, &handle.paths().log)?;
-        // Not inside the literal, where the lock would be held until its end.
+        // Read the size outside the struct literal, which would hold the lock until the end of the statement.
         let size = handle.cell().size;
         let request = SupervisorStartRequest {
             id: handle.id.to_string(),
@@ -207,8 +207,8 @@ impl EngineInner {
                 lower: snapshot.lower,
                 upper: snapshot.upper,
                 work: snapshot.work,
-                // Otherwise the container's exit would wait for a sync of the whole file system, although its files are
-                // removed right afterwards.
+                // Without `volatile`, the container's exit would wait for a sync of the whole file system, although its
+                // files are removed right afterwards.
                 volatile: spec.auto_remove,
             },
             cgroup,

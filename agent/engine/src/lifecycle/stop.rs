@@ -118,7 +118,8 @@ impl EngineInner {
         let number = signal.filter(|signal| !signal.is_empty()).map_or(Ok(SIGKILL_NUMBER), signal_number)?;
         let ends = number == SIGKILL_NUMBER || Some(number) == stop_signal(&handle.record().effective).ok();
         let (paused, run) = {
-            // Under one lock, as the container may exit by itself, and there would be no further exit to wait for.
+            // Check under a single lock: if the container exited by itself in between, there would be no further exit
+            // to wait for.
             let mut cell = handle.cell();
             if !cell.state.status.is_up() {
                 return Err(EngineError::Conflict(format!("cannot kill container: {name}: container is not running")));
@@ -140,8 +141,8 @@ impl EngineInner {
         let ended = handle.wait_until(|cell| (cell.exits > run).then_some(()));
         tokio::time::timeout(KILL_TIMEOUT, ended).await.map_err(|_| {
             EngineError::Internal(format!(
-                "cannot kill container {name}: it was sent SIGKILL and has not ended after {} seconds; a process that \
-                 waits for a device or a network file system ends when that answers",
+                "cannot kill container {name}: it was sent SIGKILL and has not exited after {} seconds; a process that \
+                 is blocked on a device or a network file system only exits once that responds",
                 KILL_TIMEOUT.as_secs()
             ))
         })

@@ -91,7 +91,7 @@ impl EngineInner {
         }
         if self.find_attachment(&record, &network).is_some() {
             return Err(EngineError::Conflict(format!(
-                "container {name} is already connected to network {}",
+                "endpoint with name {name} already exists in network {}: the container is already connected",
                 network.spec.name
             )));
         }
@@ -153,12 +153,12 @@ impl EngineInner {
             .position(|wish| wish.network == network.spec.name || network.id.starts_with(&wish.network))
     }
 
-    /// Tells the name service whether a container is healthy.
+    /// Reports a container's health to the DNS server.
     pub(crate) async fn report_health_to_dns(self: &Arc<Self>, handle: &ContainerHandle, healthy: bool) {
         if handle.status() == ContainerStatus::Running
             && let Err(error) = self.options.networks.set_healthy(handle.id.as_str(), healthy).await
         {
-            tracing::debug!(container = %handle.id, %error, "cannot tell the name service about a container's health");
+            tracing::debug!(container = %handle.id, %error, "cannot report a container's health to the DNS server");
         }
     }
 }

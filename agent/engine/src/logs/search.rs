@@ -21,7 +21,7 @@ use crate::{Engine, EngineError, Result};
 /// How much of a file is searched at once. Lines in logs are shorter than that.
 const SEARCH_CHUNK_BYTES: u64 = 1 << 20;
 
-/// The lines to find.
+/// The parameters of a log search.
 #[derive(Debug, Clone)]
 pub struct LogSearch {
     /// What a line must contain.
@@ -33,14 +33,14 @@ pub struct LogSearch {
     pub until: Option<Timestamp>,
     /// Maximum number of lines; the newest ones are returned.
     pub limit: usize,
-    /// The search stops at this time, whatever it has found.
+    /// The search stops at this time, even if it is incomplete.
     pub deadline: Instant,
 }
 
 /// The lines that were found.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogMatches {
-    /// In chronological order.
+    /// The matching lines in chronological order.
     pub lines: Vec<LogEntry>,
     /// Whether the whole time span was searched, and all its lines are here.
     pub is_complete: bool,
@@ -49,7 +49,7 @@ pub struct LogMatches {
 }
 
 impl LogSearch {
-    /// Searches for a text, in upper and lower case unless the text itself has capital letters.
+    /// Searches for a text, ignoring case unless the text contains upper-case letters.
     ///
     /// # Errors
     /// `InvalidParameter` if the text is too long.
@@ -63,7 +63,7 @@ impl LogSearch {
     /// Searches for a regular expression.
     ///
     /// # Errors
-    /// `InvalidParameter` if it is not valid.
+    /// `InvalidParameter` if the pattern is invalid.
     pub fn regex(pattern: &str, limit: usize, deadline: Instant) -> Result<Self> {
         Ok(Self { pattern: compile(pattern, false)?, stored: None, since: None, until: None, limit, deadline })
     }
@@ -157,7 +157,7 @@ impl ReverseLogScan<'_> {
         is_over
     }
 
-    /// Searches a file that is older than those before.
+    /// Searches the next older log file.
     fn file(&mut self, file: &File) -> io::Result<()> {
         let mut start = file.metadata()?.len();
         let mut piece = Vec::new();
@@ -178,7 +178,7 @@ impl ReverseLogScan<'_> {
             // The first line is complete only at the beginning of the file.
             let first = if start == 0 { 0 } else { line_end(&piece) };
             if first == piece.len() && start > 0 {
-                // No line is as long as a piece: this one is damaged.
+                // No valid line is as long as a whole chunk, so this line is damaged.
                 rest = Some(Vec::new());
                 continue;
             }
@@ -230,7 +230,7 @@ impl ReverseLogScan<'_> {
     }
 }
 
-/// Returns the length of the first line, with its end.
+/// Returns the length of the first line, including its newline.
 fn line_end(text: &[u8]) -> usize {
     memchr::memchr(b'\n', text).map_or(text.len(), |at| at + 1)
 }

@@ -32,7 +32,7 @@ impl EngineInner {
                 RunningExec::start(self, handle, &spec, false).await?.finish(MAX_HOOK_OUTPUT_BYTES).await?;
             if code != 0 {
                 return Err(EngineError::Conflict(format!(
-                    "{moment} hook {:?} ended with exit code {code}: {}",
+                    "{moment} hook {:?} exited with code {code}: {}",
                     hook.command.join(" "),
                     output.trim_end()
                 )));

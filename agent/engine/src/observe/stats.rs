@@ -36,7 +36,7 @@ fn machine_cpu(stat: &str) -> u64 {
     ticks * 10_000_000
 }
 
-fn machine_memory(meminfo: &str) -> u64 {
+pub(super) fn machine_memory(meminfo: &str) -> u64 {
     let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")).unwrap_or_default();
     line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) * 1024
 }

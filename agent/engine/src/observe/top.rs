@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use fs_err as fs;
 use hoist_proto::clock::Timestamp;
 
+use super::stats::machine_memory;
 use crate::model::ProcessTable;
 use crate::{EngineError, Result};
 
@@ -23,11 +24,11 @@ struct ProcEntry {
     nice: i64,
     priority: i64,
     threads: i64,
-    /// In hundredths of a second.
+    /// The CPU time in hundredths of a second.
     cpu_ticks: u64,
-    /// In hundredths of a second since boot.
+    /// The start time in hundredths of a second since boot.
     started: u64,
-    /// In bytes.
+    /// The virtual memory size in bytes.
     virtual_size: u64,
     resident: u64,
     name: String,
@@ -81,7 +82,7 @@ pub(crate) fn top(pids: &[i32], title: Option<(i32, String)>, options: &str, now
     let machine = PsHostInfo {
         users: users(&fs::read_to_string("/etc/passwd").unwrap_or_default()),
         booted: booted(&fs::read_to_string("/proc/stat")?),
-        memory: memory(&fs::read_to_string("/proc/meminfo")?),
+        memory: machine_memory(&fs::read_to_string("/proc/meminfo")?),
         now,
     };
     // A process may exit while the list is being built.
@@ -294,11 +295,6 @@ fn users(passwd: &str) -> BTreeMap<u32, String> {
 
 fn booted(stat: &str) -> i64 {
     stat.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse().ok()).unwrap_or(0)
-}
-
-fn memory(meminfo: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:")).unwrap_or_default();
-    line.split_whitespace().next().and_then(|word| word.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! A container's settings: what was asked for, combined with the image, and stored on disk (`container.json`).
+//! A container's settings: the requested spec combined with the image, and stored on disk (`container.json`).
 
 mod effective;
 mod links;
@@ -48,7 +48,7 @@ pub(crate) struct PlannedMount {
 impl ContainerRecord {
     /// Returns whether the container runs a task, so that the node's agent decides when it starts.
     pub(crate) fn belongs_to_task(&self) -> bool {
-        // Not the effective labels: an image that was committed from a task's container has this one too.
+        // Do not use the effective labels: an image that was committed from a task's container has this label too.
         self.spec.labels.contains_key(hoist_proto::label::TASK)
     }
 }

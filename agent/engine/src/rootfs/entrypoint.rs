@@ -81,7 +81,7 @@ mod tests {
             ("exec setpriv --reuid=redis --regid=redis --clear-groups -- \"$0\" \"$@\"", Some("redis")),
             ("exec setpriv --clear-groups --reuid 999 /usr/local/bin/entry.sh \"$@\"", Some("999")),
             ("[ \"$(id -u)\" = 0 ] && exec runuser -u app -- \"$0\" \"$@\"", Some("app")),
-            // These do not start themselves again, or name no user.
+            // These scripts do not re-execute themselves, or name no user.
             ("exec gosu app \"$@\"", None),
             ("exec gosu \"$WHO\" \"$0\" \"$@\"", None),
             ("# exec gosu app \"$0\"", None),

@@ -15,7 +15,7 @@ pub(crate) struct LayerUnion {
 
 /// The maximum number of symbolic links to follow, the same as the kernel's.
 const MAX_SYMLINKS: usize = 40;
-/// Files such as `/etc/passwd` are small; a larger one is an attack.
+/// The size limit for files such as `/etc/passwd`. They are small, so a larger one is treated as malicious.
 const MAX_FILE_BYTES: u64 = 8 << 20;
 
 enum UnionEntry {

@@ -62,7 +62,7 @@ fn lookup(passwd: &str, group: &str, text: &str, extra: &[String]) -> std::resul
     let mut name = None;
     match (&line, number) {
         (Some(fields), _) => {
-            found.uid = fields[2].parse().map_err(|_| format!("user {user:?} has no valid number in /etc/passwd"))?;
+            found.uid = fields[2].parse().map_err(|_| format!("user {user:?} has no valid UID in /etc/passwd"))?;
             found.gid = fields[3].parse().unwrap_or(0);
             found.home = fields.get(5).filter(|home| !home.is_empty()).map(|home| (*home).to_owned());
             name = Some(fields[0]);

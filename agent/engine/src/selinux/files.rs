@@ -44,7 +44,7 @@ const PROTECTED_SYSTEM_DIRS: [&str; 24] = [
 /// Which containers may use relabelled files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LabelSharing {
-    /// Only those with the label's categories.
+    /// Only containers with the label's categories.
     Private,
     All,
 }
@@ -76,7 +76,10 @@ pub(crate) fn relabel(path: &Path, label: &str, sharing: LabelSharing, spared: &
     };
     walk(path, &system(spared), &mut |file| set(file, &label)).map_err(|error| {
         let error = io::Error::from(error);
-        io::Error::new(error.kind(), format!("cannot give {} the SELinux label {label}: {error}", path.display()))
+        io::Error::new(
+            error.kind(),
+            format!("cannot relabel {} with the SELinux label {label}: {error}", path.display()),
+        )
     })
 }
 

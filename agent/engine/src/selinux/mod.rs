@@ -34,7 +34,7 @@ pub(crate) struct Selinux {
 }
 
 impl Selinux {
-    /// Looks at the kernel and its policy. `wanted` says whether new containers are to get labels.
+    /// Reads the kernel's SELinux state and policy. `wanted` is whether new containers should get labels.
     pub(crate) fn open(wanted: bool) -> Result<Self> {
         let is_active = policy::is_active();
         // Containers that have labels need the policy even if new ones get none.
@@ -59,7 +59,9 @@ impl Selinux {
         if self.is_wanted && !self.is_active {
             Some("selinux-enabled is set, but SELinux is disabled on this machine: containers get no labels")
         } else if self.is_enabled() && !policy::is_enforcing() {
-            Some("SELinux is permissive: containers get labels, but nothing is denied; \"setenforce 1\" changes that")
+            Some(
+                "SELinux is permissive: containers get labels, but nothing is denied; run \"setenforce 1\" to enforce the policy",
+            )
         } else {
             None
         }

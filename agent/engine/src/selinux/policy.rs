@@ -14,7 +14,7 @@ const PACKAGED_CONTEXTS_PATH: &str = "/usr/share/containers/selinux/contexts";
 pub(super) struct SelinuxPolicy {
     pub process: String,
     pub file: String,
-    /// For files that all containers may read and none may change.
+    /// The label for files that all containers may read and none may change.
     pub read_only: String,
 }
 
@@ -35,7 +35,7 @@ impl SelinuxPolicy {
         let text = fs_err::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
         let label = |key: &str| match value(&text, key) {
             Some(label) if SelinuxContext::parse(label).is_some() && is_valid(label) => Ok(label.to_owned()),
-            Some(label) => Err(refuse(format!("the loaded policy does not know the label {label} of {path}"))),
+            Some(label) => Err(refuse(format!("the loaded policy does not define the label {label} from {path}"))),
             None => Err(refuse(format!("{path} has no {key} label"))),
         };
         let (process, file) = (label("process")?, label("file")?);

@@ -223,7 +223,7 @@ fn check_sysctls(sysctls: &BTreeMap<String, String>, namespaces: &NamespacePaths
         } else if matches!(name.as_str(), "kernel.hostname" | "kernel.domainname") {
             return refuse("use the hostname and domainname settings");
         } else {
-            return refuse("it would change the host");
+            return refuse("the setting would change the host");
         }
     }
     Ok(())

@@ -145,7 +145,7 @@ fn kernel(input: &OciSpecInput<'_>) -> Vec<Mount> {
     let access = if spec.security.privileged { "rw" } else { "ro" };
     let cgroup_access = if spec.security.writable_cgroups.unwrap_or(spec.security.privileged) { "rw" } else { "ro" };
     let mut terminals = vec!["nosuid", "noexec", "newinstance", "ptmxmode=0666", "mode=0620"];
-    // The group `tty`, where this process may use it.
+    // Use the group `tty` (5) if that gid is available to this process.
     if highest_group() >= 5 {
         terminals.push("gid=5");
     }
@@ -166,11 +166,11 @@ fn kernel(input: &OciSpecInput<'_>) -> Vec<Mount> {
         },
         mount("/sys/fs/cgroup", "cgroup", "cgroup", [cgroup_access].into_iter().chain(RESTRICTED_MOUNT_OPTIONS)),
     ];
-    // It shows the queues of the container's IPC namespace, even if that is the host's.
+    // `/dev/mqueue` shows the queues of the container's IPC namespace, even if that is the host's.
     if !(matches!(spec.namespaces.ipc, NamespaceMode::Host) && AvailableIds::are_mapped()) {
         list.push(mount("/dev/mqueue", "mqueue", "mqueue", RESTRICTED_MOUNT_OPTIONS));
     } else if Path::new("/dev/mqueue").is_dir() {
-        // In a user namespace, it can only be mounted for the namespace's own queues.
+        // In a user namespace, mqueue can only be mounted for the namespace's own queues.
         list.push(mount("/dev/mqueue", "bind", "/dev/mqueue", HOST_BIND_OPTIONS));
     }
     match (&input.shm, &spec.namespaces.ipc) {

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::support::*;
 use crate::{build, context, request};
 
-/// Dockerfiles that both can build.
+/// Dockerfiles that both Hoist and buildah can build.
 const COMMON_DOCKERFILES: [&str; 10] = [
     // Variables, in every form and place.
     "ARG V=1\nFROM BASE\nARG V\nARG W=${V}x\nENV A=$W B=${NONE:-d} C=\"q $W\" D=${V:+set} F=${NONE:+no}\nENV E $A and more\n\
@@ -142,7 +142,7 @@ fn how_it_is_run(config: &Value) -> BTreeMap<String, Value> {
             Value::Array(items) if items.is_empty() => continue,
             Value::String(text) if text.is_empty() => continue,
             Value::Null => continue,
-            // The default value.
+            // `/` is the default working directory.
             Value::String(text) if key == "WorkingDir" && text == "/" => continue,
             other => other.clone(),
         };

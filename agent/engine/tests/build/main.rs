@@ -204,7 +204,7 @@ fn cached_steps_do_not_run_again() {
         // Changing a file that no step reads does not run anything.
         std::fs::write(dir.join("other"), "changed").unwrap();
         assert_eq!(build(&engine, request(file, &dir)).await.run(), Vec::<String>::new());
-        // Neither does a new time with the same contents.
+        // A new modification time with the same contents does not run anything either.
         std::fs::write(dir.join("a"), "1").unwrap();
         assert_eq!(build(&engine, request(file, &dir)).await.run(), Vec::<String>::new());
         engine.close().await;

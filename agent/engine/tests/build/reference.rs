@@ -324,7 +324,7 @@ pub fn images_are_configured_as_the_reference_says() {
                 "ExposedPorts",
                 json!(["53/udp", "80/tcp", "8000/tcp", "8001/tcp", "90/sctp"]),
             ),
-            // A build check warns about these, and the host part has no effect.
+            // A build check warns about these port mappings, and the host part has no effect.
             ("EXPOSE 127.0.0.1:8080:80 8081:81/UDP [::1]::82", "ExposedPorts", json!(["80/tcp", "81/udp", "82/tcp"])),
             (
                 "VOLUME [\"/a b\", \"/c\"]\nVOLUME /d $P/e\nVOLUME [/f]",

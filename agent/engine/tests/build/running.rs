@@ -1,4 +1,4 @@
-//! Build commands: their mounts, how they end, and what they leave behind.
+//! Build commands: their mounts, how they exit, and what they leave behind.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ pub fn cache_mounts_outlive_builds() {
         let filled = build(&engine, run("--mount=type=cache,target=/c,from=busybox,source=/data cat /c/seed")).await;
         assert_eq!(filled.output(), "from the image\n");
         assert_eq!(try_out(&engine, &built.image(), "ls / | tr '\\n' ' '").await, "bin data dev etc proc sys tmp ");
-        // They run one after the other: each checks that it is alone.
+        // Commands with a locked cache mount run one after the other: each checks that it is alone.
         let locked = |n: u32| {
             run(&format!(
                 "--mount=type=cache,target=/l,sharing=locked test ! -e /l/busy && touch /l/busy && sleep 0.2 && /bin/busybox rm /l/busy && echo {n}"

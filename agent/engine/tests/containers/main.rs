@@ -66,7 +66,7 @@ fn command_runs_and_leaves_no_resources() {
         assert_eq!(read_all(&mut attached).await, ("out\n".into(), "err\n".into()));
         assert_eq!(removed.await.unwrap().unwrap().exit_code, 7);
         assert!(matches!(engine.inspect(id.as_str()).await, Err(EngineError::NoSuchContainer(_))));
-        // Its files are removed later, so that callers need not wait for that.
+        // The container's files are removed later, so that callers need not wait for that.
         for _ in 0..500 {
             if m.traces() == before {
                 break;
@@ -488,9 +488,11 @@ fn limited(command: &str) -> ContainerSpec {
 
 fn size_limit_is_refused_without_project_quotas() {
     machine(|m| async move {
-        for (option, value, why) in
-            [("colour", "red", "there is only \"size\""), ("size", "many", "invalid size"), ("size", "0", "above zero")]
-        {
+        for (option, value, why) in [
+            ("colour", "red", "the only option is \"size\""),
+            ("size", "many", "invalid size"),
+            ("size", "0", "than zero"),
+        ] {
             let storage_options = [(option.to_owned(), value.to_owned())].into();
             let engine = m.engine().await;
             let error = engine.create(ContainerSpec { storage_options, ..spec("true") }).await.unwrap_err();

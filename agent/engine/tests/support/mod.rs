@@ -205,7 +205,7 @@ pub async fn read_all(attached: &mut AttachedStreams) -> (String, String) {
     (String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
 
-/// Runs a container until it ends; returns its exit code, stdout and stderr. The container is not removed.
+/// Runs a container until it exits; returns its exit code, stdout and stderr. The container is not removed.
 pub async fn run(engine: &Engine, spec: ContainerSpec) -> (i32, String, String) {
     let id = engine.create(spec).await.unwrap().id;
     let wants = AttachOptions { stdin: false, stdout: true, stderr: true };

@@ -35,7 +35,7 @@ pub enum ArchiveError {
     Read {
         /// The operation, as a verb.
         action: &'static str,
-        /// Its path below the root.
+        /// The file's path below the root.
         path: String,
         /// The underlying I/O error.
         #[source]
@@ -60,7 +60,7 @@ pub fn archive<W: Write>(
     Ok(writer)
 }
 
-/// Not generic, so that it is compiled once and not for every kind of writer.
+/// This function is not generic, so that it is compiled once and not for every kind of writer.
 fn write(
     root: BorrowedFd<'_>,
     path: &Path,

@@ -7,11 +7,12 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use hoist_toolbox::ids::{AvailableIds, HOIST_XATTR_PREFIX, RecordedOwner, opaque_attribute};
+use hoist_toolbox::ids::{AvailableIds, HOIST_XATTR_PREFIX, RecordedOwner};
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{ArchiveError, ArchiveOptions};
+use crate::overlay::is_opaque;
 use crate::tarball::{TarEntry, TarEntryKind, TarTimestamp, TarWriter};
 use crate::unpack::{SafeRoot, lossy};
 
@@ -35,7 +36,7 @@ struct WalkDirectory {
     left: Vec<CString>,
 }
 
-/// The maximum number of open directories; of those above, only the names are kept.
+/// The maximum number of open directories; for further ancestors, only the names are kept.
 const MAX_OPEN_DIRS: usize = 64;
 
 /// A closed directory: its device and inode, its name, and the names that are left in it.
@@ -134,7 +135,7 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         };
         let stat = match rustix::fs::statat(parent, child, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => stat,
-            // It was removed in the meantime.
+            // The file was removed in the meantime.
             Err(Errno::NOENT) => return Ok(None),
             Err(e) => return Err(fail("look at")(e)),
         };
@@ -144,7 +145,7 @@ impl<'a, W: Write> ArchiveWalker<'a, W> {
         }
         if self.options.whiteouts {
             if child.to_bytes().starts_with(b".wh.") {
-                tracing::warn!(path = %lossy(&name), "left out of the layer: its name would be read as a whiteout");
+                tracing::warn!(path = %lossy(&name), "skipping a file: in a layer, its name would be read as a whiteout");
                 return Ok(None);
             }
             if kind == FileType::CharacterDevice && stat.st_rdev == 0 {
@@ -366,11 +367,6 @@ fn own(entry: &mut TarEntry, file: &OwnedFd) {
     }
 }
 
-fn is_opaque(dir: &OwnedFd) -> bool {
-    let mut value = [0u8; 1];
-    matches!(rustix::fs::fgetxattr(dir, opaque_attribute(), &mut value[..]), Ok(1) if value == *b"y")
-}
-
 fn xattrs_by_path(path: &str) -> Result<Xattrs, Errno> {
     let names = list(|buffer| rustix::fs::listxattr(path, buffer))?;
     collect(&names, |key, buffer| rustix::fs::getxattr(path, key, buffer))
@@ -378,7 +374,7 @@ fn xattrs_by_path(path: &str) -> Result<Xattrs, Errno> {
 
 /// Returns the names of the attributes, each with a final NUL.
 fn list(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Vec<u8>, Errno> {
-    // Large enough for most files, which have few attributes or none.
+    // This buffer is large enough for most files, which have few attributes or none.
     let mut names = vec![0u8; 512];
     match grow(&mut names, 64 * 1024, read) {
         Err(Errno::NOTSUP) => Ok(Vec::new()),

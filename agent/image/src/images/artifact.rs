@@ -67,7 +67,7 @@ impl ImageStore {
     ) -> Result<Option<CacheManifest>, Error> {
         let reference = reference.clone().with_default_tag();
         let repository = self.inner.registries.repository(&reference, auth, false).await?;
-        let document = match repository.manifest(&super::pull::wanted_tag(&reference)).await {
+        let document = match repository.manifest(&super::resolve::wanted_tag(&reference)).await {
             Ok(document) => document,
             Err(Error::NotAtRegistry { .. }) => return Ok(None),
             Err(error) => return Err(error),

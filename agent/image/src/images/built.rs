@@ -32,7 +32,7 @@ struct OverlayWorkDir(PathBuf);
 
 impl Drop for OverlayWorkDir {
     fn drop(&mut self) {
-        // overlayfs leaves a directory in it that nobody may enter.
+        // overlayfs leaves a subdirectory without any permissions in its work directory.
         let removed = fs::File::open(self.0.parent().unwrap_or(&self.0)).and_then(|parent| {
             let name = self.0.file_name().unwrap_or_default();
             remove_tree(parent.file().as_fd(), std::os::unix::ffi::OsStrExt::as_bytes(name))
@@ -74,9 +74,9 @@ pub struct LayerArchive {
 /// A built layer of a new image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BuiltLayer {
-    /// The name of its directory.
+    /// The name of the layer's directory.
     pub name: String,
-    /// The properties of its archive.
+    /// The properties of the layer's archive.
     pub archive: LayerArchive,
 }
 
@@ -85,7 +85,7 @@ pub struct BuiltLayer {
 pub struct BuiltImageOptions {
     /// The image whose layers come first.
     pub base: Option<ImageId>,
-    /// The layers over them, oldest first.
+    /// The layers on top of the base image, oldest first.
     pub layers: Vec<BuiltLayer>,
     /// The names that the image gets.
     pub names: Vec<Reference>,
@@ -225,7 +225,7 @@ impl ImageStore {
             let record = state.images.get(base).ok_or_else(|| Error::NotFound(base.to_string()))?;
             for chain in &record.chain {
                 let layer = state.layers.get(chain).ok_or_else(|| Error::invalid(base.to_string(), "lacks a layer"))?;
-                let blob = super::save::of_family(layer.blob.clone(), options.oci);
+                let blob = super::portable::of_family(layer.blob.clone(), options.oci);
                 wanted.push(RequiredLayer { blob, diff_id: layer.diff_id.clone() });
             }
         }
@@ -300,7 +300,7 @@ impl ImageStore {
         let state = inner.state.view();
         if let Some(known) = state.layers.get(chain) {
             let oci = blob.media_type.starts_with("application/vnd.oci.");
-            *blob = super::save::of_family(known.blob.clone(), oci);
+            *blob = super::portable::of_family(known.blob.clone(), oci);
             return Ok(());
         }
         let taken = state.layers.values().any(|other| other.dir == layer.name);

@@ -32,7 +32,7 @@ impl ImageStore {
     pub(super) async fn pull_builtin(&self, reference: &Reference) -> Result<Option<Image>, Error> {
         let Some((builtin, name)) = self.builtin_of(reference) else { return Ok(None) };
         if name.tag() != reference.tag() || reference.digest().is_some() {
-            let why = format!("only {} exists there, which is built into Hoist", name.familiar());
+            let why = format!("this repository only contains {}, which is built into Hoist", name.familiar());
             return Err(Error::invalid(reference.familiar(), why));
         }
         self.ensure_builtin(&(builtin.make)()?).await.map(Some)

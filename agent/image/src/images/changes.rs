@@ -4,13 +4,12 @@ use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 
-use hoist_toolbox::ids::opaque_attribute;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
 use super::{ChangeKind, FileChange, ImageStore, Snapshot, blocking};
 use crate::error::Error;
-use crate::overlay::{OverlayDirs, mount_detached};
+use crate::overlay::{OverlayDirs, is_opaque, mount_detached};
 use crate::unpack::lossy;
 
 impl ImageStore {
@@ -114,7 +113,7 @@ fn enter(
                 changes.push(FileChange { path: format!("{path}/{}", lossy(name)), kind: ChangeKind::Deleted });
             }
         }
-        // Nothing of the image is visible below it either.
+        // Nothing of the image is visible below this directory either.
         return Ok(DiffDirectory { own, below: None, path, left });
     }
     Ok(DiffDirectory { own, below, path, left })
@@ -125,9 +124,4 @@ fn enter(
 fn differs(a: &Stat, b: &Stat) -> bool {
     (a.st_mode, a.st_uid, a.st_gid, a.st_rdev, a.st_size, a.st_mtime, a.st_mtime_nsec)
         != (b.st_mode, b.st_uid, b.st_gid, b.st_rdev, b.st_size, b.st_mtime, b.st_mtime_nsec)
-}
-
-fn is_opaque(dir: &OwnedFd) -> bool {
-    let mut value = [0u8; 1];
-    matches!(rustix::fs::fgetxattr(dir, opaque_attribute(), &mut value[..]), Ok(1) if value == *b"y")
 }

@@ -76,7 +76,7 @@ impl ImageStore {
         self.forget_configs(|id| state.images.contains_key(id));
         let dirs = std::sync::Arc::clone(dirs);
         blocking(move || dirs.empty_trash()).await?;
-        // Earlier, there may have been no space for the records.
+        // Retry writing the records, in case the disk was full earlier.
         inner.state.catch_up().await?;
         Ok(freed)
     }

@@ -130,7 +130,7 @@ impl ImageStore {
     pub async fn ensure_builtin(&self, image: &BuiltinImage) -> Result<Image, Error> {
         let host = Platform::host();
         let diff_id = Digest::of(&image.layer);
-        // Without times, so that the same program always creates the same image.
+        // The configuration has no timestamps, so that the same binary always creates the same image.
         let config = ImageConfig {
             architecture: host.architecture,
             variant: host.variant,

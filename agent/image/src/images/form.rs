@@ -78,6 +78,6 @@ impl ImageStore {
         .await?;
         let docker = layer.media_type.starts_with("application/vnd.docker.");
         let new = Descriptor::new(wanted.media_type(), digest, size);
-        Ok((super::save::of_family(new, !docker), Some(pin)))
+        Ok((super::portable::of_family(new, !docker), Some(pin)))
     }
 }

@@ -3,16 +3,16 @@
 use hoist_oci::{Descriptor, Digest, ImageId, LayerCompressionOptions, media_type};
 
 use super::ImageStore;
-use super::save::PortableManifest;
+use super::portable::PortableManifest;
 use crate::error::Error;
 use crate::store::{DigestPin, IndexRecord, StoreRecords};
 
 /// Which of an index's images must exist.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum IndexCompleteness {
-    /// Everything that it names; otherwise the result is an index with fewer images.
+    /// All images that the index lists must exist; otherwise the result is an index with fewer images.
     Whole,
-    /// Any of them: readers skip the missing ones.
+    /// Any subset of the images is enough: readers skip the missing ones.
     Partly,
 }
 

@@ -11,8 +11,10 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWrite;
 
 use super::built::BuiltImageOptions;
-use super::save::{PortableManifest, of_family};
-use super::{Image, ImageStore};
+use super::{
+    Image, ImageStore,
+    portable::{PortableManifest, of_family},
+};
 use crate::error::Error;
 use crate::reference::Reference;
 use crate::store::{DigestPin, IndexMember, IndexRecord};
@@ -26,7 +28,7 @@ pub struct IndexImage {
     pub platform: Platform,
     /// The configuration blob.
     pub config: Vec<u8>,
-    /// Its layers; the names are given to the index instead.
+    /// The image's layers; the names are given to the index instead.
     pub options: BuiltImageOptions,
     pub attestations: Vec<Attestation>,
 }
@@ -36,13 +38,13 @@ pub struct IndexImage {
 pub struct IndexFormat {
     /// Whether to use OCI's media types instead of Docker's.
     pub oci: bool,
-    /// The compression of its images' layers.
+    /// The compression of the layers of the index's images.
     pub layers: LayerCompressionOptions,
     /// Annotations of the index itself.
     pub annotations: BTreeMap<String, String>,
 }
 
-/// An index of which all blobs exist here.
+/// An index whose blobs all exist locally.
 pub(super) struct PreparedIndex {
     pub bytes: Vec<u8>,
     pub descriptor: Descriptor,
@@ -54,7 +56,7 @@ pub(super) struct PreparedIndex {
     pub pins: Vec<DigestPin>,
 }
 
-/// An index of which all blobs exist here and all images are recorded.
+/// An index whose blobs all exist locally and whose images are all recorded.
 pub(super) struct LocalIndex {
     pub descriptor: Descriptor,
     pub members: Vec<IndexMember>,
@@ -65,7 +67,7 @@ pub(super) struct PreparedMember {
     pub id: ImageId,
     chain: Vec<Digest>,
     pub portable: PortableManifest,
-    /// Whether it was already recorded as an image.
+    /// Whether the image was already recorded.
     known: bool,
 }
 
@@ -92,7 +94,7 @@ impl ImageStore {
             LocalIndex { descriptor: prepared.descriptor.clone(), members: members.collect(), extra: extra.collect() };
         let id = self.record_index(found, names).await?;
         if names.is_empty() {
-            // The others have no name under which they could be used.
+            // The other images have no name under which they could be used.
             let others: Vec<ImageId> = loose(&prepared).filter(|other| **other != id).cloned().collect();
             self.forget_nameless(&others).await?;
         }
@@ -120,7 +122,7 @@ impl ImageStore {
             .state
             .update(|state| {
                 for member in &record.members {
-                    // It had no name yet, so it may have been pruned.
+                    // The image had no name yet, so it may have been pruned.
                     let image = state.images.get_mut(&member.id);
                     let image = image.ok_or_else(|| Error::NotFound(member.id.to_string()))?;
                     image.manifest = member.manifest.clone();

@@ -73,7 +73,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
         "ONBUILD" => {
             let first = rest.split_whitespace().next().unwrap_or_default().to_ascii_uppercase();
             if matches!(first.as_str(), "ONBUILD" | "FROM" | "MAINTAINER") {
-                return Err(fail("this instruction cannot be a trigger"));
+                return Err(fail("this instruction cannot be an ONBUILD trigger"));
             }
             config.on_build.push(rest.to_owned());
         }
@@ -83,7 +83,7 @@ pub(super) fn apply(config: &mut ContainerConfig, line: &str) -> Result<(), Erro
         "HEALTHCHECK" => config.healthcheck = Some(healthcheck(config, rest).map_err(|m| fail(&m))?),
         _ => {
             return Err(fail(
-                "this instruction is not supported: use CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, SHELL, STOPSIGNAL, USER, VOLUME and WORKDIR",
+                "this instruction is not supported: use CMD, ENTRYPOINT, ENV, EXPOSE, HEALTHCHECK, LABEL, ONBUILD, SHELL, STOPSIGNAL, USER, VOLUME or WORKDIR",
             ));
         }
     }

@@ -21,7 +21,7 @@ use crate::unpack::UnpackSummary;
 #[derive(Clone)]
 pub(super) struct RequiredLayer {
     pub blob: Descriptor,
-    /// The digest of its uncompressed archive.
+    /// The digest of the layer's uncompressed archive.
     pub diff_id: Digest,
 }
 
@@ -127,7 +127,7 @@ impl LayerTask {
         let pin = inner.transfers.pin(&blob.digest);
         let only_here = pin.lock_digest().await;
         if let Some(size) = inner.blobs.size(&blob.digest) {
-            // Another layer with the same content, or an archive, has brought the blob.
+            // The blob was already stored for another layer with the same content, or from an archive.
             drop(only_here);
             return self.unpack(GrowingFile::whole(size), false).await;
         }

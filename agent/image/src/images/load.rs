@@ -111,7 +111,7 @@ impl ImageStore {
             (None, None) => {
                 return Err(Error::invalid(
                     "the archive",
-                    "holds no images: it has neither manifest.json nor index.json",
+                    "contains no images: it has neither manifest.json nor index.json",
                 ));
             }
         };
@@ -228,7 +228,7 @@ impl ImageStore {
     fn oci_group(&self, contents: &ArchiveContents, entry: &Descriptor, depth: usize) -> Result<ImageGroup, Error> {
         let what = || format!("manifest {}", entry.digest);
         if entry.size > MAX_DOCUMENT_BYTES || depth > 3 {
-            return Err(Error::invalid(what(), "is too large, or an index within indexes"));
+            return Err(Error::invalid(what(), "is too large, or is an index that is nested too deeply"));
         }
         let Some(stored) = contents.blob(&entry.digest) else {
             return Err(Error::invalid(what(), "is not in the archive"));
@@ -278,7 +278,7 @@ impl ImageStore {
                 .or_else(|| here.manifests.iter().find(|member| media_type::is_index(&member.media_type)));
             return match inner.filter(|member| media_type::is_index(&member.media_type)) {
                 Some(inner) => self.oci_group(contents, inner, depth + 1),
-                None => Err(Error::invalid(what(), "is an index of which no image is in the archive")),
+                None => Err(Error::invalid(what(), "is an index, but none of its images is in the archive")),
             };
         }
         let kind = index.media_type.as_deref().unwrap_or(&entry.media_type);
@@ -302,7 +302,7 @@ impl ImageStore {
         manifest: Manifest,
     ) -> Result<CandidateImage, Error> {
         let what = format!("manifest {}", entry.digest);
-        let missing = |digest: &Digest| Error::invalid(&what, format!("the archive lacks its blob {digest}"));
+        let missing = |digest: &Digest| Error::invalid(&what, format!("its blob {digest} is missing from the archive"));
         let config = contents.blob(&manifest.config.digest).ok_or_else(|| missing(&manifest.config.digest))?;
         let config_bytes = self.inner.blobs.read(&config.digest)?;
         let parsed = parse_config(&config_bytes, &what)?;
@@ -371,7 +371,7 @@ impl ArchiveContents {
     fn find(&self, name: &str) -> Result<&StoredArchiveFile, Error> {
         let clean = normal("", name);
         self.get(&clean).ok_or_else(|| {
-            Error::invalid("the archive", format!("lacks the file {name:?} that its manifest.json names"))
+            Error::invalid("the archive", format!("lacks the file {name:?} that is listed in its manifest.json"))
         })
     }
 
@@ -414,7 +414,7 @@ fn read(
             TarEntryKind::File if entry.sparse.is_some() => {
                 return Err(Error::invalid(
                     "the archive",
-                    format!("has {name:?} as a sparse file, which is not supported"),
+                    format!("contains the sparse file {name:?}, which is not supported"),
                 ));
             }
             TarEntryKind::File => {

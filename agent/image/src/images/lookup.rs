@@ -15,7 +15,7 @@ use crate::store::StoreRecords;
 pub(super) enum ImageMatch {
     /// Found by name, which is in the normalised form of the record.
     Name(ImageId, String),
-    /// Found by ID, or by the beginning of one.
+    /// The image was found by its ID or an ID prefix.
     Id(ImageId),
 }
 
@@ -27,7 +27,7 @@ impl ImageMatch {
     }
 }
 
-/// Finds an image as Docker does: by a complete ID, then by name, then by the beginning of an ID.
+/// Finds an image as Docker does: by a complete ID, then by name, then by an ID prefix.
 pub(super) fn find(state: &StoreRecords, text: &str) -> Result<ImageMatch, Error> {
     if let Ok(id) = text.parse::<Digest>()
         && state.images.contains_key(&id)
@@ -75,7 +75,7 @@ pub(super) fn familiar(name: &str) -> String {
 }
 
 impl ImageStore {
-    /// Finds an image by name, name and digest, id or the beginning of an id.
+    /// Finds an image by name, name and digest, ID or ID prefix.
     #[hoist_toolbox::boxed]
     pub async fn get(&self, name_or_id: &str) -> Result<Image, Error> {
         let state = self.inner.state.view();

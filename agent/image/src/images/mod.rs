@@ -19,6 +19,7 @@ mod mount_sources;
 mod names;
 mod peers;
 mod platforms;
+mod portable;
 mod pull;
 mod push;
 mod resolve;

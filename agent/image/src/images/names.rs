@@ -195,7 +195,7 @@ fn remove(state: &mut StoreRecords, text: &str, options: &ImageRemoveOptions) ->
         }
     }
     if state.images.values().any(|i| i.parent.as_ref() == Some(&id)) || users.iter().any(|u| u.running) {
-        // It has no names left, but is still needed.
+        // The image has no names left, but is still needed.
         if let Some(record) = state.images.get_mut(&id) {
             record.names.clear();
             record.digests.clear();
@@ -205,7 +205,7 @@ fn remove(state: &mut StoreRecords, text: &str, options: &ImageRemoveOptions) ->
     }
     let parent = state.images.get(&id).and_then(|i| i.parent.clone());
     if matches!(found, ImageMatch::Name(..)) && state.secondary_platform_images().contains(&id) {
-        // It is also one of the platforms of another name.
+        // The image is also one of the platforms of another name.
         drop_further(state, &gone, &options.used_by, &mut removed);
         return Ok(removed);
     }

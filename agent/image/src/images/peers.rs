@@ -67,7 +67,7 @@ impl ImageStore {
     /// Returns a blob that is kept as long as it is read.
     ///
     /// # Errors
-    /// [`Error::NotFound`].
+    /// Fails with [`Error::NotFound`].
     pub fn peer_blob(&self, digest: &str) -> Result<PeerBlob, Error> {
         let missing = || Error::NotFound(digest.to_owned());
         let digest: Digest = digest.parse().map_err(|_| missing())?;

@@ -8,7 +8,7 @@ use hoist_toolbox::json;
 
 use super::layers::RequiredLayer;
 use super::lookup::find_name;
-use super::resolve::{ResolvedManifest, parse};
+use super::resolve::{ResolvedManifest, parse, wanted_tag};
 use super::{Image, ImageStore, PullOptions};
 use crate::error::Error;
 use crate::progress::{PullEvent, TransferProgress};
@@ -68,7 +68,7 @@ impl ImageStore {
             Ok(done) => done,
             Err(error) => {
                 if matches!(error, Error::DiskFull { .. }) {
-                    // The image does not fit, so remove the parts that were already fetched.
+                    // The image does not fit on the disk, so remove the parts that were already fetched.
                     self.collect().await?;
                     self.collect_partials();
                 }
@@ -277,7 +277,7 @@ pub(super) fn wanted_layers(
     let diff_ids = &config.rootfs.diff_ids;
     if manifest.layers.len() != diff_ids.len() {
         let message =
-            format!("its manifest has {} layers, its configuration {}", manifest.layers.len(), diff_ids.len());
+            format!("its manifest has {} layers, but its configuration has {}", manifest.layers.len(), diff_ids.len());
         return Err(Error::invalid(what, message));
     }
     if let Some(other) = manifest.layers.iter().find(|l| !media_type::is_layer(&l.media_type)) {
@@ -310,14 +310,6 @@ fn check_platform(
             progress.report(PullEvent::line(format!("Warning: {warning}")));
             Ok(())
         }
-    }
-}
-
-/// Returns the digest if there is one, as it is exact, and the tag otherwise.
-pub(super) fn wanted_tag(reference: &Reference) -> String {
-    match reference.digest() {
-        Some(digest) => digest.to_string(),
-        None => reference.tag().unwrap_or(crate::reference::DEFAULT_TAG).to_owned(),
     }
 }
 

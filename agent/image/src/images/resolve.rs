@@ -4,7 +4,6 @@ use hoist_oci::{AnyManifest, Digest, Index, Manifest, Platform};
 
 use super::ImageStore;
 use super::lookup::find_name;
-use super::pull::wanted_tag;
 use crate::error::Error;
 use crate::reference::Reference;
 use crate::registry::{RawManifest, Repository};
@@ -36,7 +35,7 @@ impl ImageStore {
     /// Resolves a name for `platform`, or for this machine's.
     ///
     /// # Errors
-    /// [`Error::NoPlatform`], and those of the registry.
+    /// [`Error::NoPlatform`], or an error from the registry.
     pub(super) async fn resolve(
         &self,
         repository: &Repository,
@@ -87,7 +86,7 @@ impl ImageStore {
         platform: &Platform,
     ) -> Result<Result<(RawManifest, Manifest), Vec<String>>, Error> {
         let mut offered = index.platforms();
-        // Reversed, as the next entry is taken from the end.
+        // The entries are reversed, as the next one is taken from the end.
         let inside = |index: &Index, depth: usize| {
             let candidates = index.candidates(platform).into_iter().rev();
             candidates.map(|entry| (depth, entry.clone())).collect::<Vec<_>>()
@@ -110,10 +109,7 @@ impl ImageStore {
                     waiting.extend(inside(&inner, depth + 1));
                 }
                 AnyManifest::Index(_) => {
-                    return Err(Error::invalid(
-                        what(),
-                        format!("has indexes within indexes, more than {MAX_INDEX_DEPTH} deep"),
-                    ));
+                    return Err(Error::invalid(what(), format!("has indexes nested more than {MAX_INDEX_DEPTH} deep")));
                 }
             }
         }
@@ -127,4 +123,12 @@ impl ImageStore {
 pub(super) fn parse(document: &RawManifest, reference: &Reference) -> Result<AnyManifest, Error> {
     AnyManifest::parse(&document.bytes, document.media_type.as_deref())
         .map_err(|source| Error::Manifest { what: reference.familiar(), source })
+}
+
+/// Returns the digest if there is one, as it is exact, and the tag otherwise.
+pub(super) fn wanted_tag(reference: &Reference) -> String {
+    match reference.digest() {
+        Some(digest) => digest.to_string(),
+        None => reference.tag().unwrap_or(crate::reference::DEFAULT_TAG).to_owned(),
+    }
 }

@@ -16,7 +16,10 @@ use super::export::WRITE_BUFFER_BYTES;
 use super::gather::IndexCompleteness;
 use super::index::{PreparedIndex, PreparedMember};
 use super::lookup::{ImageMatch, find};
-use super::{ImageStore, SaveFormat, blocking};
+use super::{
+    ImageStore, SaveFormat, blocking,
+    portable::{PortableManifest, of_family},
+};
 use crate::error::Error;
 use crate::reference::Reference;
 use crate::store::{BlobStore, IndexRecord, StoreRecords};
@@ -34,16 +37,9 @@ struct SaveManifestEntry {
 /// Images that are written under the same names.
 struct SaveSelection {
     images: Vec<ImageId>,
-    /// Their index, if it is also written.
+    /// The index of the images, if it is also written.
     index: Option<IndexRecord>,
     names: BTreeSet<String>,
-}
-
-/// A manifest of which all blobs exist here.
-pub(super) struct PortableManifest {
-    pub manifest: Manifest,
-    pub bytes: Vec<u8>,
-    pub descriptor: Descriptor,
 }
 
 impl ImageStore {
@@ -51,7 +47,7 @@ impl ImageStore {
     /// or all that exist here if that is empty.
     ///
     /// # Errors
-    /// [`Error::NotFound`]; [`Error::NoPlatform`]; those of the writer.
+    /// [`Error::NotFound`], [`Error::NoPlatform`], or an error from the writer.
     pub async fn save(
         &self,
         names: &[String],
@@ -233,7 +229,7 @@ impl ImageStore {
         self.portable_manifest_from(state, id, &record.manifest)
     }
 
-    /// Does the same for another manifest of the image.
+    /// Like `portable_manifest`, but starts from another manifest of the image.
     pub(super) fn portable_manifest_from(
         &self,
         state: &StoreRecords,
@@ -280,16 +276,6 @@ impl ImageStore {
         let descriptor = Descriptor::new(kind, Digest::of(&bytes), bytes.len() as u64);
         Ok(PortableManifest { manifest, bytes, descriptor })
     }
-}
-
-/// Replaces a layer's media type by its equivalent in OCI's or Docker's family, because a manifest must not mix them.
-pub(super) fn of_family(mut layer: Descriptor, oci: bool) -> Descriptor {
-    use media_type::*;
-    let forms = [(OCI_LAYER, DOCKER_LAYER), (OCI_LAYER_GZIP, DOCKER_LAYER_GZIP), (OCI_LAYER_ZSTD, DOCKER_LAYER_ZSTD)];
-    if let Some((o, d)) = forms.iter().find(|(o, d)| layer.media_type == *o || layer.media_type == *d) {
-        layer.media_type = if oci { o } else { d }.to_string();
-    }
-    layer
 }
 
 /// Returns the images that a text refers to, each with the names to save it under.

@@ -69,11 +69,11 @@ pub struct Image {
     pub size: u64,
     /// The layers' uncompressed digests, oldest first.
     pub layers: Vec<Digest>,
-    /// The manifest that it was pulled with, or that was created for it.
+    /// The manifest that the image was pulled with, or that was created for it.
     pub manifest: Descriptor,
-    /// When it last received a name.
+    /// When the image was last tagged.
     pub last_tagged: Option<Timestamp>,
-    /// The image from which it was committed.
+    /// The parent image, from which this image was committed.
     pub parent: Option<ImageId>,
     /// The layer directories, top first, as overlay mounts expect them.
     pub layer_dirs: Vec<PathBuf>,
@@ -94,7 +94,7 @@ pub struct ImageSummary {
     pub size: u64,
     /// The part of `size` in layers that other images also use.
     pub shared_size: u64,
-    /// The image from which it was committed.
+    /// The parent image, from which this image was committed.
     pub parent: Option<ImageId>,
     pub labels: BTreeMap<String, String>,
     /// The image itself, and the other platforms of its name.
@@ -108,9 +108,9 @@ pub struct PlatformVariant {
     pub id: ImageId,
     pub platform: Platform,
     pub manifest: Descriptor,
-    /// Size of its manifest, configuration and layers in bytes, as they were fetched.
+    /// The size of the image's manifest, configuration and layers in bytes, as they were fetched.
     pub content: u64,
-    /// Size of its layers in bytes, unpacked.
+    /// The unpacked size of the image's layers in bytes.
     pub unpacked: u64,
 }
 

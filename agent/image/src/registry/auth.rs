@@ -44,7 +44,7 @@ pub(crate) struct Authenticator {
 
 #[derive(Default)]
 struct AuthenticatorState {
-    /// The scope of the operation itself comes first.
+    /// The requested scopes; that of the operation itself comes first.
     scopes: Vec<String>,
     realm: Option<TokenRealm>,
     current: Option<Authorization>,
@@ -125,7 +125,7 @@ impl Authenticator {
             }
             _ => None,
         };
-        // Renewed in advance, as the registry might only report an expired token after a whole layer was sent.
+        // Renew the token in advance, as the registry might only report an expired token after a whole layer was sent.
         if let Some((realm, turn)) = self.with(ended) {
             self.renew(endpoint, &realm, turn).await?;
         }
@@ -158,7 +158,7 @@ impl Authenticator {
                         state.scopes.extend(lacks);
                         same && state.current.is_some() && error.as_deref() == Some("insufficient_scope")
                     });
-                    // Another token would not allow more.
+                    // A new token would not grant more access.
                     if refused {
                         return Ok(false);
                     }
@@ -219,7 +219,7 @@ impl Authenticator {
         let secure = endpoint.base().await?.starts_with("https:");
         if !matches!(url.scheme(), "https" | "http") || (secure && self.auth.is_some() && url.scheme() != "https") {
             return Err(protocol(format!(
-                "token server address {address:?} is not secure, no credentials are sent there"
+                "token server address {address:?} is not secure, so no credentials are sent to it"
             )));
         }
         let scopes: Vec<&str> = scopes.iter().map(String::as_str).filter(|scope| !scope.is_empty()).collect();
@@ -281,7 +281,7 @@ impl Authenticator {
             403 => {
                 let resource =
                     scopes.first().and_then(|scope| scope.split(':').nth(1)).unwrap_or("the registry").to_owned();
-                let message = error_text(&body).unwrap_or_else(|| "the token server refused it".into());
+                let message = error_text(&body).unwrap_or_else(|| "the token server refused the request".into());
                 Err(Error::Denied { registry, resource, message })
             }
             _ => Err(server_error(endpoint, status, &headers, &body, "the request for a token".into())),
@@ -294,11 +294,11 @@ impl Authenticator {
             match endpoint.transport_error(failure) {
                 Error::Interrupted { registry, reason, silent } => Error::Interrupted {
                     registry,
-                    reason: format!("its token server did not answer: {reason}"),
+                    reason: format!("the token server did not respond: {reason}"),
                     silent,
                 },
                 Error::Unreachable { registry, reason } => {
-                    Error::Unreachable { registry, reason: format!("its token server did not answer: {reason}") }
+                    Error::Unreachable { registry, reason: format!("the token server did not respond: {reason}") }
                 }
                 other => other,
             }

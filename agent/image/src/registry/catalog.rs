@@ -64,7 +64,7 @@ impl Repository {
             if let Some(target) = links.filter_map(next_link).next() {
                 next = Some(next_page(answer.url(), target).ok_or_else(|| Error::Protocol {
                     registry: site.endpoint.name.clone(),
-                    message: format!("the next page of the tags of {name} is on another host: {target}"),
+                    message: format!("the next page of tags for {name} is on another host: {target}"),
                 })?);
             }
             let bytes = site.endpoint.small_body(answer).await?;

@@ -121,7 +121,7 @@ async fn ask_helper(name: &str, server: &str) -> Result<Option<RegistryCredentia
         .spawn()
         .map_err(|e| failed(format!("cannot run docker-credential-{name}: {e}")))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A helper that ends without reading its input explains why on its output.
+        // A helper that exits without reading its input explains why on its output.
         let _ = stdin.write_all(server.as_bytes()).await;
     }
     let output = child.wait_with_output().await.map_err(|e| failed(e.to_string()))?;

@@ -106,7 +106,7 @@ async fn transfer(
                 tracing::info!(%digest, written = state.written, %error, "download interrupted, resuming");
                 wait(pause, &|seconds| repository.report_retry_delay(digest.short(), seconds)).await;
             }
-            // The number of bytes that arrived says more than the error of the last attempt.
+            // The number of bytes received is more informative than the error of the last attempt.
             None if state.written > 0 && is_broken_off(&error) => return Err(truncated()),
             None => return Err(error),
         }

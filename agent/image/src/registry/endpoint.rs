@@ -216,7 +216,7 @@ impl RegistryEndpoint {
         {
             body.extend_from_slice(&chunk);
             if body.len() as u64 > MAX_DOCUMENT_BYTES {
-                let message = format!("a document of more than {MAX_DOCUMENT_BYTES} bytes");
+                let message = format!("the document is larger than {MAX_DOCUMENT_BYTES} bytes");
                 return Err(Error::Protocol { registry: self.name.clone(), message });
             }
         }

@@ -26,9 +26,9 @@ struct NoProxyEntry {
 enum NoProxyHost {
     All,
     Address(IpAddr),
-    /// Such as `10.0.0.0/8`.
+    /// A network in CIDR notation, such as `10.0.0.0/8`.
     Network(String),
-    /// Includes all names below it.
+    /// A domain, including all its subdomains.
     Domain(String),
 }
 

@@ -23,7 +23,7 @@ pub struct RemoteRegistryClient {
 /// A manifest or index as a registry stores it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RemoteManifest {
-    /// Its type, size and digest; for an image also the platform in its configuration.
+    /// The manifest's type, size and digest; for an image also the platform in its configuration.
     pub descriptor: Descriptor,
     /// Exactly the bytes that the registry sent.
     pub bytes: Vec<u8>,

@@ -19,7 +19,7 @@ use crate::store::MAX_DOCUMENT_BYTES;
 /// A repository at its registry and at the registry's mirrors.
 pub(crate) struct Repository {
     reference: Reference,
-    /// In the order in which they are asked; the registry comes last.
+    /// The mirrors in the order in which they are tried, followed by the registry itself.
     sites: Vec<RegistrySession>,
     max_attempts: u32,
     progress: Arc<dyn TransferProgress>,

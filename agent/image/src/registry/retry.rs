@@ -52,7 +52,7 @@ impl RetryCounter {
         *self = RetryCounter { moved: true, ..RetryCounter::new(&self.policy, self.most) };
     }
 
-    /// Returns the pause before the next attempt; `None` if the error is final.
+    /// Returns the delay before the next attempt; `None` if the error is permanent.
     pub(crate) fn pause_after(&mut self, error: &Error) -> Option<Duration> {
         self.failed += 1;
         self.silent += u32::from(matches!(error, Error::Interrupted { silent: true, .. }));

@@ -165,7 +165,7 @@ impl Repository {
             status if status.is_success() => Ok(answer),
             // Registries forget uploads when they restart, or when another replica responds.
             StatusCode::NOT_FOUND => Err(self.lost("the upload session no longer exists".into())),
-            StatusCode::RANGE_NOT_SATISFIABLE => Err(self.lost("it expects another part of the blob".into())),
+            StatusCode::RANGE_NOT_SATISFIABLE => Err(self.lost("it expects a different part of the blob".into())),
             _ => Err(site.response_error(answer, RequestPurpose::Push, &self.reference().familiar_name()).await),
         }
     }
@@ -187,14 +187,16 @@ fn smaller(refused: u64, least: u64) -> Option<u64> {
 fn received(answer: &Response) -> Option<u64> {
     let range = answer.headers().get(header::RANGE)?.to_str().ok()?;
     let last: u64 = range.trim_start_matches("bytes=").split_once('-')?.1.trim().parse().ok()?;
-    // Registries that have nothing yet say this, too, and no part is a single byte.
+    // Registries that have received nothing yet also report `0-0`, and no part is a single byte.
     Some(if last == 0 { 0 } else { last + 1 })
 }
 
 /// Returns the address at which an upload continues. A relative one refers to that of the request.
 pub(super) fn location(answer: &Response, registry: &str) -> Result<Url, Error> {
-    let bad =
-        || Error::Protocol { registry: registry.to_owned(), message: "an upload without a valid Location".into() };
+    let bad = || Error::Protocol {
+        registry: registry.to_owned(),
+        message: "the upload response has no valid Location header".into(),
+    };
     let text = answer.headers().get(header::LOCATION).and_then(|v| v.to_str().ok()).ok_or_else(bad)?;
     answer.url().join(text).map_err(|_| bad())
 }

@@ -115,7 +115,7 @@ impl RegistrySession {
             endpoint.health.record_response();
             self.show_warnings(&answer, progress);
             match answer.status() {
-                // A server that now requires TLS responds like this.
+                // A server that now requires TLS responds to plain HTTP with 400.
                 StatusCode::BAD_REQUEST if !moved && base.starts_with("http:") => {
                     moved = true;
                     if endpoint.changed_base(&base).await.is_none() {
@@ -168,7 +168,7 @@ impl RegistrySession {
             401 | 404 if reads => Error::NotAtRegistry { reference: resource, registry, logged_in },
             401 => {
                 let why = if logged_in {
-                    "there is no such repository, or your login does not give access to it"
+                    "the repository does not exist, or your credentials do not grant access"
                 } else {
                     "it requires a login"
                 };
@@ -179,8 +179,7 @@ impl RegistrySession {
         }
     }
 
-    /// Returns the same error for a token server that refuses a token for reading as for a registry that refuses to be
-    /// read.
+    /// Maps a token server's refusal of a read token to the same error as a registry's refusal of a read.
     fn map_token_error(&self, error: Error, purpose: RequestPurpose, resource: &str) -> Error {
         let logged_in = self.authenticator.has_credentials();
         let reads = matches!(purpose, RequestPurpose::Manifest | RequestPurpose::Tags);

@@ -64,7 +64,7 @@ impl BlobStore {
     ///
     /// # Errors
     ///
-    /// If it is larger than [`MAX_DOCUMENT_BYTES`], as it could not be read again, or cannot be written.
+    /// If the blob cannot be written, or is larger than [`MAX_DOCUMENT_BYTES`] and so could not be read back.
     pub(crate) fn put_as(&self, digest: &Digest, bytes: &[u8], durable: bool) -> Result<(), Error> {
         if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
             let message = format!(

@@ -209,7 +209,7 @@ impl NewLayer {
         self.dirs.layer(&self.name)
     }
 
-    /// Returns its name, for the record.
+    /// Returns the directory's name, for the layer's record.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 
 use super::layers::copy_dir_metadata;
 use crate::error::Error;
+use crate::overlay::is_opaque;
 use crate::unpack::remove_tree;
 
 /// Merges a layer on top of the contents of `into`; both are in overlayfs' own format.
@@ -89,11 +90,6 @@ fn names(dir: &OwnedFd) -> io::Result<Vec<CString>> {
         }
     }
     Ok(names)
-}
-
-fn is_opaque(dir: &OwnedFd) -> bool {
-    let mut value = [0u8; 1];
-    matches!(rustix::fs::fgetxattr(dir, opaque_attribute(), &mut value[..]), Ok(1) if value == *b"y")
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl StoreRecords {
         if !members.iter().any(|member| member.id == *id) {
             members.extend(self.member(id));
         }
-        // Among equals, keep the one that was there before.
+        // Among equally ranked images, keep the one that was there before.
         let best = members.iter().map(|member| rank(&member.id)).max();
         let primary = members.iter().find(|member| Some(rank(&member.id)) == best).map_or(id, |member| &member.id);
         let primary = primary.clone();

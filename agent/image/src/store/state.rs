@@ -42,7 +42,7 @@ pub(crate) struct IndexRecord {
     /// Further blobs that the index refers to; each one comes before those that refer to it.
     #[serde(default)]
     pub extra: Vec<Descriptor>,
-    /// Set if this was recorded before all of it was on the disk.
+    /// Set if the index was recorded before all its data was synced to disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsynced: Option<MountEpoch>,
 }
@@ -52,16 +52,16 @@ pub(crate) struct IndexRecord {
 pub(crate) struct IndexMember {
     pub id: ImageId,
     pub manifest: Descriptor,
-    /// Its layers' chain ids, oldest first.
+    /// The chain IDs of the image's layers, oldest first.
     pub chain: Vec<Digest>,
 }
 
 /// The record of an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ImageRecord {
-    /// The manifest that it was pulled with or created for it, or the one that was last pushed.
+    /// The manifest that the image was pulled or created with, or the one that was last pushed.
     pub manifest: Descriptor,
-    /// Its layers' chain ids, oldest first.
+    /// The chain IDs of the image's layers, oldest first.
     pub chain: Vec<Digest>,
     /// Normalised names with tags.
     #[serde(default)]
@@ -69,13 +69,13 @@ pub(crate) struct ImageRecord {
     /// Normalised names with manifest or index digests.
     #[serde(default)]
     pub digests: BTreeSet<String>,
-    /// The image from which it was committed.
+    /// The parent image, from which this image was committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<ImageId>,
-    /// When it last received a name.
+    /// When the image was last tagged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_tagged: Option<Timestamp>,
-    /// Set if this was recorded before all of it was on the disk.
+    /// Set if the image was recorded before all its data was synced to disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsynced: Option<MountEpoch>,
 }
@@ -83,24 +83,24 @@ pub(crate) struct ImageRecord {
 /// The record of an unpacked layer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LayerRecord {
-    /// The name of its directory.
+    /// The name of the layer's directory.
     pub dir: String,
-    /// The digest of its uncompressed archive.
+    /// The digest of the layer's uncompressed archive.
     pub diff_id: Digest,
     /// The chain id of the layer below.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<Digest>,
-    /// Size of its files in bytes.
+    /// The total size of the layer's files in bytes.
     pub size: u64,
-    /// The blob with its archive.
+    /// The blob that contains the layer's archive.
     pub blob: Descriptor,
-    /// Set if this was recorded before all of it was on the disk.
+    /// Set if the layer was recorded before all its data was synced to disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsynced: Option<MountEpoch>,
 }
 
 impl StoreRecords {
-    /// Returns whether `before` already has all of this, so that the change only removed something.
+    /// Returns whether these records are a subset of `before`, so that the change only removed something.
     fn is_part_of(&self, before: &StoreRecords) -> bool {
         self.images.iter().all(|(id, image)| {
             before.images.get(id).is_some_and(|had| {
@@ -234,7 +234,7 @@ impl StateFile {
             let written = crate::blocking::blocking(move || write_atomically(&path, &bytes)).await;
             match written {
                 Err(error) if error.is_disk_full() && state.is_part_of(&self.view()) => {
-                    tracing::warn!(%error, "the disk is full: a removal of images will be saved later");
+                    tracing::warn!(%error, "the disk is full: the image removal will be saved later");
                     self.behind.store(true, Ordering::Release);
                 }
                 written => {

@@ -1,5 +1,7 @@
 //! The fields of a 512-byte header: their positions, and numbers in octal or base 256.
 
+use std::io::BufRead;
+
 use super::{TAR_BLOCK_BYTES, TarError};
 
 pub(super) type HeaderBlock = [u8; TAR_BLOCK_BYTES];
@@ -81,6 +83,10 @@ pub(super) fn put_octal(field: &mut [u8], value: u64) -> bool {
     field[..width].copy_from_slice(text.as_bytes());
     field[width] = 0;
     true
+}
+
+pub(super) fn read_block(reader: &mut impl BufRead, block: &mut HeaderBlock) -> Result<(), TarError> {
+    reader.read_exact(block).map_err(TarError::Io)
 }
 
 #[cfg(test)]

@@ -2,13 +2,15 @@
 //!
 //! Names, link targets and extended attributes are bytes, as on the disk. Nothing here accesses a file system.
 
+mod error;
 mod header;
 mod pax;
 mod reader;
 mod sparse;
 mod writer;
 
-pub use reader::{TarError, TarReader};
+pub use error::TarError;
+pub use reader::TarReader;
 pub use writer::TarWriter;
 
 /// The size of tar's records: a header is one record, and data is padded to whole ones.
@@ -45,15 +47,14 @@ pub struct TarTimestamp {
 /// The description of one entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TarEntry {
-    /// Its name, as written in the archive.
+    /// The entry's path, as written in the archive.
     pub path: Vec<u8>,
-    /// Its type.
     pub kind: TarEntryKind,
     /// The permissions with the setuid, setgid and sticky bits, without the file type.
     pub mode: u32,
-    /// Owner.
+    /// The owner's user ID.
     pub uid: u64,
-    /// Group.
+    /// The owner's group ID.
     pub gid: u64,
     /// The file's size (including holes); 0 for everything that is not a file.
     pub size: u64,

@@ -2,35 +2,12 @@
 
 use std::io::{self, BufRead};
 
-use super::header::{self, HeaderBlock};
+use super::header::{self, HeaderBlock, read_block};
 use super::pax::PaxHeader;
-use super::{TAR_BLOCK_BYTES, TarEntry, TarEntryKind, TarTimestamp, sparse};
+use super::{TAR_BLOCK_BYTES, TarEntry, TarEntryKind, TarTimestamp, error::TarError, sparse};
 
 /// The maximum size of extended headers and long names, the same as in Go's reader.
 const MAX_EXTENDED_HEADER_BYTES: u64 = 1 << 20;
-
-/// Why an archive cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum TarError {
-    /// The stream failed, or ended in the middle of an entry.
-    #[error("cannot read the archive")]
-    Io(#[source] io::Error),
-    /// The stream is not a tar archive, or is damaged.
-    #[error("not a tar archive, or a damaged one: wrong header checksum")]
-    Checksum,
-    /// A field has an invalid value.
-    #[error("invalid tar header: {0}")]
-    Header(&'static str),
-    /// A name or extended header is too large.
-    #[error("tar header of {0} bytes is too large")]
-    TooLarge(u64),
-    /// The map of a sparse file is inconsistent.
-    #[error("invalid map of a sparse file")]
-    Sparse,
-    /// An entry type that has no meaning in a file tree.
-    #[error("unsupported tar entry type {0:?}")]
-    Kind(char),
-}
 
 /// A reader of archives. After [`TarReader::next_entry`], the entry's stored bytes are read with [`TarReader::fill`]
 /// and [`TarReader::consume`]; unread ones are skipped.
@@ -146,7 +123,7 @@ impl<R: BufRead> TarReader<R> {
         Ok(Some(block))
     }
 
-    /// Returns the data of a header that describes another one.
+    /// Returns the data of an extension header, which describes the next entry.
     fn extra(&mut self, block: &HeaderBlock) -> Result<Vec<u8>, TarError> {
         let size = header::unsigned(&block[header::SIZE_FIELD], "size")?;
         if size > MAX_EXTENDED_HEADER_BYTES {
@@ -274,10 +251,6 @@ fn short_name(block: &HeaderBlock) -> Vec<u8> {
 
 fn padding(size: u64) -> u64 {
     (TAR_BLOCK_BYTES as u64 - size % TAR_BLOCK_BYTES as u64) % TAR_BLOCK_BYTES as u64
-}
-
-pub(super) fn read_block(reader: &mut impl BufRead, block: &mut HeaderBlock) -> Result<(), TarError> {
-    reader.read_exact(block).map_err(TarError::Io)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 use std::io::BufRead;
 
-use super::header::{self, HeaderBlock};
-use super::reader::{TarError, read_block};
+use super::error::TarError;
+use super::header::{self, HeaderBlock, read_block};
 
 /// The maximum number of pieces; no legitimate file has more.
 const MAX_SPARSE_SEGMENTS: usize = 1 << 20;

@@ -57,9 +57,9 @@ pub enum UnpackError {
     /// A hard link leads to a file outside the root.
     #[error("hard link {entry:?} to {target:?} leads outside of the root")]
     LinkOutside {
-        /// The link.
+        /// The name of the link.
         entry: String,
-        /// Its target.
+        /// The target of the link.
         target: String,
     },
     /// A whiteout has no name, or names its own directory or the parent.
@@ -69,7 +69,7 @@ pub enum UnpackError {
     #[error("entry {0:?} is a character device 0:0")]
     ZeroDevice(String),
     /// An owner or group id is too large.
-    #[error("entry {0:?} has an owner out of range")]
+    #[error("entry {0:?} has a user or group ID that is out of range")]
     Owner(String),
     /// A directory already exists there, and must not be replaced.
     #[error("cannot overwrite directory {0:?} with non-directory")]

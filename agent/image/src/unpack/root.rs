@@ -31,7 +31,7 @@ impl<'a> SafeRoot<'a> {
         loop {
             let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
             match openat2(self.root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve) {
-                // The kernel returns this if something on the path was renamed in the meantime.
+                // The kernel returns these errors if a component of the path was renamed during the lookup.
                 Err(Errno::AGAIN | Errno::INTR) if tries < 100 => tries += 1,
                 other => return other.map_err(io::Error::from),
             }

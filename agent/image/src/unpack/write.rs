@@ -187,7 +187,7 @@ impl<'a> EntryWriter<'a> {
             rustix::fs::ftruncate(&file, entry.size).map_err(|e| UnpackError::io("write", &entry.path, e))?;
         }
         self.own(entry, &file)?;
-        // A change of owner clears these bits, so set them afterwards.
+        // Changing the owner clears the setuid and setgid bits, so set the mode afterwards.
         if entry.mode & 0o7000 != 0 {
             rustix::fs::fchmod(&file, Mode::from_raw_mode(entry.mode))
                 .map_err(|e| UnpackError::io("set the mode of", &entry.path, e))?;
@@ -252,7 +252,7 @@ impl<'a> EntryWriter<'a> {
             self.root.dir(target_dir).map_err(|e| UnpackError::io("find the target of hard link", &entry.path, e))?;
         let (_, name) = split(path);
         for attempt in 0.. {
-            // Without AT_SYMLINK_FOLLOW, a link to a symbolic link refers to that itself, never to its target.
+            // Without AT_SYMLINK_FOLLOW, a hard link to a symbolic link refers to the link itself, never to its target.
             match rustix::fs::linkat(target_dir.as_fd(), target_name, parent, name, AtFlags::empty()) {
                 Ok(()) => break,
                 Err(Errno::EXIST) if attempt < 10 => self.clear(entry, parent, name)?,
@@ -349,7 +349,7 @@ impl<'a> EntryWriter<'a> {
     fn opaque(&mut self, dir: &[u8], entry: &TarEntry) -> Result<(), UnpackError> {
         let fd = self.root.dir(dir).map_err(|e| UnpackError::io("open the directory", dir, e))?;
         rustix::fs::fsetxattr(fd.as_fd(), opaque_attribute(), b"y", XattrFlags::empty())
-            .map_err(|e| UnpackError::io("mark as opaque the directory of", &entry.path, e))
+            .map_err(|e| UnpackError::io("set the opaque attribute on the directory of", &entry.path, e))
     }
 
     fn owner(&self, entry: &TarEntry) -> Result<(u32, u32), UnpackError> {

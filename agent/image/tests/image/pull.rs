@@ -169,7 +169,7 @@ async fn private_ca_is_trusted_only_when_configured() {
     let strict = TempImageStore::new().await;
     let error = strict.images.pull(&name, PullOptions::default(), quiet()).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }) && error.to_string().contains("certificate"), "{error}");
-    // Unless the registry is listed as insecure, or is on loopback.
+    // An untrusted certificate is accepted if the registry is listed as insecure, or is on loopback.
     let lax = TempImageStore::with(ImageStoreOptions {
         insecure_registries: vec!["0.0.0.0/32".into()],
         ..Default::default()
@@ -343,7 +343,7 @@ async fn pull_to_full_disk_reports_it_and_cleans_up() {
     let registry = LocalRegistry::start();
     let name = registry.name("large:1");
     publish(&name, &[("a", &noise(6, 2 << 20)), ("b", &[0; 3 << 20])]).await;
-    // The first is too small for the blob, the second for the blob together with its contents.
+    // The first disk is too small for the blob, the second for the blob together with its unpacked contents.
     for size in [1 << 20, 5 << 20] {
         let disk = SmallDisk::new(size);
         let images = hoist_image::ImageStore::open(disk.0.path(), ImageStoreOptions::default()).await.unwrap();

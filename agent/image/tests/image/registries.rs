@@ -128,7 +128,7 @@ async fn push_mounts_layers_from_other_repositories_with_one_token() {
     assert_eq!(requests.iter().filter(|r| r.is("PUT", "/blobs/")).count(), 0, "{requests:#?}");
     assert_eq!(case.heard.phases().iter().filter(|phase| **phase == LayerPhase::Mounted).count(), 2);
 
-    // Of an image that is based on it, only the new layer is sent.
+    // For an image that is based on the pushed one, only the new layer is sent.
     case.store.images.prepare("box", &base.id).await.unwrap();
     let snapshot = case.store.images.snapshot("box").await.unwrap();
     fs_err::write(snapshot.upper.join("new"), "x").unwrap();
@@ -193,7 +193,7 @@ async fn denied_access_is_not_reported_as_a_failed_login() {
     let push = PushOptions { auth: Some(login.clone()), ..Default::default() };
     let refused = case.store.images.push(&name, push, Arc::new(())).await.unwrap_err();
     assert!(matches!(refused, Error::Denied { .. }), "{refused:?}");
-    assert!(refused.to_string().contains("your login does not give access to it"), "{refused}");
+    assert!(refused.to_string().contains("your credentials do not grant access"), "{refused}");
 
     // This server issues refresh tokens at a login.
     let kept = case.store.images.check_login(&case.odd.address(), login).await.unwrap();
@@ -428,7 +428,7 @@ async fn upload_is_chunked_when_a_proxy_rejects_large_requests() {
                 Some(MockResponse::error(503, "UNAVAILABLE"))
             }
             0..=MAX_BODY_BYTES => None,
-            // Not a registry's answer, but a proxy's.
+            // This response comes from a proxy, not from a registry.
             _ => Some(MockResponse { body: b"<html>Too large</html>".into(), ..MockResponse::new(413) }),
         }
     });

@@ -100,7 +100,7 @@ impl NetworkCore {
             (None, Some(sockets)) if held.record.endpoints.iter().any(|e| e.interface.is_some()) => {
                 match DnsServer::start(sockets, scope, self.directory.clone()) {
                     Ok(server) => live.server = Some(server),
-                    Err(error) => tracing::error!(%error, container, "the container has no name service"),
+                    Err(error) => tracing::error!(%error, container, "cannot start the container's DNS server"),
                 }
             }
             (None, sockets) => held.resolver = sockets,
@@ -174,7 +174,7 @@ impl NetworkCore {
         self.save(container)
     }
 
-    /// Releases everything that a container has. Continues after a failure, and returns the first one.
+    /// Releases all network resources of a container. Continues after a failure, and returns the first error.
     pub(crate) fn release(&mut self, container: &str) -> Result<(), Error> {
         if !self.containers.contains_key(container) {
             return Ok(());

@@ -72,8 +72,8 @@ impl NetworkCore {
         }
     }
 
-    /// Does something in all containers of a network, with their addresses there. Continues if it fails in one of them,
-    /// and returns the first error.
+    /// Calls a function for each container of a network, with its addresses there. Continues after a failure, and
+    /// returns the first error.
     fn for_each_container(
         &mut self,
         network: &str,
@@ -126,9 +126,9 @@ fn mesh_forwards<'a>(tunnel: &'a OverlayTunnel, service: &str) -> impl Iterator<
 /// The members behind a service's virtual addresses.
 struct ServiceBackends {
     virtual_addresses: Vec<IpAddr>,
-    /// Those that serve, or else those that are starting.
+    /// The members that are serving or, if there are none, those that are starting.
     available: Vec<IpAddr>,
-    /// The others, if none is available.
+    /// The remaining members, if none is available.
     unhealthy: Vec<IpAddr>,
 }
 

@@ -50,7 +50,7 @@ impl NetworkCore {
                 let made = self.rtnl.link(name).map_err(refused(action()))?;
                 made.ok_or_else(|| Error::Interface {
                     name: name.to_owned(),
-                    reason: "it was removed in the meantime".into(),
+                    reason: "the interface was removed concurrently".into(),
                 })?
             }
         };
@@ -84,7 +84,7 @@ impl NetworkCore {
         if mesh || link.is_some_and(|link| link.index == before) {
             return Ok(false);
         }
-        tracing::warn!(network = network.spec.name, bridge = name, "the bridge was removed: creating it again");
+        tracing::warn!(network = network.spec.name, bridge = name, "the bridge was removed: recreating it");
         let index = self.ensure_bridge(network, name, &settings)?;
         let Some(NetworkBackend::Bridge(bridge)) = self.networks.get_mut(&network.id).map(|net| &mut net.kind) else {
             return Ok(false);

@@ -165,7 +165,7 @@ impl NetworkCore {
             let name = &net.network.spec.name;
             let reason = match (kind, other.settings.kind) {
                 (PASSTHRU_MODE, _) | (_, PASSTHRU_MODE) => {
-                    format!("network {name} uses it, and mode passthru allows only one network")
+                    format!("network {name} uses the interface, and mode passthru allows only one network")
                 }
                 (StackedLinkKind::Macvlan(_), StackedLinkKind::Macvlan(_)) => continue,
                 (StackedLinkKind::Ipvlan(one, flags), StackedLinkKind::Ipvlan(two, others))
@@ -174,9 +174,9 @@ impl NetworkCore {
                     continue;
                 }
                 (StackedLinkKind::Ipvlan(..), StackedLinkKind::Ipvlan(..)) => {
-                    format!("network {name} uses it in another mode or with another flag")
+                    format!("network {name} uses the interface with a different mode or flag")
                 }
-                _ => format!("network {name} uses it, with driver {}", net.network.spec.driver),
+                _ => format!("network {name} uses the interface, with driver {}", net.network.spec.driver),
             };
             return Err(Error::Interface { name: parent.to_owned(), reason });
         }
@@ -186,7 +186,7 @@ impl NetworkCore {
     /// Checks whether the kernel supports the driver, so that creating the network fails instead of starting the first
     /// container.
     fn try_kind(&mut self, kind: StackedLinkKind, parent: &str) -> Result<(), Error> {
-        let action = || format!("create a link of driver ipvlan on {parent}, which not every kernel supports");
+        let action = || format!("create an ipvlan link on {parent}, which not every kernel supports");
         if let StackedLinkKind::Macvlan(_) = kind {
             return Ok(());
         }
@@ -248,7 +248,7 @@ impl NetworkCore {
     pub(super) fn join_direct(&mut self, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
         let settings = EndpointSettings::parse(&endpoint.request.driver_opts)?;
         let JoinContext { kind, live, rtnl, taken } = self.join_context(network, &endpoint.container)?;
-        let NetworkBackend::Direct(direct) = kind else { unreachable!("the caller checked") };
+        let NetworkBackend::Direct(direct) = kind else { unreachable!("the caller has checked the network's driver") };
         let name = interface_name(&endpoint.request, &settings, &direct.settings.interface_prefix, &taken)?;
         let ipvlan = matches!(direct.settings.kind, StackedLinkKind::Ipvlan(..));
         if ipvlan && endpoint.request.mac.is_some() {
@@ -283,13 +283,13 @@ fn link(
     endpoint: &mut Endpoint,
     settings: &EndpointSettings,
 ) -> Result<(), Error> {
-    let name = endpoint.interface.clone().expect("the name was chosen before");
+    let name = endpoint.interface.clone().expect("the interface name was chosen earlier");
     let action = || format!("connect container {} to network {}", endpoint.container, endpoint.network_name);
     let io_error = |source: io::Error| Error::Netlink { action: action(), source };
     let parent = rtnl.link(&direct.parent).map_err(refused(action()))?;
     let parent = parent.ok_or_else(|| Error::Interface {
         name: direct.parent.clone(),
-        reason: format!("it is gone, and network {} needs it", endpoint.network_name),
+        reason: format!("it no longer exists, but network {} needs it", endpoint.network_name),
     })?;
     let link = StackedLink {
         name: &name,

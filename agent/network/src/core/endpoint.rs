@@ -63,7 +63,7 @@ impl NetworkCore {
             };
             joined.map_err(|error| self.with_names(error))?;
         }
-        let held = self.containers.get_mut(container).expect("it was found above");
+        let held = self.containers.get_mut(container).expect("the container was found above");
         held.record.endpoints.push(endpoint.clone());
         if !exclusive {
             self.directory.join(&endpoint);
@@ -82,7 +82,7 @@ impl NetworkCore {
     fn join_bridge(&mut self, network: &Network, endpoint: &mut Endpoint) -> Result<(), Error> {
         let settings = EndpointSettings::parse(&endpoint.request.driver_opts)?;
         let JoinContext { kind, live, rtnl, taken } = self.join_context(network, &endpoint.container)?;
-        let NetworkBackend::Bridge(bridge) = kind else { unreachable!("the caller checked") };
+        let NetworkBackend::Bridge(bridge) = kind else { unreachable!("the caller has checked the network's driver") };
         let name = interface_name(&endpoint.request, &settings, &bridge.settings.interface_prefix, &taken)?;
         take_addresses(&mut bridge.ipv4, &mut bridge.ipv6, network, endpoint)?;
         endpoint.interface = Some(name);
@@ -97,7 +97,7 @@ impl NetworkCore {
     pub(super) fn join_context(&mut self, network: &Network, container: &str) -> Result<JoinContext<'_>, Error> {
         let no_sandbox = || Error::NoSandbox(container.to_owned());
         let Self { networks, containers, rtnl, .. } = self;
-        let net = networks.get_mut(&network.id).expect("the caller found it");
+        let net = networks.get_mut(&network.id).expect("the caller has looked up the network");
         let held = containers.get_mut(container).ok_or_else(no_sandbox)?;
         let live = held.live.as_mut().ok_or_else(no_sandbox)?;
         let taken = held.record.endpoints.iter().filter_map(|e| e.interface.as_deref()).collect();
@@ -305,7 +305,7 @@ fn link(
     endpoint: &mut Endpoint,
     settings: &EndpointSettings,
 ) -> Result<(), Error> {
-    let name = endpoint.interface.clone().expect("the name was chosen before");
+    let name = endpoint.interface.clone().expect("the interface name was chosen earlier");
     let action = || format!("connect container {} to network {}", endpoint.container, endpoint.network_name);
     let io_error = |source: io::Error| Error::Netlink { action: action(), source };
     let VethPair { host, index, .. } = match live.spare.take() {

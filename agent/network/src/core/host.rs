@@ -21,7 +21,7 @@ impl NetworkCore {
             if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
                 match sysctl::enable_forwarding(v6) {
                     Ok(()) => tracing::warn!(
-                        "forwarding ({}) was switched off on this host and is on again: containers need it",
+                        "forwarding ({}) was disabled on this host and has been re-enabled: containers need it",
                         sysctl::forwarding(v6)
                     ),
                     Err(error) => {
@@ -50,7 +50,7 @@ impl NetworkCore {
     pub(crate) fn record_firewalld_result(&mut self, answer: std::io::Result<()>) {
         let problem = answer.err().map(|error| error.to_string());
         if let Some(problem) = problem.as_ref().filter(|problem| self.distrusted.as_ref() != Some(problem)) {
-            tracing::warn!(problem, "firewalld cannot be asked to trust containers' bridges");
+            tracing::warn!(problem, "cannot add containers' bridges to firewalld's trusted zone");
         }
         self.distrusted = problem;
     }
@@ -64,7 +64,7 @@ impl NetworkCore {
     /// says so.
     pub(super) fn allow_in_iptables(&mut self) {
         if let Err(error) = self.try_pass_iptables() {
-            tracing::warn!(%error, "cannot let containers' packets pass iptables' FORWARD chain");
+            tracing::warn!(%error, "cannot allow container traffic in iptables' FORWARD chain");
         }
     }
 
@@ -74,7 +74,7 @@ impl NetworkCore {
         for chain in chains.iter().filter(|chain| chain.is_iptables()) {
             let bridges = bridges.get_or_insert_with(|| self.bridges());
             if self.firewall.allow_bridges(chain, bridges)? {
-                tracing::debug!(chain.family, "containers' packets pass iptables' FORWARD chain");
+                tracing::debug!(chain.family, "allowed container traffic in iptables' FORWARD chain");
             }
         }
         Ok(())
@@ -110,7 +110,7 @@ impl NetworkCore {
             if self.needs_forwarding(v6) && !sysctl::is_forwarding(v6) {
                 let name = sysctl::forwarding(v6);
                 warnings.push(format!(
-                    "this host does not forward packets: containers reach no other machine, and others reach no \
+                    "this host does not forward packets: containers cannot reach other machines, and other machines cannot reach any \
                      published port; run \"sysctl -w {name}=1\""
                 ));
             }

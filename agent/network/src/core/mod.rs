@@ -172,7 +172,7 @@ impl NetworkCore {
         self.uplink.take()
     }
 
-    /// Returns the network with this name or ID, or the only one whose ID begins like this.
+    /// Returns the network with this name, ID or unambiguous ID prefix.
     fn find(&self, name_or_id: &str) -> Result<&ActiveNetwork, Error> {
         let by_name = || self.networks.values().find(|n| n.network.spec.name == name_or_id);
         if let Some(net) = self.networks.get(name_or_id).or_else(by_name) {
@@ -242,7 +242,7 @@ fn refused(action: impl Into<String>) -> impl FnOnce(NetlinkError) -> Error {
     move |refusal| Error::Netlink { action, source: refusal.into() }
 }
 
-/// Does the same for a batch, and omits the position in it, which does not help users.
+/// Like `refused`, but for a batch. Omits the position in the batch, which does not help users.
 fn refused_batch(action: impl Into<String>) -> impl FnOnce((usize, NetlinkError)) -> Error {
     let refused = refused(action);
     move |(_, refusal)| refused(refusal)

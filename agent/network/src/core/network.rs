@@ -153,7 +153,7 @@ impl NetworkCore {
         }
         // The file is removed first, so that a partly removed network is not restored later.
         self.store.remove_network(&network.id)?;
-        let net = self.networks.remove(&network.id).expect("it was found above");
+        let net = self.networks.remove(&network.id).expect("the network was found above");
         self.directory.forget_network(&network.id);
         let bridge = match net.kind {
             NetworkBackend::Bridge(bridge) => bridge,

@@ -41,7 +41,7 @@ pub(super) struct OverlayTunnel {
     pub(super) serving: HashMap<String, BTreeSet<String>>,
     /// For each service, the ids of its other peers.
     pub(super) idle: HashMap<String, BTreeSet<String>>,
-    /// The entries that the kernel has.
+    /// The entries that are installed in the kernel.
     told: InstalledEntries,
 }
 
@@ -290,7 +290,7 @@ impl NetworkCore {
             let made = self.rtnl.link(&name).map_err(refused(action()))?;
             made.ok_or_else(|| Error::Interface {
                 name: name.clone(),
-                reason: "it was removed in the meantime".into(),
+                reason: "the interface was removed concurrently".into(),
             })?
             .index
         };
@@ -348,7 +348,7 @@ impl NetworkCore {
         let told = met.and(told);
         let told = told.and(self.change_machines(&network, &machines, &lost));
         let told = told.and(self.balance(&network.id, &changes.unbalanced));
-        // After the balancing, so that the next packets of these connections go elsewhere.
+        // Reset connections after the balancing was updated, so that their next packets go to another member.
         self.reset_connections_to(&network.id, &unreachable);
         told
     }
@@ -360,7 +360,8 @@ impl NetworkCore {
         let gone: Vec<String> = tunnel.peers.keys().filter(|id| !ids.contains(id.as_str())).cloned().collect();
         let is_mesh = network.overlay.is_some_and(|overlay| overlay.mesh);
         if is_mesh {
-            // Before the new ones are added, as one of them may have the address of a machine that has left.
+            // Remove old machines before new ones are added, as a new one may have the address of a machine that has
+            // left.
             self.keep_machines(&network, &all.iter().filter_map(machine).collect::<Vec<_>>())?;
         }
         self.change_peers(&network.id, all, &gone)?;
@@ -420,7 +421,7 @@ impl NetworkCore {
         changed.and(if is_mesh { self.keep_mesh_ports(&ports) } else { Ok(()) })
     }
 
-    /// Removes the kernel's entries that an earlier daemon has made and that are no longer reported.
+    /// Removes the kernel entries that an earlier daemon created and that are no longer reported.
     fn sweep(&mut self, network: &Network) -> Result<(), Error> {
         let Self { networks, rtnl, .. } = self;
         let tunnel = tunnel(networks.get_mut(&network.id).map(|n| &mut n.kind), network)?;
@@ -448,7 +449,7 @@ pub(super) fn tunnel<'a>(
     };
     tunnel.ok_or_else(|| Error::Overlay {
         network: network.spec.name.clone(),
-        reason: "it was created for this machine only".into(),
+        reason: "the network was created with local scope".into(),
     })
 }
 

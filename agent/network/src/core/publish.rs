@@ -29,7 +29,7 @@ impl NetworkCore {
             return Err(refused(format!("publish ports of container {container}"))(refusal));
         }
         self.forget_connections(&ports);
-        let held = self.containers.get_mut(container).expect("it was found above");
+        let held = self.containers.get_mut(container).expect("the container was found above");
         held.record.ports.extend(ports.iter().cloned());
         Ok(ports)
     }
@@ -86,7 +86,7 @@ impl NetworkCore {
     ) -> Result<(), NetlinkError> {
         match change(&mut self.firewall) {
             Err(refusal) if refusal.errno == Errno::ENOENT && !self.firewall.exists()? => {
-                tracing::warn!("another program has removed the firewall's table: writing it again");
+                tracing::warn!("another program has removed the firewall's table: recreating it");
                 self.replace_firewall()?;
                 match change(&mut self.firewall) {
                     // The new table does not contain the removed entries.

@@ -90,7 +90,7 @@ impl NetworkCore {
                 return Err(Error::Overlay {
                     network: network.spec.name.clone(),
                     reason: format!(
-                        "the encrypted packets of network {other} use another address than {} or another UDP port than {port}",
+                        "the encrypted packets of network {other} use an address other than {} or a UDP port other than {port}",
                         overlay.local
                     ),
                 });
@@ -124,7 +124,7 @@ impl NetworkCore {
             let mut batch = NetlinkBatch::default();
             batch.delete_link(name);
             match self.rtnl.send(batch) {
-                // It may have been removed together with its namespace.
+                // The link may have been removed together with its namespace.
                 Err((_, refusal)) if refusal.errno != nix::errno::Errno::ENODEV => {
                     return Err(refused(action())(refusal));
                 }

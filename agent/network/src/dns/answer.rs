@@ -8,7 +8,7 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 
 use super::directory::{DnsDirectory, DnsLookup};
 
-/// Short, so that clients that cache answers soon notice that a container has moved.
+/// The TTL of DNS records. It is short, so that clients that cache answers soon notice that a container has moved.
 const RECORD_TTL_SECS: u32 = 5;
 const DNS_HEADER_BYTES: usize = 12;
 

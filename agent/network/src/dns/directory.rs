@@ -20,7 +20,7 @@ pub(crate) struct DnsDirectory {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct DnsRecords {
-    /// By network id.
+    /// The DNS zones, by network ID.
     zones: HashMap<String, NetworkZone>,
     /// The networks of each container, by their ids.
     places: HashMap<String, Vec<String>>,
@@ -32,7 +32,7 @@ pub(super) struct DnsRecords {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct LinkAlias {
     network: String,
-    /// In lower case, like `name`.
+    /// The alias in lower case, like `name`.
     alias: String,
     name: String,
 }
@@ -40,7 +40,7 @@ struct LinkAlias {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct NetworkZone {
     network_name: String,
-    /// In lower case.
+    /// The owners of each name; names are in lower case.
     names: HashMap<String, Vec<NameOwner>>,
     /// The first name of each address's owner.
     addresses: HashMap<IpAddr, String>,

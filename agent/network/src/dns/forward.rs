@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::answer;
-use super::server::ResolverScope;
+use super::scope::ResolverScope;
 use crate::files::ResolvConf;
 use crate::netns;
 use crate::options::DnsOptions;
@@ -64,7 +64,7 @@ pub(super) async fn forward(
             Ok(Ok(reply)) if is_useful(&reply) => return reply,
             Ok(Ok(reply)) => best = best.or(Some(reply)),
             Ok(Err(error)) => tracing::debug!(%error, %server, "cannot send a query to a name server"),
-            Err(_) => tracing::debug!(%server, "a name server does not answer"),
+            Err(_) => tracing::debug!(%server, "an upstream name server did not respond"),
         }
     }
     best.unwrap_or_else(|| {
@@ -92,7 +92,7 @@ fn host_servers(options: &DnsOptions) -> Vec<IpAddr> {
     // Read the file for each query, because it changes when the machine connects to another network.
     let text = std::fs::read_to_string(&options.resolv_conf).unwrap_or_default();
     let servers = ResolvConf::parse(&text).servers;
-    // resolv.conf(5): without a server, the one on the local machine.
+    // As in resolv.conf(5), use the name server on the local machine if none is listed.
     if servers.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { servers }
 }
 

@@ -14,7 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::directory::{DnsDirectory, DnsRecords};
-use super::server::{DnsServer, DnsServerState, ResolverScope};
+use super::scope::ResolverScope;
+use super::server::{DnsServer, DnsServerState};
 use super::socket;
 use crate::error::Error;
 use crate::model::DnsConfig;
@@ -39,7 +40,7 @@ struct DnsClientConfig {
     container: String,
     dns: DnsConfig,
     outside: bool,
-    /// The path of its network namespace, as long as the daemon runs.
+    /// The path of the container's network namespace, which is valid as long as the daemon runs.
     namespace: String,
 }
 
@@ -119,7 +120,7 @@ impl DnsSnapshot {
     /// daemon that has provided the names still runs.
     ///
     /// # Errors
-    /// Fails if the namespaces of all containers cannot be entered. One that has just ended does not matter.
+    /// Fails if no container's namespace can be entered. A single container that has just exited is ignored.
     pub fn serve(self) -> io::Result<DnsServerSet> {
         let directory = Arc::new(DnsDirectory::with(self.options(), self.state));
         let (mut servers, mut failure) = (Vec::new(), None);

@@ -9,11 +9,13 @@ mod answer;
 mod directory;
 mod forward;
 mod keep;
+mod scope;
 mod server;
 pub(crate) mod socket;
 
 pub(crate) use directory::DnsDirectory;
 pub(crate) use forward::upstream_servers;
 pub use keep::{DnsServerSet, DnsSnapshot};
-pub(crate) use server::{DnsServer, ResolverScope};
+pub(crate) use scope::ResolverScope;
+pub(crate) use server::DnsServer;
 pub(crate) use socket::ResolverSockets;

@@ -1,6 +1,5 @@
 //! A container's name server.
 
-use std::fs::File;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -14,8 +13,8 @@ use tokio::time::timeout;
 use super::answer::{self, QueryAction};
 use super::directory::DnsDirectory;
 use super::forward::{self, DnsTransport};
+use super::scope::ResolverScope;
 use super::socket::ResolverSockets;
-use crate::model::DnsConfig;
 
 /// Maximum size of a query over UDP (RFC 6891 recommends at most 4096).
 const MAX_UDP_QUERY_BYTES: usize = 4096;
@@ -28,22 +27,11 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failure that would occur again immediately.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The container that a server belongs to, and the servers to which it forwards queries.
-#[derive(Debug, Clone)]
-pub(crate) struct ResolverScope {
-    pub(crate) container: String,
-    pub(crate) dns: DnsConfig,
-    /// Whether one of the container's networks has access to other machines; otherwise no queries are forwarded to the
-    /// host's name servers.
-    pub(crate) outside: bool,
-    pub(crate) namespace: Arc<File>,
-}
-
 /// A running name server, which stops when this is dropped.
 #[derive(Debug)]
 pub(crate) struct DnsServer {
     shared: Arc<DnsServerState>,
-    /// Aborted when the server is dropped.
+    /// The server's tasks, which are aborted when it is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -118,7 +106,7 @@ async fn datagrams(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                 });
             }
             QueryAction::Forward(_) => {
-                tracing::debug!(container = scope.container, "too many queries wait for an answer")
+                tracing::debug!(container = scope.container, "too many pending DNS queries")
             }
         }
     }

@@ -43,7 +43,7 @@ pub(crate) struct VipBackends {
 #[derive(Debug)]
 pub(crate) struct VipBalancer {
     socket: NetlinkSocket,
-    /// Whether the fixed part exists.
+    /// Whether the fixed part of the table has been created.
     made: bool,
 }
 

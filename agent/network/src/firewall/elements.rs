@@ -30,7 +30,7 @@ impl PortForwardEntry {
         }
     }
 
-    /// Returns the map that contains it.
+    /// Returns the name of the map that contains this entry.
     pub(super) fn map(&self) -> &'static str {
         match (self.target, self.host.is_unspecified()) {
             (IpAddr::V4(_), true) => PORTS4,

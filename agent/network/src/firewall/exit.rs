@@ -18,7 +18,7 @@ impl Firewall {
 
     /// Adds the set of bridges whose containers reach other machines.
     pub(super) fn put_exit_set(&self, t: &mut NftTransaction) {
-        /// Distinguishes it from the other sets of the transaction.
+        /// The ID that distinguishes this set from the other sets of the transaction.
         const EXIT_SET_ID: u32 = 1000;
         if self.exit.is_some() {
             let set = NftSet { name: RELAYED_BRIDGES_SET, flags: 0, key: (kind::INTERFACE, 16), data: None };

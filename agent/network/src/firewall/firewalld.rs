@@ -17,7 +17,7 @@ const FIREWALLD_BUS_NAME: &str = "org.fedoraproject.FirewallD1";
 const FIREWALLD_OBJECT_PATH: &str = "/org/fedoraproject/FirewallD1";
 const ZONE_INTERFACE: &str = "org.fedoraproject.FirewallD1.zone";
 const TRUSTED_ZONE: &str = "trusted";
-/// firewalld responds late while it loads its rules.
+/// The timeout for calls to firewalld, which responds slowly while it loads its rules.
 const FIREWALLD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a response; those to the calls below are much shorter.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub(crate) fn trust(bridges: &[String]) -> io::Result<()> {
             "changeZoneOfInterface",
             &[TRUSTED_ZONE, bridge],
         )?;
-        tracing::info!(bridge, "firewalld has the bridge in its zone \"{TRUSTED_ZONE}\" now");
+        tracing::info!(bridge, "added the bridge to firewalld's zone \"{TRUSTED_ZONE}\"");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Hoist's rules in the chain `FORWARD_CHAIN` of iptables' table `filter`, where ufw, Docker and many administrators decide
+//! Hoist's rules in the chain `FORWARD` of iptables' table `filter`, where ufw, Docker and many administrators decide
 //! which packets a host forwards.
 //!
 //! A packet that Hoist's own table accepts must still pass this chain, whose policy is often to drop. Therefore it

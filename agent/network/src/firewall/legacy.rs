@@ -8,7 +8,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
 use super::iptables::BRIDGE_PREFIX;
 
 const FILTER_TABLE: &str = "filter";
-/// The index of the hook among the five of a table.
+/// The index of the FORWARD hook among a table's five hooks.
 const FORWARD_HOOK_INDEX: usize = 2;
 /// The verdict for dropping a packet: `-NF_DROP - 1`.
 const VERDICT_DROP: i32 = -1;
@@ -60,7 +60,7 @@ const LEGACY_FAMILIES: [LegacyFamily; 2] = [
     },
 ];
 
-/// Returns the legacy iptables programs whose `FORWARD_HOOK_INDEX` chain drops containers' packets.
+/// Returns the legacy iptables programs whose FORWARD chain drops containers' packets.
 pub(crate) fn programs_dropping_packets() -> Vec<&'static str> {
     LEGACY_FAMILIES.iter().filter(|family| drops(family).unwrap_or(false)).map(|family| family.name).collect()
 }
@@ -87,7 +87,7 @@ fn drops(family: &LegacyFamily) -> Option<bool> {
     answer[..FILTER_TABLE.len()].copy_from_slice(FILTER_TABLE.as_bytes());
     answer[32..36].copy_from_slice(&info.size.to_ne_bytes());
     let mut length = libc::socklen_t::try_from(answer.len()).ok()?;
-    // SAFETY: as above, with a buffer of `length` bytes.
+    // SAFETY: the kernel writes at most `length` bytes, which is the size of the buffer.
     let result = unsafe {
         libc::getsockopt(asked.as_raw_fd(), family.level, GET_ENTRIES, answer.as_mut_ptr().cast(), &raw mut length)
     };

@@ -34,7 +34,7 @@ const CT_STATE_NEW: u32 = 1 << 3;
 /// Maximum number of machines in one transaction.
 const MAX_MACHINES_PER_TRANSACTION: usize = 400;
 
-/// A port of every machine, and the destinations of connections to it.
+/// A port that is published on every machine, and its backends.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub(crate) struct MeshForward {
     pub(crate) protocol: Protocol,
@@ -117,11 +117,11 @@ pub(super) fn sets() -> [NftSet<'static>; 6] {
 /// Another machine of the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub(crate) struct MeshMachine {
-    /// Its own address on the mesh's network.
+    /// The machine's address on the mesh network.
     pub(crate) address: IpAddr,
-    /// Its own IPv6 address there, if the network has IPv6.
+    /// The machine's IPv6 address on the mesh network, if the network has IPv6.
     pub(crate) address6: Option<Ipv6Addr>,
-    /// The address where its tunnels end.
+    /// The machine's tunnel endpoint.
     pub(crate) node: IpAddr,
 }
 
@@ -172,7 +172,7 @@ impl Firewall {
     pub(crate) fn set_mesh_bridge(&mut self, bridge: &str, add: bool) -> Result<(), NetlinkError> {
         let mut t = NftTransaction::new(INET);
         let element = || SetElement::bridge(bridge);
-        // Add it first, because removing a missing element fails.
+        // Add the element first, because removing a missing element fails.
         self.elements(&mut t, MESH_BRIDGES, &[element()], true);
         if !add {
             self.elements(&mut t, MESH_BRIDGES, &[element()], false);

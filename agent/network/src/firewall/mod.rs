@@ -17,8 +17,8 @@
 //! the original port. Where iptables' table decides, a chain of ours there lets our bridges' packets pass (see
 //! `iptables`).
 //!
-//! Published ports are elements of maps, and networks are elements of verdict maps. So a packet costs the same, and a
-//! change is one small transaction, however many there are.
+//! Published ports are elements of maps, and networks are elements of verdict maps. So the cost per packet does not
+//! depend on their number, and each change is one small transaction.
 
 mod balance;
 mod conntrack;

@@ -13,9 +13,9 @@ pub(super) const SET_FLAG_MAP: u32 = 0x8;
 pub(super) struct NftSet<'a> {
     pub(super) name: &'a str,
     pub(super) flags: u32,
-    /// Type and length of its keys.
+    /// The type and length of the set's keys.
     pub(super) key: (u32, u32),
-    /// Type and length of its values; verdicts have no length.
+    /// The type and length of the map's values; verdicts have no length.
     pub(super) data: Option<(u32, u32)>,
 }
 

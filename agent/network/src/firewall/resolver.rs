@@ -76,7 +76,7 @@ impl ResolverPort {
             unreachable!("the resolver's address is IPv4")
         };
         let domain = DNS_PORT.to_be_bytes();
-        // TCP has its checksum at 16, UDP at 6.
+        // The checksum is at offset 16 in a TCP header, and at offset 6 in a UDP header.
         for (protocol, checksum) in [(libc::IPPROTO_UDP, 6), (libc::IPPROTO_TCP, 16)] {
             for (address_at, port_at, from, to) in
                 [(16, DESTINATION_PORT_OFFSET, domain, port), (12, SOURCE_PORT_OFFSET, port, domain)]

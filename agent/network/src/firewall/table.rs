@@ -58,7 +58,7 @@ pub(crate) struct BridgeRules {
 pub(crate) struct Firewall {
     pub(super) socket: NetlinkSocket,
     pub(super) table: String,
-    /// Where connections go that leave the namespace, if it has no link to the host.
+    /// The redirect for outbound connections, if the namespace has no link to the host.
     pub(super) exit: Option<UplinkRedirect>,
 }
 

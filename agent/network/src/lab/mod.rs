@@ -42,7 +42,7 @@ pub struct SwitchAttachment {
     pub address: IpAddr,
     /// The switch's subnet.
     pub subnet: Subnet,
-    /// The gateway to everything else: the caller's end.
+    /// The default gateway, which is the caller's end of the link to the switch.
     pub gateway: IpAddr,
 }
 
@@ -135,8 +135,8 @@ impl Lab {
         })
     }
 
-    /// Blocks all packets that a machine receives from these addresses, and only from these. What it sends is not
-    /// affected.
+    /// Blocks all packets that a machine receives from these addresses, replacing the previous list. Outgoing packets
+    /// are not affected.
     pub fn block_incoming(&self, name: &str, to: &[IpAddr]) -> Result<(), LabError> {
         self.run_in_machine(name, || barrier::replace(to)).map_err(|source| LabError::Machine {
             name: name.to_owned(),
@@ -145,7 +145,7 @@ impl Lab {
         })
     }
 
-    /// Slows down what a machine sends; the default shape removes all restrictions.
+    /// Shapes a machine's outgoing traffic; the default shape removes all restrictions.
     pub fn shape(&self, name: &str, shape: TrafficShape) -> Result<(), LabError> {
         self.run_in_machine(name, || {
             let mut rtnl = Rtnl::open()?;
@@ -176,7 +176,7 @@ impl Lab {
         Ok(found)
     }
 
-    /// Removes everything. Continues after a failure, and returns the names of what could not be removed.
+    /// Removes the whole lab. Continues after a failure, and reports the objects that could not be removed.
     pub fn remove(&self, link: &str) -> Result<(), LabError> {
         let failed = |source| LabError::Remove { dir: self.dir.clone(), source };
         let mut here = Rtnl::open().map_err(failed)?;

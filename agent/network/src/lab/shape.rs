@@ -86,7 +86,7 @@ pub(super) fn replace(rtnl: &mut Rtnl, index: u32, shape: TrafficShape) -> io::R
     rtnl.send(batch).map_err(|(_, refusal)| refusal.into())
 }
 
-/// `struct tc_tbf_qopt`, and the burst in bytes.
+/// Writes `struct tc_tbf_qopt`, and the burst in bytes.
 fn token_bucket(options: &mut AttributeWriter<'_>, rate: u32) {
     const TCA_TBF_PARMS: u16 = 1;
     const TCA_TBF_BURST: u16 = 6;
@@ -103,7 +103,7 @@ fn token_bucket(options: &mut AttributeWriter<'_>, rate: u32) {
     options.bytes(TCA_TBF_PARMS, &parameters).bytes(TCA_TBF_BURST, &burst.to_ne_bytes());
 }
 
-/// `struct tc_netem_qopt`, and the times in nanoseconds.
+/// Writes `struct tc_netem_qopt`, and the times in nanoseconds.
 fn emulation(options: &mut AttributeWriter<'_>, shape: TrafficShape) {
     const TCA_NETEM_LATENCY64: u16 = 10;
     const TCA_NETEM_JITTER64: u16 = 11;

@@ -1,4 +1,4 @@
-//! Requests of rtnetlink for the addresses of links.
+//! rtnetlink requests for the addresses of links.
 
 use std::net::IpAddr;
 
@@ -21,8 +21,8 @@ impl Rtnl {
 }
 
 impl NetlinkBatch {
-    /// Adds an address to a link, without duplicate detection: we have chosen the address, and it would be unusable for
-    /// a second.
+    /// Adds an address to a link. Duplicate address detection is skipped: we allocated the address, and detection would
+    /// make it unusable for a second.
     pub(crate) fn add_address(&mut self, index: u32, address: IpAddr, prefix: u8) {
         self.request(libc::RTM_NEWADDR, CREATE_OR_REPLACE, &message(index, address, prefix));
     }
@@ -47,8 +47,8 @@ fn message(index: u32, address: IpAddr, prefix: u8) -> Vec<u8> {
 
 pub(super) fn parse(body: &[u8]) -> Option<(u32, IpAddr, u8)> {
     let (header, rest) = body.split_first_chunk::<IFADDRMSG_LEN>()?;
-    // On a link with a peer address, the own address is the "local" one. On other links both are equal, or one is
-    // missing.
+    // On a link with a peer address, the link's address is `IFA_LOCAL`. On other links both attributes are equal, or
+    // one is missing.
     let address = find(rest, libc::IFA_LOCAL).or_else(|| find(rest, libc::IFA_ADDRESS))?;
     Some((read_ne32(&header[4..])?, read_address(address)?, header[1]))
 }

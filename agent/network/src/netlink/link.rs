@@ -1,4 +1,4 @@
-//! Requests of rtnetlink for links.
+//! rtnetlink requests for links.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 
@@ -76,9 +76,9 @@ pub(crate) enum IpVlanFlags {
 /// The type of a link that is stacked on a parent link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StackedLinkKind {
-    /// Has its own MAC address.
+    /// A link with its own MAC address.
     Macvlan(MacvlanMode),
-    /// Shares the parent's MAC address; packets are assigned by their IP address.
+    /// A link that shares the parent's MAC address; packets are dispatched by their IP address.
     Ipvlan(IpVlanMode, IpVlanFlags),
 }
 

@@ -57,10 +57,10 @@ impl Rtnl {
 }
 
 impl NetlinkBatch {
-    /// Adds a VXLAN tunnel that learns nothing: it only sends to machines that it was given, and answers ARP requests
+    /// Adds a VXLAN tunnel with learning disabled: it only sends to configured machines, and answers ARP requests
     /// itself, so that they do not leave the machine.
     ///
-    /// It sends and receives in the socket's namespace, even if it is created in another one.
+    /// The tunnel sends and receives in the socket's namespace, even if it is created in another one.
     pub(crate) fn add_tunnel(&mut self, name: &str, overlay: &Overlay, mtu: Option<u32>, born_in: Option<&dyn AsFd>) {
         let mut body = named(name);
         put_kind(&mut body, "vxlan", &|a| {

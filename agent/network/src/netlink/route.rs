@@ -1,4 +1,4 @@
-//! Requests of rtnetlink for routes.
+//! rtnetlink requests for routes.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -56,7 +56,7 @@ impl Rtnl {
     }
 }
 
-/// Parses only what matters here, as a host can have thousands of routes.
+/// Parses a route, reading only the required attributes, because a host can have thousands of routes.
 pub(super) fn host_route(body: &[u8]) -> Option<HostRoute> {
     let (header, rest) = body.split_first_chunk::<RTMSG_LEN>()?;
     let (prefix, table, kind) = (header[1], header[4], header[7]);
@@ -83,7 +83,7 @@ impl NetlinkBatch {
         self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &body);
     }
 
-    /// Adds a route for all of these addresses to a link.
+    /// Adds a route that sends a destination prefix through a link.
     pub(crate) fn set_link_route(&mut self, index: u32, destination: Ipv6Addr, prefix: u8) {
         let mut body = header(true, prefix, libc::RT_TABLE_MAIN, libc::RTPROT_BOOT, libc::RTN_UNICAST);
         AttributeWriter(&mut body).address(libc::RTA_DST, destination.into()).ne32(libc::RTA_OIF, index);

@@ -1,4 +1,4 @@
-//! Requests of rtnetlink for routing rules and their tables.
+//! rtnetlink requests for routing rules and their tables.
 
 use std::net::IpAddr;
 
@@ -36,9 +36,9 @@ pub(crate) struct RoutingRule {
 pub(crate) enum RuleSelector {
     To(Subnet),
     From(IpAddr),
-    /// From an address; the table's default route is ignored.
+    /// Packets from an address; the table's default route is ignored.
     FromPrecisely(IpAddr),
-    /// Of a family, with this mark, from this link; `None` matches any link when a rule is deleted.
+    /// Packets of a family that have this mark and arrive on this link; `None` matches any link when a rule is deleted.
     Mark {
         v6: bool,
         mark: u32,
@@ -74,7 +74,7 @@ impl NetlinkBatch {
 
     /// Sets the default route of a table other than the main one.
     pub(crate) fn set_table_route(&mut self, table: u32, index: u32, gateway: IpAddr) {
-        // As for rules: network managers leave the kernel's alone.
+        // Use the kernel's protocol number, because network managers do not remove the kernel's routes.
         self.request(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &table_route(table, index, gateway, libc::RTPROT_KERNEL));
     }
 

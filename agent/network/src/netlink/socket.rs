@@ -175,7 +175,7 @@ impl NetlinkSocket {
             // Without the capability the kernel's limit applies; only very large changes need more.
             let _ = setsockopt(&fd, sockopt::SndBuf, &SEND_BUFFER);
         }
-        // The kernel has answered when the send returns. The timeout only protects us from a kernel bug.
+        // The kernel has already replied when the send returns. The timeout only guards against a kernel bug.
         setsockopt(&fd, sockopt::ReceiveTimeout, &TimeVal::seconds(10))?;
         Ok(Self { fd, sequence: 1 })
     }
@@ -203,14 +203,14 @@ impl NetlinkSocket {
     /// Sends all requests and waits until the kernel has handled the last.
     ///
     /// # Errors
-    /// The index of the first request that was rejected, and the reason. Those after it have been tried too.
+    /// Returns the index of the first rejected request, and the reason. Later requests have still been attempted.
     pub(crate) fn send(&mut self, batch: NetlinkBatch) -> Result<(), (usize, NetlinkError)> {
         let last = batch.starts.len().saturating_sub(1);
         self.send_with_ack(batch, last)
     }
 
-    /// Like [`send`](Self::send), but requests the answer for the request `answered`: the kernel never answers the end
-    /// mark of an nfnetlink batch.
+    /// Like [`send`](Self::send), but requests an acknowledgement for the request `answered`, because the kernel never
+    /// acknowledges the end mark of an nfnetlink batch.
     pub(crate) fn send_with_ack(
         &mut self,
         mut batch: NetlinkBatch,
@@ -246,7 +246,8 @@ impl NetlinkSocket {
                 }
                 if let Some(refusal) = refusal(&message) {
                     refused.get_or_insert((index, refusal));
-                    // The kernel is done: its other answers can be read at once, and the last one may not come.
+                    // The kernel has finished, so its remaining replies can be read without blocking; the last one may
+                    // never arrive.
                     flags = MsgFlags::MSG_DONTWAIT;
                 }
                 done |= message.sequence == until;

@@ -1,4 +1,5 @@
-//! Published ports: reserves them on the host, finds out who uses a port, and forwards what the kernel cannot.
+//! Published ports: reserves them on the host, finds the process that uses a port, and relays traffic that the kernel
+//! cannot translate.
 
 mod holder;
 mod relay;

@@ -29,7 +29,7 @@ use crate::namespaces::NetworkNamespaces;
 
 /// Maximum number of concurrent connections of one port; further ones wait.
 const MAX_CONNECTIONS_PER_PORT: usize = 2048;
-/// The pause after a failure that would occur again immediately.
+/// The delay before retrying after an error that would otherwise recur immediately.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A running relay, which stops when this is dropped.
@@ -47,7 +47,7 @@ pub(super) struct PortRelay {
 enum RelaySocket {
     Tcp(Arc<TcpListener>),
     Udp(Arc<PublishedUdpSocket>),
-    /// For an ordinary user's separate namespace.
+    /// A UDP socket whose datagrams are relayed into the rootless network namespace.
     Callers(Arc<UdpSocket>),
 }
 
@@ -82,8 +82,8 @@ impl PortRelay {
         protocol != Protocol::Sctp
     }
 
-    /// Starts to forward what a socket receives. It must be bound and, for TCP, listening. Must be called within a
-    /// tokio runtime.
+    /// Starts forwarding the traffic that a socket receives. The socket must be bound and, for TCP, listening. Must be
+    /// called within a tokio runtime.
     pub(super) fn start(
         socket: OwnedFd,
         protocol: Protocol,
@@ -134,7 +134,7 @@ async fn connections(listener: Arc<TcpListener>, target: watch::Receiver<SocketA
     }
 }
 
-/// Copies both directions of a connection, each until its own end.
+/// Copies data in both directions of a connection, each until it reaches EOF.
 async fn connection(mut caller: TcpStream, from: SocketAddr, target: SocketAddr, place: NetworkNamespaces) {
     let mut container = match place.dial(target, from).await {
         Ok(container) => container,

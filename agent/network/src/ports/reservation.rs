@@ -74,8 +74,8 @@ impl PortReservation {
         }
     }
 
-    /// Returns a value for a port without a socket, because another process has bound it. Only for ports that were
-    /// already published by an earlier daemon.
+    /// Returns a reservation without a socket, for a port that another process has bound. Only used for ports that an
+    /// earlier daemon already published.
     pub(crate) fn absent() -> Self {
         Self(ReservationHandle::Nothing)
     }
@@ -100,11 +100,11 @@ fn bound(address: IpAddr, port: u16, protocol: Protocol, listens: bool) -> Resul
         setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
     }
     let address = SockaddrStorage::from(SocketAddr::new(address, port));
-    // First without the option: up to Linux 6.1, a port that is bound with it can also be bound by others that use it,
-    // such as a second daemon.
+    // Try without `SO_REUSEADDR` first: up to Linux 6.1, a port that is bound with it can also be bound by other
+    // processes that set it, such as a second daemon.
     match bind(socket.as_raw_fd(), &address) {
         Err(Errno::EADDRINUSE) if protocol == Protocol::Tcp => {
-            // Old connections of a previous owner that are being closed (TIME_WAIT) do not prevent this.
+            // With `SO_REUSEADDR`, a previous owner's connections in TIME_WAIT do not prevent binding.
             setsockopt(&socket, sockopt::ReuseAddr, &true)?;
             bind(socket.as_raw_fd(), &address)?;
         }
@@ -125,8 +125,8 @@ fn bound(address: IpAddr, port: u16, protocol: Protocol, listens: bool) -> Resul
 fn raw_socket(family: AddressFamily, kind: SockType, protocol: i32) -> Result<OwnedFd, Errno> {
     use std::os::fd::FromRawFd as _;
     let flags = SockFlag::SOCK_CLOEXEC.bits() | SockFlag::SOCK_NONBLOCK.bits();
-    // SAFETY: the call takes numbers only.
+    // SAFETY: the call has only integer arguments.
     let fd = Errno::result(unsafe { libc::socket(family as i32, kind as i32 | flags, protocol) })?;
-    // SAFETY: the kernel has just created this descriptor, and nothing else knows it.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }

@@ -1,4 +1,4 @@
-//! All published ports, and the choice of ports for requests.
+//! Tracks all published ports, and allocates host ports for requests.
 
 use std::collections::HashMap;
 use std::io;
@@ -107,7 +107,7 @@ impl PublishedPortTable {
         Ok(taken)
     }
 
-    /// Reserves ports again that an earlier daemon has published, and that are still in the firewall's maps.
+    /// Reserves again the ports that an earlier daemon published and that are still in the firewall's maps.
     pub(crate) fn adopt(&mut self, container: &str, ports: &[PublishedPort], target: &PortTarget) {
         for port in ports {
             let to = target.relayed(port.host_ip, port.container_port).filter(|_| self.relays);
@@ -246,7 +246,7 @@ impl PublishedPortTable {
     }
 }
 
-/// Why a port cannot be reserved. Its current user is only determined if the error is shown.
+/// Why a port cannot be reserved. The process that holds the port is only looked up if the error is shown.
 enum PortConflict {
     Taken(IpAddr, Option<String>),
     NotOurAddress(IpAddr),

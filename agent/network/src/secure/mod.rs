@@ -1,10 +1,10 @@
 //! The encrypted tunnel to other machines: WireGuard, either in the kernel or in this process.
 //!
-//! It ends in a separate network namespace, which contains only a loopback interface and the tunnel. The VXLAN devices
-//! of encrypted networks send and receive there. So their packets cannot leave the machine unencrypted, and unencrypted
-//! packets cannot reach them, whatever the host's routes and firewall rules are. The namespace is pinned, so that the
-//! kernel's WireGuard continues to work while no daemon is running. Encryption in this process ends with it, and
-//! nothing is sent until the next daemon starts.
+//! The tunnel terminates in a separate network namespace, which contains only a loopback interface and the tunnel. The
+//! VXLAN devices of encrypted networks send and receive there. So their packets cannot leave the machine unencrypted,
+//! and unencrypted packets cannot reach them, whatever the host's routes and firewall rules are. The namespace is
+//! pinned, so that the kernel's WireGuard continues to work while no daemon is running. Userspace encryption stops when
+//! this process exits, and nothing is sent until the next daemon starts.
 
 mod kernel;
 mod user;
@@ -33,8 +33,8 @@ const WIREGUARD_LINK: &str = "wg0";
 
 /// Returns the MTU inside a tunnel whose headers have this size.
 ///
-/// The kernel turns IPv6 off on links below 1280 bytes. So on a narrow path, such as a VPN, the tunnel keeps that size,
-/// and relies on fragments and on the discovery of the path's MTU for the largest packets.
+/// The kernel disables IPv6 on links with an MTU below 1280 bytes. So on a path with a small MTU, such as a VPN, the
+/// tunnel keeps that size, and relies on fragmentation and path MTU discovery for the largest packets.
 pub(crate) fn inner_mtu(outer: u32, headers: u32) -> u32 {
     const IPV6_MIN_MTU: u32 = 1280;
     outer.saturating_sub(headers).max(IPV6_MIN_MTU)
@@ -48,7 +48,7 @@ pub(crate) fn wireguard_overhead(local: IpAddr) -> u32 {
 /// This machine's settings for the tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TunnelConfig {
-    /// The machine's address to which others send.
+    /// The local address to which other machines send.
     pub(crate) local: IpAddr,
     /// The UDP port, which is the same on all machines.
     pub(crate) port: u16,
@@ -72,7 +72,7 @@ pub(crate) struct EncryptedTunnel {
     peers: BTreeMap<NodeKey, RemoteMachine>,
     /// Peers from an earlier daemon that the kernel still has, and that were not reported yet.
     stale: BTreeSet<NodeKey>,
-    /// Whether this daemon has created it. Links that an earlier daemon has created use another tunnel, and must be
+    /// Whether this daemon created the tunnel. If so, links from an earlier daemon use another tunnel, and must be
     /// replaced.
     pub(crate) fresh: bool,
 }
@@ -83,11 +83,11 @@ enum WireGuardBackend {
     User(UserspaceWireGuard),
 }
 
-/// Another machine.
+/// A machine at the other end of the tunnel.
 #[derive(Debug)]
 struct RemoteMachine {
     address: IpAddr,
-    /// The number of known containers on it.
+    /// The number of known containers on the machine.
     count: usize,
 }
 
@@ -182,7 +182,7 @@ impl EncryptedTunnel {
         self.rtnl.send(batch).map_err(|(_, refusal)| refusal.into())
     }
 
-    /// Adds and removes containers on other machines. A machine stays as long as it has containers.
+    /// Adds and removes containers on other machines. A machine remains a peer as long as it has containers.
     pub(crate) fn change(&mut self, come: &[(NodeKey, IpAddr)], gone: &[NodeKey]) -> io::Result<()> {
         let mut changed = BTreeSet::new();
         for (key, address) in come.iter().filter(|(key, _)| *key != self.own) {

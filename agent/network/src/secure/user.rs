@@ -35,7 +35,7 @@ const MAX_PACKETS_PER_BATCH: usize = 64;
 /// If more sessions than this are started in a second, other machines must prove their address first.
 const HANDSHAKE_RATE_LIMIT: u64 = 1000;
 
-/// A running tunnel, which ends when this is dropped.
+/// A running userspace tunnel, which is shut down on drop.
 #[derive(Debug)]
 pub(super) struct UserspaceWireGuard {
     shared: Arc<TunnelShared>,
@@ -70,7 +70,7 @@ struct WireGuardPeer {
     key: NodeKey,
     /// Identifies the peer in responses, with 24 bits.
     index: u32,
-    /// The only address from which it may send.
+    /// The only source address that the peer may use inside the tunnel.
     inner: Ipv6Addr,
     state: Mutex<PeerSession>,
 }
@@ -86,7 +86,7 @@ impl WireGuardPeer {
     }
 }
 
-/// The result of waiting.
+/// The result of a poll.
 #[derive(PartialEq, Eq)]
 enum PollOutcome {
     Packet,
@@ -103,7 +103,7 @@ pub(super) fn device(name: &str) -> io::Result<File> {
         .custom_flags(libc::O_NONBLOCK | libc::O_CLOEXEC)
         .open("/dev/net/tun")
         .map_err(|error| io::Error::new(error.kind(), format!("cannot open /dev/net/tun: {error}")))?;
-    // SAFETY: all zeros is a value of this type.
+    // SAFETY: all zeros is a valid `ifreq`.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
     for (to, from) in request.ifr_name.iter_mut().take(libc::IFNAMSIZ - 1).zip(name.bytes()) {
         *to = from as libc::c_char;
@@ -277,7 +277,7 @@ impl TunnelShared {
             TunnResult::Err(_) => return,
             _ => {}
         }
-        // Sends packets that have waited for the session.
+        // Send the packets that were queued until the session was established.
         let endpoint = state.endpoint;
         while let TunnResult::WriteToNetwork(sealed) = state.tunnel.decapsulate(None, &[], out) {
             self.send(sealed, endpoint);

@@ -44,17 +44,17 @@ impl UplinkPacketSocket {
     pub(super) fn open(link: u32, near: MacAddress, far: MacAddress) -> io::Result<Self> {
         let protocol = (libc::ETH_P_IP as u16).to_be();
         let kind = libc::SOCK_RAW | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-        // SAFETY: the call takes numbers only.
+        // SAFETY: the call has only integer arguments.
         let socket = Errno::result(unsafe { libc::socket(libc::AF_PACKET, kind, protocol.into()) })?;
-        // SAFETY: the kernel has just created this descriptor, and nothing else knows it.
+        // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
         let socket = unsafe { OwnedFd::from_raw_fd(socket) };
-        // SAFETY: all zeros is a value of this type.
+        // SAFETY: all zeros is a valid `sockaddr_ll`.
         let mut address: libc::sockaddr_ll = unsafe { std::mem::zeroed() };
         address.sll_family = libc::AF_PACKET as u16;
         address.sll_protocol = protocol;
         address.sll_ifindex = link.cast_signed();
         let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
-        // SAFETY: the address lives over the call, and its length is given.
+        // SAFETY: the address outlives the call, and its length is passed.
         Errno::result(unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), length) })?;
         let mut header = [0; ETHERNET_HEADER_LEN];
         header[..6].copy_from_slice(&near.0);

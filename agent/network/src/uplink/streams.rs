@@ -1,4 +1,4 @@
-//! Connections of containers to other machines.
+//! Relays containers' outbound TCP connections.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 /// Maximum number of concurrent connections; further ones wait.
 const MAX_OUTBOUND_CONNECTIONS: usize = 16384;
-/// The pause after a failure that would occur again immediately.
+/// The delay before retrying after an error that would otherwise recur immediately.
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 /// The buffer size of each direction in bytes.
 const COPY_BUFFER_BYTES: usize = 128 << 10;

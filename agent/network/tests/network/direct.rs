@@ -24,7 +24,7 @@ fn try_ip(arguments: &str) -> bool {
 #[test]
 fn macvlan_containers_join_the_host_lan_and_survive_daemon_restart() {
     machine(async |machine| {
-        // The machine at the other end of the wire is the subnet's router.
+        // The machine at the other end of the link is the subnet's router.
         let router = TestNamespace::neighbour("192.0.2.9/24", "192.0.2.1/24");
         router.serve_tcp("0.0.0.0:80");
         let links = ip("-o link");
@@ -58,7 +58,7 @@ fn macvlan_containers_join_the_host_lan_and_survive_daemon_restart() {
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), "172.18.0.1");
         let refused = AttachRequest { ports: vec![port("8081:80")], ..on("lan", "c") };
         let text = networks.attach("c", refused).await.unwrap_err().to_string();
-        assert!(text.contains("no bridge network"), "{text}");
+        assert!(text.contains("not on a bridge network"), "{text}");
         // The next daemon knows the containers' addresses.
         drop(networks);
         let networks = machine.networks().await;
@@ -90,7 +90,7 @@ fn macvlan_parents_are_created_and_removed_and_modes_apply() {
         ip("link set far up");
         let networks = machine.networks().await;
         let before = machine.traces();
-        // Some kernels do not support 802.1Q. Then the parent is the wire itself.
+        // Some kernels do not support 802.1Q. In that case, the parent is the link `wire` itself.
         let tagging = try_ip("link add link wire name try type vlan id 9") && try_ip("link del try");
         let parent = if tagging { "wire.50" } else { "wire" };
         networks.create(wired("tagged", parent, "vepa", "10.50.0.0/24")).await.unwrap();
@@ -301,9 +301,9 @@ fn ipvlan_containers_share_the_parent_mac_address() {
         let error = networks.attach("c", own).await.unwrap_err().to_string();
         assert!(error.contains("link address"), "{error}");
         let error = networks.create(wired("m", &wire, "bridge", "192.0.3.0/24")).await.unwrap_err().to_string();
-        assert!(error.contains("network lan uses it, with driver ipvlan"), "{error}");
+        assert!(error.contains("network lan uses the interface, with driver ipvlan"), "{error}");
         let error = networks.create(shared("n", "l3", "192.0.3.0/24")).await.unwrap_err().to_string();
-        assert!(error.contains("another mode"), "{error}");
+        assert!(error.contains("a different mode"), "{error}");
         for container in ["a", "b"] {
             networks.release(container).await.unwrap();
         }

@@ -212,7 +212,7 @@ fn forged(text: &str) -> Vec<u8> {
     packet
 }
 
-/// Adds IPv6 addresses to both ends of the wire.
+/// Adds IPv6 addresses to both ends of the link between the machines.
 fn speak_ipv6(other: &RemoteTestMachine) {
     other.inside.ip(&format!("-6 addr add {REMOTE_NODE_IPV6}/64 dev eth0 nodad"));
     let wires = support::ip("-br -4 addr");
@@ -299,7 +299,7 @@ fn nothing_is_sent_to_a_machine_without_a_key() {
         // The peer gets a key later.
         two.tell().await;
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2");
-        // Then it is removed.
+        // Then the peer is removed.
         two.networks.change_peers("wide", Vec::new(), vec!["task-far".into()]).await.unwrap();
         assert!(!two.near.reaches("10.20.3.3:80"));
         two.other.end();
@@ -389,7 +389,7 @@ fn several_networks_share_one_tunnel() {
         assert_eq!(two.near.ask("10.20.3.3:80").unwrap(), "::ffff:10.20.3.2", "the other network still needs it");
         let port = Overlay { vni: 4098, port: 5000, ..overlay(LOCAL_NODE_IP) };
         let refused = two.networks.create_overlay(second, port).await.unwrap_err().to_string();
-        insta::assert_snapshot!(refused, @"network second cannot span machines here: the encrypted packets of network wide use another address than 198.51.100.1 or another UDP port than 5001");
+        insta::assert_snapshot!(refused, @"network second cannot span machines here: the encrypted packets of network wide use an address other than 198.51.100.1 or a UDP port other than 5001");
         two.other.end();
     });
 }

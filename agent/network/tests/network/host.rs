@@ -1,5 +1,5 @@
-//! Containers on a host whose firewall and settings are changed by others.
-// A failed preparation fails the test.
+//! Containers on a host whose firewall and settings are changed by other programs.
+// A failure during setup fails the test.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ fn iptables_accepts_container_traffic_in_any_start_order() {
     machine(async |machine| {
         let outside = TestNamespace::neighbour("198.51.100.1/24", "198.51.100.2/24");
         outside.serve_tcp("0.0.0.0:80");
-        // As ufw and Docker set it up before the daemon starts.
+        // Set up the firewall as ufw and Docker would before the daemon starts.
         run("iptables", "-N DOCKER-USER");
         run("iptables", "-P FORWARD DROP");
         run("iptables", "-A FORWARD -j DOCKER-USER");
@@ -61,7 +61,7 @@ fn iptables_accepts_container_traffic_in_any_start_order() {
         // Another program flushes the tables while the daemon runs.
         run("iptables", "-F");
         assert!(soon(works), "{}", run("iptables", "-S"));
-        // A firewall that loads its own rules starts like this.
+        // A firewall service flushes the ruleset before it loads its own rules.
         run("nft", "flush ruleset");
         run("iptables", "-P FORWARD DROP");
         assert!(soon(works), "{}", support::nft());
@@ -109,7 +109,7 @@ fn blocking_nftables_firewall_is_reported_with_its_remedy() {
         run("nft", "add table inet mine");
         run("nft", "add chain inet mine forward { type filter hook forward priority 10 ; policy drop ; }");
         assert!(!outside.reaches("198.51.100.1:8080"));
-        // Rules for a single port do not let the bridges pass.
+        // Rules for a single port do not accept all traffic of the bridges.
         for way in ["iifname", "oifname"] {
             run_shell(&format!("nft 'add rule inet mine forward {way} \"hst-*\" tcp dport 9 accept'"));
         }

@@ -112,13 +112,13 @@ fn mesh_port_reaches_tasks_on_all_nodes_and_keeps_client_address() {
         other.on(other.networks.change_services("ingress", vec![web()], Vec::new())).unwrap();
         other.on(other.networks.change_peers("ingress", theirs, Vec::new())).unwrap();
 
-        // From another machine, through this one, to a task on the other one.
+        // Connect from another machine, through this one, to a task on the remote machine.
         assert_eq!(client.ask("203.0.113.1:8080").unwrap(), "203.0.113.9");
         assert_eq!(client.ask_udp("203.0.113.1:8080").unwrap(), "203.0.113.9");
-        // From this machine itself, through each of its addresses. The task sees the machine as its client.
+        // Connect from this machine itself, through each of its addresses. The task sees the machine as its client.
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), LOCAL_MESH_ADDRESS);
         assert_eq!(support::ask("203.0.113.1:8080").unwrap(), "203.0.113.1");
-        // From a container that is not connected to the mesh.
+        // Connect from a container that is not attached to the mesh.
         let request = AttachRequest { networks: vec![connect("bridge", &["b"])], ..AttachRequest::default() };
         let plain = TestNamespace::new(&networks.attach("c-plain", request).await.unwrap().sandbox.path);
         assert_eq!(plain.ask("203.0.113.1:8080").unwrap(), LOCAL_MESH_ADDRESS);
@@ -127,7 +127,7 @@ fn mesh_port_reaches_tasks_on_all_nodes_and_keeps_client_address() {
         assert_eq!(near.ask("203.0.113.9:81").unwrap(), "203.0.113.1");
         assert_eq!(near.ask("10.255.0.11:80").unwrap(), "10.255.0.10");
 
-        // The other machine's port leads to tasks here.
+        // The other machine's port is forwarded to tasks on this machine.
         other.inside.run(|| assert_eq!(support::ask(&format!("{REMOTE_NODE_IP}:8080")).unwrap(), "near"));
         // Connections go to both tasks once both serve, and only to those that serve.
         networks.change_peers("ingress", vec![task("near", None, "10.255.0.10")], Vec::new()).await.unwrap();
@@ -279,11 +279,12 @@ fn mesh_port_accepts_ipv6_and_keeps_client_address() {
         other.on(other.networks.change_services("ingress", vec![web()], Vec::new())).unwrap();
         other.on(other.networks.change_peers("ingress", vec![near_machine, near_task], Vec::new())).unwrap();
 
-        // From another machine, through this one, to a task on the other one. The task sees its client, and responses
-        // go back the same way.
+        // Connect from another machine, through this one, to a task on the remote machine. The task sees its client,
+        // and responses take the same path back.
         assert_eq!(client.ask("[2001:db8:9::1]:8080").unwrap(), "2001:db8:9::9");
         assert_eq!(client.ask_udp("[2001:db8:9::1]:8080").unwrap(), "2001:db8:9::9");
-        // Through this machine itself. Connections to `::1` are forwarded over IPv4, with the machine as the client.
+        // Connect from this machine itself. Connections to `::1` are forwarded over IPv4, with the machine as the
+        // client.
         assert_eq!(support::ask("[2001:db8:9::1]:8080").unwrap(), "2001:db8:9::1");
         assert_eq!(support::ask("[::1]:8080").unwrap(), format!("::ffff:{LOCAL_MESH_ADDRESS}"));
         assert_eq!(support::ask("127.0.0.1:8080").unwrap(), format!("::ffff:{LOCAL_MESH_ADDRESS}"));

@@ -1,4 +1,4 @@
-//! Networks with all kinds of settings: what containers get, what is rejected, and that nothing is left behind.
+//! Tests network settings: their effect on containers, the rejection of invalid ones, and cleanup.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ fn disabling_icc_isolates_containers_on_one_network() {
         let (a, b) = (TestNamespace::new(&a.sandbox.path), TestNamespace::new(&b.sandbox.path));
         a.serve_tcp("0.0.0.0:80");
         assert!(!b.reaches("172.18.0.2:80"));
-        // Past the bridge, through the host: this is controlled by the firewall.
+        // Route through the host instead of directly over the bridge, so that the firewall applies.
         b.ip("route add 172.18.0.2/32 via 172.18.0.1");
         assert!(!b.reaches("172.18.0.2:80"));
         assert!(b.ask("172.18.0.1:8080").is_ok(), "what is published is published to all");
@@ -190,7 +190,7 @@ fn invalid_requests_are_rejected_without_leftovers() {
                 ports: vec![port("99:99"), port("203.0.113.1:80:80")],
                 ..Default::default()
             },
-            // This fails in the kernel, after all other steps have succeeded.
+            // This request fails in the kernel, after all other steps have succeeded.
             with(ConnectRequest {
                 driver_opts: BTreeMap::from([(
                     "com.docker.network.endpoint.sysctls".into(),
@@ -234,7 +234,7 @@ fn address_exhaustion_is_reported() {
         networks.create(named("second")).await.unwrap();
         assert_eq!(
             networks.create(named("third")).await.unwrap_err().to_string(),
-            "no free IPv4 subnet is left in the default address pools: give one, remove unused networks, or set \
+            "no free IPv4 subnet is left in the default address pools: specify one, remove unused networks, or set \
              default-address-pools"
         );
         networks.release("c2").await.unwrap();
@@ -336,7 +336,7 @@ fn existing_udp_flow_reaches_newly_published_container() {
         let client = outside.run(|| std::net::UdpSocket::bind("198.51.100.2:4000").unwrap());
         client.connect("198.51.100.1:5353").unwrap();
         client.set_read_timeout(Some(std::time::Duration::from_secs(5))).unwrap();
-        // The kernel remembers this as a connection to the host itself.
+        // Connection tracking records this flow as a connection to the host itself.
         client.send(b"?").unwrap();
         let mut buffer = [0; 64];
         let _ = client.recv(&mut buffer);

@@ -209,7 +209,7 @@ fn virtual_ip_reaches_serving_tasks_on_any_node() {
         assert_eq!(answers(&near, "10.20.3.200:80"), "far near");
         assert_eq!(answers(&near, "[fd00:20::200]:80"), "far near");
         assert_eq!(resolve(&near, "web."), "10.20.3.200");
-        // A container that joins later also knows all of this.
+        // A container that joins later also sees the existing services and tasks.
         let late = inside(&networks.attach("c-late", at("late", 4)).await.unwrap().sandbox);
         assert_eq!(answers(&late, "10.20.3.200:80"), "far near");
 
@@ -323,7 +323,7 @@ fn invalid_overlay_requests_are_rejected_with_a_reason() {
         network wide cannot span machines here: no interface of this machine has the address 203.0.113.1 of its data path
         network wide cannot span machines here: VXLAN identifier 16777216 is not between 1 and 16777215
         driver option encrypted="perhaps": expected true or false
-        network bridge cannot span machines here: it was created for this machine only
+        network bridge cannot span machines here: the network was created with local scope
         "#);
     });
 }

@@ -1,4 +1,4 @@
-//! Published ports: who holds them, and what is rejected.
+//! Tests the ownership of published ports, and the rejection of invalid requests.
 
 use std::net::{TcpListener, UdpSocket};
 
@@ -155,7 +155,8 @@ fn ipv6_clients_reach_ipv4_only_containers() {
             {
                 assert_eq!(ask(address), Ok(gateway.to_owned()), "{address}");
             }
-            // A response comes from the address to which the client has sent, also if that is the second of two.
+            // A response comes from the address that the client sent to, even if that is the interface's second
+            // address.
             for address in ["[::1]:5353", "[2001:db8::1]:5353", "[2001:db8::2]:5353"] {
                 assert_eq!(ask_udp(address).unwrap(), gateway, "{address}");
                 assert_eq!(ask_udp(address).unwrap(), gateway, "{address} again");
@@ -232,7 +233,7 @@ fn publishing_respects_host_binding_and_internal_networks() {
         let request = AttachRequest { ports: vec![port("8081:80")], ..on("back", "b") };
         assert_eq!(
             networks.attach("b", request).await.unwrap_err().to_string(),
-            "ports of container b cannot be published: it is on no bridge network with external access"
+            "ports of container b cannot be published: it is not on a bridge network with external access"
         );
         assert!(networks.endpoints_of("b").await.is_empty());
     });

@@ -49,7 +49,7 @@ fn deleted_bridge_is_recreated() {
         assert_eq!(ip("-o addr show type bridge"), "");
         let other = networks.attach("other", on("bridge", "other")).await.unwrap();
         let third = networks.attach("third", on("app", "third")).await.unwrap();
-        // Its containers are connected to it again, and can be reached.
+        // The network's containers are reconnected, and can be reached.
         for sandbox in [&other.sandbox, &third.sandbox] {
             let inside = TestNamespace::new(&sandbox.path);
             let web = if sandbox == &other.sandbox { "172.17.0.2:80" } else { "172.18.0.2:80" };

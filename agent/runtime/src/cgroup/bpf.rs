@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{CWD, Mode, OFlags};
 
-use super::devices::{ACCESS_ALL, DeviceAccessRule, DeviceNodeKind};
+use super::device_rule::{ACCESS_ALL, DeviceAccessRule, DeviceNodeKind};
 
 /// One BPF instruction, laid out as the kernel expects it.
 #[repr(C)]
@@ -158,7 +158,7 @@ fn load(program: &[BpfInstruction]) -> io::Result<OwnedFd> {
     attr.name[..13].copy_from_slice(b"hoist_devices");
     // SAFETY: `attr` is the beginning of the kernel's union for this command; its pointers refer to live data.
     let fd = unsafe { bpf(BPF_PROG_LOAD, &mut attr) }?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
@@ -180,7 +180,7 @@ fn attached(cgroup: RawFd) -> io::Result<Vec<OwnedFd>> {
             let mut attr: [u32; 3] = [*id, 0, 0];
             // SAFETY: the command reads an id and flags.
             let fd = unsafe { bpf(BPF_PROG_GET_FD_BY_ID, &mut attr) }?;
-            // SAFETY: the kernel has just made this descriptor for us.
+            // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
             Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
         })
         .collect()
@@ -204,7 +204,7 @@ pub(super) fn replace_device_program(dir: &Path, program: &[BpfInstruction]) -> 
     unsafe { bpf(BPF_PROG_ATTACH, &mut attr) }?;
     for program in old {
         let mut attr = BpfAttachAttr { program: program.as_raw_fd() as u32, flags: 0, ..attr };
-        // SAFETY: as above.
+        // SAFETY: `attr` has the form that the kernel expects for this command.
         unsafe { bpf(BPF_PROG_DETACH, &mut attr) }?;
     }
     Ok(())

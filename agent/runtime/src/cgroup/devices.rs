@@ -2,31 +2,11 @@
 
 use oci_spec::runtime::{LinuxDeviceCgroup, LinuxDeviceType};
 
-use super::{Cgroup, CgroupError, bpf, write};
-
-/// `r`, `w` and `m` as bits of the kernel's BPF interface.
-pub(super) const ACCESS_MKNOD: u32 = 1;
-pub(super) const ACCESS_READ: u32 = 2;
-pub(super) const ACCESS_WRITE: u32 = 4;
-pub(super) const ACCESS_ALL: u32 = ACCESS_MKNOD | ACCESS_READ | ACCESS_WRITE;
-
-/// A rule that allows or denies access to a set of devices.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct DeviceAccessRule {
-    pub allow: bool,
-    /// `b`, `c`, or both.
-    pub kind: Option<DeviceNodeKind>,
-    /// `None` means any.
-    pub major: Option<u32>,
-    pub minor: Option<u32>,
-    pub access: u32,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DeviceNodeKind {
-    Block,
-    Char,
-}
+use super::{
+    Cgroup, CgroupError, bpf,
+    device_rule::{ACCESS_ALL, ACCESS_MKNOD, ACCESS_READ, ACCESS_WRITE, DeviceAccessRule, DeviceNodeKind},
+    write,
+};
 
 const fn char_device(major: u32, minor: Option<u32>) -> DeviceAccessRule {
     DeviceAccessRule { allow: true, kind: Some(DeviceNodeKind::Char), major: Some(major), minor, access: ACCESS_ALL }
@@ -88,7 +68,7 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<DeviceAccessRule>,
             access,
         });
     }
-    // Rules apply in their order, so an allowance counts unless something was denied after it.
+    // Rules apply in order, so an allow rule only counts if no deny rule follows it.
     let allowed = rules.iter().rposition(|rule| !rule.allow).map_or(0, |denied| denied + 1);
     let missing: Vec<DeviceAccessRule> =
         DEFAULT_DEVICE_RULES.into_iter().filter(|rule| !rules[allowed..].contains(rule)).collect();
@@ -99,7 +79,8 @@ pub(super) fn rules(spec: &[LinuxDeviceCgroup]) -> Result<Vec<DeviceAccessRule>,
 /// Applies the rules of a spec to a cgroup.
 pub(super) fn apply(cgroup: &Cgroup, spec: &[LinuxDeviceCgroup]) -> Result<(), CgroupError> {
     let rules = rules(spec)?;
-    // Only root can restrict devices. Without it, the permissions of the nodes decide, as outside of containers.
+    // Only root can restrict devices. In rootless mode, the permissions of the device nodes apply, as they do outside
+    // containers.
     if hoist_toolbox::ids::AvailableIds::are_mapped() {
         return Ok(());
     }
@@ -162,7 +143,7 @@ mod tests {
         let (deny, null) = (r#"{"allow":false}"#, r#"{"allow":true,"type":"c","major":1,"minor":3,"access":"rwm"}"#);
         assert_eq!(of(&format!("[{deny}]")), 1 + DEFAULT_DEVICE_RULES.len());
         assert_eq!(of(&format!("[{deny},{null}]")), 1 + DEFAULT_DEVICE_RULES.len());
-        // Denied again, so it has to be allowed again.
+        // A later rule denies the device, so the default allow rule must be appended again.
         assert_eq!(of(&format!("[{null},{deny}]")), 2 + DEFAULT_DEVICE_RULES.len());
     }
 

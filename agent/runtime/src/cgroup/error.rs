@@ -21,7 +21,7 @@ pub enum CgroupError {
     /// A limit was requested whose controller this host does not have.
     #[error("{what} cannot be set: this host has no {controller} cgroup controller")]
     NoController {
-        /// The limit.
+        /// The name of the limit.
         what: &'static str,
         /// The missing controller.
         controller: &'static str,
@@ -41,7 +41,7 @@ pub enum CgroupError {
         as_typed(.what)
     )]
     NotDelegated {
-        /// The limit.
+        /// The name of the limit.
         what: &'static str,
         /// The missing controller.
         controller: &'static str,
@@ -49,14 +49,14 @@ pub enum CgroupError {
     /// A value that the kernel interface cannot express.
     #[error("{what} is invalid: {why}")]
     Value {
-        /// The limit.
+        /// The name of the limit.
         what: &'static str,
-        /// The reason.
+        /// Why the value is invalid.
         why: String,
     },
 }
 
-/// Returns the name of a limit as users know it, which is seldom the specification's.
+/// Returns the user-facing name of a limit, which usually differs from its name in the specification.
 fn as_typed(what: &str) -> &str {
     match what {
         "cpu.period" | "cpu.quota" => "the CPU limit (--cpus, cpus)",

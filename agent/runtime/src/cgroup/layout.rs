@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use super::CgroupPath;
-use super::v2::NON_CONTAINER_CGROUP;
 
 const CGROUP_MOUNT_ROOT: &str = "/sys/fs/cgroup";
 
@@ -13,7 +12,7 @@ const CGROUP_MOUNT_ROOT: &str = "/sys/fs/cgroup";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CgroupHierarchy {
     mount: PathBuf,
-    /// The name of its directory under `/sys/fs/cgroup`.
+    /// The name of the hierarchy's directory under `/sys/fs/cgroup`.
     name: String,
     controllers: Vec<String>,
     /// `name=…`: another program's hierarchy without controllers.
@@ -53,7 +52,7 @@ impl CgroupHierarchy {
         self.named.is_none()
     }
 
-    /// Returns further names of the directory: if a hierarchy has several controllers, the name of each is one.
+    /// Returns the directory's aliases: a hierarchy with several controllers has one alias per controller.
     pub(crate) fn aliases(&self) -> impl Iterator<Item = &str> {
         let several = !self.v2 && self.controllers.len() > 1;
         self.controllers.iter().map(String::as_str).filter(move |name| several && *name != self.name)
@@ -110,8 +109,8 @@ impl CgroupLayout {
         self.hierarchies.iter().find(|hierarchy| hierarchy.has(controller))
     }
 
-    /// Returns the part of the unified hierarchy that an ordinary user may change: the cgroup that this process is in, if
-    /// it was given to the user. Otherwise there is none, and containers stay in the daemon's cgroup.
+    /// Returns the part of the unified hierarchy that an ordinary user may change: this process's cgroup, if it is
+    /// delegated to the user. Otherwise the layout is empty, and containers stay in the daemon's cgroup.
     fn delegated() -> Self {
         let found = Self::detect().ok().and_then(|all| {
             let mut hierarchy = all.hierarchies.into_iter().find(|hierarchy| hierarchy.v2)?;
@@ -192,3 +191,6 @@ fn legacy(list: &str) -> Option<CgroupHierarchy> {
         v2: false,
     })
 }
+
+/// The cgroup for processes that are not in a container.
+pub(super) const NON_CONTAINER_CGROUP: &str = "hoist-outside";

@@ -271,7 +271,7 @@ impl CgroupWritePlan {
 
 fn check_memory(memory: &LinuxMemory) -> Result<(), CgroupError> {
     if memory.kernel().is_some_and(|limit| limit > 0) {
-        return Err(value("memory.kernel", "kernels no longer have this limit"));
+        return Err(value("memory.kernel", "the kernel no longer supports this limit"));
     }
     if memory.swappiness().is_some_and(|swappiness| swappiness > 100) {
         return Err(value("memory.swappiness", "it must not be above 100"));
@@ -375,8 +375,8 @@ fn write_all(cgroup: &Cgroup, writes: &[CgroupWrite]) -> Result<(), CgroupError>
         let value = scaled(write_one, &file);
         match write(&file, &value) {
             Ok(()) => {}
-            // A limit and the limit of a sum that includes it may have to change in the reverse order, as may a quota
-            // and its period.
+            // Some pairs of files may have to be written in reverse order: a limit and a combined limit that includes
+            // it, or a quota and its period.
             Err(_) if is_pair(&write_one.file) => postponed.push((file, write_one)),
             Err(error) => return Err(error),
         }

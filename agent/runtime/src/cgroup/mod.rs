@@ -1,8 +1,8 @@
 //! Control groups on v2, v1 and hybrid hosts.
 //!
 //! A container's cgroup has the same path in every hierarchy. On v2 a process is created inside it. On v1 a process
-//! moves itself while it has a single thread: when it is moved from outside, the kernel waits until nobody forks, which
-//! takes longer than the rest of a container's start.
+//! moves itself while it has a single thread: moving it from outside makes the kernel wait until no process is forking,
+//! which takes longer than the rest of a container's start.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -13,6 +13,7 @@ use oci_spec::runtime::LinuxResources;
 use rustix::fs::{CWD, Mode, OFlags};
 
 mod bpf;
+mod device_rule;
 mod devices;
 mod error;
 mod layout;
@@ -73,7 +74,7 @@ pub(crate) fn check(resources: &LinuxResources, v2: bool) -> Result<(), CgroupEr
     Ok(())
 }
 
-/// Returns the controllers that an ordinary user's containers can be limited with, or `None` for root, who has all.
+/// Returns the controllers that are delegated to an ordinary user, or `None` for root, who can use all of them.
 #[must_use]
 pub fn delegated_controllers() -> Option<String> {
     let layout = CgroupLayout::get().ok().filter(|_| hoist_toolbox::ids::AvailableIds::are_mapped())?;
@@ -102,7 +103,7 @@ impl Cgroup {
     pub fn open(path: &CgroupPath) -> Result<Self, CgroupError> {
         let layout = CgroupLayout::get().map_err(io_error("find the host's cgroups"))?;
         let cgroup = Self { path: path.clone(), layout, made: Vec::new() };
-        // An ordinary user may have no cgroups to create, so that containers have none either.
+        // An ordinary user may be unable to create cgroups, in which case containers have none.
         if layout.hierarchies().is_empty() || cgroup.directories().any(|dir| dir.exists()) {
             return Ok(cgroup);
         }
@@ -236,8 +237,7 @@ impl Cgroup {
 
     /// Returns the processes of this cgroup and of those below it.
     pub fn procs(&self) -> Result<Vec<i32>, CgroupError> {
-        // Every hierarchy lists all processes; the pids controller's is the least likely one for a process to have
-        // left.
+        // Every hierarchy lists all processes; prefer the pids hierarchy, which a process is least likely to have left.
         let dir = match self.directory("pids").or_else(|| self.directory("memory")) {
             Some((dir, _)) => dir,
             None => match self.directories().next() {
@@ -268,7 +268,7 @@ impl Cgroup {
         let frozen = self.freeze().is_ok();
         let result = self.procs().map(|pids| {
             for pid in pids {
-                // It may have exited in the meantime.
+                // The process may have exited in the meantime.
                 let _ = crate::sys::kill(pid, signal);
             }
         });
@@ -284,7 +284,7 @@ impl Cgroup {
         result
     }
 
-    /// Kills what still runs in the cgroup, and removes it. Succeeds if the cgroup no longer exists.
+    /// Kills any processes left in the cgroup, and removes it. Succeeds if the cgroup no longer exists.
     pub fn clear(self) -> Result<(), CgroupError> {
         if !self.procs()?.is_empty() {
             self.kill_all(libc::SIGKILL)?;

@@ -22,12 +22,12 @@ pub(super) fn watch(cgroup: &Cgroup) -> Result<OwnedFd, CgroupError> {
     let file = dir.join("memory.oom_control");
     let what = || format!("watch {}", file.display());
     let control = std::fs::File::open(&file).map_err(failed(what()))?;
-    // SAFETY: no memory is passed.
+    // SAFETY: the call has no pointer arguments.
     let event = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
     if event < 0 {
         return Err(failed(what())(io::Error::last_os_error()));
     }
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     let event = unsafe { OwnedFd::from_raw_fd(event) };
     let line = format!("{} {}", event.as_raw_fd(), control.as_raw_fd());
     let mut register =

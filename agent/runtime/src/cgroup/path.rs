@@ -16,7 +16,7 @@ impl CgroupPath {
     /// Returns `hoist/<id>`, the path for the container `id`.
     ///
     /// # Errors
-    /// If `id` is not a single path component.
+    /// Fails if `id` is not a single path component.
     pub fn for_container(id: &str) -> Result<Self, CgroupError> {
         Self::new(format!("{DEFAULT_CGROUP_PARENT}/{id}"))
     }
@@ -24,7 +24,7 @@ impl CgroupPath {
     /// Accepts any path; a leading slash makes no difference.
     ///
     /// # Errors
-    /// If the path is empty or contains `..`.
+    /// Fails if the path is empty or contains `..`.
     pub fn new(path: impl AsRef<Path>) -> Result<Self, CgroupError> {
         let path = path.as_ref();
         let bad = || CgroupError::Path(path.display().to_string());

@@ -10,7 +10,7 @@ use serde::Serialize;
 pub struct CgroupStats {
     /// CPU time.
     pub cpu: CpuStats,
-    /// Memory.
+    /// Memory usage.
     pub memory: MemoryStats,
     /// Processes and threads.
     pub pids: PidsStats,
@@ -36,11 +36,11 @@ pub struct HugetlbStats {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct CpuStats {
-    /// Total.
+    /// Total CPU time.
     pub usage: u64,
-    /// In user mode.
+    /// CPU time in user mode.
     pub user: u64,
-    /// In the kernel.
+    /// CPU time in kernel mode.
     pub system: u64,
     /// Per CPU; empty on v2, where the kernel does not report it.
     pub per_cpu: Vec<u64>,
@@ -76,7 +76,7 @@ pub struct MemoryStats {
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct PidsStats {
-    /// Current number.
+    /// The current number of processes and threads.
     pub current: u64,
     /// The limit; `None` means no limit.
     pub limit: Option<u64>,

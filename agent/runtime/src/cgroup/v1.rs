@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{CgroupError, CgroupHierarchy, CgroupPath, read, write};
 
-/// Creates a cgroup and its missing parents; adds what it has created to `made`.
+/// Creates a cgroup and its missing parents, and appends the new directories to `made`.
 pub(super) fn create_cgroup(
     hierarchy: &CgroupHierarchy,
     path: &CgroupPath,
@@ -55,7 +55,7 @@ fn inherit_cpuset(dir: &Path, root: &Path) -> Result<(), CgroupError> {
         }
         let mut given = read(&parent.join(file))?;
         if given.trim().is_empty() && parent != root {
-            // Another start has created the parent a moment ago, and has not come this far yet.
+            // A concurrent container start has just created the parent, and has not initialised its cpuset yet.
             inherit_cpuset(parent, root)?;
             given = read(&parent.join(file))?;
         }
@@ -92,7 +92,7 @@ pub(super) fn set_frozen(dir: &Path, frozen: bool) -> Result<(), CgroupError> {
         write(&file, wanted)?;
     }
     if frozen {
-        // Half frozen is worse than not frozen.
+        // Thaw the cgroup again, because a partly frozen cgroup is worse than a running one.
         write(&file, "THAWED")?;
     }
     Err(CgroupError::Io {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use hoist_toolbox::ids::AvailableIds;
 
-use super::{CgroupError, CgroupHierarchy, CgroupPath, read, write};
+use super::{CgroupError, CgroupHierarchy, CgroupPath, layout::NON_CONTAINER_CGROUP, read, write};
 
-/// Creates a cgroup and its missing parents, with all available controllers; adds what it has created to `made`.
+/// Creates a cgroup and its missing parents with all available controllers, and appends the new directories to `made`.
 pub(super) fn create_cgroup(
     hierarchy: &CgroupHierarchy,
     path: &CgroupPath,
@@ -64,9 +64,6 @@ fn is_namespace_root(dir: &Path) -> bool {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     own.lines().any(|line| line == "0::/") && dir == Path::new("/sys/fs/cgroup")
 }
-
-/// The cgroup for processes that are not in a container.
-pub(super) const NON_CONTAINER_CGROUP: &str = "hoist-outside";
 
 /// Moves the processes of a cgroup into a leaf below it.
 fn evacuate(dir: &Path) -> Result<(), CgroupError> {

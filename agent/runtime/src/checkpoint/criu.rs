@@ -13,22 +13,22 @@ use super::{CheckpointError, io_error};
 
 /// The search path for programs if the environment has none.
 const DEFAULT_SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The maximum number of bytes read from a log: the first error in it is the reason.
+/// The maximum number of bytes read from a log; only its first error is needed.
 const MAX_CRIU_LOG_BYTES: u64 = 4 << 20;
 
-/// The program, and the search path for programs that it runs itself (`tar`).
+/// The `criu` binary, and the search path for the programs that it runs (`tar`).
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct Criu {
-    /// Its absolute path.
+    /// The absolute path of the binary.
     program: PathBuf,
     path: String,
 }
 
 impl Criu {
-    /// Finds the program on the PATH and checks that it works with this kernel.
+    /// Finds `criu` on the PATH and checks that it works with this kernel.
     ///
     /// # Errors
-    /// `Missing`, `Unfit`.
+    /// `Missing` if `criu` is not installed, `Unfit` if it does not work with this kernel.
     pub fn find() -> Result<Self, CheckpointError> {
         let path = std::env::var("PATH")
             .ok()
@@ -103,7 +103,7 @@ fn reason(log: &str) -> Option<String> {
     errors().find(|words| !words.contains("FAILED")).or(errors().next()).map(str::to_owned)
 }
 
-/// Creates a directory for files that a run leaves behind and nobody reads.
+/// Creates a directory for CRIU's scratch files, which are never read.
 pub(super) fn work_dir(dir: &Path) -> io::Result<()> {
     match std::fs::create_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),

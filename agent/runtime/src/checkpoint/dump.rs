@@ -17,21 +17,21 @@ pub(super) const EXTERNAL_NETNS_KEY: &str = "hoist-net";
 /// The maximum size of a deleted file that a process still has open, and that is saved with it.
 const GHOST_FILE_LIMIT: &str = "256M";
 
-/// The container to save, and where to; see [`dump`].
+/// The container to checkpoint, and the destination; see [`dump`].
 #[derive(Debug)]
 pub struct DumpOptions<'a> {
     /// The first process, as numbered in the caller's pid namespace.
     pub init: i32,
     /// The spec that the container was started from.
     pub spec: &'a Spec,
-    /// The directory of that spec.
+    /// The directory that contains the spec.
     pub bundle: &'a Path,
     /// The inodes of the pipes that the supervisor gave as stdin, stdout and stderr
     /// ([`SupervisorReply::Streams`](crate::supervisor::SupervisorReply::Streams)).
     pub streams: [Option<u64>; 3],
     /// An empty directory for the images.
     pub images: &'a Path,
-    /// The program's log; its other files are placed beside it.
+    /// CRIU's log file; its other working files are placed beside it.
     pub log: &'a Path,
     /// Whether the processes keep running. Otherwise they have exited once the dump is complete.
     pub leave_running: bool,
@@ -58,7 +58,7 @@ pub fn dump(criu: &Criu, dump: &DumpOptions<'_>) -> Result<(), CheckpointError> 
     command.arg("--images-dir").arg(dump.images).arg("--work-dir").arg(work);
     // Hoist creates the container's cgroup itself and starts the processes in it.
     command.args(["--manage-cgroups=ignore", "--tcp-established", "--file-locks", "--ghost-limit", GHOST_FILE_LIMIT]);
-    // Unlike the default, this does not need another program.
+    // Unlike the default locking method, nftables does not need an external program.
     command.args(["--network-lock", "nftables"]);
     for mount in &mounts {
         command.arg("--external").arg(format!("mnt[{}]:{}", mount.target, mount.key));
@@ -91,7 +91,7 @@ fn supported(plan: &ContainerPlan) -> Result<(), CheckpointError> {
         return refuse("has a user namespace, which checkpoints do not support yet");
     }
     if !namespaces.creates(CLONE_NEWPID) {
-        return refuse("shares its process ids with others, which may use them when it is restored");
+        return refuse("shares its PID namespace, so its process ids may be in use when it is restored");
     }
     if !namespaces.creates(CLONE_NEWNS) || namespaces.creates(CLONE_NEWNET) {
         return refuse("has mounts or a network that Hoist did not create");

@@ -22,7 +22,7 @@ pub(super) fn externals(spec: &Spec, mountinfo: &str) -> Result<Vec<ExternalMoun
     for mounted in mountinfo.lines().filter_map(parse) {
         if mounted.kind == "cgroup" {
             return Err(CheckpointError::Unsupported(
-                "checkpoints need a host with cgroup v2 only, and this one has v1".into(),
+                "checkpoints need a host with cgroup v2 only, but this host has v1".into(),
             ));
         }
         if mounted.target == "/" {

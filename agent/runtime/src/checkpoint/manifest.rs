@@ -20,7 +20,7 @@ pub(super) struct CheckpointManifest {
     pub mounts: Vec<ExternalMount>,
     /// Whether the network namespace was declared external.
     pub network: bool,
-    /// CRIU's images with their lengths in bytes: CRIU never returns if some of them are truncated.
+    /// CRIU's images with their lengths in bytes. They are checked because CRIU hangs if some of them are truncated.
     #[serde(default)]
     images: BTreeMap<String, u64>,
 }

@@ -1,7 +1,7 @@
 //! Saves processes to a directory and restores them from it, using the program `criu`.
 //!
 //! CRIU examines the processes of a container from outside ([`dump`]) and restores them (`restore`, which a supervisor
-//! calls instead of launching a command). Resources that are not the container's alone are named to it: the network
+//! calls instead of launching a command). Resources that the container does not own are declared external: the network
 //! namespace, the mounts whose source is on the host, and the pipes to the supervisor. A manifest beside CRIU's own
 //! files lists them. Files of the container's writable layer are not saved: they stay where they are.
 //!
@@ -29,23 +29,23 @@ pub(crate) use restore::{RestoreOptions, restore};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// The program is not installed.
+    /// `criu` is not installed.
     #[error("checkpoints need the program criu, which is not on the PATH: install it (Debian, Ubuntu, Fedora: criu)")]
     Missing,
-    /// The program does not work with this kernel.
-    #[error("criu does not work with this kernel: {0}; a newer criu may (see `criu check`)")]
+    /// `criu` does not work with this kernel.
+    #[error("criu does not work with this kernel: {0}; try a newer criu (see `criu check`)")]
     Unfit(String),
-    /// The container uses something that CRIU, or Hoist with it, does not support.
+    /// The container uses a feature that CRIU, or Hoist's integration with it, does not support.
     #[error("{0}")]
     Unsupported(String),
-    /// The program failed.
+    /// `criu` failed.
     #[error("criu {verb}: {reason} (complete log: {})", log.display())]
     Failed {
         /// `dump` or `restore`.
         verb: &'static str,
-        /// The line of its log that contains the reason.
+        /// The line of CRIU's log that contains the reason.
         reason: String,
-        /// The log.
+        /// The path of CRIU's log.
         log: PathBuf,
     },
     /// A file operation or another step outside CRIU failed.

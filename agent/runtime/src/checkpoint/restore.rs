@@ -86,13 +86,13 @@ fn in_cgroup(
     command.arg("--images-dir").arg(restore.images).arg("--work-dir").arg(work).arg("--pidfile").arg(&pid_file);
     // The first process becomes a sibling of CRIU, and so a child of this process.
     command.args(["--restore-detached", "--restore-sibling"]);
-    // The peers of open connections have long moved on, or their addresses belong to others now.
+    // Close TCP connections, because their peers have long since dropped them, or their addresses have been reassigned.
     command.args(["--manage-cgroups=ignore", "--tcp-close", "--file-locks", "--network-lock", "nftables"]);
     command.arg("--root").arg(&place);
     for mount in &manifest.mounts {
         let missing = || {
             let place = &mount.target;
-            CheckpointError::Unsupported(format!("the checkpoint has a mount on {place}, and the container has none"))
+            CheckpointError::Unsupported(format!("the checkpoint has a mount on {place}, but the container does not"))
         };
         let source = externals::source(restore.spec, &mount.target, true)?.ok_or_else(missing)?;
         command.arg("--external").arg(format!("mnt[{}]:{}", mount.key, source.display()));
@@ -100,7 +100,7 @@ fn in_cgroup(
     let mut given: Vec<OwnedFd> = Vec::new();
     for (stream, inode) in restore.streams.iter().zip(manifest.streams) {
         let Some(inode) = inode else { continue };
-        let stream = sys::dup_above(stream, 3).map_err(io_error("hand over a stream"))?;
+        let stream = sys::dup_above(stream, 3).map_err(io_error("pass a stream to criu"))?;
         command.arg("--inherit-fd").arg(format!("fd[{}]:pipe:[{inode}]", stream.as_raw_fd()));
         given.push(stream);
     }
@@ -113,9 +113,8 @@ fn in_cgroup(
         }
         (false, None) => {}
         (had, _) => {
-            let (before, now) =
-                if had { ("a network of its own", "the host's") } else { ("the host's network", "its own") };
-            let why = format!("the checkpoint was made with {before}, and the container has {now}");
+            let (before, now) = if had { ("its own network", "the host's") } else { ("the host's network", "its own") };
+            let why = format!("the checkpoint was created with {before}, but the container has {now}");
             return Err(CheckpointError::Unsupported(why).into());
         }
     }
@@ -138,7 +137,7 @@ fn in_cgroup(
 }
 
 /// The environment in which CRIU runs: the cgroup and the namespaces that the restored processes inherit, with the root
-/// file system mounted where nobody else sees it.
+/// file system mounted privately.
 struct CriuEnvironment {
     id: String,
     entrance: CgroupJoinFds,

@@ -1,10 +1,11 @@
-//! The options that engines give to a runtime, under the names that they expect.
+//! The command-line options that container engines pass to an OCI runtime.
 
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
-/// In the format that callers parse: the program's version on the first line, the specification's after `spec:`.
+/// The version text in the format that callers parse: the runtime's version on the first line, and the specification's
+/// after `spec:`.
 const OCI_VERSION_TEXT: &str = concat!("version ", env!("CARGO_PKG_VERSION"), "\nspec: 1.3.0");
 
 /// Runs containers from OCI bundles.
@@ -132,7 +133,7 @@ pub(super) struct OciKillArgs {
     /// Signal name or number
     #[arg(default_value = "SIGTERM")]
     pub signal: String,
-    /// Send it to all processes of the container
+    /// Send the signal to all processes of the container
     #[arg(short, long)]
     pub all: bool,
 }
@@ -157,10 +158,10 @@ pub(super) struct OciExecArgs {
     /// Working directory
     #[arg(long)]
     pub cwd: Option<PathBuf>,
-    /// Set a variable: KEY=VALUE
+    /// Set an environment variable (KEY=VALUE)
     #[arg(short, long, value_name = "KEY=VALUE")]
     pub env: Vec<String>,
-    /// Give the process a terminal
+    /// Allocate a pseudo-TTY
     #[arg(short, long)]
     pub tty: bool,
     /// Numeric uid[:gid]

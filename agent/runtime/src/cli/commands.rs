@@ -25,12 +25,12 @@ pub(super) fn run(cli: &OciCli, runtime: &OciContainerRuntime) -> OciCommandResu
     match &cli.command {
         OciCommand::Create(create) => {
             let record = runtime.create(&create.id, create_options(create, false)?).map_err(failed)?;
-            debug(cli, || made(&record, "waits to be started"));
+            debug(cli, || made(&record, "is waiting to be started"));
             Ok(0)
         }
         OciCommand::Start { id } => {
             runtime.start(id).map_err(failed)?;
-            debug(cli, || format!("container {id}: the command runs"));
+            debug(cli, || format!("container {id}: the command is running"));
             Ok(0)
         }
         OciCommand::Run(run) => run_container(cli, runtime, run),
@@ -102,7 +102,7 @@ fn run_container(cli: &OciCli, runtime: &OciContainerRuntime, run: &OciRunArgs) 
         Some(ForwardedSignals::take().map_err(io_error("take signals")).map_err(failed)?)
     };
     let (record, launched) = runtime.run(id, options).map_err(failed)?;
-    debug(cli, || made(&record, "runs the command"));
+    debug(cli, || made(&record, "is running the command"));
     let Some(signals) = signals else { return Ok(0) };
     let code = wait_in_foreground(&launched, &signals)
         .map_err(io_error(format!("wait for container {id}")))
@@ -164,7 +164,7 @@ fn exec_in(cli: &OciCli, runtime: &OciContainerRuntime, exec: &OciExecArgs) -> R
             keep_terminal: !exec.detach,
         },
     )?;
-    debug(cli, || format!("container {}: process {} runs the command", exec.id, launched.pid));
+    debug(cli, || format!("container {}: process {} is running the command", exec.id, launched.pid));
     match signals {
         Some(signals) => {
             wait_in_foreground(&launched, &signals).map_err(io_error(format!("wait for process {}", launched.pid)))
@@ -174,8 +174,8 @@ fn exec_in(cli: &OciCli, runtime: &OciContainerRuntime, exec: &OciExecArgs) -> R
 }
 
 fn list(cli: &OciCli, runtime: &OciContainerRuntime, options: &OciListArgs) -> OciCommandResult {
-    // The default directory is created with the first container, so it may be missing; one that was named explicitly
-    // may not.
+    // The default directory is created with the first container, so it may be missing. An explicitly named directory
+    // must exist.
     let records = match runtime.list() {
         Err(Error::Io { source, .. }) if cli.root.is_none() && source.kind() == io::ErrorKind::NotFound => Vec::new(),
         other => other.map_err(failed)?,

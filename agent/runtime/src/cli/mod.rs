@@ -48,13 +48,13 @@ fn run(cli: &OciCli) -> OciCommandResult {
     match cli.rootless.as_str() {
         "auto" | "false" | "" => {}
         "true" => return usage("--rootless=true is not supported"),
-        other => return usage(&format!("--rootless {other:?} is not true, false or auto")),
+        other => return usage(&format!("invalid --rootless {other:?}: expected true, false or auto")),
     }
     let runtime = OciContainerRuntime::new(cli.root.clone().unwrap_or_else(default_root));
     if matches!(cli.command, OciCommand::Create(_) | OciCommand::Run(_) | OciCommand::Exec(_)) {
-        // The program that enters containers must not be a file that can be overwritten from inside.
+        // The binary that enters containers must not be writable from inside them.
         crate::guard::reexec_sealed()
-            .map_err(|source| (Error::Io { what: "run from a sealed copy of the program".into(), source }, 1))?;
+            .map_err(|source| (Error::Io { what: "run from a sealed copy of the binary".into(), source }, 1))?;
         // An engine that is pinned to some CPUs does not mean to pin its containers. The kernel limits this to the cpuset,
         // and a failure only leaves the affinity as it is.
         let _ = crate::sys::sched_setaffinity(&[u64::MAX; 128]);

@@ -11,7 +11,7 @@ pub(super) fn write(options: &OciSpecArgs) -> Result<(), Error> {
     let file = options.bundle.join("config.json");
     let what = || format!("write {}", file.display());
     let mut open = std::fs::OpenOptions::new().write(true).create_new(true).open(&file).map_err(|error| {
-        // Do not overwrite a file that may hold someone's work.
+        // Do not overwrite an existing file, which the user may have edited.
         io_error(what())(if error.kind() == io::ErrorKind::AlreadyExists {
             io::Error::new(io::ErrorKind::AlreadyExists, "the file exists, remove it first")
         } else {

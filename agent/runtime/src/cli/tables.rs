@@ -66,7 +66,7 @@ pub(super) fn processes_from_ps(options: &[String], pids: &[i32]) -> Result<Stri
         return Err(Error::Usage(format!("ps: {}", said.trim())));
     }
     own_lines(&String::from_utf8_lossy(&output.stdout), pids).ok_or_else(|| {
-        Error::Usage("ps: its output has no column PID, which is needed to find the container's processes".into())
+        Error::Usage("ps: the output has no PID column, which is needed to find the container's processes".into())
     })
 }
 

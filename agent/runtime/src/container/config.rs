@@ -30,8 +30,8 @@ pub(crate) fn load_process(file: &Path) -> Result<Process, Error> {
     parse().map_err(|source| Error::Config { path: file.display().to_string(), source })
 }
 
-/// Parses a spec. Capabilities that this program does not know cannot be granted, which the specification does not
-/// treat as an error (config.md, "Linux Process"), so they are left out.
+/// Parses a spec. Unknown capabilities are dropped: they cannot be granted, and the specification does not treat that
+/// as an error (config.md, "Linux Process").
 pub(crate) fn parse(text: &[u8]) -> Result<Spec, serde_json::Error> {
     let first = json::from_slice(text);
     let Err(error) = first else { return first };

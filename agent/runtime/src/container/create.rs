@@ -194,7 +194,7 @@ impl OciContainerRuntime {
     }
 }
 
-/// Removes the root from the targets of mounts: callers may give them as the host sees them.
+/// Strips the root's path from mount targets, because callers may specify them as host paths.
 fn strip_root(spec: &mut Spec, root: &Path) {
     if root == Path::new("/") {
         return;

@@ -21,7 +21,7 @@ pub(crate) struct OciExecOptions {
     pub cwd: Option<PathBuf>,
     pub env: Vec<String>,
     pub tty: bool,
-    /// `uid[:gid]`.
+    /// The user, as `uid[:gid]`.
     pub user: Option<String>,
     pub additional_gids: Vec<u32>,
     pub caps: Vec<String>,
@@ -91,7 +91,7 @@ impl OciContainerRuntime {
 fn process(spec: &Spec, options: &OciExecOptions) -> Result<Process, Error> {
     let mut process = match &options.process {
         Some(file) => super::config::load_process(file)?,
-        None if options.args.is_empty() => return Err(Error::Usage("no command is given".into())),
+        None if options.args.is_empty() => return Err(Error::Usage("no command specified".into())),
         None => {
             let own = spec.process().clone();
             let mut own =
@@ -136,7 +136,7 @@ fn user(mut user: User, options: &OciExecOptions) -> Result<User, Error> {
         let (uid, gid) = text.split_once(':').map_or((text.as_str(), None), |(uid, gid)| (uid, Some(gid)));
         let number = |part: &str| {
             part.parse::<u32>()
-                .map_err(|_| Error::Usage(format!("--user {text:?} is not of the form uid[:gid], in numbers")))
+                .map_err(|_| Error::Usage(format!("invalid --user {text:?}: expected a numeric uid[:gid]")))
         };
         user.set_uid(number(uid)?);
         if let Some(gid) = gid {

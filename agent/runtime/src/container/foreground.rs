@@ -55,7 +55,7 @@ impl ForwardedSignals {
     }
 }
 
-/// The caller's terminal in raw mode; restored at the end.
+/// Puts the caller's terminal in raw mode, and restores it on drop.
 struct RawModeGuard(Option<Termios>);
 
 impl RawModeGuard {
@@ -118,7 +118,7 @@ pub(crate) fn wait_in_foreground(launched: &LaunchedProcess, signals: &Forwarded
             if ready.get(3) == Some(&true) {
                 input = copy(stdin, terminal.as_fd());
                 if !input {
-                    // On a terminal, the end of input is a character.
+                    // On a terminal, end of input is signalled by the EOF character (Ctrl-D).
                     let _ = rustix::io::write(terminal, b"\x04");
                 }
             }
@@ -133,7 +133,7 @@ pub(crate) fn wait_in_foreground(launched: &LaunchedProcess, signals: &Forwarded
     sys::waitpid(launched.pid).map(crate::hooks::exit_code)
 }
 
-/// Copies what the process wrote before it exited.
+/// Copies the output that the process wrote before it exited.
 fn drain(terminal: &OwnedFd) {
     if rustix::fs::fcntl_setfl(terminal, OFlags::NONBLOCK).is_ok() {
         while copy(terminal.as_fd(), rustix::stdio::stdout()) {}

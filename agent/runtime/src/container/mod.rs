@@ -32,7 +32,7 @@ pub enum Error {
     #[error("container {0:?} does not exist")]
     NotFound(String),
     /// The id is already in use.
-    #[error("container {0:?} exists already")]
+    #[error("container {0:?} already exists")]
     Exists(String),
     /// The id is not a valid directory name.
     #[error("invalid container id {0:?}: only letters, digits and _ + - . are allowed")]
@@ -42,12 +42,12 @@ pub enum Error {
     Status {
         /// The requested operation.
         operation: &'static str,
-        /// The container.
+        /// The container's id.
         id: String,
-        /// Its current status.
+        /// The container's current status.
         status: OciContainerStatus,
     },
-    /// No process of the container is left that a signal could be sent to. Callers look for this message.
+    /// The container has no process left to signal. Callers match on this message.
     #[error("cannot kill container {0:?}: container not running")]
     NotRunning(String),
     /// An argument is invalid.
@@ -56,7 +56,7 @@ pub enum Error {
     /// The configuration cannot be read.
     #[error("{path}")]
     Config {
-        /// The file.
+        /// The path of the configuration file.
         path: String,
         /// The parser's error.
         #[source]
@@ -79,7 +79,7 @@ pub enum Error {
     Cgroup(#[from] CgroupError),
 }
 
-/// Turns an I/O error into an [`Error`] that says what was attempted.
+/// Turns an I/O error into an [`Error`] that names the attempted operation.
 pub(crate) fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> Error {
     let what = what.into();
     |source| Error::Io { what, source }
@@ -101,7 +101,7 @@ impl fmt::Display for OciContainerRuntime {
 /// text is.
 ///
 /// # Errors
-/// If the text is not a spec, or the spec is not supported.
+/// Fails if the text is not a spec, or the spec is not supported.
 pub fn check_config(text: &[u8]) -> Result<(), Error> {
     let config = |source| Error::Config { path: "config.json".into(), source };
     let spec = config::parse(text).map_err(config)?;
@@ -166,7 +166,7 @@ impl OciContainerRuntime {
                 other => other,
             };
         }
-        // If it shares its pid namespace, the container's other processes outlive its first one.
+        // If the container shares its pid namespace, its other processes outlive the first one.
         if signal == libc::SIGKILL && !self.has_own_pids(&record) {
             let cgroup = record.cgroup()?;
             if status != OciContainerStatus::Stopped || !cgroup.procs().unwrap_or_default().is_empty() {

@@ -24,13 +24,13 @@ pub(super) const START_SOCKET: &str = "start.sock";
 /// A container's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OciContainerStatus {
-    /// Created, but its command has not been executed yet.
+    /// The container was created, but its command has not been executed yet.
     Created,
-    /// Its command is running.
+    /// The container's command is running.
     Running,
-    /// Its processes are frozen.
+    /// The container's processes are frozen.
     Paused,
-    /// Its first process has exited.
+    /// The container's first process has exited.
     Stopped,
 }
 
@@ -105,7 +105,7 @@ impl OciContainerRecord {
         Ok(record)
     }
 
-    /// Writes the spec, then the record, without which the container is not found; each is replaced as a whole.
+    /// Writes the spec and then the record, each atomically. The container is not visible until the record exists.
     pub(super) fn write(&self, dir: &Path, spec: &Spec) -> Result<(), Error> {
         let plain = "records and specs are plain data";
         put(&dir.join(SPEC_FILE), &serde_json::to_vec(spec).expect(plain))?;

@@ -1,8 +1,8 @@
 //! The steps in the container's process, from the fork to the command.
 //!
-//! Their order matters. While the host's root is still there, the tree is assembled through descriptors. Then the
-//! process enters the new root and the host's is gone. Then privileges are dropped, the strongest last, and the command
-//! is executed.
+//! The order of the steps matters. While the host's root is still accessible, the tree is assembled through
+//! descriptors. Then the process enters the new root and detaches the host's. Then privileges are dropped, the
+//! strongest last, and the command is executed.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
@@ -59,7 +59,7 @@ pub(crate) struct ContainerChildContext<'a> {
 /// Runs in the new process and never returns.
 pub(crate) fn run(mut child: ContainerChildContext<'_>) -> ! {
     sys::reset_signals();
-    // Move the descriptors that are needed to the end above the numbers that the command's descriptors will have.
+    // Move the descriptors that are needed until `execve` above the numbers reserved for the command's descriptors.
     let first_free = 3 + i32::try_from(child.pass_fds.len()).unwrap_or(0);
     let moved = sys::dup_above(child.wire.as_fd(), first_free).and_then(|wire| {
         let hold = child.hold.as_ref().map(|hold| sys::dup_above(hold, first_free)).transpose()?;
@@ -73,7 +73,7 @@ pub(crate) fn run(mut child: ContainerChildContext<'_>) -> ! {
     sys::exit_now(125)
 }
 
-/// Returns only on failure.
+/// Sets up the container and executes its command. Returns only on failure.
 fn become_container(child: &mut ContainerChildContext<'_>) -> StepError {
     match build(child) {
         Ok(inside) => {
@@ -231,7 +231,7 @@ pub(crate) fn namespace_name(kind: u64) -> &'static str {
 /// that could leak.
 pub(crate) fn join_keyring(id: &str) -> Result<(), StepError> {
     let name = std::ffi::CString::new(format!("_ses.{id}"))
-        .map_err(|_| StepError::invalid(format!("the id {id:?} has a zero byte in it")))?;
+        .map_err(|_| StepError::invalid(format!("the id {id:?} contains a NUL byte")))?;
     match sys::join_session_keyring(&name) {
         Ok(()) => Ok(()),
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EDQUOT)) => Ok(()),
@@ -253,7 +253,7 @@ fn build_tree(
         namespace: plan.namespaces.has(CLONE_NEWCGROUP),
     });
     let empty = CgroupLayout::default();
-    let nowhere = CgroupPath::new("none").expect("a plain word is a path");
+    let nowhere = CgroupPath::new("none").expect("a single word is a valid cgroup path");
     let label = plan.mount_label.as_deref();
     let mut tree = MountTreeBuilder {
         root: root_fd.as_fd(),
@@ -269,7 +269,7 @@ fn build_tree(
             own_dev = !mount.options.bind;
         }
         tree.mount(mount, source)?;
-        // The queues of a namespace that the container only joins are not its own to label.
+        // Do not relabel the message queues of a namespace that the container only joins.
         if mount.kind == "mqueue" && plan.namespaces.creates(CLONE_NEWIPC) {
             tree.label_directory(&mount.target)?;
         }
@@ -312,7 +312,7 @@ fn terminal(
     if own_mounts {
         dev::console(root_fd.as_fd(), slave.as_fd()).step("mount the terminal on /dev/console")?;
     }
-    child.wire.send_to_parent(&ChildMessage::Terminal(master)).step("hand over the terminal")?;
+    child.wire.send_to_parent(&ChildMessage::Terminal(master)).step("send the terminal to the parent process")?;
     Ok(Some(slave))
 }
 
@@ -445,7 +445,7 @@ pub(crate) fn enter_domain(domain: &ExecutionDomain) -> Result<(), StepError> {
 }
 
 /// Reports that the container is created, and waits until a client connects to start it. That connection then replaces
-/// the wire.
+/// the launch channel.
 fn wait_for_start(child: &mut ContainerChildContext<'_>) -> Result<(), StepError> {
     let Some(listener) = child.hold.take() else {
         return Ok(());
@@ -465,7 +465,9 @@ fn wait_for_start(child: &mut ContainerChildContext<'_>) -> Result<(), StepError
 pub(crate) fn load_filter(filter: Option<&SeccompFilter>, wire: &LaunchChannel) -> Result<(), StepError> {
     let Some(filter) = filter else { return Ok(()) };
     match crate::seccomp::load(filter).step("load the system call filter")? {
-        Some(listener) => wire.send_to_parent(&ChildMessage::Seccomp(listener)).step("hand over the filter's listener"),
+        Some(listener) => wire
+            .send_to_parent(&ChildMessage::Seccomp(listener))
+            .step("send the seccomp listener to the parent process"),
         None => Ok(()),
     }
 }

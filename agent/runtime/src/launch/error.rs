@@ -6,7 +6,7 @@ use std::io;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaunchError {
-    /// The spec contradicts itself, or asks for something that does not exist.
+    /// The spec is inconsistent, or requests something that does not exist.
     #[error("{0}")]
     Invalid(String),
     /// A step failed.
@@ -23,9 +23,9 @@ pub enum LaunchError {
     NotFound {
         /// The command as given, or where it was looked for.
         command: String,
-        /// The missing part.
+        /// A description of what is missing.
         cause: String,
-        /// The underlying I/O error, if it says more.
+        /// The underlying I/O error, if it adds information.
         #[source]
         source: Option<io::Error>,
     },
@@ -34,9 +34,9 @@ pub enum LaunchError {
     NotExecutable {
         /// The command as given, or where it was found.
         command: String,
-        /// The reason.
+        /// Why the command cannot be executed.
         cause: String,
-        /// The underlying I/O error, if it says more.
+        /// The underlying I/O error, if it adds information.
         #[source]
         source: Option<io::Error>,
     },
@@ -49,11 +49,11 @@ pub enum LaunchError {
     /// Another OCI runtime failed.
     #[error("{runtime}: {message}")]
     Runtime {
-        /// Its name.
+        /// The runtime's name.
         runtime: String,
-        /// Its error message.
+        /// The runtime's error message.
         message: String,
-        /// The exit code for that message: 125, 126 or 127.
+        /// The exit code for this error: 125, 126 or 127.
         exit_code: i32,
     },
 }

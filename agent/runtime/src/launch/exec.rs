@@ -168,7 +168,7 @@ fn run(mut joining: ExecChildContext<'_>) -> ! {
     sys::exit_now(125)
 }
 
-/// Returns only on failure.
+/// Joins the container and executes the command. Returns only on failure.
 fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
     let process = joining.process;
     sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64, 0).step("set the parent death signal")?;
@@ -205,7 +205,10 @@ fn join(joining: &mut ExecChildContext<'_>) -> Result<(), StepError> {
         ContainerStdio::Terminal { size, forwarded } => {
             let (master, slave) = open_terminal(joining.root.as_fd(), size.or(process.console_size), forwarded)?;
             chown_terminal(slave.as_fd(), process.uid)?;
-            joining.wire.send_to_parent(&ChildMessage::Terminal(master)).step("hand over the terminal")?;
+            joining
+                .wire
+                .send_to_parent(&ChildMessage::Terminal(master))
+                .step("send the terminal to the parent process")?;
             ChildStreams::Terminal(slave)
         }
         other => ChildStreams::new(other).unwrap_or(ChildStreams::Inherited),

@@ -1,13 +1,13 @@
 //! An optional init process for the container: it starts the command, forwards signals to it, reaps orphans, and exits
-//! with the command's exit code. It needs nothing from the image, because it is a fork of this program that executes
-//! nothing.
+//! with the command's exit code. It needs nothing from the image, because it is a fork of this process that never calls
+//! `execve`.
 
 use std::ffi::CStr;
 use std::io;
 
 use crate::sys;
 
-/// Where the kernel finds the command line of this process, and of those forked from it.
+/// The memory region that holds the command line of this process and of its forks.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProcessTitle {
     start: usize,
@@ -30,8 +30,7 @@ impl ProcessTitle {
         }
     }
 
-    /// Replaces the command line with a plain name: how the launching program was called does not concern the
-    /// container.
+    /// Replaces the command line with a plain name, so that the container does not see the launcher's arguments.
     fn overwrite(self) {
         let _ = rustix::thread::set_name(INIT_PROCESS_NAME);
         let name = INIT_PROCESS_NAME.to_bytes_with_nul();
@@ -72,7 +71,8 @@ fn foreground() {
         return;
     };
     let stdin = rustix::stdio::stdin();
-    // A background process that does this is stopped by SIGTTOU unless the signal is blocked.
+    // A background process that sets the terminal's foreground group is stopped by SIGTTOU unless the signal is
+    // blocked.
     let _ = signal_mask(libc::SIG_BLOCK, &[libc::SIGTTOU]);
     if rustix::termios::isatty(stdin) {
         let _ = rustix::termios::tcsetpgrp(stdin, group);

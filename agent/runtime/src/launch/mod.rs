@@ -47,7 +47,7 @@ pub struct LaunchOptions<'a> {
 /// A detached mount and its target in the container.
 #[derive(Debug)]
 pub struct PreparedMount {
-    /// From `fsmount` or `open_tree(OPEN_TREE_CLONE)`.
+    /// A descriptor from `fsmount` or `open_tree(OPEN_TREE_CLONE)`.
     pub fd: OwnedFd,
     /// Absolute path in the container. Created if missing.
     pub target: PathBuf,
@@ -68,13 +68,13 @@ pub enum Rootfs {
         upper: PathBuf,
         /// overlayfs's scratch directory, on the file system of `upper`.
         work: PathBuf,
-        /// Never syncs to the disk, even if a process asks for it: for results that are worthless unless complete. The
-        /// scratch directory can be used only once.
+        /// Skips all syncs to disk, even those that a process requests. Intended for results that are useless unless
+        /// complete. The scratch directory can then be used only once.
         volatile: bool,
     },
     /// Read-only layers without a writable one.
     ReadOnlyOverlay {
-        /// The topmost first.
+        /// The layers, topmost first.
         lower: Vec<PathBuf>,
     },
 }
@@ -82,13 +82,13 @@ pub enum Rootfs {
 /// The standard streams of a container's process.
 #[derive(Debug)]
 pub enum ContainerStdio {
-    /// These three descriptors, used as they are.
+    /// Three existing descriptors, used unchanged.
     Streams {
-        /// Becomes 0.
+        /// Becomes descriptor 0.
         stdin: OwnedFd,
-        /// Becomes 1.
+        /// Becomes descriptor 1.
         stdout: OwnedFd,
-        /// Becomes 2.
+        /// Becomes descriptor 2.
         stderr: OwnedFd,
     },
     /// A new pseudoterminal; [`LaunchedProcess::terminal`] is its master.
@@ -98,16 +98,16 @@ pub enum ContainerStdio {
         /// Whether the output is copied to the caller's own streams. Line ends are then left for those to translate.
         forwarded: bool,
     },
-    /// The caller's own 0, 1 and 2.
+    /// The caller's own standard streams.
     Inherit,
 }
 
 /// Size of a terminal in characters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, Deserialize)]
 pub struct TerminalSize {
-    /// Height.
+    /// The height in characters.
     pub rows: u16,
-    /// Width.
+    /// The width in characters.
     pub columns: u16,
 }
 
@@ -118,7 +118,7 @@ pub struct LaunchedProcess {
     pub pid: i32,
     /// Polls readable once the process has exited.
     pub pidfd: OwnedFd,
-    /// The pseudoterminal's master, if one was asked for.
+    /// The pseudoterminal's master, if a terminal was requested.
     pub terminal: Option<OwnedFd>,
 }
 
@@ -127,7 +127,7 @@ pub struct LaunchedProcess {
 pub struct ExecIntoOptions<'a> {
     /// The container's first process, as numbered in the caller's pid namespace.
     pub init: i32,
-    /// The command, its user, its limits.
+    /// The command, with its user and limits.
     pub process: &'a Process,
     /// The container's spec, for the settings that apply to all its processes (seccomp filter, and namespaces).
     pub spec: &'a Spec,

@@ -1,4 +1,5 @@
-//! The launching side: prepares, forks, writes what can only be written from outside, and listens to the new process.
+//! The parent side of a launch: prepares, forks, applies the settings that can only be written from outside, and
+//! handles the new process's messages.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -111,7 +112,7 @@ pub(crate) fn start_plan(
     let entrance = own.open_join_fds().map_err(cgroup_error)?;
     if plan.cgroup_delegated {
         let owner = host_id(&plan.namespaces, plan.process.as_ref().map_or(0, |process| process.uid));
-        cgroup::delegate(&entrance, owner).step("give the cgroup to the container's user")?;
+        cgroup::delegate(&entrance, owner).step("delegate the cgroup to the container's user")?;
     }
     let (wire, child_wire) = LaunchChannel::pair().step("create a socket pair")?;
     let mut borrowed = TemporaryNamespaces::enter(&plan.namespaces)?;
@@ -154,7 +155,7 @@ pub(crate) fn start_plan(
     Ok(LaunchedProcess { pid, pidfd, terminal })
 }
 
-/// Forks into the new namespaces. Returns what the child was given, so that the parent can drop its copies.
+/// Forks into the new namespaces. Returns the child's context, so that the parent can drop its copies.
 fn fork<'a>(
     plan: &ContainerPlan,
     child: ContainerChildContext<'a>,
@@ -232,7 +233,8 @@ fn fork_into<'a>(
                 sys::exit_now(125)
             }
             Ok(sys::ForkOutcome::Parent { pid, pidfd }) => return Ok((child, pid, pidfd)),
-            // Kernels before 5.7 do not support this, and a cgroup that another program has filled may refuse.
+            // Kernels before 5.7 cannot clone into a cgroup, and a cgroup that another program has populated may reject
+            // it.
             Err(error)
                 if target.is_some()
                     && matches!(
@@ -312,7 +314,7 @@ fn hear(
             None | Some(ChildMessage::Created) => return Ok(terminal),
             Some(ChildMessage::Failed(error)) => return Err(error.into()),
             Some(ChildMessage::Terminal(master)) => terminal = Some(master),
-            // Sent only before this function is called.
+            // This message is only sent before this function is called.
             Some(ChildMessage::Process(..)) => {}
             Some(ChildMessage::Seccomp(listener)) => seccomp(listener)?,
             Some(ChildMessage::HooksPlease) => {
@@ -393,7 +395,7 @@ fn map_mount(mount: &OwnedFd, namespace: &OwnedFd, recursive: bool) -> io::Resul
     sys::mount_setattr(mount.as_fd(), recursive, attr)
 }
 
-/// Applies the map of the container's new user namespace to the bind mounts that are to have it.
+/// Applies the id map of the container's new user namespace to the bind mounts that request it.
 fn map_mounts_as_container(plan: &ContainerPlan, sources: &MountSources, pid: i32) -> io::Result<()> {
     for (mount, source) in plan.mounts.iter().zip(&sources.binds) {
         if let (Some(recursive), Some(source)) = (mount.options.idmap, source)
@@ -476,7 +478,7 @@ impl TemporaryNamespaces {
         let mut result = Ok(());
         for (kind, own) in self.back.drain(..).rev() {
             let returned = sys::setns(own.as_fd(), kind);
-            // An ordinary user's supervisor stays there: it starts processes of this container only.
+            // A rootless supervisor stays in the joined namespace, since it only starts processes of this container.
             if let Err(error) = returned
                 && !(kind == CLONE_NEWPID && AvailableIds::are_mapped())
             {

@@ -99,7 +99,7 @@ impl ContainerPlan {
             return invalid("the configuration is not for Linux");
         }
         let default_linux = Linux::default();
-        // A spec without a linux section asks for no namespaces at all, not for the defaults of the type.
+        // A spec without a linux section requests no namespaces at all, rather than the type's defaults.
         let absent = spec.linux().is_none();
         let linux = spec.linux().as_ref().unwrap_or(&default_linux);
         if linux.intel_rdt().is_some() {
@@ -114,7 +114,7 @@ impl ContainerPlan {
             Some(text) if text.len() > 64 => invalid(format!("{what} {text:?} is longer than 64 characters")),
             Some(text) => match CString::new(text.as_str()) {
                 Ok(text) => Ok(Some(text)),
-                Err(_) => invalid(format!("{what} has a zero byte in it")),
+                Err(_) => invalid(format!("{what} contains a NUL byte")),
             },
             None => Ok(None),
         };
@@ -167,7 +167,7 @@ impl ContainerPlan {
     }
 }
 
-/// Checks the version of the specification: all versions with the first major number are supported.
+/// Checks the version of the specification: all 1.x versions are supported.
 fn check_version(version: &str) -> Result<(), LaunchError> {
     let number = |part: Option<&str>| {
         part.is_some_and(|part| !part.is_empty() && part.len() < 10 && part.bytes().all(|byte| byte.is_ascii_digit()))
@@ -198,7 +198,7 @@ fn namespaces(linux: &Linux) -> Result<NamespacePlan, LaunchError> {
             LinuxNamespaceType::Time => CLONE_NEWTIME,
         };
         if found.has(flag) {
-            return invalid(format!("linux.namespaces has {} twice", namespace.typ()));
+            return invalid(format!("linux.namespaces lists {} twice", namespace.typ()));
         }
         match namespace.path() {
             Some(path) if path.as_os_str().is_empty() => found.create |= flag,
@@ -221,11 +221,11 @@ fn namespaces(linux: &Linux) -> Result<NamespacePlan, LaunchError> {
     }
     for (clock, offset) in linux.time_offsets().iter().flatten() {
         if clock != "monotonic" && clock != "boottime" {
-            return invalid(format!("linux.timeOffsets: there is no clock {clock:?}, only monotonic and boottime"));
+            return invalid(format!("linux.timeOffsets: unknown clock {clock:?}: expected monotonic or boottime"));
         }
         let nanosecs = offset.nanosecs().unwrap_or(0);
         if nanosecs >= 1_000_000_000 {
-            return invalid(format!("linux.timeOffsets: {nanosecs} nanoseconds are more than a second"));
+            return invalid(format!("linux.timeOffsets: {nanosecs} nanoseconds must be less than one second"));
         }
         found.time_offsets.push((clock.clone(), offset.secs().unwrap_or(0), nanosecs));
     }
@@ -244,7 +244,7 @@ pub(crate) fn id_ranges(list: &[LinuxIdMapping], what: &str) -> Result<Vec<IdRan
             let fits = |first: u32| first.checked_add(range.size).is_some();
             if range.size == 0 || !fits(range.container) || !fits(range.host) {
                 return invalid(format!(
-                    "{what}: {}:{}:{} is not a range of ids",
+                    "{what}: {}:{}:{} is not a valid id range",
                     range.container, range.host, range.size
                 ));
             }
@@ -261,7 +261,9 @@ fn propagation(word: Option<&str>) -> Result<Option<(u64, bool)>, LaunchError> {
         "private" => libc::MS_PRIVATE,
         "unbindable" => libc::MS_UNBINDABLE,
         _ => {
-            return invalid(format!("linux.rootfsPropagation {word:?} is not shared, slave, private or unbindable"));
+            return invalid(format!(
+                "invalid linux.rootfsPropagation {word:?}: expected shared, slave, private or unbindable"
+            ));
         }
     };
     Ok(Some((flag, word.starts_with('r'))))
@@ -299,10 +301,10 @@ fn sysctls(linux: &Linux, namespaces: &NamespacePlan) -> Result<Vec<(String, Str
         match owner {
             Some((flag, _)) if namespaces.has(flag) => list.push((path, value.clone())),
             Some((_, kind)) => {
-                return invalid(format!("linux.sysctl: {name} needs {kind} namespace of the container's own"));
+                return invalid(format!("linux.sysctl: {name} requires a separate {kind} namespace"));
             }
             None => {
-                return invalid(format!("linux.sysctl: {name} belongs to no namespace and would change the host"));
+                return invalid(format!("linux.sysctl: {name} is not namespaced and would change the host"));
             }
         }
     }
@@ -329,7 +331,9 @@ fn personality_of(linux: &Linux) -> Result<Option<u64>, LaunchError> {
         return Ok(None);
     };
     if let Some(flag) = wanted.flags().iter().flatten().next() {
-        return invalid(format!("linux.personality.flags: {flag:?} is not supported, the specification has no flags"));
+        return invalid(format!(
+            "linux.personality.flags: {flag:?} is not supported: the specification defines no flags"
+        ));
     }
     Ok(Some(personality(wanted.domain())))
 }
@@ -349,7 +353,7 @@ fn net_devices(linux: &Linux, namespaces: &NamespacePlan) -> Result<Vec<(String,
                 && !name.contains(['/', '\0'])
                 && !name.contains(char::is_whitespace);
             if !fine {
-                return invalid(format!("linux.netDevices: {name:?} is not a valid name of a network interface"));
+                return invalid(format!("linux.netDevices: {name:?} is not a valid network interface name"));
             }
         }
         list.push((name.clone(), inside));

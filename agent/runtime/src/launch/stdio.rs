@@ -54,7 +54,7 @@ pub(crate) fn chown_terminal(slave: BorrowedFd<'_>, uid: u32) -> Result<(), Step
     match rustix::fs::fchown(slave, owner, None) {
         // The current owner may have no id in the user namespace.
         Ok(()) | Err(rustix::io::Errno::PERM | rustix::io::Errno::INVAL | rustix::io::Errno::ROFS) => Ok(()),
-        Err(error) => Err(error).step("give the terminal to its user"),
+        Err(error) => Err(error).step("change the terminal's owner"),
     }
 }
 
@@ -77,8 +77,8 @@ impl ChildStreams {
     }
 }
 
-/// Replaces streams that are the host's null device with the container's. A file that was opened on the host cannot be
-/// found by anyone who looks at the container.
+/// Replaces streams that refer to the host's null device with the container's. A file that was opened on the host
+/// cannot be resolved by tools that inspect the container.
 pub(crate) fn use_own_null(streams: &mut ChildStreams) {
     let ChildStreams::Given { stdin, stdout, stderr } = streams else { return };
     let is_null = |fd: &OwnedFd| {

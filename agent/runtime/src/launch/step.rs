@@ -33,7 +33,7 @@ pub(crate) struct StepError {
     pub kind: StepErrorKind,
     pub what: String,
     pub errno: i32,
-    /// If a command exists but cannot be executed: the reason.
+    /// The reason, if the command exists but cannot be executed.
     pub cause: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl StepError {
 
     /// Encodes the error for [`StepError::decode`].
     pub(crate) fn encode(&self) -> Vec<u8> {
-        // A message is a single packet, and a text longer than a page helps nobody.
+        // A message must fit in a single packet, so the text is limited to one page.
         let mut text = self.what.clone();
         if let Some(cause) = &self.cause {
             text.push(CAUSE_SEPARATOR);
@@ -126,7 +126,7 @@ impl From<StepError> for LaunchError {
     }
 }
 
-/// Returns the cause that was found; if there is none, the usual one together with the kernel's error.
+/// Returns the diagnosed cause, or else the default cause together with the kernel's error.
 fn cause(found: Option<String>, usual: &str, source: io::Error) -> (String, Option<io::Error>) {
     match found {
         Some(found) => (found, None),
@@ -134,7 +134,7 @@ fn cause(found: Option<String>, usual: &str, source: io::Error) -> (String, Opti
     }
 }
 
-/// An extension of results that adds the step that failed.
+/// An extension trait that adds the failed step to an error.
 pub(crate) trait StepResultExt<T> {
     /// Adds a constant description.
     fn step(self, what: &str) -> Result<T, StepError>;

@@ -1,7 +1,7 @@
 //! The messages between a launching process and the container's process that it has forked.
 //!
-//! They use a pair of packet sockets. The child's end closes when the command is executed, so EOF without a message
-//! means success.
+//! The messages are sent over a pair of packet sockets. The child's end closes when the command is executed, so EOF
+//! without a message means success.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -54,7 +54,7 @@ impl LaunchChannel {
         Ok((Self(one), Self(other)))
     }
 
-    /// Continues over another socket.
+    /// Replaces the channel's socket with another one.
     pub(crate) fn replace(&mut self, with: OwnedFd) -> io::Result<()> {
         Ok(rustix::io::dup3(&with, &mut self.0, rustix::io::DupFlags::CLOEXEC)?)
     }
@@ -112,7 +112,7 @@ impl LaunchChannel {
         let Some((tag, body, fd)) = self.receive()? else {
             return Ok(None);
         };
-        let garbled = || io::Error::new(io::ErrorKind::InvalidData, "garbled message from the container's process");
+        let garbled = || io::Error::new(io::ErrorKind::InvalidData, "malformed message from the container's process");
         let message = match (tag, fd) {
             (0, _) => ChildMessage::Failed(StepError::decode(&body).ok_or_else(garbled)?),
             (1, _) => ChildMessage::HooksPlease,

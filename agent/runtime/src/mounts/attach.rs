@@ -61,7 +61,7 @@ impl MountTreeBuilder<'_> {
             changed.options.data.push(("mode".into(), Some(format!("{mode:o}"))));
         }
         let new = filesystem::create(&changed, self.label)?;
-        // A directory that was created for this mount is empty, and nobody has chosen its mode.
+        // A directory that was created for this mount is empty and has no meaningful mode.
         if mount.options.copy_up && mode.is_some() {
             super::copyup::copy(target.as_fd(), new.as_fd())
                 .step_with(|| format!("copy {} into its tmpfs", mount.target.display()))?;
@@ -152,7 +152,7 @@ impl MountTreeBuilder<'_> {
         propagate(target.as_fd(), mount, None)
     }
 
-    /// Labels the top of a file system that does not take the SELinux context as an option.
+    /// Labels the root of a file system that does not accept the SELinux context as an option.
     pub(crate) fn label_directory(&self, target: &Path) -> Result<(), StepError> {
         let Some(label) = self.label else { return Ok(()) };
         let what = || format!("give {} the SELinux label {label:?}", target.display());
@@ -234,8 +234,8 @@ const COVERABLE_PROC_FILES: [&str; 12] = [
     "/proc/version",
 ];
 
-/// Checks that a mount does not cover anything in proc except proc itself and some files, because it could hide what is
-/// masked there. Examines where the path has really led, since the image may redirect it with a symbolic link.
+/// Checks that a mount does not cover anything in proc except proc itself and some files, because it could hide masked
+/// paths. Checks the resolved path, since the image may redirect it with a symbolic link.
 fn check_target(target: BorrowedFd<'_>, mount: &MountPlan) -> Result<(), StepError> {
     let inside_proc = rustix::fs::fstatfs(target)
         .map_err(io::Error::from)

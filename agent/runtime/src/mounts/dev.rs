@@ -93,7 +93,8 @@ fn make_node(root: BorrowedFd<'_>, device: &DevicePlan) -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts the host's node over an empty file: the one with the same path, or else the one that the kernel names.
+/// Mounts the host's device node over an empty file. Uses the node with the same path, or else the node with the
+/// kernel's name for the device.
 fn bind_node(root: BorrowedFd<'_>, device: &DevicePlan) -> io::Result<()> {
     let node = match host_node(&device.path, device) {
         Ok(node) => node,

@@ -95,8 +95,8 @@ fn split_layers(text: &str) -> Vec<PathBuf> {
     layers
 }
 
-/// The first kernel whose overlayfs accepts layers one by one. Older ones accept an option of any name and refuse it
-/// only once all are set, so trying it does not help.
+/// The first kernel whose overlayfs accepts layers one by one. Older kernels accept any option name and only reject it
+/// once all options are set, so the feature cannot be probed.
 const MIN_KERNEL_LOWERDIR_APPEND: (u32, u32) = (6, 8);
 
 /// The first kernel whose overlayfs can skip syncing to the disk.

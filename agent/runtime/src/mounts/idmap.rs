@@ -38,7 +38,7 @@ pub(crate) fn write_maps(pid: i32, uid: &[IdRange], gid: &[IdRange]) -> io::Resu
     write("uid_map", &map_text(uid))
 }
 
-/// Returns a user namespace with these maps, in which no process lives.
+/// Returns a user namespace that has these maps and contains no processes.
 pub(crate) fn namespace(uid: &[IdRange], gid: &[IdRange]) -> io::Result<OwnedFd> {
     let (hold, release) = rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC)?;
     // SAFETY: `launch` requires a process with a single thread; the child only waits.

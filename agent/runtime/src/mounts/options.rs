@@ -38,7 +38,7 @@ enum MountOptionEffect {
         set: u64,
         clear: u64,
     },
-    /// The same for the mounts below as well.
+    /// Sets and clears attributes of the mount and of all mounts below it.
     RecursiveAttr {
         set: u64,
         clear: u64,

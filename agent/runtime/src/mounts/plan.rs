@@ -88,11 +88,14 @@ fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &NamespacePlan) -> Resul
             key.is_empty() || key.contains('\0') || value.as_ref().is_some_and(|value| value.contains('\0'))
         })
     {
-        return invalid(format!("mount {}: an option or the type has a zero byte or an empty name", target.display()));
+        return invalid(format!(
+            "mount {}: an option or the type contains a NUL byte or has an empty name",
+            target.display()
+        ));
     }
     let source = mount.source().clone().unwrap_or_default();
     if source.as_os_str().as_bytes().contains(&0) {
-        return invalid(format!("mount {}: the source has a zero byte in it", target.display()));
+        return invalid(format!("mount {}: the source contains a NUL byte", target.display()));
     }
     let source = if options.bind && !options.remount {
         if source.as_os_str().is_empty() {
@@ -111,7 +114,7 @@ fn mount_plan(mount: &Mount, bundle: &Path, namespaces: &NamespacePlan) -> Resul
             ));
         }
         if let Some((key, _)) = options.data.first() {
-            return invalid(format!("mount {}: a bind mount has no option {key:?}", target.display()));
+            return invalid(format!("mount {}: unknown option {key:?} for a bind mount", target.display()));
         }
     } else if kind.is_empty() && !options.remount {
         return invalid(format!("mount {}: neither a type nor bind is given", target.display()));
@@ -157,13 +160,13 @@ fn device_plan(device: &LinuxDevice) -> Result<DevicePlan, LaunchError> {
         LinuxDeviceType::B => libc::S_IFBLK,
         LinuxDeviceType::P => libc::S_IFIFO,
         LinuxDeviceType::A => {
-            return invalid(format!("linux.devices: {path:?} has no type c, b, u or p"));
+            return invalid(format!("linux.devices: {path:?} must have type c, b, u or p"));
         }
     };
     let number = |number: i64| match u32::try_from(number) {
         Ok(number) => Ok(number),
         Err(_) if kind == libc::S_IFIFO => Ok(0),
-        Err(_) => invalid(format!("linux.devices: {path:?} has the device number {number}")),
+        Err(_) => invalid(format!("linux.devices: {path:?} has the invalid device number {number}")),
     };
     Ok(DevicePlan {
         path: path.clone(),

@@ -1,7 +1,7 @@
 //! The sources of the container's mounts, opened in the caller's own mount namespace.
 //!
-//! They are opened before the container exists, so that a missing one is found before anything must be undone, and the
-//! container's own mounts cannot hide any. They stay detached.
+//! The sources are opened before the container exists, so that a missing one is detected before anything must be
+//! undone, and the container's own mounts cannot hide any. They stay detached.
 
 use std::ffi::CString;
 use std::io;
@@ -40,7 +40,7 @@ pub(crate) struct MountSources {
 /// Converts a path to a C string.
 pub(crate) fn c_path(path: &Path) -> Result<CString, StepError> {
     CString::new(path.as_os_str().as_bytes())
-        .map_err(|_| StepError::invalid(format!("the path {path:?} has a zero byte in it")))
+        .map_err(|_| StepError::invalid(format!("the path {path:?} contains a NUL byte")))
 }
 
 /// Opens the root file system. All files of an overlay get the SELinux label `label`.

@@ -1,4 +1,4 @@
-//! Turns the current process into the one that a plan describes.
+//! Applies a process plan to the current process.
 
 use std::ffi::{CStr, CString};
 use std::io;
@@ -66,7 +66,7 @@ pub(crate) fn change_directory(cwd: &CStr) -> Result<(), StepError> {
     }
 }
 
-/// Takes on the user, the groups and the capabilities. `set_groups` says whether to set the supplementary groups.
+/// Sets the user, the groups and the capabilities. Supplementary groups are only set if `set_groups` is true.
 pub(crate) fn set_identity(plan: &ProcessPlan, set_groups: bool) -> Result<(), StepError> {
     let own = sys::capget().step("read capabilities")?;
     for cap in 0..64 {

@@ -14,8 +14,8 @@ const PATH_MAX: u64 = 4096;
 /// The maximum number of program headers to examine; a program has about a dozen.
 const MAX_PROGRAM_HEADERS: u16 = 256;
 
-/// Explains why executing `path` gave `errno`, if the file shows it. Must be called where the command was to run, with
-/// its rights, so that the message reveals nothing that the command may not read.
+/// Explains why executing `path` failed with `errno`, if the file shows the cause. Must be called in the command's
+/// environment and with its permissions, so that the message reveals nothing that the command may not read.
 pub(crate) fn explain(path: &CStr, errno: i32) -> Option<String> {
     let kind = FileType::from_raw_mode(rustix::fs::stat(path).ok()?.st_mode);
     let name = path.to_string_lossy();
@@ -23,7 +23,7 @@ pub(crate) fn explain(path: &CStr, errno: i32) -> Option<String> {
         return Some(format!("{name} is a directory"));
     }
     if !kind.is_file() {
-        return Some(format!("{name} is not a file with a program"));
+        return Some(format!("{name} is not an executable file"));
     }
     match errno {
         libc::EACCES => permission(path),
@@ -50,7 +50,7 @@ fn permission(path: &CStr) -> Option<String> {
     (!may_execute(&need.path)).then(|| format!("{name} needs {need}, which has no execute permission"))
 }
 
-/// Returns which file is missing if an existing file gives "not found".
+/// Identifies the missing interpreter or loader when executing an existing file fails with "not found".
 fn missing(path: &CStr) -> Option<String> {
     let mut path = path.to_owned();
     // A script's interpreter may itself be a script; the kernel follows no more than five.
@@ -58,18 +58,18 @@ fn missing(path: &CStr) -> Option<String> {
         let need = ExecDependency::of(&path)?;
         if rustix::fs::access(&need.path, Access::EXISTS).is_err() {
             let why = match need.path.to_bytes() {
-                [.., b'\r'] => ": the file has Windows line ends",
+                [.., b'\r'] => ": the file has Windows line endings",
                 _ if need.kind == LOADER_LABEL => ": the program was built for a system with another C library",
                 _ => "",
             };
-            return Some(format!("{} is there, its {need} is not{why}", path.to_string_lossy()));
+            return Some(format!("{} exists, but its {need} does not{why}", path.to_string_lossy()));
         }
         path = need.path;
     }
     None
 }
 
-/// Explains what is wrong with a file whose format the kernel does not know.
+/// Explains what is wrong with a file whose format the kernel does not recognise.
 fn format(path: &CStr) -> Option<String> {
     let name = path.to_string_lossy();
     let head = ExecutableHeader::read(path)?;
@@ -77,9 +77,9 @@ fn format(path: &CStr) -> Option<String> {
         let own = std::env::consts::ARCH;
         let (theirs, ours) = (architecture(machine), architecture_of(own));
         return Some(if theirs == ours {
-            format!("{name} is a damaged program")
+            format!("{name} is a corrupt executable")
         } else {
-            format!("{name} is a program for {theirs}, and this machine is {ours}")
+            format!("{name} was built for {theirs}, but this machine is {ours}")
         });
     }
     Some(match head.bytes() {
@@ -94,7 +94,7 @@ fn format(path: &CStr) -> Option<String> {
 const INTERPRETER_LABEL: &str = "interpreter";
 const LOADER_LABEL: &str = "dynamic loader";
 
-/// Another file that the kernel must load to run the first one.
+/// An interpreter or loader that the kernel must load to run an executable.
 struct ExecDependency {
     kind: &'static str,
     path: CString,
@@ -130,7 +130,7 @@ struct ExecutableHeader {
 
 impl ExecutableHeader {
     fn read(path: &CStr) -> Option<Self> {
-        // It was a regular file a moment ago. If it is a pipe by now, do not wait for a writer.
+        // The path was a regular file a moment ago. If it has been replaced by a pipe, do not wait for a writer.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
         let file = File::from(rustix::fs::openat(CWD, path, flags, Mode::empty()).ok()?);
         let mut bytes = [0; MAX_SHEBANG_BYTES];
@@ -231,7 +231,7 @@ fn architecture(machine: u16) -> String {
     name.to_owned()
 }
 
-/// Returns the name that images use for an architecture as Rust names it.
+/// Converts Rust's name for an architecture to the name that images use.
 fn architecture_of(name: &str) -> &str {
     match name {
         "x86_64" => "amd64",
@@ -270,9 +270,9 @@ mod tests {
         let missing = |text: &str| explained(text.as_bytes(), 0o755, libc::ENOENT);
         assert_eq!(
             missing("#!/bin/sh\r\necho\r\n"),
-            r#"RUN is there, its interpreter "/bin/sh\r" is not: the file has Windows line ends"#
+            r#"RUN exists, but its interpreter "/bin/sh\r" does not: the file has Windows line endings"#
         );
-        assert_eq!(missing("#! /no/bash -e\n"), r#"RUN is there, its interpreter "/no/bash" is not"#);
+        assert_eq!(missing("#! /no/bash -e\n"), r#"RUN exists, but its interpreter "/no/bash" does not"#);
         assert_eq!(missing("#!/bin/sh\n"), "", "all is there");
         let format = |bytes: &[u8]| explained(bytes, 0o755, libc::ENOEXEC);
         assert_eq!(format(b""), "RUN is empty");
@@ -290,14 +290,14 @@ mod tests {
         program[32] = 64;
         program[54] = 56;
         program[56] = 1;
-        // A single header: the loader's path, which follows it.
+        // A single program header, which points to the loader's path directly after it.
         program[64] = 3;
         program[72] = 120;
         program.extend(b"/lib/no.so\0");
         program[96] = 11;
-        assert!(explained(&program, 0o755, libc::ENOEXEC).starts_with("RUN is a program for s390x, and this machine"));
+        assert!(explained(&program, 0o755, libc::ENOEXEC).starts_with("RUN was built for s390x, but this machine"));
         let said = explained(&program, 0o755, libc::ENOENT);
-        assert!(said.starts_with(r#"RUN is there, its dynamic loader "/lib/no.so" is not"#), "{said}");
+        assert!(said.starts_with(r#"RUN exists, but its dynamic loader "/lib/no.so" does not"#), "{said}");
         // A truncated or damaged file is not explained, and does no harm.
         for length in 0..program.len() {
             explained(&program[..length], 0o755, libc::ENOENT);

@@ -27,7 +27,7 @@ pub(crate) fn check(plan: &ProcessPlan) -> Result<(), LaunchError> {
 /// Sets the labels that the process gets at its next `execve`.
 pub(crate) fn set(plan: &ProcessPlan, proc: &mut Procfs) -> Result<(), StepError> {
     if let Some(profile) = &plan.apparmor {
-        // Before 5.8 all modules shared one file.
+        // Before Linux 5.8, all security modules shared one file.
         let own = "self/attr/apparmor/exec";
         let file = if proc.exists(own) { own } else { "self/attr/exec" };
         write(proc, file, &format!("exec {profile}")).step_with(|| format!("apply AppArmor profile {profile:?}"))?;
@@ -46,7 +46,8 @@ pub(crate) fn label_keys(plan: Option<&ProcessPlan>, proc: &mut Procfs) {
     }
 }
 
-/// Drops privileges, and then takes on the SELinux label at once; for the init process, which executes nothing.
+/// Drops privileges, and then switches to the SELinux label immediately. Used for the init process, which never calls
+/// `execve`.
 pub(crate) fn enter_after(plan: &ProcessPlan, lower: impl FnOnce() -> Result<(), StepError>) -> Result<(), StepError> {
     let open = |label| Some((label, Procfs::new().open("self/attr/current", rustix::fs::OFlags::WRONLY).ok()?));
     let current = plan.selinux.as_deref().and_then(open);

@@ -12,7 +12,7 @@ use super::caps::CapPlan;
 use crate::launch::{LaunchError, TerminalSize};
 use crate::sys::SchedAttr;
 
-/// Everything about a process except its container.
+/// All settings of a process that are independent of its container.
 #[derive(Debug, Clone)]
 pub(crate) struct ProcessPlan {
     pub args: Vec<CString>,
@@ -42,7 +42,7 @@ fn invalid(text: impl Into<String>) -> LaunchError {
 }
 
 fn c_string(what: &str, text: &[u8]) -> Result<CString, LaunchError> {
-    CString::new(text).map_err(|_| invalid(format!("{what} has a zero byte in it")))
+    CString::new(text).map_err(|_| invalid(format!("{what} contains a NUL byte")))
 }
 
 impl ProcessPlan {
@@ -104,7 +104,7 @@ fn rlimits(process: &Process) -> Result<Vec<(u32, libc::rlimit64)>, LaunchError>
     for limit in process.rlimits().iter().flatten() {
         let resource = rlimit_number(limit.typ());
         if limits.iter().any(|(known, _)| *known == resource) {
-            return Err(invalid(format!("process.rlimits names {} twice", limit.typ())));
+            return Err(invalid(format!("process.rlimits lists {} twice", limit.typ())));
         }
         if limit.soft() > limit.hard() {
             return Err(invalid(format!(
@@ -189,7 +189,7 @@ fn scheduler(scheduler: &Scheduler) -> Result<SchedAttr, LaunchError> {
             F::SchedFlagKeepParams => 0x10,
             F::SchedFlagUtilClampMin | F::SchedFlagUtilClampMax => {
                 return Err(invalid(
-                    "process.scheduler.flags: utilisation clamps cannot be set, the specification has no values for them",
+                    "process.scheduler.flags: utilisation clamps cannot be set: the specification defines no values for them",
                 ));
             }
         };

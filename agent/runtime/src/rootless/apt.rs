@@ -1,6 +1,6 @@
 //! Settings for apt in single-id mode.
 //!
-//! Before it downloads, apt becomes another user and checks that this has worked, which it cannot here.
+//! Before downloading, apt switches to another user and verifies the switch, which fails in single-id mode.
 
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
@@ -11,8 +11,8 @@ use rustix::fs::{CWD, Mode, OFlags};
 const APT_CONFIG_PATH: &str = "/dev/apt.conf";
 const APT_CONFIG_ENV_PREFIX: &str = "APT_CONFIG=";
 
-/// Tells apt to download as root, unless the image has no apt or the variable is in use. Must be called inside the
-/// container.
+/// Configures apt to download as root, unless the image has no apt or the variable is already set. Must be called
+/// inside the container.
 pub(crate) fn adapt(env: &mut Vec<CString>) {
     let is_set = env.iter().any(|variable| variable.to_bytes().starts_with(APT_CONFIG_ENV_PREFIX.as_bytes()));
     if is_set || !hoist_toolbox::ids::AvailableIds::is_single_id() || !Path::new("/etc/apt").is_dir() {

@@ -4,10 +4,10 @@
 //! those too. Otherwise the user's own id is the only one, and [`fake_id_syscalls`] makes changes of owners and users succeed
 //! without effect, as all files belong to that user anyway.
 //!
-//! - `apt`: settings without which apt does not download there.
+//! - `apt`: settings that apt needs to download packages in single-id mode.
 //! - `ranges`: finds and maps subordinate ids.
 //! - `refusal`: why a machine does not allow user namespaces, and what would allow them.
-//! - `renamed`: a container's process whose user is not root, where there is only one id.
+//! - `renamed`: runs a container's process as a non-root user in single-id mode.
 
 mod apt;
 mod ranges;
@@ -35,18 +35,18 @@ pub(crate) use renamed::remap_user;
 /// own mount namespace. If containers of an earlier daemon still run, these are the namespaces that they use. Returns
 /// how the ids were mapped, and why.
 ///
-/// `used` tells whether the data root already has files, and whether these have subordinate owners.
+/// `used` is the id mapping of the data root's existing files, if it has any.
 ///
 /// # Errors
-/// [`RootlessError`] names the setting that forbids it.
+/// [`RootlessError`] names the setting that forbids user namespaces.
 pub fn enter(run_root: &Path, used: Option<IdMappingMode>) -> Result<(IdMappingMode, String), RootlessError> {
     if let Some(pid) = supervisor(&run_root.join("containers")) {
         join(pid)?;
         let mapping =
             if hoist_toolbox::ids::highest_group() == 0 { IdMappingMode::One } else { IdMappingMode::Subordinate };
-        return Ok((mapping, format!("{}, as for the containers that already run", mapping.describe())));
+        return Ok((mapping, format!("{}, as for the containers that are already running", mapping.describe())));
     }
-    // In a namespace without a map, the kernel shows replacements for both.
+    // Read the user and group ids now: in a namespace without a map, the kernel returns the overflow ids.
     let own = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     let found = match used {
         Some(IdMappingMode::One) => Err("existing images and containers use a single id".to_owned()),
@@ -72,7 +72,7 @@ pub fn enter(run_root: &Path, used: Option<IdMappingMode>) -> Result<(IdMappingM
         }
     };
     sys::unshare(CLONE_NEWNS).map_err(|error| refusal::explain("create a mount namespace", error))?;
-    // What the host mounts later must appear here, but not the other way round.
+    // Later mounts on the host must propagate into this namespace, but not the other way round.
     sys::set_propagation(c"/", libc::MS_SLAVE | libc::MS_REC)
         .map_err(|error| refusal::explain("separate the mounts", error))?;
     Ok(told)
@@ -81,9 +81,9 @@ pub fn enter(run_root: &Path, used: Option<IdMappingMode>) -> Result<(IdMappingM
 /// Which ids a user namespace has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IdMappingMode {
-    /// The user's own, and subordinate ones.
+    /// The user's own id and the user's subordinate ids.
     Subordinate,
-    /// The user's own.
+    /// Only the user's own id.
     One,
 }
 
@@ -167,7 +167,7 @@ const FAKED_SYSCALLS: [&str; 23] = [
 /// package managers and servers that drop their privileges work with a single id.
 ///
 /// # Errors
-/// If the kernel refuses the filter.
+/// Fails if the kernel rejects the filter.
 pub fn fake_id_syscalls() -> io::Result<()> {
     let filter = seccomp::compile(&profile()).map_err(io::Error::other)?;
     seccomp::load(&filter).map(drop)
@@ -196,7 +196,7 @@ fn profile() -> LinuxSeccomp {
     profile.set_default_action(LinuxSeccompAction::ScmpActAllow);
     profile.set_default_errno_ret(None);
     profile.set_flags(None);
-    // Programs of all architectures that this machine can run.
+    // Cover all architectures whose programs this machine can run.
     profile.set_architectures(Some(vec![
         Arch::ScmpArchX86_64,
         Arch::ScmpArchX86,
@@ -222,7 +222,7 @@ fn argument(index: usize, op: LinuxSeccompOperator, value: u32, second: Option<u
 mod tests {
     use super::*;
 
-    /// In a child process, because a filter cannot be removed.
+    /// Runs in a child process, because a filter cannot be removed.
     #[test]
     #[ignore = "needs root; tests/run runs it"]
     fn changes_of_owners_succeed_without_effect() {

@@ -34,7 +34,7 @@ fn installed(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&path).chain(usual).map(|dir| dir.join(program)).find(|file| file.is_file())
 }
 
-/// Returns the user's ranges as `getsubids` lists them, which also asks directory services, or else those in the file.
+/// Returns the user's ranges from `getsubids`, which also queries directory services, or else from the file.
 fn subordinate(name: &str, user: u32, groups: bool) -> Result<SubIdRangeList, String> {
     if let Some(program) = installed("getsubids") {
         let flag: &[&str] = if groups { &["-g"] } else { &[] };
@@ -83,7 +83,8 @@ fn arguments(pid: u32, own: u32, ranges: &SubIdRangeList) -> Vec<String> {
     arguments.iter().map(u32::to_string).collect()
 }
 
-/// A process outside of the new namespace, where the programs have their rights. It waits until the namespace exists.
+/// A helper process outside the new namespace, where `newuidmap` and `newgidmap` keep their privileges. It waits until
+/// the namespace exists.
 pub(super) struct IdMapHelper {
     pid: i32,
     go: io::PipeWriter,

@@ -7,12 +7,12 @@ use std::path::Path;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RootlessError {
-    /// The machine does not allow it; contains the setting or the command that would.
+    /// The machine does not allow the operation; contains the setting or the command that would allow it.
     #[error("an ordinary user cannot {what} on this machine: {remedy}")]
     Forbidden {
         /// The operation.
         what: &'static str,
-        /// What an administrator can do.
+        /// How an administrator can allow the operation.
         remedy: String,
     },
     /// The subordinate ids that own the existing files are no longer there.
@@ -65,12 +65,12 @@ pub(super) fn explain(what: &'static str, error: io::Error) -> RootlessError {
     RootlessError::Forbidden { what, remedy }
 }
 
-/// Returns the AppArmor profile that allows a program to make user namespaces, and restricts nothing.
+/// Returns an AppArmor profile that allows a program to create user namespaces, and restricts nothing.
 #[must_use]
 pub fn apparmor_profile(program: &Path) -> String {
     let mut path = program.display().to_string();
     if !path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
-        // Otherwise a space would end the path, and some characters would be patterns.
+        // Quote the path, because a space would end it and some characters would be treated as patterns.
         path = path.chars().flat_map(|c| r#"\"{}[]*?^"#.contains(c).then_some('\\').into_iter().chain([c])).collect();
         path = format!("\"{path}\"");
     }

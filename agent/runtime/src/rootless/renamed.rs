@@ -1,7 +1,7 @@
 //! Runs a container's process as a non-root user in single-id mode.
 //!
-//! The user's id can have another number in a user namespace below. Programs that refuse to run as root, or images with
-//! a user of their own, then see the number that they expect, and their files belong to it.
+//! A nested user namespace can map the user's id to another number. Programs that refuse to run as root, or images with
+//! their own user, then see the id that they expect, and their files belong to it.
 
 use super::{CLONE_NEWUSER, sys};
 use crate::launch::step::{StepError, StepResultExt};

@@ -26,17 +26,19 @@ pub(crate) struct SeccompFilter {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SeccompError {
-    /// An error number for an action that takes none, or one that does not exist.
-    #[error("linux.seccomp: the action {0} takes no error number")]
+    /// An error number was set for an action that does not accept one.
+    #[error("linux.seccomp: the action {0} does not accept an error number")]
     NoErrno(LinuxSeccompAction),
+    #[error("linux.seccomp: invalid error number {0}: expected at most 65535")]
+    ErrnoTooLarge(u32),
     /// An argument index that no system call has.
     #[error("linux.seccomp: system calls have no argument {0}")]
     Argument(usize),
     /// The program is longer than the kernel accepts.
-    #[error("linux.seccomp: the profile is too long, its filter would have {0} instructions")]
+    #[error("linux.seccomp: the profile is too large: its filter would have {0} instructions")]
     TooLong(usize),
     /// A rule does not name any system calls.
-    #[error("linux.seccomp: a rule names no system call")]
+    #[error("linux.seccomp: a rule must name at least one system call")]
     NoNames,
     /// The notify action is used without a listener.
     #[error("linux.seccomp: SCMP_ACT_NOTIFY needs listenerPath")]
@@ -152,7 +154,7 @@ fn action(action: LinuxSeccompAction, errno: Option<u32>) -> Result<u32, Seccomp
     let takes_errno = matches!(action, LinuxSeccompAction::ScmpActErrno | LinuxSeccompAction::ScmpActTrace);
     match errno {
         Some(_) if !takes_errno => Err(SeccompError::NoErrno(action)),
-        Some(errno) if errno > 0xffff => Err(SeccompError::NoErrno(action)),
+        Some(errno) if errno > 0xffff => Err(SeccompError::ErrnoTooLarge(errno)),
         errno => Ok(action.as_u32(errno)),
     }
 }
@@ -255,7 +257,7 @@ fn segments(
     let mut segments = Vec::new();
     let mut next = base;
     for (nr, mut leaf) in leaves {
-        // Conditions that all have the same result as no match decide nothing.
+        // Conditions are redundant if they all have the same result as the fallback.
         if leaf.conditional.iter().all(|(_, gives)| *gives == leaf.otherwise) {
             leaf.conditional.clear();
         }
@@ -265,8 +267,8 @@ fn segments(
         segments.push((nr, leaf));
         next = nr + 1;
     }
-    // If a program uses a system call that is newer than the profile, tell it that the call does not exist. It can then
-    // use an older one, whereas it would give up if the call were forbidden.
+    // Report system calls that are newer than the profile as nonexistent. A program can then fall back to an older
+    // call, whereas it would give up if the call were forbidden.
     let unknown = if newest > 0 && default & 0xffff_0000 == 0x0005_0000 && default != RET_ENOSYS {
         SyscallDecision { conditional: Vec::new(), otherwise: RET_ENOSYS }
     } else {
@@ -343,7 +345,7 @@ fn rule_code(conditions: &[ArgCondition], gives: u32) -> Vec<sock_filter> {
         let mut head = Vec::with_capacity(steps.len() + code.len());
         for (index, (instruction, then, els)) in steps.iter().enumerate() {
             let pass = steps.len() - index - 1;
-            // At most six conditions with six instructions each: any distance fits.
+            // There are at most six conditions with six instructions each, so every jump offset fits.
             let distance = |to: JumpTarget| match to {
                 JumpTarget::Next => 0,
                 JumpTarget::Pass => pass as u8,

@@ -102,10 +102,10 @@ pub fn docker_default(caps: &[Capability], arch: Arch) -> LinuxSeccomp {
     resolve(template(), caps, arch)
 }
 
-/// Resolves a profile in the form of the default one (Docker's, or the OCI's own) in the same way.
+/// Resolves a custom profile (in Docker's format, or the OCI's own) in the same way as the default profile.
 ///
 /// # Errors
-/// If the text is not such a profile.
+/// Fails if the text is not a valid profile.
 pub fn from_docker(text: &str, caps: &[Capability], arch: Arch) -> Result<LinuxSeccomp, serde_json::Error> {
     Ok(resolve(&json::from_str(text)?, caps, arch))
 }

@@ -27,7 +27,7 @@ pub(super) struct ExecContainer<'a> {
     pub init: i32,
     pub spec: &'a Spec,
     pub cgroup: &'a CgroupPath,
-    /// The other OCI runtime that created it, if any.
+    /// The external OCI runtime that created the container, if any.
     pub other: Option<&'a ExternalRuntimeContainer>,
 }
 
@@ -93,7 +93,8 @@ impl SupervisedExec {
 
     pub(super) fn signal(&self, signal: i32) -> io::Result<()> {
         if let Some(cgroup) = self.contained.as_ref().filter(|_| signal == libc::SIGKILL) {
-            // While it lives, descendants that have left its session can still be recognised as its children.
+            // While the process is alive, descendants that have left its session can still be recognised as its
+            // children.
             family::kill(self.pid, cgroup);
         }
         send_signal(&self.pidfd, signal)
@@ -102,7 +103,7 @@ impl SupervisedExec {
     /// Called when the client that requested the process has disconnected. Nothing else would kill a contained process.
     pub(super) fn abandon(&self) {
         if self.contained.is_some() {
-            // It may have exited in the meantime.
+            // The process may have exited in the meantime.
             let _ = self.signal(libc::SIGKILL);
         }
     }
@@ -124,7 +125,7 @@ pub(super) fn chown_pipes(process: &Process, streams: [&OwnedFd; 3]) {
     for stream in streams {
         let kind = rustix::fs::fstat(stream).map(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode));
         if kind.is_ok_and(|kind| kind.is_fifo()) {
-            // Only a process that opens them by name needs this.
+            // Ignore errors: only a process that opens the pipes by name needs to own them.
             let _ = rustix::fs::fchown(stream, owner, None);
         }
     }

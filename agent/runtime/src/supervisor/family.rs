@@ -9,7 +9,7 @@ use crate::cgroup::{Cgroup, CgroupPath};
 const MAX_KILL_ROUNDS: usize = 100;
 
 /// Kills everything that the process `leader` has started: its whole session and all its descendants. `leader` may
-/// already have ended; the kernel does not reuse its number while a process is in its session.
+/// already have exited; the kernel does not reuse its pid while a process is in its session.
 pub(super) fn kill(leader: i32, cgroup: &CgroupPath) {
     let Ok(cgroup) = Cgroup::open(cgroup) else { return };
     let mut killed = Vec::new();
@@ -24,7 +24,7 @@ pub(super) fn kill(leader: i32, cgroup: &CgroupPath) {
             return;
         }
         for pid in new {
-            // It may have exited in the meantime.
+            // The process may have exited in the meantime.
             let _ = crate::sys::kill(pid, libc::SIGKILL);
             killed.push(pid);
         }
@@ -78,9 +78,9 @@ mod tests {
         let all = [
             (1, 0, 1),
             (10, 0, 10),
-            // In the session, though its parent has exited.
+            // Still in the leader's session, although its parent has exited.
             (11, 1, 10),
-            // In its own session, with another process below it.
+            // A descendant in its own session, which has a child.
             (12, 10, 12),
             (13, 12, 12),
             (20, 1, 20),

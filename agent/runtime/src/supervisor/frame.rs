@@ -1,10 +1,10 @@
 //! The framing of an attach stream, which is Docker's: an eight-byte header before each chunk.
 
-/// Client to supervisor: input; a length of zero ends it.
+/// Standard input, from client to supervisor; a length of zero means EOF.
 pub const STDIN: u8 = 0;
-/// Supervisor to client.
+/// Standard output, from supervisor to client.
 pub const STDOUT: u8 = 1;
-/// Supervisor to client.
+/// Standard error, from supervisor to client.
 pub const STDERR: u8 = 2;
 /// The size of the header.
 pub const FRAME_HEADER_LEN: usize = 8;

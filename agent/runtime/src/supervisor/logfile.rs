@@ -36,7 +36,7 @@ pub(super) struct LogFile {
     batch: Vec<u8>,
     /// The beginnings of unfinished lines, one for stdout and one for stderr.
     partial: [Vec<u8>; 2],
-    /// Whether the oldest lines are gone and the mark exists.
+    /// Whether the oldest lines were rotated away and the marker file exists.
     is_cut: bool,
     /// The process that compresses the file rotated last.
     packing: Option<i32>,
@@ -116,7 +116,8 @@ impl LogFile {
         self.batch.clear();
     }
 
-    /// Starts a new file. If that fails, the old one continues to grow: lines matter more than sizes.
+    /// Starts a new file. If that fails, the old one keeps growing, because exceeding the size limit is better than
+    /// losing lines.
     fn rotate(&mut self) {
         if self.settings.max_files <= 1 {
             if self.file.set_len(0).is_ok() {
@@ -125,7 +126,7 @@ impl LogFile {
             }
             return;
         }
-        // The process knows its file by a name that is about to change.
+        // Wait for the compressing process, because its file is about to be renamed.
         if let Some(packing) = self.packing.take() {
             let _ = crate::sys::waitpid(packing);
         }
@@ -150,7 +151,7 @@ impl LogFile {
         }
     }
 
-    /// Creates the mark by which readers know that the oldest lines are gone.
+    /// Creates the marker file that shows readers that the oldest lines were rotated away.
     fn mark_cut(&mut self) {
         if !self.is_cut {
             self.is_cut = File::create(truncation_marker_path(&self.settings.path)).is_ok();
@@ -215,7 +216,7 @@ mod tests {
         crate::sys::waitpid(log.packing.unwrap()).unwrap();
         let mut names: Vec<_> = std::fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
         names.sort();
-        // The last one marks that older lines are gone.
+        // The last file marks that older lines were rotated away.
         assert_eq!(names, ["log", "log.1.gz", "log.2.gz", "log.cut"]);
         let file = File::open(dir.path().join("log.1.gz")).unwrap();
         let mut packed = flate2::read::GzDecoder::new(file);

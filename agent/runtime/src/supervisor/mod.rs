@@ -1,18 +1,18 @@
 //! The processes that outlive the daemon: one small supervisor per container.
 //!
-//! The daemon starts one **zygote**, which is the same program run from a copy that nobody can write to ([`Zygote`]).
-//! For each container the zygote forks a **supervisor**, with no `execve`, so that they share memory and a start costs
-//! only a fork. The supervisor launches the container, owns its pipes or terminal, writes the log, serves attached
-//! clients ([`frame`]), starts execs, waits for the end and writes [`EXIT_FILE`]. It is single-threaded and waits in
-//! `poll`.
+//! The daemon starts one **zygote**, which is the same binary run from a read-only copy ([`Zygote`]). For each
+//! container the zygote forks a **supervisor**, with no `execve`, so that they share memory and a start costs only a
+//! fork. The supervisor launches the container, owns its pipes or terminal, writes the log, serves attached clients
+//! ([`frame`]), starts execs, waits for the container to exit and writes [`EXIT_FILE`]. It is single-threaded and waits
+//! in `poll`.
 //!
-//! A restarted daemon finds the supervisor at [`SUPERVISOR_SOCKET`] in the container's run directory and asks it with
-//! [`SupervisorRequest::Watch`]; if nobody answers, [`EXIT_FILE`] says how the container ended.
+//! A restarted daemon finds the supervisor at [`SUPERVISOR_SOCKET`] in the container's run directory and sends it
+//! [`SupervisorRequest::Watch`]; if there is no reply, [`EXIT_FILE`] records how the container exited.
 //!
 //! - `protocol`: the messages, and descriptors that travel with them.
 //! - `zygote`: both ends of the zygote.
-//! - `run`: a supervisor's life. `output`: pipes and clients. `execs`: additional processes. `family`: what those have
-//!   started. `logfile`: the log.
+//! - `run`: a supervisor's main loop. `output`: pipes and clients. `execs`: additional processes. `family`: their
+//!   descendants. `logfile`: the log.
 //! - `sender`: lines that are sent to the machine's log or to another machine.
 //! - `other`: containers that another OCI runtime runs.
 

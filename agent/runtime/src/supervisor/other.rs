@@ -33,7 +33,7 @@ const RUNTIME_LOG_FILE: &str = "runtime.log";
 const RUNTIME_PID_FILE: &str = "runtime.pid";
 const RUNTIME_PROCESS_FILE: &str = "runtime-process.json";
 const CONSOLE_SOCKET: &str = "console.sock";
-/// The time limit for a command of the runtime. One that hangs must not block the container's streams forever.
+/// The time limit for a runtime command, so that a hanging command does not block the container's streams forever.
 const RUNTIME_COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of bytes read from a runtime's own log.
 const MAX_RUNTIME_LOG_BYTES: u64 = 64 << 10;
@@ -136,7 +136,7 @@ impl ExternalRuntimeContainer {
                 None
             }
             ContainerStdio::Inherit => {
-                return Err(LaunchError::Invalid("another runtime needs separate streams".into()));
+                return Err(LaunchError::Invalid("an external runtime needs separate streams".into()));
             }
         };
         args.push(self.id());
@@ -147,7 +147,7 @@ impl ExternalRuntimeContainer {
             terminal
         });
         result?;
-        let terminal = terminal.flatten().transpose().map_err(step("taking the terminal from the runtime"))?;
+        let terminal = terminal.flatten().transpose().map_err(step("receiving the terminal from the runtime"))?;
         let pid = read_pid().map_err(step("reading the process id that the runtime wrote"))?;
         let pidfd = sys::pidfd_open(pid).map_err(step("opening a pidfd for the runtime's process"))?;
         Ok(LaunchedProcess { pid, pidfd, terminal })
@@ -217,7 +217,7 @@ pub(super) fn reap_orphans(ours: &[i32]) {
             WaitStatus::Exited(pid, _) | WaitStatus::Signaled(pid, _, _) if !ours.contains(&pid.as_raw()) => {
                 let _ = waitpid(pid, Some(WaitPidFlag::WNOHANG));
             }
-            // One of `ours` has exited. It is reaped separately, and the remaining ones after that.
+            // One of `ours` has exited. It is reaped separately, and the remaining orphans after that.
             _ => return,
         }
     }
@@ -316,7 +316,7 @@ fn listen() -> io::Result<OwnedFd> {
     Ok(listener)
 }
 
-/// Receives the terminal. The command has ended, so what it has sent is already waiting.
+/// Receives the terminal. The command has exited, so its message is already queued.
 fn take_terminal(listener: &OwnedFd, size: Option<crate::launch::TerminalSize>) -> io::Result<OwnedFd> {
     let socket = rustix::net::accept_with(listener, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK)?;
     let mut name = [0; 4096];

@@ -140,7 +140,7 @@ impl StreamMultiplexer {
         Ok(())
     }
 
-    /// Returns what to poll. Parts that a slow reader blocks are left out.
+    /// Returns the descriptors to poll, except those that are blocked by a slow reader.
     pub(super) fn polls(&self) -> Vec<(StreamPollSource, BorrowedFd<'_>, PollFlags)> {
         let mut polls = Vec::new();
         if !self.held_up() {

@@ -16,7 +16,8 @@ pub(super) fn start(path: &Path) -> Option<i32> {
     // SAFETY: this process has a single thread, so the child may do everything that the parent could.
     match unsafe { libc::fork() } {
         0 => {
-            // Attached clients must notice the supervisor's end, not that of this process.
+            // Close the inherited descriptors, so that attached clients see EOF when the supervisor exits, even if this
+            // process is still running.
             sys::close_from(3);
             let _ = rustix::thread::set_name(c"hoist-pack");
             sys::exit_now(i32::from(pack(path).is_err()))

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 pub struct SupervisorStartRequest {
     /// The container's id.
     pub id: String,
-    /// Contains the spec; the socket and the exit file are created there.
+    /// The run directory, which contains the spec; the socket and the exit file are created there.
     pub run_dir: PathBuf,
     /// See [`LaunchOptions::bundle`](crate::launch::LaunchOptions::bundle).
     pub bundle: PathBuf,
@@ -63,18 +63,18 @@ pub struct SupervisorStartRequest {
 /// A checkpoint to restore a container from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointSource {
-    /// The program that restores it.
+    /// The `criu` binary that restores the container.
     pub criu: Criu,
     /// The directory that [`dump`](crate::checkpoint::dump) has written.
     pub images: PathBuf,
-    /// The program's log; its other files are placed beside it.
+    /// CRIU's log file; its other working files are placed beside it.
     pub log: PathBuf,
 }
 
 /// Another OCI runtime, used through its command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalOciRuntime {
-    /// Its absolute path.
+    /// The absolute path of the runtime's binary.
     pub program: PathBuf,
     /// Arguments that precede the runtime's own command.
     pub args: Vec<String>,
@@ -87,7 +87,7 @@ pub enum RootfsSpec {
     Path(PathBuf),
     /// Read-only layers and a writable one.
     Overlay {
-        /// The topmost first.
+        /// The read-only layers, topmost first.
         lower: Vec<PathBuf>,
         /// The directory that receives the container's changes.
         upper: PathBuf,
@@ -119,7 +119,8 @@ pub struct LogFileSettings {
 pub struct LogForwardSettings {
     /// The receiver.
     pub target: LogForwardTarget,
-    /// Bytes that may wait for it before output is lost; with `None`, the container waits instead.
+    /// The number of bytes buffered for the receiver before output is dropped; with `None`, the container blocks
+    /// instead.
     pub buffer: Option<usize>,
 }
 
@@ -135,7 +136,7 @@ pub enum LogForwardTarget {
 /// systemd's journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournaldSettings {
-    /// The path of its socket.
+    /// The path of the journal's socket.
     pub socket: PathBuf,
     /// Fields that are added to every line.
     pub fields: Vec<(String, String)>,
@@ -144,15 +145,15 @@ pub struct JournaldSettings {
 /// A syslog server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyslogSettings {
-    /// Its address.
+    /// The server's address.
     pub address: SyslogAddress,
     /// The format of the messages.
     pub format: SyslogFormat,
-    /// From 0 to 23.
+    /// The syslog facility, from 0 to 23.
     pub facility: u8,
-    /// Names the sender.
+    /// The tag that identifies the sender.
     pub tag: String,
-    /// This machine.
+    /// This machine's host name.
     pub host_name: String,
 }
 
@@ -165,9 +166,9 @@ pub enum SyslogAddress {
     Datagram(PathBuf),
     /// A stream socket.
     Stream(PathBuf),
-    /// Host and port.
+    /// A UDP host and port.
     Udp(String),
-    /// Host and port.
+    /// A TCP host and port.
     Tcp(String),
     /// Host and port, and the certificates to use.
     Tls(String, SyslogTls),
@@ -203,11 +204,11 @@ pub enum SyslogFormat {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AttachedStreamSet {
-    /// Whether it sends input.
+    /// Whether the client sends input.
     pub stdin: bool,
-    /// Whether it receives standard output.
+    /// Whether the client receives standard output.
     pub stdout: bool,
-    /// Whether it receives standard error.
+    /// Whether the client receives standard error.
     pub stderr: bool,
 }
 
@@ -227,12 +228,12 @@ pub enum SupervisorRequest {
     Resize(TerminalSize),
     /// Sends a signal to the first process; on a connection that started an exec, to the exec's.
     Signal {
-        /// Its number.
+        /// The signal's number.
         signal: i32,
     },
     /// Freezes or resumes all processes through the other runtime that created the container.
     Freeze {
-        /// Whether to freeze them.
+        /// True to freeze the processes, false to resume them.
         frozen: bool,
     },
     /// Starts an additional process. From then on the connection belongs to that process: it receives
@@ -241,7 +242,7 @@ pub enum SupervisorRequest {
     Exec {
         /// The command.
         process: Box<Process>,
-        /// Gives it a terminal.
+        /// Allocates a terminal for the process.
         tty: bool,
         /// The terminal's size.
         size: Option<TerminalSize>,
@@ -260,12 +261,12 @@ pub enum SupervisorReply {
     Done,
     /// The request failed.
     Refused {
-        /// The reason.
+        /// The error message.
         message: String,
     },
-    /// The command runs.
+    /// The command is running.
     Started {
-        /// Its process id on the host.
+        /// The command's process id on the host.
         pid: i32,
         /// The start time.
         at: Timestamp,
@@ -274,7 +275,7 @@ pub enum SupervisorReply {
     Failed {
         /// The error with all its causes.
         message: String,
-        /// 125, 126 or 127.
+        /// The exit code for the error: 125, 126 or 127.
         exit_code: i32,
     },
     /// The kernel has killed one of the processes for lack of memory.
@@ -283,7 +284,7 @@ pub enum SupervisorReply {
     Grown,
     /// The inodes of the pipes that are stdin, stdout and stderr.
     Streams {
-        /// In that order.
+        /// The inodes of stdin, stdout and stderr, in that order.
         inodes: [Option<u64>; 3],
     },
     /// The command has exited.
@@ -295,13 +296,13 @@ pub enum SupervisorReply {
 pub struct ProcessExit {
     /// The exit code; 128 plus the signal's number if a signal killed it.
     pub code: i32,
-    /// The signal.
+    /// The signal that killed the command, if any.
     pub signal: Option<i32>,
     /// Whether the kernel has killed one of the processes for lack of memory.
     pub oom_killed: bool,
-    /// When it was started.
+    /// When the command was started.
     pub started_at: Timestamp,
-    /// When it exited.
+    /// When the command exited.
     pub finished_at: Timestamp,
 }
 
@@ -325,7 +326,7 @@ const SPILLED_MESSAGE_TAG: u8 = b's';
 /// Sends one message. Fails with `WouldBlock` on a non-blocking socket whose reader is slow.
 ///
 /// # Errors
-/// Those of sendmsg(2), memfd_create(2) and write(2).
+/// Returns the errors of sendmsg(2), memfd_create(2) and write(2).
 pub fn send<T: Serialize>(socket: impl AsFd, message: &T, fds: &[BorrowedFd<'_>]) -> io::Result<()> {
     let json = serde_json::to_vec(message)?;
     if json.len() <= MAX_INLINE_MESSAGE_BYTES {
@@ -334,7 +335,7 @@ pub fn send<T: Serialize>(socket: impl AsFd, message: &T, fds: &[BorrowedFd<'_>]
     let file = rustix::fs::memfd_create("message", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING)?;
     let mut file = File::from(file);
     file.write_all(&json)?;
-    // The reader relies on the length that it sees.
+    // Seal the file, because the reader relies on its length not changing.
     rustix::fs::fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW)?;
     let mut all = vec![file.as_fd()];
     all.extend_from_slice(fds);
@@ -362,7 +363,7 @@ fn send_raw(socket: impl AsFd, parts: &[IoSlice<'_>], fds: &[BorrowedFd<'_>]) ->
 /// Receives one message; returns `None` if the other side has closed the connection.
 ///
 /// # Errors
-/// Those of recvmsg(2); `InvalidData` if the data is not a message.
+/// Returns the errors of recvmsg(2), or `InvalidData` if the data is not a message.
 pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<ReceivedMessage<T>>> {
     let mut buffer = vec![0; MAX_INLINE_MESSAGE_BYTES + 1];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_MESSAGE_FDS + 1))];
@@ -394,14 +395,14 @@ pub fn receive<T: DeserializeOwned>(socket: impl AsFd) -> io::Result<Option<Rece
             file.read_to_end(&mut json)?;
             Ok(Some(ReceivedMessage { message: json::from_slice(&json)?, fds }))
         }
-        Some(_) => Err(bad("a message of unknown format")),
+        Some(_) => Err(bad("unknown message format")),
     }
 }
 
 /// Connects to the supervisor of the container whose run directory is `run_dir`. The connection does not block.
 ///
 /// # Errors
-/// `NotFound` or `ConnectionRefused` if there is none.
+/// `NotFound` or `ConnectionRefused` if the container has no supervisor.
 pub fn connect(run_dir: &Path) -> io::Result<OwnedFd> {
     // A socket's address has room for 107 bytes only; a path through the directory's descriptor always fits.
     let dir = rustix::fs::open(run_dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -419,7 +420,7 @@ pub fn connect(run_dir: &Path) -> io::Result<OwnedFd> {
 /// Returns how the container whose run directory is `run_dir` exited, if it has.
 ///
 /// # Errors
-/// If the file cannot be read or is incomplete.
+/// Fails if the file cannot be read or is incomplete.
 pub fn read_exit(run_dir: &Path) -> io::Result<Option<ProcessExit>> {
     match std::fs::read(run_dir.join(super::EXIT_FILE)) {
         Ok(json) => Ok(Some(json::from_slice(&json)?)),

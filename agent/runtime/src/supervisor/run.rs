@@ -29,7 +29,7 @@ const HEAP_TRIM_DELAY: std::time::Duration = std::time::Duration::from_millis(20
 /// How long the supervisor of an exited container waits for the log server to accept the remaining lines.
 const LOG_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// Becomes the supervisor of one container; returns when there is nothing left to do. See [`SupervisorStartRequest`] for `fds`.
+/// Runs as the supervisor of one container, and returns when it has finished. See [`SupervisorStartRequest`] for `fds`.
 pub(super) fn supervise(request: SupervisorStartRequest, mut fds: Vec<OwnedFd>) {
     if fds.is_empty() {
         return;
@@ -212,7 +212,7 @@ fn start(
     let connected = match (launched.terminal.take(), ours) {
         (Some(terminal), _) => streaming.set_terminal(terminal),
         (None, Some((stdin, stdout, stderr))) => streaming.set_pipes(stdin, stdout, stderr),
-        (None, None) => Err(io::Error::other("the runtime gave no terminal")),
+        (None, None) => Err(io::Error::other("the runtime did not provide a terminal")),
     };
     if let Err(source) = connected {
         let _ = send_signal(&launched.pidfd, libc::SIGKILL);
@@ -258,7 +258,7 @@ struct ControlConnection {
 }
 
 enum ConnectionRole {
-    /// Neither watches nor runs anything.
+    /// A connection that is neither watching nor running an exec.
     New,
     Watches,
     WatchesLog,
@@ -278,7 +278,7 @@ enum SupervisorPollSource {
 
 impl Supervisor {
     fn look_after(&mut self) {
-        // Returning the memory of the start takes time that a quick command would wait for.
+        // Delay trimming the heap, so that a short-lived command does not have to wait for it.
         let mut settles = Some(std::time::Instant::now() + HEAP_TRIM_DELAY);
         let exit = loop {
             let events = self.wait(true, settles.is_some().then_some(HEAP_TRIM_DELAY));
@@ -344,7 +344,7 @@ impl Supervisor {
         self.streaming.remove_disconnected();
         if self.streaming.take_output_flag() {
             for connection in &mut self.connections {
-                // Sending fails if the client has not read the last notification; then it knows already.
+                // Sending fails if the client has not read the last notification, which makes this one redundant.
                 if matches!(connection.role, ConnectionRole::WatchesLog) {
                     let _ = send(&connection.socket, &SupervisorReply::Grown, &[]);
                 }
@@ -507,7 +507,7 @@ impl Supervisor {
         let _ = write_exit(&exit);
         for connection in &mut self.connections {
             let ConnectionRole::Runs(exec) = &connection.role else { continue };
-            // Killed by the kernel or by us a moment ago, so this does not take long.
+            // The exec was just killed by the kernel or by us, so this wait is short.
             let mut ended = [PollFd::from_borrowed_fd(exec.pidfd(), PollFlags::IN)];
             while rustix::event::poll(&mut ended, None) == Err(rustix::io::Errno::INTR) {}
             if let Some(exit) = exec.reap() {
@@ -519,7 +519,7 @@ impl Supervisor {
         self.connections.clear();
         let end = std::time::Instant::now() + LOG_FLUSH_TIMEOUT;
         while !self.streaming.delivered() {
-            // Clients may read as slowly as they like, but a log server that accepts nothing is given up.
+            // Clients may read arbitrarily slowly, but stop waiting for a log server that accepts nothing.
             let left = end.saturating_duration_since(std::time::Instant::now());
             let limit = self.streaming.waits_for_senders().then_some(left);
             if limit.is_some_and(|left| left.is_zero()) {

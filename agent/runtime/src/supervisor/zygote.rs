@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::protocol::{ReceivedMessage, SupervisorStartRequest, receive, send};
 use super::run;
 
-/// The program runs as the zygote if it was started under this name.
+/// The binary runs as the zygote if it was started under this name.
 const ZYGOTE_PROCESS_NAME: &str = "hoist-supervisor";
 
 /// A request to the zygote.
@@ -26,7 +26,7 @@ enum ZygoteRequest<S> {
     Start(S),
 }
 
-/// The daemon's handle. Dropping it ends the zygote, but none of the supervisors.
+/// The daemon's handle to the zygote. Dropping it terminates the zygote, but not the supervisors.
 #[derive(Debug)]
 pub struct Zygote {
     socket: OwnedFd,
@@ -41,7 +41,7 @@ impl Zygote {
     /// in `heir`; if that is empty, it exits.
     ///
     /// # Errors
-    /// If the program cannot be executed again.
+    /// Fails if the binary cannot be re-executed.
     pub fn spawn(filters: Vec<LinuxSeccomp>, heir: Vec<String>) -> io::Result<Self> {
         let (ours, theirs) =
             rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -161,7 +161,7 @@ fn set_signals() -> nix::Result<()> {
     Ok(())
 }
 
-/// Does work in advance that every supervisor would repeat. Failures are ignored: they occur again in the supervisor,
+/// Does the work that every supervisor would otherwise repeat. Failures are ignored: they recur in the supervisor,
 /// which reports them.
 fn prepare(filters: &[LinuxSeccomp]) {
     for filter in filters {

@@ -26,9 +26,9 @@ pub(crate) enum ForkOutcome {
     Child,
     /// The calling process.
     Parent {
-        /// The new process.
+        /// The child's process id.
         pid: i32,
-        /// A descriptor for it.
+        /// A pidfd for the child.
         pidfd: OwnedFd,
     },
 }
@@ -76,7 +76,7 @@ pub(crate) unsafe fn fork(flags: u64, cgroup: Option<BorrowedFd<'_>>) -> io::Res
     if pid == 0 {
         return Ok(ForkOutcome::Child);
     }
-    // SAFETY: the kernel has just created this descriptor, and nothing else knows it.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
     Ok(ForkOutcome::Parent { pid: pid as i32, pidfd })
 }
@@ -282,7 +282,7 @@ pub(crate) fn pidfd_send_signal(pidfd: BorrowedFd<'_>, signal: i32) -> io::Resul
 pub(crate) fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
     // SAFETY: no memory is passed.
     let fd = check(unsafe { libc::syscall(libc::SYS_pidfd_open, pid, 0) })?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
 }
 
@@ -321,7 +321,7 @@ pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> io::Erro
 /// Executes the program that `fd` refers to; returns only on failure.
 pub(crate) fn fexecve(fd: BorrowedFd<'_>, args: &[CString], env: &[CString]) -> io::Error {
     let (args, env) = (pointers(args), pointers(env));
-    // SAFETY: as in `execve`.
+    // SAFETY: all pointers refer to C strings that outlive the call, and the arrays end with null.
     unsafe {
         libc::syscall(
             libc::SYS_execveat,
@@ -349,7 +349,7 @@ pub(crate) fn dup_to(fd: RawFd, target: RawFd) -> io::Result<()> {
 pub(crate) fn dup_above(fd: impl AsFd, min: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: no memory is passed.
     let new = check(unsafe { libc::fcntl(fd.as_fd().as_raw_fd(), libc::F_DUPFD_CLOEXEC, min) }.into())?;
-    // SAFETY: the kernel has just made this descriptor for us.
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(new as RawFd) })
 }
 
@@ -391,7 +391,7 @@ pub(crate) fn namespace_kind(fd: BorrowedFd<'_>) -> io::Result<u64> {
     check(unsafe { libc::ioctl(fd.as_raw_fd(), NS_GET_NSTYPE as _) }.into()).map(|kind| kind as u64)
 }
 
-/// Takes over the descriptors from 3 on that the starter of this process has left open for the container.
+/// Takes ownership of the descriptors from 3 on that the parent process left open for the container.
 pub(crate) fn inherited_fds(count: u32) -> io::Result<Vec<OwnedFd>> {
     (3..3 + count.min(1 << 16))
         .map(|number| {

@@ -5,8 +5,8 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 use super::check;
 
-/// Resets every signal to its default action and unblocks all of them. Otherwise the command would ignore and block
-/// what the launching process does.
+/// Resets every signal to its default action and unblocks all of them. Otherwise the command would inherit the
+/// launching process's ignored and blocked signals.
 pub(crate) fn reset_signals() {
     const SIGNAL_COUNT: libc::c_int = 64;
     const SIGSET_BYTES: usize = 8;

@@ -83,7 +83,7 @@ fn mounts_cannot_escape_rootfs_through_symlinks() {
     assert_eq!(fs::read_dir(outside.path().join("target")).unwrap().count(), 0);
 }
 
-/// The same while another process keeps replacing a directory by a link.
+/// A mount's destination stays inside the root, even while another process keeps replacing a directory with a link.
 #[test]
 fn mounts_stay_inside_while_links_are_swapped() {
     use std::sync::atomic::{AtomicBool, Ordering};
@@ -101,7 +101,7 @@ fn mounts_stay_inside_while_links_are_swapped() {
         }
     });
     for _ in 0..25 {
-        // Either it works inside the root, or it is refused.
+        // The mount either succeeds inside the root, or is rejected.
         bundle.run();
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
     }
@@ -140,7 +140,7 @@ fn image_cannot_supply_fake_proc() {
     }
     bundle.spec["linux"]["sysctl"] = json!({"net.ipv4.ip_forward": "1"});
     bundle.spec["process"]["oomScoreAdj"] = json!(77);
-    // A bind mount on /proc, as far as a caller can request one.
+    // Also try a bind mount on /proc, which a caller can request.
     bundle.mount(json!({"destination": "/proc", "source": fake, "options": ["bind"]}));
     let done = bundle.run();
     assert_eq!(done.out, "untouched", "the write went to the real proc: {}", done.err);

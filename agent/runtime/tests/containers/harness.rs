@@ -102,7 +102,7 @@ impl TestBundle {
         self.command(&args).stdin(Stdio::null()).output().unwrap().into()
     }
 
-    /// Runs the container until it ends.
+    /// Runs the container until it exits.
     pub fn run(&self) -> RuntimeOutput {
         self.write();
         let bundle = self.dir.path().to_str().unwrap();

@@ -13,7 +13,7 @@ fn hooks_run_in_order_with_state_on_stdin() {
     let mut bundle = TestBundle::new("true");
     let log = bundle.dir.path().join("log");
     let note = |kind: &str| format!("echo {kind} $(cat | tr -d ' \\n') >> {}", log.display());
-    // This one runs in the container's root, and writes to a file that the host sees too.
+    // The startContainer hook runs in the container's root, and writes to a file that the host also sees.
     let inside = "echo startContainer $(cat | tr -d ' \\n') >> /etc/log; ln /etc/log /etc/log2";
     bundle.spec["hooks"] = json!({
         "prestart": hook(&note("prestart")),
@@ -74,7 +74,7 @@ fn hook_effects_are_cleaned_up_after_any_failure() {
     assert!(!made.exists());
     assert_eq!(bundle.create(&[]), 1);
     assert!(!made.exists() && !bundle.has_cgroup());
-    // A failing poststart hook ends the container too.
+    // A failing poststart hook also stops the container.
     bundle.args(&["sleep", "1000"]);
     bundle.spec["hooks"]["poststart"] = json!([{"path": "/bin/true"}, {"path": "/bin/false"}]);
     let said = bundle.run().err;

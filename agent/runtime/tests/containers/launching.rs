@@ -318,7 +318,7 @@ fn exec_joins_launched_container() {
         let cgroup = Cgroup::open(&layers.cgroup()).unwrap();
         assert!(cgroup.procs().unwrap().contains(&first.pid));
         cgroup.kill_all(libc::SIGKILL).unwrap();
-        // The descriptor shows that the process has ended before it is reaped.
+        // The pidfd reports the exit before the process is reaped.
         let mut fds = [rustix::event::PollFd::from_borrowed_fd(first.pidfd.as_fd(), rustix::event::PollFlags::IN)];
         rustix::event::poll(&mut fds, None).unwrap();
         wait(first.pid)

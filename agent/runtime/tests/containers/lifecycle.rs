@@ -58,7 +58,7 @@ fn duplicate_container_id_is_rejected() {
     let bundle = TestBundle::new("sleep 1000");
     bundle.start();
     assert_eq!(bundle.create(&[]), 1);
-    assert!(bundle.file("err").contains("exists already"));
+    assert!(bundle.file("err").contains("already exists"));
     assert_eq!(bundle.state()["status"], "running");
     assert_eq!(bundle.oci(&["state", "../x"]).code, 1);
 }
@@ -112,7 +112,7 @@ fn exec_runs_additional_process() {
     let missing = bundle.oci(&["exec", "{}", "nothing"]);
     assert_eq!(missing.code, 255);
     assert!(missing.err.contains("not found"), "{}", missing.err);
-    // All of them have ended, and no process of theirs is left in the container.
+    // All execs have exited, and none of their processes is left in the container.
     bundle.wait_until("the end of all execs", || {
         bundle.oci(&["ps", "--format", "json", "{}"]).out.matches(',').count() == 1
     });

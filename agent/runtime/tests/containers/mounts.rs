@@ -219,7 +219,7 @@ fn invalid_mounts_are_rejected() {
     for (mount, word) in [
         (json!({"destination": "/x"}), "neither a type nor bind"),
         (json!({"destination": "/x", "type": "nosuchfs", "source": "none"}), "nosuchfs"),
-        (json!({"destination": "/x", "source": "/tmp", "options": ["bind", "size=5"]}), "no option \"size\""),
+        (json!({"destination": "/x", "source": "/tmp", "options": ["bind", "size=5"]}), "unknown option \"size\""),
         (json!({"destination": "/x", "source": "/tmp", "options": ["bind", "sync"]}), "sync"),
         (json!({"destination": "/x", "source": "/tmp", "options": ["bind", "idmap"]}), "idmap"),
         (json!({"destination": "/x", "type": "tmpfs", "source": "x", "options": ["nonsense=1"]}), "nonsense"),

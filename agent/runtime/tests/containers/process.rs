@@ -106,9 +106,9 @@ fn command_start_failure_names_its_cause() {
     for (command, said) in [
         (
             "/entry.sh",
-            r#"exec /entry.sh: no such file or directory: /entry.sh is there, its interpreter "/bin/sh\r" is not: the file has Windows line ends"#,
+            r#"exec /entry.sh: no such file or directory: /entry.sh exists, but its interpreter "/bin/sh\r" does not: the file has Windows line endings"#,
         ),
-        ("/bash.sh", r#"/bash.sh is there, its interpreter "/bin/bash" is not"#),
+        ("/bash.sh", r#"/bash.sh exists, but its interpreter "/bin/bash" does not"#),
         ("/plain.sh", "exec /plain.sh: permission denied: /plain.sh has no execute permission"),
         ("/text", "exec /text: exec format error: /text is neither a program nor a script"),
         ("/etc", "exec /etc: permission denied: /etc is a directory"),
@@ -151,7 +151,7 @@ fn the_default_profile_filters_system_calls() {
         bundle.spec["process"]["noNewPrivileges"] = json!(no_new_privileges);
         bundle.spec["linux"]["seccomp"] = serde_json::to_value(&profile).unwrap();
         let done = bundle.run();
-        // The capability alone would allow it; the filter does not.
+        // The capability alone would allow the mount, but the filter denies it.
         assert_eq!(done.out, "2\nmount: permission denied (are you root?)\n1\n", "{}", done.err);
         bundle.spec["linux"].as_object_mut().unwrap().remove("seccomp");
         assert_eq!(bundle.run().out, "0\n0\n");
@@ -210,7 +210,7 @@ fn seccomp_listener_receives_notifications() {
         let (heard, done) = std::thread::scope(|scope| {
             let heard = scope.spawn(|| {
                 let (notifications, told) = crate::harness::receive_fd(&listener);
-                // Once nobody answers, the call fails as if the kernel did not have it.
+                // Once the listener is gone, the call fails as if the kernel did not have it.
                 drop(notifications);
                 told
             });

@@ -18,7 +18,7 @@ struct ClassicBuildStep {
     started: bool,
     cached: bool,
     over: bool,
-    /// Output that has arrived before the step's turn.
+    /// Output that arrived before this step could be reported.
     output: Vec<Value>,
 }
 
@@ -77,7 +77,7 @@ impl ClassicBuildReporter {
                 if let Some(step) = self.of(step) {
                     let line = match stream {
                         StepOutputStream::Stdout => format!("{line}\n"),
-                        // Docker shows it in red.
+                        // Docker shows stderr in red.
                         StepOutputStream::Stderr => format!("\u{1b}[91m{line}\n\u{1b}[0m"),
                     };
                     step.started = true;
@@ -105,7 +105,7 @@ impl ClassicBuildReporter {
         self.flush_steps(false)
     }
 
-    /// Returns the messages of the steps whose turn has come, or of all steps at the end.
+    /// Returns the messages of the steps that are next in file order, or of all steps at the end.
     fn flush_steps(&mut self, to_the_end: bool) -> Vec<Value> {
         let mut said = Vec::new();
         let count = self.steps.len();

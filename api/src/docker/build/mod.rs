@@ -153,7 +153,7 @@ pub async fn prune(With(state): With<ApiState>, query: QueryParams) -> Result<Js
 
 /// `POST /build/cancel`: always fails, because builds end with their connection.
 pub async fn cancel() -> ApiError {
-    ApiError::not_found("there is no such build: a build ends when its connection is closed")
+    ApiError::not_found("no such build: a build is cancelled when its connection is closed")
 }
 
 /// Returns Docker's exit code and message for a failed command, with the command as it ran.

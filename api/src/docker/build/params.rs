@@ -107,7 +107,7 @@ struct UlimitParam {
 fn json<T: DeserializeOwned + Default>(query: &QueryParams, name: &str) -> Result<T, ApiError> {
     let Some(text) = query.text(name) else { return Ok(T::default()) };
     let value: Option<T> =
-        json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value of {name}: {error}")))?;
+        json::from_str(text).map_err(|error| ApiError::bad_request(format!("invalid value for {name}: {error}")))?;
     Ok(value.unwrap_or_default())
 }
 

@@ -60,7 +60,7 @@ pub async fn attach(
     Ok(HijackRequest::new(request).answer(kind, &state.tasks, move |taken| async move {
         let exited = async {
             let mut ended = std::pin::pin!(engine.wait(&id, WaitCondition::NotRunning));
-            // On a busy machine, releasing the container's resources may take longer than that.
+            // On a busy machine, releasing the container's resources may take longer than the grace period.
             while tokio::time::timeout(EXIT_GRACE_PERIOD, &mut ended).await.is_err() && !lives(&engine, &id).await {}
         };
         tokio::select! {
@@ -87,7 +87,7 @@ pub fn detach_keys(params: &QueryParams) -> Result<DetachKeys, ApiError> {
 /// The streams that a client wants to attach to.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestedStreams {
-    /// Hoist's own addition: the client has seen the container run, so do not wait for a start.
+    /// A Hoist extension: the client has already seen the container running, so do not wait for a start.
     pub running: bool,
     pub logs: bool,
     pub stream: bool,

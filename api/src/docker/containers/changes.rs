@@ -68,7 +68,7 @@ pub async fn commit(
             .map(str::to_owned)
             .collect(),
         config: (body != Config::default()).then(|| image_config(body)),
-        base: state.engine.inspect(id).await?.image_id.parse().ok(),
+
         ..CommitOptions::default()
     };
     let image = state.engine.commit(id, options, params.flag_or("pause", true)).await?;

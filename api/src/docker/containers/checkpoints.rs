@@ -6,21 +6,14 @@ use axum::{
     http::StatusCode,
 };
 use hoist_engine::CheckpointOptions;
-use serde::Deserialize;
 
-use crate::{ApiState, body::JsonBody, dto::container::CheckpointListEntry, error::ApiError, params::QueryParams};
-
-/// The request's body.
-#[derive(Debug, Deserialize)]
-pub struct CreateCheckpointBody {
-    #[serde(rename = "CheckpointID")]
-    id: String,
-    #[serde(rename = "CheckpointDir", default)]
-    dir: String,
-    /// Whether the container stops afterwards.
-    #[serde(rename = "Exit", default)]
-    exit: bool,
-}
+use crate::{
+    ApiState,
+    body::JsonBody,
+    dto::{checkpoint::CreateCheckpointBody, container::CheckpointListEntry},
+    error::ApiError,
+    params::QueryParams,
+};
 
 pub async fn create(
     With(state): With<ApiState>,

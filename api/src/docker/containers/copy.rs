@@ -42,7 +42,7 @@ pub async fn get(
     Ok((headers, Body::from_stream(ReaderStream::with_capacity(archive, 64 << 10))).into_response())
 }
 
-/// The maximum number of bytes to read of an archive that is refused.
+/// The maximum number of bytes to read and discard from a rejected archive.
 const MAX_DISCARDED_BODY_BYTES: usize = 256 << 10;
 
 /// `PUT`: unpacks a tar archive into a directory.

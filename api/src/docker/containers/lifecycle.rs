@@ -24,7 +24,7 @@ pub async fn start(With(state): With<ApiState>, Path(id): Path<String>, params: 
         return Err(ApiError::bad_request("checkpoint-dir requires checkpoint"));
     }
     if let Err(err) = state.engine.start(&id).await {
-        // A container that is removed when it ends is also removed if it cannot start, which notifies waiting clients.
+        // An auto-remove container is also removed if it cannot start, which notifies waiting clients.
         let cannot_run = matches!(err, EngineError::Start { .. });
         if cannot_run && state.engine.inspect(&id).await.is_ok_and(|container| container.spec.auto_remove) {
             let _ = state.engine.remove(&id, ContainerRemoveOptions { force: true, volumes: true }).await;

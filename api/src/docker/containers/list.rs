@@ -119,7 +119,7 @@ impl ContainerListFilter {
         }
         let mut ancestors = Vec::new();
         for name in filters.get("ancestor") {
-            // An image that is not here has no containers.
+            // An image that does not exist locally has no containers.
             ancestors.extend(state.engine.images().get(name).await.ok().map(|image| image.id.to_string()));
         }
         let ports = ["publish", "expose"]

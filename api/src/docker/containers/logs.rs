@@ -19,7 +19,7 @@ use crate::{
     version::ApiVersion,
 };
 
-/// Lines are sent together up to this size, but only as long as more are available.
+/// Lines that are already available are batched up to this size.
 const LOG_BATCH_BYTES: usize = 32 << 10;
 
 pub async fn logs(

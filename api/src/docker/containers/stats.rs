@@ -16,8 +16,8 @@ use crate::{ApiState, dto::stats as dto, error::ApiError, params::QueryParams, t
 
 /// The time between two measurements.
 const STATS_INTERVAL: Duration = Duration::from_secs(1);
-/// Limits the measurements that run at the same time: clients ask for all containers at once, also if there are a
-/// thousand, and other requests must not wait for those.
+/// Limits concurrent measurements: clients request the statistics of all containers at once, even if there are a
+/// thousand, and other requests must not wait for them.
 static STATS_PERMITS: Semaphore = Semaphore::const_new(8);
 
 async fn measure(state: &ApiState, id: &str) -> Result<Option<ContainerStats>, EngineError> {
@@ -63,7 +63,7 @@ pub async fn stats(
                 // The container was removed.
                 Err(err) if err.kind() == ErrorKind::NotFound => return,
                 Err(err) => {
-                    tracing::warn!(container = id, "cannot measure the container: {}", err.message());
+                    tracing::warn!(container = id, "cannot collect the container's statistics: {}", err.message());
                     return;
                 }
             };

@@ -21,7 +21,7 @@ use crate::{
 /// Reads the platform of a query, as text or in OCI's JSON.
 ///
 /// # Errors
-/// 400 if it is neither, or if there are several.
+/// 400 if the platform is in neither format, or if there are several.
 pub fn platform(params: &QueryParams) -> Result<Option<Platform>, ApiError> {
     let mut given = platforms(params, "platform")?;
     let first = given.pop();
@@ -34,7 +34,7 @@ pub fn platform(params: &QueryParams) -> Result<Option<Platform>, ApiError> {
 /// Reads all platforms of a query, each as text or in OCI's JSON.
 ///
 /// # Errors
-/// 400 if one is neither.
+/// 400 if a platform is in neither format.
 pub fn platforms(params: &QueryParams, name: &str) -> Result<Vec<Platform>, ApiError> {
     let read = |text: &str| {
         if text.starts_with('{') {

@@ -21,7 +21,7 @@ pub async fn list(
     let one = |key: &str| match filters.get(key) {
         [] => Ok(None),
         [value] => Ok(Some(value.clone())),
-        _ => Err(ApiError::bad_request(format!("invalid filter '{key}': it was given more than once"))),
+        _ => Err(ApiError::bad_request(format!("invalid filter '{key}': specified more than once"))),
     };
     let until = filters.get("until").iter().map(|text| parse_timestamp(text, "until", state.now()));
     let until = until.collect::<Result<Vec<_>, _>>()?;
@@ -41,7 +41,7 @@ pub async fn list(
         filter.reference.push(pattern.to_owned());
     }
     if let Some(pattern) = filter.reference.iter().find(|pattern| path_match(pattern, "").is_none()) {
-        return Err(ApiError::bad_request(format!("invalid pattern {pattern:?} for the names of images")));
+        return Err(ApiError::bad_request(format!("invalid image name pattern {pattern:?}")));
     }
     let mut images = state.engine.images().list(&filter).await?;
     images.retain(|image| filters.labels(&image.labels));
@@ -88,7 +88,7 @@ pub fn manifests(variants: &[PlatformVariant], users: &[ContainerUse]) -> Vec<dt
 /// Converts an image to an entry of the list.
 pub fn line(image: &ImageSummary, version: ApiVersion) -> ImageListEntry {
     let size = i64::try_from(image.size).unwrap_or(i64::MAX);
-    // Up to version 1.42, images without names were shown like this.
+    // Up to version 1.42, images without names were shown with `<none>` placeholders.
     let none = |list: &[String], word: &str| match list {
         [] if version < ApiVersion(1, 43) => vec![word.to_owned()],
         list => list.to_vec(),

@@ -42,9 +42,9 @@ pub async fn named(
         }
         ("GET", "history") => inspect::history(state, name, params).await.map(IntoResponse::into_response),
         ("GET", "get") => archive::save(state, vec![name.to_owned()], params).await,
-        // They are stored in an index beside the image, and only the image is stored here. An empty list would mean
-        // that it has none.
-        ("GET", "attestations") => Err(ApiError::not_implemented("attestations of images are not kept")),
+        // Attestations are stored in an index beside the image, and Hoist stores only the image. An empty list would
+        // wrongly suggest that it has none.
+        ("GET", "attestations") => Err(ApiError::not_implemented("image attestations are not stored")),
         ("POST", "tag") => remove::tag(state, name, params).await.map(IntoResponse::into_response),
         ("POST", "push") => push::push(state, name, &headers, params, body).await,
         _ => Err(page_not_found()),
@@ -60,7 +60,7 @@ pub fn reader(body: Body) -> impl tokio::io::AsyncRead + Send + Unpin + 'static 
 /// Returns all containers, with the images that they use.
 ///
 /// # Errors
-/// Errors of the engine.
+/// Fails if the engine cannot list the containers.
 pub async fn used_by(state: &ApiState) -> Result<Vec<hoist_image::ContainerUse>, ApiError> {
     let options = hoist_engine::ContainerListOptions { all: true, ..hoist_engine::ContainerListOptions::default() };
     Ok(users(state.engine.list(options).await?))

@@ -68,7 +68,7 @@ async fn pull(state: ApiState, reference: Reference, options: PullOptions) -> Re
     progress::respond(board, work, false, |_: Image| Vec::new()).await
 }
 
-/// Pulls all tags of a repository, as in Docker if the request has none.
+/// Pulls all tags of a repository, as Docker does if the request has no tag.
 async fn pull_all(state: ApiState, repository: Reference, options: PullOptions) -> Result<Response, ApiError> {
     let board = Arc::new(ProgressQueue::default());
     let progress = board.clone();
@@ -106,7 +106,7 @@ fn missing(reference: &Reference, error: hoist_image::Error) -> ApiError {
 /// Pulls an image and reports the progress to `board`, for callers that have their own stream.
 ///
 /// # Errors
-/// Errors of the image store.
+/// Returns the image store's error if the pull fails.
 pub async fn pull_for(
     state: &ApiState,
     name: &str,
@@ -146,7 +146,7 @@ fn address(source: &str) -> Result<String, ApiError> {
         None => format!("http://{source}"),
     };
     let host = whole.parse::<axum::http::Uri>().ok().and_then(|uri| Some(uri.host()?.to_owned()));
-    // If it was escaped twice, its host is not valid.
+    // The host is invalid if the URL was escaped twice.
     match host {
         Some(host) if !host.is_empty() && !host.contains('%') => Ok(whole),
         _ => Err(ApiError::bad_request(format!("cannot import from {source}: it is not a valid URL"))),

@@ -74,7 +74,7 @@ pub(super) fn show(network: &ClusterNetwork) -> dto::Network {
     let mut options = spec.options.clone();
     let pools = match &network.allocation {
         Some(allocation) => {
-            // Docker shows the network's id like this.
+            // Docker shows the network's VXLAN id in this option.
             let list = options.entry("com.docker.network.driver.overlay.vxlanid_list".to_owned());
             list.or_insert_with(|| allocation.vni.to_string());
             &allocation.pools
@@ -137,7 +137,7 @@ pub(super) async fn create(
     swarm::require_manager(state)?;
     if !matches!(body.scope.as_str(), "" | "swarm") {
         return Err(ApiError::bad_request(format!(
-            "invalid scope {:?} of an overlay network: expected swarm",
+            "invalid scope {:?} for an overlay network: expected swarm",
             body.scope
         )));
     }

@@ -18,7 +18,7 @@ use crate::{
     ApiState,
     body::JsonBody,
     docker::{auth, swarm},
-    dto::service as dto,
+    dto::{service as dto, service::RebalanceResponse},
     error::ApiError,
     params::QueryParams,
     proxy::origin_node,
@@ -47,7 +47,8 @@ pub async fn create(
     Ok((StatusCode::CREATED, Json(dto::ServiceCreateResponse { id: id.to_string(), warnings })))
 }
 
-/// Returns what keeps the service's tasks from starting, so that the user learns it at once.
+/// Returns warnings about anything that keeps the service's tasks from starting, so that the user sees them
+/// immediately.
 fn warnings(state: &ApiState, id: &ServiceId) -> Result<Option<Vec<String>>, ApiError> {
     let control = state.control()?;
     let found: Vec<String> = control.missing_ingress_warning(id).into_iter().chain(control.unmet_devices(id)).collect();
@@ -102,10 +103,10 @@ pub async fn remove(With(state): With<ApiState>, Path(id): Path<String>) -> Resu
 pub async fn rebalance(
     With(state): With<ApiState>,
     Path(id): Path<String>,
-) -> Result<Json<serde_json::Value>, ApiError> {
+) -> Result<Json<RebalanceResponse>, ApiError> {
     swarm::require_manager(&state)?;
     let moved = state.control()?.rebalance(&id).await?;
-    Ok(Json(serde_json::json!({ "Moved": moved })))
+    Ok(Json(RebalanceResponse { moved }))
 }
 
 async fn translate(
@@ -134,7 +135,7 @@ async fn translate(
     Ok(spec)
 }
 
-/// Explains an error: a network that only this machine has differs from one that does not exist.
+/// Refines an error, to distinguish a network that exists only on this machine from one that does not exist.
 async fn explain(state: &ApiState, error: ControlError) -> ApiError {
     if let ControlError::NoSuchNetwork(name) = &error
         && state.engine.networks().inspect(name).await.is_ok()

@@ -81,7 +81,7 @@ fn fits(service: &Service, filters: &QueryFilters) -> bool {
         && filters.labels(&service.spec.labels)
 }
 
-/// Returns how many tasks run, and how many should.
+/// Returns the numbers of running and desired tasks.
 pub fn status(service: &Service, tasks: &[Arc<Task>]) -> dto::ServiceStatus {
     let current = || tasks.iter().filter(|task| task.spec_hash == service.spec_hash);
     let job = service.spec.mode.is_job();
@@ -97,7 +97,7 @@ pub fn status(service: &Service, tasks: &[Arc<Task>]) -> dto::ServiceStatus {
             let left = total_completions.saturating_sub(completed(current()) as u32);
             if max_concurrent == 0 { left } else { left.min(max_concurrent) }.max(running as u32) as usize
         }
-        // There is already one for each suitable node; finished ones are not replaced.
+        // There is already one task for each suitable node; finished tasks are not replaced.
         ServiceMode::Global => tasks
             .iter()
             .filter(|task| task.desired <= TaskState::Running && task.status.state != TaskState::Orphaned)

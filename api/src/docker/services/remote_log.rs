@@ -32,7 +32,7 @@ pub async fn lines(
     match response.status() {
         StatusCode::OK => {}
         StatusCode::NOT_FOUND => return Err(ApiError::not_found(format!("container {container} no longer exists"))),
-        other => return Err(ApiError::unavailable(format!("node {node} answered with status {other}"))),
+        other => return Err(ApiError::unavailable(format!("node {node} responded with status {other}"))),
     }
     let mut body = response.into_body().into_data_stream();
     Ok(async_stream::try_stream! {

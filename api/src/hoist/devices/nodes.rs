@@ -1,9 +1,14 @@
-//! Lists the devices of other nodes: a manager asks each of them.
+//! Lists the devices of other nodes by querying each of them from a manager.
 
 use futures_util::future::join_all;
 use hoist_proto::{id::NodeId, spec::Node};
 
-use crate::{ApiState, dto::device::DeviceListResponse as Listed, error::ApiError, proxy::fetch};
+use crate::{
+    ApiState,
+    dto::device::{DeviceListEntry, DeviceListResponse},
+    error::ApiError,
+    proxy::fetch,
+};
 
 /// Returns the node with the name or id that a user has given.
 pub(super) fn named(state: &ApiState, name: &str) -> Result<NodeId, ApiError> {
@@ -11,7 +16,7 @@ pub(super) fn named(state: &ApiState, name: &str) -> Result<NodeId, ApiError> {
 }
 
 /// Adds the devices of the other nodes, and a warning for each node that does not answer.
-pub(super) async fn add_others(state: &ApiState, listed: &mut Listed) -> Result<(), ApiError> {
+pub(super) async fn add_others(state: &ApiState, listed: &mut DeviceListResponse) -> Result<(), ApiError> {
     let own = state.member.node();
     let nodes = state.control()?.nodes();
     let mut others: Vec<&Node> =
@@ -20,7 +25,8 @@ pub(super) async fn add_others(state: &ApiState, listed: &mut Listed) -> Result<
     if let Some(node) = nodes.iter().find(|node| own.as_ref() == Some(&node.id)) {
         set_node_of_devices(&mut listed.devices, node);
     }
-    let answers = join_all(others.iter().map(|node| fetch::json::<Listed>(state, node, "/hoist/v1/devices"))).await;
+    let answers =
+        join_all(others.iter().map(|node| fetch::json::<DeviceListResponse>(state, node, "/hoist/v1/devices"))).await;
     for (node, answer) in others.iter().zip(answers) {
         match answer {
             Ok(mut theirs) => {
@@ -36,8 +42,8 @@ pub(super) async fn add_others(state: &ApiState, listed: &mut Listed) -> Result<
 }
 
 /// Sets the node of devices to its name and id in the cluster.
-fn set_node_of_devices(devices: &mut [serde_json::Value], node: &Node) {
+fn set_node_of_devices(devices: &mut [DeviceListEntry], node: &Node) {
     for device in devices {
-        (device["Node"], device["NodeID"]) = (node.display_name().into(), node.id.as_str().into());
+        (device.node, device.node_id) = (node.display_name().into(), Some(node.id.to_string()));
     }
 }

@@ -52,7 +52,7 @@ pub async fn list(
     let now = state.now();
     let mut listed = ProjectContainerList::default();
     for container in state.engine.list(options).await? {
-        // Docker's list has it only in the human-readable status.
+        // Docker's list has the exit code only in the human-readable status.
         let has_ended = matches!(
             container.state.status,
             ContainerStatus::Exited | ContainerStatus::Restarting | ContainerStatus::Dead
@@ -69,7 +69,7 @@ pub async fn list(
     for (node, answer) in others.iter().zip(answers) {
         match answer {
             Ok(mut theirs) => {
-                // Containers that users start by hand can only be reached on their own node.
+                // Manually started containers can only be reached on their own node.
                 theirs.containers.retain(|container| container.labels.contains_key(label::TASK));
                 set_node_of_containers(&mut theirs.containers, node, true);
                 listed.containers.append(&mut theirs.containers);
@@ -207,7 +207,7 @@ fn elsewhere(state: ApiState, node: Node, path: String) -> EventLineStream {
         let answer = match fetch::open(&state, &node, &path).await {
             Ok(answer) => answer,
             Err(why) => {
-                tracing::debug!(node = node.display_name(), why, "cannot get a project's events from the node");
+                tracing::debug!(node = node.display_name(), %why, "cannot get a project's events from the node");
                 return;
             }
         };

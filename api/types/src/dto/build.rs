@@ -31,23 +31,23 @@ pub struct BuildRequestBody {
     pub no_cache: bool,
     pub no_cache_filter: Vec<String>,
     pub pull: bool,
-    /// `default`, `none`, `host` or a network's name.
+    /// The network for `RUN` steps: `default`, `none`, `host` or a network's name.
     pub network: String,
     pub extra_hosts: Vec<(String, String)>,
     pub shm_size: Option<u64>,
     pub ulimits: Vec<Ulimit>,
     pub cgroup_parent: Option<String>,
-    /// The contents in base64, by ID.
+    /// The contents of secrets in base64, by ID.
     pub secrets: BTreeMap<String, String>,
     /// The sockets of SSH agents on the daemon's machine, by ID.
     pub ssh: BTreeMap<String, String>,
-    /// `network.host`, `security.insecure`, `device`, `device=NAME`.
+    /// The granted entitlements: `network.host`, `security.insecure`, `device` or `device=NAME`.
     pub allow: Vec<String>,
     pub outputs: Vec<RequestedOutput>,
     pub tags: Vec<String>,
-    /// By registry, in the format of `X-Registry-Auth`.
+    /// Credentials by registry, in the format of `X-Registry-Auth`.
     pub auth: BTreeMap<String, String>,
-    /// Whether the client responds to [`BuildLine::CredentialsResponse`]. If so, `auth` is ignored.
+    /// Whether the client responds to [`BuildLine::Login`]. If so, `auth` is ignored.
     pub answers_logins: bool,
     pub source_date_epoch: Option<i64>,
     pub attestations: Attestations,
@@ -142,4 +142,24 @@ pub struct BuildFailure {
     pub span: Option<Span>,
     pub exit_code: Option<i32>,
     pub last_lines: Vec<String>,
+}
+
+/// The body of `POST /hoist/v1/build/prune`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BuildPruneRequest {
+    pub all: bool,
+    pub keep: Option<u64>,
+    pub max_used: Option<u64>,
+    pub min_free: Option<u64>,
+    pub unused_for: Option<u64>,
+    pub ids: Vec<String>,
+    pub kinds: Vec<String>,
+}
+
+/// The result of a prune.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct BuildPruneResponse {
+    pub removed: Vec<String>,
+    pub reclaimed: u64,
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use hoist_build::{Compression, ImageOutput, PushMode};
 
 use super::build::RequestedOutput;
+use crate::InvalidRequest;
 
 /// The attributes of an output, parsed one by one.
 #[derive(Debug, Default)]
@@ -21,11 +22,12 @@ pub struct ImageAttributes {
 ///
 /// # Errors
 /// Fails for any other value.
-pub fn parse_bool_attribute(key: &str, value: &str) -> Result<bool, String> {
+pub fn parse_bool_attribute(key: &str, value: &str) -> Result<bool, InvalidRequest> {
     if value.is_empty() {
         return Ok(true);
     }
-    hoist_toolbox::parse_bool(value).ok_or_else(|| format!("{key} is true or false, not {value:?}"))
+    hoist_toolbox::parse_bool(value)
+        .ok_or_else(|| InvalidRequest::new(format!("invalid {key} {value:?}: expected true or false")))
 }
 
 impl ImageAttributes {
@@ -42,11 +44,11 @@ impl ImageAttributes {
         "compression-level",
     ];
 
-    /// Parses one attribute, and returns false if it is not an image's.
+    /// Parses one attribute, and returns false if it is not an image attribute.
     ///
     /// # Errors
     /// Fails with the reason if the attribute is malformed or not supported.
-    pub fn read(&mut self, key: &str, value: &str) -> Result<bool, String> {
+    pub fn read(&mut self, key: &str, value: &str) -> Result<bool, InvalidRequest> {
         let how = &mut self.how;
         match key {
             "name" => {
@@ -67,35 +69,45 @@ impl ImageAttributes {
                     "zstd" => Compression::Zstd,
                     "uncompressed" => Compression::Uncompressed,
                     "estargz" => {
-                        return Err("compression=estargz is not supported: expected gzip, zstd or uncompressed".into());
+                        return Err(InvalidRequest::new(
+                            "compression=estargz is not supported: expected gzip, zstd or uncompressed",
+                        ));
                     }
                     other => {
-                        return Err(format!("compression={other} is unknown: expected gzip, zstd or uncompressed"));
+                        return Err(InvalidRequest::new(format!(
+                            "compression={other} is unknown: expected gzip, zstd or uncompressed"
+                        )));
                     }
                 });
             }
             "compression-level" => {
-                let level = value.parse().map_err(|_| format!("compression-level={value}: expected a number"))?;
+                let level = value
+                    .parse()
+                    .map_err(|_| InvalidRequest::new(format!("compression-level={value}: expected a number")))?;
                 how.layers.level = Some(level);
             }
             "store" | "unpack" if !parse_bool_attribute(key, value)? => {
-                return Err(format!("{key}=false is not supported: images are always stored and unpacked"));
+                return Err(InvalidRequest::new(format!(
+                    "{key}=false is not supported: images are always stored and unpacked"
+                )));
             }
             "store" | "unpack" => {}
             "dangling-name-prefix" => {
-                return Err("dangling-name-prefix is not supported: refer to an unnamed image by its id".into());
+                return Err(InvalidRequest::new(
+                    "dangling-name-prefix is not supported: refer to an unnamed image by its id",
+                ));
             }
             "registry.insecure" => {
-                return Err(
-                    "registry.insecure is not supported: configure insecure registries in the daemon's settings".into(),
-                );
+                return Err(InvalidRequest::new(
+                    "registry.insecure is not supported: configure insecure registries in the daemon's settings",
+                ));
             }
             _ => return self.annotation(key, value),
         }
         Ok(true)
     }
 
-    fn annotation(&mut self, key: &str, value: &str) -> Result<bool, String> {
+    fn annotation(&mut self, key: &str, value: &str) -> Result<bool, InvalidRequest> {
         let Some((kind, name)) = key.split_once('.').filter(|(kind, _)| kind.starts_with("annotation")) else {
             return Ok(false);
         };
@@ -103,40 +115,42 @@ impl ImageAttributes {
             "annotation" | "annotation-manifest" => &mut self.how.annotations,
             "annotation-index" => &mut self.how.index_annotations,
             _ => {
-                return Err(format!(
+                return Err(InvalidRequest::new(format!(
                     "{kind}.… is not supported: annotations apply to all manifests of an output, or to its index"
-                ));
+                )));
             }
         };
         to.insert(name.to_owned(), value.to_owned());
         Ok(true)
     }
 
-    /// Checks the attributes together, and returns them for an output of this type. `epoch` says whether the build has
-    /// a `SOURCE_DATE_EPOCH`.
+    /// Checks the attributes together, and returns them for an output of this type. `epoch` is true if the build has a
+    /// `SOURCE_DATE_EPOCH`.
     ///
     /// # Errors
     /// Fails if attributes contradict each other.
-    pub fn finish(mut self, kind: &str, epoch: bool) -> Result<ImageOutput, String> {
+    pub fn finish(mut self, kind: &str, epoch: bool) -> Result<ImageOutput, InvalidRequest> {
         let layers = self.how.layers;
         let image = matches!(kind, "image" | "registry" | "moby");
         let push = image && (self.push || kind == "registry");
         if self.push && !image {
-            return Err(format!("type={kind} cannot be pushed: use type=image"));
+            return Err(InvalidRequest::new(format!("type={kind} cannot be pushed: use type=image")));
         }
         if self.rewrite && !epoch {
-            return Err("rewrite-timestamp=true requires a timestamp: set SOURCE_DATE_EPOCH".into());
+            return Err(InvalidRequest::new("rewrite-timestamp=true requires a timestamp: set SOURCE_DATE_EPOCH"));
         }
         if self.by_digest && !push {
-            return Err("push-by-digest=true applies only to pushed images: add push=true".into());
+            return Err(InvalidRequest::new("push-by-digest=true applies only to pushed images: add push=true"));
         }
         if self.canonical && !push {
-            return Err("name-canonical=true applies only to pushed images: add push=true".into());
+            return Err(InvalidRequest::new("name-canonical=true applies only to pushed images: add push=true"));
         }
         if self.by_digest
             && let Some(name) = self.how.names.iter().find(|name| tagged(name))
         {
-            return Err(format!("push-by-digest=true pushes no tag: remove the tag from {name:?}"));
+            return Err(InvalidRequest::new(format!(
+                "push-by-digest=true does not push a tag: remove the tag from {name:?}"
+            )));
         }
         let range = match layers.compression {
             Some(Compression::Zstd) => 1..=22,
@@ -144,32 +158,36 @@ impl ImageAttributes {
             Some(Compression::Uncompressed) => i32::MAX..=i32::MAX,
         };
         if let Some(level) = layers.level.filter(|level| !range.contains(level)) {
-            return Err(format!(
+            return Err(InvalidRequest::new(format!(
                 "compression-level={level} is out of range: expected 0 to 9 for gzip, 1 to 22 for zstd"
-            ));
+            )));
         }
         if (layers.force || layers.level.is_some()) && layers.compression.is_none() {
             self.how.layers.compression = Some(Compression::Gzip);
         }
         let kept = image && !push;
         if kept && (layers.compression == Some(Compression::Zstd) || layers.level.is_some() || layers.force) {
-            return Err(
-                "locally stored images are not compressed: compression requires push=true or a file output".into()
-            );
+            return Err(InvalidRequest::new(
+                "locally stored images are not compressed: compression requires push=true or a file output",
+            ));
         }
         if layers.compression == Some(Compression::Zstd) {
             if self.oci == Some(false) || kind == "docker" {
-                return Err(
-                    "compression=zstd needs OCI's media types: oci-mediatypes=true, or type=oci for a file".into()
-                );
+                return Err(InvalidRequest::new(
+                    "compression=zstd requires OCI media types: use oci-mediatypes=true, or type=oci for a file",
+                ));
             }
             self.oci = Some(true);
         }
         match (kind, self.oci) {
             ("docker", Some(true)) => {
-                return Err("an archive for docker load has Docker's media types: use type=oci".into());
+                return Err(InvalidRequest::new(
+                    "an archive for docker load always uses Docker media types: use type=oci",
+                ));
             }
-            ("oci", Some(false)) => return Err("type=oci has OCI's media types: use type=docker".into()),
+            ("oci", Some(false)) => {
+                return Err(InvalidRequest::new("type=oci always uses OCI media types: use type=docker"));
+            }
             _ => self.how.oci = self.oci.unwrap_or(false),
         }
         if push {
@@ -209,9 +227,9 @@ mod tests {
     fn read(kind: &str, attributes: &[(&str, &str)]) -> Result<ImageOutput, String> {
         let mut image = ImageAttributes::default();
         for (key, value) in attributes {
-            assert!(image.read(key, value)?, "{key}");
+            assert!(image.read(key, value).map_err(|error| error.message)?, "{key}");
         }
-        image.finish(kind, false)
+        image.finish(kind, false).map_err(|error| error.message)
     }
 
     #[test]
@@ -242,8 +260,8 @@ mod tests {
             ("image", &[("compression", "lz4")], "compression=lz4 is unknown"),
             ("registry", &[("compression-level", "10")], "compression-level=10"),
             ("registry", &[("compression", "uncompressed"), ("compression-level", "1")], "compression-level=1"),
-            ("registry", &[("compression", "zstd"), ("oci-mediatypes", "false")], "needs OCI's media types"),
-            ("docker", &[("compression", "zstd")], "needs OCI's media types"),
+            ("registry", &[("compression", "zstd"), ("oci-mediatypes", "false")], "requires OCI media types"),
+            ("docker", &[("compression", "zstd")], "requires OCI media types"),
             ("docker", &[("oci-mediatypes", "true")], "use type=oci"),
             ("oci", &[("push", "true")], "type=oci cannot be pushed"),
             ("image", &[("push-by-digest", "true")], "add push=true"),
@@ -254,7 +272,7 @@ mod tests {
             ("image", &[("dangling-name-prefix", "x")], "unnamed image by its id"),
             ("image", &[("rewrite-timestamp", "true")], "set SOURCE_DATE_EPOCH"),
             ("image", &[("annotation-manifest-descriptor.a", "1")], "apply to all manifests"),
-            ("image", &[("push", "perhaps")], "push is true or false"),
+            ("image", &[("push", "perhaps")], "expected true or false"),
         ] {
             let error = read(kind, attributes).unwrap_err();
             assert!(error.contains(words), "{kind} {attributes:?}: {error}");

@@ -38,22 +38,22 @@ pub struct ContainerListEntry {
     pub labels: BTreeMap<String, String>,
     pub state: String,
     pub status: String,
-    /// From version 1.52 on.
+    /// The container's health; present from API version 1.52 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<SummaryHealth>,
     pub host_config: SummaryHostConfig,
     pub network_settings: SummaryNetworks,
     pub mounts: Vec<MountPoint>,
-    /// The manifest of its image. Hoist does not report it.
+    /// The manifest of the container's image. Hoist does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_manifest_descriptor: Option<hoist_image::Descriptor>,
-    /// Only in a project's list: the exit code if it has exited, even if it is about to restart.
+    /// Only in a project's list: the exit code if the container has exited, even if it is about to restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i64>,
     /// In lists of a project in a cluster: the node's name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// In lists of a project in a cluster: whether it is on another node than the one that responds.
+    /// In lists of a project in a cluster: whether the container is on another node than the one that responds.
     #[serde(skip_serializing_if = "is_false")]
     pub elsewhere: bool,
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DashboardOpenRequest {
-    /// The port of 127.0.0.1 to listen on; `None` is any free one, or the one that is in use already.
+    /// The port of 127.0.0.1 to listen on; `None` selects the dashboard's current port, or else any free one.
     pub port: Option<u16>,
     /// `ADDRESS:PORT` for other machines, with TLS and passwords.
     pub address: Option<String>,
@@ -31,9 +31,9 @@ pub struct DashboardOpenResponse {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DashboardUser {
     pub name: String,
-    /// `look` or `act`.
+    /// The user's role: `look` or `act`.
     pub role: String,
-    /// Only in requests.
+    /// The password, which is only present in requests.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub password: String,
 }

@@ -21,7 +21,7 @@ pub struct NetworkingConfig {
     pub endpoints_config: BTreeMap<String, EndpointSettings>,
 }
 
-/// `EndpointSettings`: first what was requested, then the addresses that were assigned.
+/// `EndpointSettings`: the requested settings, followed by the assigned addresses.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EndpointSettings {

@@ -24,17 +24,17 @@ pub struct SecretOrConfig {
 pub struct SecretOrConfigSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
-    /// In base64. The data of a secret is never returned.
+    /// The content in base64. The data of a secret is never returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
-    /// Of secrets only.
+    /// The driver, which only secrets have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub driver: Option<SwarmDriver>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub templating: Option<SwarmDriver>,
 }
 
-/// The answer of `POST /secrets/create` and `POST /configs/create`.
+/// The response to `POST /secrets/create` and `POST /configs/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SecretOrConfigCreated {
@@ -43,10 +43,10 @@ pub struct SecretOrConfigCreated {
 }
 
 /// The body of `POST /hoist/v1/secrets/{id}/rotate` and `POST /hoist/v1/configs/{id}/rotate`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RotateRequestBody {
-    /// Base64.
+    /// The new content in base64.
     pub data: String,
 }
 

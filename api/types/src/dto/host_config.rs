@@ -78,10 +78,10 @@ pub struct HostConfig {
     pub devices: Option<Vec<DeviceMapping>>,
     pub device_cgroup_rules: Option<Vec<String>>,
     pub device_requests: Option<Vec<DeviceRequest>>,
-    /// Up to version 1.41.
+    /// Exists up to API version 1.41.
     #[serde(skip_serializing)]
     pub kernel_memory: i64,
-    /// Up to version 1.51.
+    /// Exists up to API version 1.51.
     #[serde(skip_serializing, rename = "KernelMemoryTCP")]
     pub kernel_memory_tcp: i64,
     pub memory_reservation: i64,

@@ -16,13 +16,13 @@ pub struct ImageListEntry {
     pub parent_id: String,
     pub repo_digests: Vec<String>,
     pub repo_tags: Vec<String>,
-    /// -1 unless it was requested.
+    /// The size shared with other images; -1 unless it was requested.
     pub shared_size: i64,
     pub size: i64,
-    /// Up to version 1.43.
+    /// Present up to API version 1.43.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub virtual_size: Option<i64>,
-    /// From version 1.47 on, if requested.
+    /// Present from API version 1.47 on, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifestSummary>>,
 }
@@ -33,7 +33,7 @@ pub struct ImageListEntry {
 pub struct ImageManifestSummary {
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its fields and their names are those of OCI.
+    /// The manifest's descriptor, with OCI's field names.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub descriptor: Option<hoist_image::Descriptor>,
     #[serde(default)]
@@ -51,7 +51,7 @@ pub struct ImageManifestSummary {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ManifestSize {
     pub content: u64,
-    /// Includes unpacked files.
+    /// The total size, including unpacked files.
     pub total: u64,
 }
 
@@ -84,7 +84,7 @@ pub struct ImageInspectResponse {
     pub comment: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created: Option<String>,
-    /// Up to version 1.44, like the next field.
+    /// Present up to API version 1.44, like the next field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -104,7 +104,7 @@ pub struct ImageInspectResponse {
     pub graph_driver: super::container::GraphDriver,
     #[serde(rename = "RootFS")]
     pub root_fs: RootFs,
-    /// From version 1.48 on, if requested.
+    /// Present from API version 1.48 on, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub manifests: Option<Vec<ImageManifestSummary>>,
     pub metadata: ImageInspectMetadata,

@@ -8,11 +8,11 @@ use super::is_false;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogSearchResponse {
-    /// The newest first.
+    /// The matching lines, newest first.
     pub lines: Vec<LogSearchMatch>,
     /// Whether there may be more lines: the search has reached its limit or has taken too long.
     pub more: bool,
-    /// Number of logs that were searched, and of the bytes that were read for it.
+    /// The number of logs that were searched; the next field is the number of bytes read.
     pub logs: usize,
     pub bytes: u64,
     /// Logs that could not be searched, and nodes that did not answer.
@@ -23,7 +23,7 @@ pub struct LogSearchResponse {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct LogSearchMatch {
-    /// RFC 3339.
+    /// The line's timestamp in RFC 3339 format.
     pub time: String,
     /// The container's name and id.
     pub container: String,
@@ -32,9 +32,9 @@ pub struct LogSearchMatch {
     /// The node's name, in a cluster.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
-    /// Whether it was written to standard error.
+    /// Whether the line was written to standard error.
     #[serde(skip_serializing_if = "is_false")]
     pub stderr: bool,
-    /// Without the line break.
+    /// The line's text, without the line break.
     pub text: String,
 }

@@ -7,6 +7,7 @@
 
 pub mod build;
 pub mod build_output;
+pub mod checkpoint;
 pub mod config;
 pub mod container;
 pub mod dashboard;
@@ -19,6 +20,7 @@ pub mod image;
 pub mod log;
 pub mod mount;
 pub mod network;
+pub mod node;
 pub mod plugin;
 pub mod service;
 pub mod session;

@@ -82,7 +82,7 @@ pub struct TmpfsOptions {
     pub size_bytes: i64,
     #[serde(skip_serializing_if = "super::is_zero")]
     pub mode: i64,
-    /// Each is `["noexec"]` or `["key", "value"]`.
+    /// The mount options, each as `["noexec"]` or `["key", "value"]`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub options: Vec<Vec<String>>,
 }

@@ -15,7 +15,7 @@ pub struct Network {
     pub created: String,
     pub scope: String,
     pub driver: String,
-    /// Daemons before version 1.47 do not report it, and always enable it.
+    /// Whether IPv4 is enabled. Daemons before version 1.47 do not report this field, and always enable IPv4.
     #[serde(rename = "EnableIPv4", default = "always")]
     pub enable_ipv4: bool,
     #[serde(rename = "EnableIPv6")]
@@ -27,7 +27,7 @@ pub struct Network {
     pub ingress: bool,
     pub config_from: ConfigFrom,
     pub config_only: bool,
-    /// Empty in lists.
+    /// The connected containers; empty in lists.
     pub containers: BTreeMap<String, NetworkContainer>,
     pub options: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
@@ -108,7 +108,7 @@ pub struct NetworkCreateResponse {
 }
 
 /// The body of `POST /networks/{id}/connect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkConnectRequest {
     pub container: String,
@@ -116,7 +116,7 @@ pub struct NetworkConnectRequest {
 }
 
 /// The body of `POST /networks/{id}/disconnect`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NetworkDisconnectRequest {
     pub container: String,

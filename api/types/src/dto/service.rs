@@ -1,4 +1,4 @@
-//! Services: `Service`, `ServiceSpec` and what they are made of. Durations are nanoseconds.
+//! Services: `Service`, `ServiceSpec` and their parts. Durations are in nanoseconds.
 
 use std::collections::BTreeMap;
 
@@ -26,10 +26,10 @@ pub struct Service {
     pub endpoint: Endpoint,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub update_status: Option<UpdateStatus>,
-    /// Only if the request asked for the status.
+    /// Present only if the request asked for the status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_status: Option<ServiceStatus>,
-    /// Only for jobs.
+    /// Present only for jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job_status: Option<JobStatus>,
 }
@@ -367,7 +367,7 @@ pub struct ContainerSpec {
     pub stop_grace_period: Option<i64>,
     #[serde(rename = "Healthcheck", alias = "HealthCheck", skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<HealthConfig>,
-    /// `address name…`, as in `/etc/hosts`.
+    /// Extra hosts, each as `address name…`, as in `/etc/hosts`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
     #[serde(rename = "DNSConfig", skip_serializing_if = "Option::is_none")]
@@ -475,7 +475,7 @@ pub struct ConfigReference {
     pub config_name: String,
 }
 
-/// The answer of `POST /services/create`.
+/// The response to `POST /services/create`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceCreateResponse {
@@ -485,9 +485,17 @@ pub struct ServiceCreateResponse {
     pub warnings: Option<Vec<String>>,
 }
 
-/// The answer of `POST /services/{id}/update`.
+/// The response to `POST /services/{id}/update`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceUpdateResponse {
     pub warnings: Option<Vec<String>>,
+}
+
+/// The response to `POST /hoist/v1/services/{id}/rebalance`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct RebalanceResponse {
+    /// The number of tasks that move to another node.
+    pub moved: usize,
 }

@@ -1,9 +1,9 @@
-//! The request of `POST /hoist/v1/run`, and the messages on its connection and on that of `POST /hoist/v1/exec`.
+//! The requests of `POST /hoist/v1/run` and `POST /hoist/v1/exec`, and the messages on their connections.
 
 use hoist_proto::spec::{ContainerSpec, PullPolicy};
 use serde::{Deserialize, Serialize};
 
-use super::{config::Config, image::ProgressMessage};
+use super::{config::Config, exec::ExecBody, image::ProgressMessage};
 
 /// The body of `POST /hoist/v1/run`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -12,14 +12,14 @@ pub struct RunRequest {
     pub name: String,
     pub platform: Option<String>,
     pub pull: PullPolicy,
-    /// In the format of `X-Registry-Auth`.
+    /// Registry credentials, in the format of `X-Registry-Auth`.
     pub auth: Option<String>,
     pub create: Config,
     /// The container in Hoist's own format, instead of `create`.
     pub spec: Option<ContainerSpec>,
     pub attach: RunAttachStreams,
     pub detach: bool,
-    /// Rows and columns.
+    /// The terminal's size, as rows and columns.
     pub console_size: Option<(u16, u16)>,
 }
 
@@ -29,6 +29,17 @@ pub struct RunAttachStreams {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
+}
+
+/// The body of `POST /hoist/v1/exec`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ExecSessionRequest {
+    pub container: String,
+    pub exec: ExecBody,
+    pub detach: bool,
+    /// Rows and columns.
+    pub console_size: Option<(u16, u16)>,
 }
 
 /// A message from the daemon to the client.
@@ -58,7 +69,7 @@ pub enum ProcessSessionEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ProcessSessionCommand {
-    /// Rows and columns.
+    /// Resizes the terminal to these rows and columns.
     Resize(u16, u16),
     Signal(String),
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub struct ContainerStatsResponse {
     pub id: String,
     pub name: String,
-    /// From version 1.52 on.
+    /// Present from API version 1.52 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub os_type: Option<String>,
     pub read: String,

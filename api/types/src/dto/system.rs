@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{container, image, volume};
+use super::{container, image, swarm::Swarm, volume};
 
 /// `SystemVersion`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -111,12 +111,12 @@ pub struct SystemInfoResponse {
     pub init_commit: ComponentCommit,
     pub security_options: Vec<String>,
     pub default_address_pools: Vec<AddressPool>,
-    /// From version 1.49 on.
+    /// Present from API version 1.49 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub firewall_backend: Option<FirewallInfo>,
     #[serde(rename = "CDISpecDirs")]
     pub cdi_spec_dirs: Vec<String>,
-    /// From version 1.50 on.
+    /// Present from API version 1.50 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub discovered_devices: Option<Vec<DiscoveredDevice>>,
     pub warnings: Vec<String>,
@@ -181,7 +181,7 @@ pub struct SwarmInfo {
     #[serde(skip_serializing_if = "is_zero")]
     pub managers: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<serde_json::Value>,
+    pub cluster: Option<Swarm>,
     /// Hoist's addition: the end of this manager's log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log: Option<RaftLogEnd>,
@@ -234,7 +234,7 @@ pub struct FirewallInfo {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EventMessage {
-    /// Up to version 1.51, like the next two fields.
+    /// Present up to API version 1.51, like the next two fields.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

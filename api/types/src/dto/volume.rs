@@ -15,10 +15,10 @@ pub struct Volume {
     pub name: String,
     pub options: Option<BTreeMap<String, String>>,
     pub scope: String,
-    /// Only in reports on disk usage.
+    /// Present only in disk usage reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage_data: Option<UsageData>,
-    /// The name of its node, only in the list of all nodes' volumes.
+    /// The name of the volume's node; present only in the list of all nodes' volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
 }

@@ -112,13 +112,13 @@ fn config(spec: &mut ContainerSpec, body: Config, warnings: &mut Vec<String>) ->
         return Err(InvalidRequest::new(format!("invalid environment variable: {bad}")));
     }
     if body.on_build.is_some_and(|list| !list.is_empty()) {
-        return Err(InvalidRequest::new("OnBuild is a part of images; a container cannot have it"));
+        return Err(InvalidRequest::new("OnBuild applies only to images and cannot be set on a container"));
     }
     if body.args_escaped {
         return Err(InvalidRequest::new("ArgsEscaped is supported on Windows only"));
     }
     if body.shell.is_some_and(|shell| !shell.is_empty()) {
-        warnings.push("Shell is a part of images and has no effect on a container".to_owned());
+        warnings.push("Shell applies only to images and has no effect on a container".to_owned());
     }
     if body.network_disabled {
         spec.network_mode = NetworkMode::None;
@@ -156,7 +156,7 @@ pub fn healthcheck(config: HealthConfig) -> Result<Healthcheck, InvalidRequest> 
         && !matches!(first.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL")
     {
         return Err(InvalidRequest::new(format!(
-            "unknown type of healthcheck {first:?}: expected NONE, CMD or CMD-SHELL"
+            "unknown healthcheck type {first:?}: expected NONE, CMD or CMD-SHELL"
         )));
     }
     let times = [
@@ -223,7 +223,7 @@ mod tests {
             (r#"{"Image":"x","Env":["=x"]}"#, "invalid environment variable: =x"),
             (r#"{"Image":"x","WorkingDir":"a"}"#, "'a' is invalid"),
             (r#"{"Image":"x","Healthcheck":{"Interval":5}}"#, "Interval in Healthcheck cannot be less than 1ms"),
-            (r#"{"Image":"x","Healthcheck":{"Test":["x"]}}"#, "unknown type of healthcheck"),
+            (r#"{"Image":"x","Healthcheck":{"Test":["x"]}}"#, "unknown healthcheck type"),
             (r#"{"Image":"x","HostConfig":{"Memory":"x"}}"#, "HostConfig.Memory: invalid type"),
             (r#"{"Image":"x","HostConfig":{"Isolation":"hyperv"}}"#, "Isolation"),
             (r#"{"Image":"x","HostConfig":{"AutoRemove":true,"RestartPolicy":{"Name":"always"}}}"#, "AutoRemove"),

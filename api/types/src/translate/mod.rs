@@ -1,4 +1,5 @@
-//! Translates a container from a request to a [`ContainerSpec`], and refuses fields that are not supported by name.
+//! Translates a container from a request to a [`ContainerSpec`], and rejects unsupported fields with an error that
+//! names them.
 //!
 //! Begin with [`create`]. The other direction, for `inspect`, is in the `api` crate.
 //!

@@ -61,7 +61,7 @@ fn add(spec: &mut ContainerSpec, mount: Mount) -> Result<(), InvalidRequest> {
     Ok(())
 }
 
-/// `/host/path:/target[:options]`, `name:/target[:options]` or `/target`.
+/// Parses a bind: `/host/path:/target[:options]`, `name:/target[:options]` or `/target`.
 fn bind_text(text: &str) -> Result<Mount, InvalidRequest> {
     let refuse = |why: &str| InvalidRequest::new(format!("invalid volume specification: '{text}': {why}"));
     let parts: Vec<&str> = text.split(':').collect();
@@ -214,13 +214,15 @@ fn bind_options(mount: &mut Mount, options: &dto::BindOptions) -> Result<(), Str
         (false, true, false) => Some("writable".to_owned()),
         (false, false, true) => Some("readonly".to_owned()),
         _ => {
-            return Err("NonRecursive, ReadOnlyNonRecursive and ReadOnlyForceRecursive exclude each other".to_owned());
+            return Err(
+                "NonRecursive, ReadOnlyNonRecursive and ReadOnlyForceRecursive are mutually exclusive".to_owned()
+            );
         }
     };
     Ok(())
 }
 
-/// An absolute path that is not the root, without doubled or trailing slashes.
+/// Returns the path without doubled or trailing slashes; it must be absolute and must not be the root.
 fn absolute(path: &str, whole: &str) -> Result<String, InvalidRequest> {
     if !path.starts_with('/') {
         return Err(InvalidRequest::new(format!(

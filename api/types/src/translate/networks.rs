@@ -107,7 +107,7 @@ fn refuse_beside(mode: &str, config: &Config, host: &HostConfig, other: Option<&
 /// 400 for an invalid address.
 pub fn endpoint(network: &str, settings: EndpointSettings) -> Result<NetworkAttachment, InvalidRequest> {
     if network.is_empty() {
-        return Err(InvalidRequest::new("a network without a name"));
+        return Err(InvalidRequest::new("the network name must not be empty"));
     }
     let ipam = settings.ipam_config.unwrap_or_default();
     let mut driver_options = settings.driver_opts.unwrap_or_default();

@@ -41,10 +41,10 @@ fn show((first, last): (u16, u16), protocol: Protocol) -> String {
     if first == last { format!("{first}/{protocol}") } else { format!("{first}-{last}/{protocol}") }
 }
 
-/// `80`, `80/tcp`, `8000-8010/udp`.
+/// Parses a container port or range, such as `80`, `80/tcp` or `8000-8010/udp`.
 fn container_ports(key: &str) -> Result<((u16, u16), Protocol), InvalidRequest> {
     let (ports, protocol) = key.split_once('/').unwrap_or((key, "tcp"));
-    let protocol = parsed("protocol of port", &protocol.to_ascii_lowercase(), "tcp, udp or sctp")?;
+    let protocol = parsed("port protocol", &protocol.to_ascii_lowercase(), "tcp, udp or sctp")?;
     let range = range("port", ports)?;
     if range.0 == 0 {
         return Err(InvalidRequest::new(format!("invalid port {key:?}: 0 is not a port")));

@@ -58,7 +58,7 @@ pub fn limits(host: &mut HostConfig, version: ApiVersion) -> Result<Resources, I
 /// Translates the limits of an update. Limits that it does not change are checked together with the new ones.
 ///
 /// # Errors
-/// As [`limits`].
+/// The same errors as [`limits`].
 pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion) -> Result<Resources, InvalidRequest> {
     let given = host.clone();
     if host.memory == 0 {
@@ -82,7 +82,7 @@ pub fn update_limits(host: &mut HostConfig, now: &Resources, version: ApiVersion
 fn check(host: &HostConfig, version: ApiVersion) -> Result<(), InvalidRequest> {
     let refuse = |message: String| Err(InvalidRequest::new(message));
     if host.kernel_memory > 0 && version < ApiVersion(1, 42) {
-        return refuse("KernelMemory is not supported: Linux has no such limit any more".to_owned());
+        return refuse("KernelMemory is not supported: Linux no longer has this limit".to_owned());
     }
     if host.kernel_memory_tcp > 0 && version < ApiVersion(1, 52) {
         return refuse("KernelMemoryTCP is not supported".to_owned());
@@ -137,7 +137,7 @@ fn device(device: dto::DeviceMapping) -> Result<DeviceMapping, InvalidRequest> {
     }
     if let Some(bad) = device.cgroup_permissions.chars().find(|c| !matches!(c, 'r' | 'w' | 'm')) {
         return Err(InvalidRequest::new(format!(
-            "invalid device mode {:?} of {}: {bad:?} is none of r, w, m",
+            "invalid device mode {:?} for {}: {bad:?} is not r, w or m",
             device.cgroup_permissions, device.path_on_host
         )));
     }
@@ -155,7 +155,7 @@ fn request(request: dto::DeviceRequest) -> DeviceRequest {
     }
 }
 
-/// The limits per process.
+/// Translates the per-process limits.
 pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, InvalidRequest> {
     list.into_iter()
         .map(|limit| {
@@ -170,7 +170,7 @@ pub fn ulimits(list: Vec<dto::Ulimit>) -> Result<Vec<Ulimit>, InvalidRequest> {
         .collect()
 }
 
-/// Whether a container is started again after it has ended.
+/// Translates a restart policy.
 ///
 /// # Errors
 /// 400 for an unknown name, and for a retry count that the policy does not support.

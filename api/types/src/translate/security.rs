@@ -5,7 +5,7 @@ use hoist_toolbox::{json, parse_bool};
 
 use crate::{InvalidRequest, dto::host_config::HostConfig};
 
-/// What a container's processes may do.
+/// Translates a container's capabilities and security options.
 pub fn security(host: &HostConfig) -> Result<Security, InvalidRequest> {
     let mut security = Security {
         privileged: host.privileged,

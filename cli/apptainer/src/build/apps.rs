@@ -48,7 +48,7 @@ pub(super) fn add(apps: &[ScifApp], root: &Path) -> Result<String> {
         labels.extend(app.labels.clone());
         fs::write(root.join(&base).join("scif/labels.json"), json::to_string_pretty(&labels)?)?;
         for (source, target) in &app.files {
-            // Relative to the app's directory. Without a target, the file keeps its path there.
+            // The target is relative to the app's directory. Without a target, the file keeps its path there.
             let is_plain = !source.contains(['*', '?', '[']) && !source.starts_with("..");
             let target = if target.is_empty() && is_plain { source } else { target };
             files::copy(source, &format!("{base}/{target}"), None, root)?;
@@ -79,7 +79,7 @@ fn variables(name: &str) -> String {
     )
 }
 
-/// Variables with which programs find an app while another one is active.
+/// Returns the variables through which programs find an app while another one is active.
 fn exports(name: &str) -> String {
     let id: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     let (base, data) = (format!("/{}/{name}", app::SCIF_APPS_DIR), format!("/{}/{name}", app::SCIF_DATA_DIR));

@@ -7,13 +7,13 @@ use crate::container::app;
 /// One stage of a definition: everything from a `Bootstrap:` line to the next.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DefinitionStage {
-    /// Keys in lower case.
+    /// The header's entries, with keys in lower case.
     pub header: BTreeMap<String, String>,
     /// Scripts by the name of their section; several with the same name are joined.
     pub sections: BTreeMap<String, DefinitionSection>,
     pub files: Vec<FilesSection>,
     pub labels: BTreeMap<String, String>,
-    /// In the order in which they first occur.
+    /// The apps, in the order in which they first occur.
     pub apps: Vec<ScifApp>,
 }
 
@@ -22,7 +22,7 @@ pub(crate) struct DefinitionStage {
 pub(crate) struct ScifApp {
     pub name: String,
     pub sections: BTreeMap<String, DefinitionSection>,
-    /// Each with its source and its target in the app's directory, which may be empty.
+    /// The files to copy, each as a source and a possibly empty target in the app's directory.
     pub files: Vec<(String, String)>,
     pub labels: BTreeMap<String, String>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct ScifApp {
 /// A section's text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct DefinitionSection {
-    /// What follows the name, such as `-c /bin/bash`.
+    /// The text after the section's name, such as `-c /bin/bash`.
     pub options: String,
     pub text: String,
 }
@@ -40,7 +40,7 @@ pub(crate) struct DefinitionSection {
 pub(crate) struct FilesSection {
     /// The stage from which the files come; `None` for the host.
     pub from: Option<String>,
-    /// Each with its source and its target, which may be empty.
+    /// The files to copy, each as a source and a possibly empty target.
     pub files: Vec<(String, String)>,
 }
 

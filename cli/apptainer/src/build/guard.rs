@@ -1,7 +1,7 @@
-//! Makes sure that nothing of a build remains when it ends, even if it is killed.
+//! Ensures that a build leaves no processes or files behind, even if it is killed.
 //!
-//! Each script of a definition runs below a [`guard`], a process that adopts what the script leaves running and ends it.
-//! Another process, the [`cleaner`], removes the build's directories.
+//! Each script of a definition runs below a [`guard`], a process that adopts and terminates the processes that the
+//! script leaves running. Another process, the [`cleaner`], removes the build's directories.
 
 use std::ffi::OsString;
 use std::io::{Read, Write};
@@ -29,7 +29,7 @@ const TERMINATION_GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// When to give up killing processes, which may belong to another user, or removing files that keep changing.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs a command below a guard, and waits until all its processes have ended.
+/// Runs a command below a guard, and waits until all its processes have exited.
 pub(super) fn run(command: &Command) -> Result<ExitStatus> {
     let mut guarded = own_program()?;
     guarded.arg(GUARD_SUBCOMMAND).arg("--").arg(command.get_program()).args(command.get_args());
@@ -38,7 +38,7 @@ pub(super) fn run(command: &Command) -> Result<ExitStatus> {
     Ok(guarded.status()?)
 }
 
-/// Runs as a guard: starts a program, and ends everything that it has started once it exits or the build is killed.
+/// Runs as a guard: starts a program, and terminates all its descendants once it exits or the build is killed.
 pub(crate) fn guard(words: &[OsString]) -> Result<u8> {
     let (program, arguments) = words.split_first().ok_or_else(|| ApptainerError::new("the program is missing"))?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
@@ -88,7 +88,7 @@ fn children() -> Vec<Pid> {
     numbers.filter(is_child).map(Pid::from_raw).collect()
 }
 
-/// A process that removes directories when this one has ended.
+/// A process that removes directories after this process has exited.
 pub(super) struct BuildCleanerProcess(ChildStdin);
 
 impl BuildCleanerProcess {
@@ -99,16 +99,16 @@ impl BuildCleanerProcess {
         child.stdin.take().map(Self).ok_or_else(|| ApptainerError::new("the cleanup process has no stdin"))
     }
 
-    /// Lets the process remove `path` if it is still there at the end.
+    /// Registers `path` for removal when the build ends.
     pub fn add(&mut self, path: &Path) -> Result<()> {
         let path = std::path::absolute(path)?;
         Ok(self.0.write_all(&[path.as_os_str().as_bytes(), b"\0"].concat())?)
     }
 }
 
-/// Runs as the cleaner: the end of standard input tells that the build has ended.
+/// Runs as the cleaner: EOF on standard input means that the build has ended.
 pub(crate) fn cleaner() -> Result<u8> {
-    // Signals of the terminal are for the build.
+    // Block all signals, because those from the terminal are meant for the build.
     SigSet::all().thread_block()?;
     let _ = rustix::process::setsid();
     std::env::set_current_dir("/")?;
@@ -117,7 +117,7 @@ pub(crate) fn cleaner() -> Result<u8> {
     let begin = Instant::now();
     for path in paths.split(|byte| *byte == 0).filter(|path| !path.is_empty()) {
         let path = PathBuf::from(OsString::from_vec(path.to_vec()));
-        // Processes of the build may still be ending.
+        // Processes of the build may still be exiting.
         while std::fs::symlink_metadata(&path).is_ok()
             && cache::remove(&path).is_err()
             && begin.elapsed() < CLEANUP_TIMEOUT

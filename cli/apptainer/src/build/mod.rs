@@ -1,7 +1,7 @@
 //! Builds images: one stage after the other from its base, with the files and scripts of the definition.
 //!
-//! `%post` runs as root in a namespace with the caller's ID alone. All files in the image are the caller's until it is
-//! packed, and root's afterwards.
+//! `%post` runs as root in a user namespace that maps only the caller's ID. All files in the image belong to the caller
+//! until it is packed, and to root afterwards.
 
 mod apps;
 mod definition;
@@ -33,7 +33,7 @@ use crate::squashfs;
 use definition::{DefinitionSection, DefinitionStage};
 use guard::BuildCleanerProcess;
 
-/// Where `%post` can write labels.
+/// The file to which `%post` can write labels.
 const BUILD_LABELS_FILE: &str = ".build.labels";
 
 /// Settings of a build.
@@ -170,7 +170,9 @@ fn text_of(source: &ImageSource) -> Result<String> {
         ImageSource::Oci(path, tag) => ("oci", tagged(path, tag)),
         // Keep the path as it was typed: the image stores this text, and must not reveal the builder's directories.
         ImageSource::Path(path) => ("localimage", fs::metadata(path).map(|_| path.display().to_string())?),
-        ImageSource::Oras(_) => return Err(ApptainerError::new("an image from oras:// needs no build; use pull")),
+        ImageSource::Oras(_) => {
+            return Err(ApptainerError::new("an image from oras:// does not need to be built; use pull"));
+        }
         ImageSource::Instance(_) => return Err(ApptainerError::new("an instance cannot be built")),
     };
     Ok(format!("bootstrap: {kind}\nfrom: {from}\n"))
@@ -236,9 +238,8 @@ impl DefinitionBuilder<'_> {
             let name = files.from.as_deref().unwrap_or_default();
             let by_number = || name.parse().ok().and_then(|number: usize| earlier.get(number));
             let from = earlier.iter().find(|done| done.name.as_deref() == Some(name)).or_else(by_number);
-            let from = from.ok_or_else(|| {
-                ApptainerError::new(format!("%files from {name}: there is no earlier stage with this name"))
-            })?;
+            let from =
+                from.ok_or_else(|| ApptainerError::new(format!("%files from {name}: no earlier stage has this name")))?;
             for (source, target) in &files.files {
                 files::copy(source, target, Some(&from.root), &done.root)?;
             }
@@ -327,7 +328,7 @@ impl DefinitionBuilder<'_> {
         }
     }
 
-    /// Runs this program again with a command for the image of a stage.
+    /// Re-executes this binary with a command for the image of a stage.
     fn run_in(&self, image: &BuiltStage, action: &str, more: &[&str], words: &[String]) -> Result<()> {
         let temporary = image._directory.path().join("tmp");
         fs::create_dir_all(&temporary)?;
@@ -424,7 +425,7 @@ fn interpreter(section: &DefinitionSection, path: &Path) -> Vec<String> {
     }
 }
 
-/// Runs a section's command. Nothing that it starts remains.
+/// Runs a section's command, and terminates any processes that it leaves behind.
 fn finished(command: &Command, section: &str) -> Result<()> {
     let status = guard::run(command).doing(|| format!("cannot run %{section}"))?;
     if status.success() {

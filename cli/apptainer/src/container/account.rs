@@ -6,7 +6,7 @@ use nix::unistd::{Group, User, getgroups};
 
 use super::mount_points::find;
 
-/// The caller.
+/// The account of the calling user.
 #[derive(Debug, Clone)]
 pub(crate) struct CallerAccount {
     pub name: String,

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::{ApptainerError, Result};
 
-/// Where the apps are in an image, and their data.
+/// The directories of an image's apps and of their data.
 pub(crate) const SCIF_APPS_DIR: &str = "scif/apps";
 pub(crate) const SCIF_DATA_DIR: &str = "scif/data";
 
-/// Returns whether a name can be an app's: a directory's name that needs no quotes in a shell.
+/// Returns whether a name is valid for an app: a directory name that needs no quoting in a shell.
 pub(crate) fn is_valid_app_name(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.' | '+');
     !name.is_empty() && !name.starts_with('.') && name.chars().all(is_plain)
@@ -23,6 +23,10 @@ pub(super) fn find(name: &str) -> Result<PathBuf> {
     let entries = std::fs::read_dir(&apps).into_iter().flatten().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
     names.sort();
-    let known = if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
+    let known = if names.is_empty() {
+        "it defines no apps".to_owned()
+    } else {
+        format!("available apps: {}", names.join(", "))
+    };
     Err(ApptainerError::new(format!("the image has no app {name:?}: {known}")).code(1))
 }

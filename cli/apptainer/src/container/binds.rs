@@ -20,13 +20,13 @@ pub(crate) struct BindSpec {
 impl BindSpec {
     fn new(source: &str, target: Option<&str>) -> Result<BindSpec> {
         let (source, target) = (PathBuf::from(source), PathBuf::from(target.unwrap_or(source)));
-        // A relative source without a target is found at its full path.
+        // A relative source without a target is mounted at its absolute path.
         let target = if target.is_absolute() { target } else { std::path::absolute(&target)? };
         Ok(BindSpec { source, target, read_only: false })
     }
 }
 
-/// Splits at a character, unless a backslash is before it.
+/// Splits at a character, unless it is escaped with a backslash.
 fn split(text: &str, at: char) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut characters = text.chars().peekable();
@@ -41,7 +41,7 @@ fn split(text: &str, at: char) -> Vec<String> {
     parts
 }
 
-/// Parses `SOURCE[:TARGET[:OPTION]]`, several with commas between them.
+/// Parses a comma-separated list of `SOURCE[:TARGET[:OPTION]]`.
 pub(crate) fn parse(text: &str) -> Result<Vec<BindSpec>> {
     let mut binds: Vec<BindSpec> = Vec::new();
     for part in split(text, ',').iter().filter(|part| !part.is_empty()) {
@@ -75,7 +75,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<BindSpec>> {
 pub(crate) fn parse_mount(text: &str) -> Result<BindSpec> {
     let bad = |why: String| ApptainerError::new(format!("invalid --mount {text:?}: {why}")).code(ApptainerError::USAGE);
     let (mut source, mut target, mut read_only, mut kind) = (None, None, false, None);
-    for field in split_quoted_list(text).ok_or_else(|| bad("a quote is not closed".into()))? {
+    for field in split_quoted_list(text).ok_or_else(|| bad("unterminated quote".into()))? {
         let (key, value) = field.split_once('=').map_or((field.as_str(), None), |(key, value)| (key, Some(value)));
         match (key, value) {
             ("type", Some(value)) => kind = Some(value.to_owned()),
@@ -111,7 +111,7 @@ pub(crate) fn load_site_binds() -> Vec<BindSpec> {
 
 fn site_binds(text: &str) -> Vec<BindSpec> {
     let lines = text.lines().filter_map(|line| line.trim().strip_prefix("bind path")?.trim().strip_prefix('='));
-    // These two are always mounted.
+    // Skip the two files that are always mounted.
     let usual =
         |bind: &BindSpec| [Path::new("/etc/localtime"), Path::new("/etc/hosts")].contains(&bind.target.as_path());
     lines.filter_map(|value| parse(value.trim()).ok()).flatten().filter(|bind| !usual(bind)).collect()

@@ -12,9 +12,9 @@ use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 use crate::settings::ENV_PREFIXES;
 
-/// Where the image's scripts are.
+/// The directory of the image's environment scripts.
 const ENV_SCRIPTS_DIR: &str = "/.singularity.d/env";
-/// Where the host's libraries for GPUs are.
+/// The directory in which the host's GPU libraries are mounted.
 pub(crate) const GPU_LIBRARIES_DIR: &str = "/.singularity.d/libs";
 /// Scripts of Apptainer that are replaced by this module.
 const REPLACED_ENV_SCRIPTS: [&str; 4] = ["01-base.sh", "95-apps.sh", "99-base.sh", "99-runtimevars.sh"];
@@ -57,7 +57,7 @@ pub(crate) struct EnvironmentRequest {
     pub app: Option<String>,
     /// Variables that describe the container.
     pub about: ShellVariables,
-    /// Whether the values that were asked for are taken literally.
+    /// Whether the requested values are taken literally.
     no_eval: bool,
 }
 
@@ -193,7 +193,7 @@ fn is_own(name: &str) -> bool {
         || matches!(name, "PATH" | "LD_LIBRARY_PATH" | "HOME" | "PS1" | "PWD" | "OLDPWD" | "SHLVL" | "_")
 }
 
-/// Parses `NAME=value`, several with commas between them; a comma may also be part of a value.
+/// Parses a comma-separated list of `NAME=value`; a comma may also be part of a value.
 fn assignments(text: &str) -> Result<ShellVariables> {
     let mut found: Vec<(String, String)> = Vec::new();
     for part in text.split(',') {

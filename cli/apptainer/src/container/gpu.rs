@@ -45,7 +45,7 @@ impl GpuDriverFiles {
     /// Finds the files of NVIDIA's driver.
     pub fn add_nvidia(&mut self) {
         let Some(found) = hoist_device::driver_files() else {
-            // Only a message, because scripts may use --nv on machines without GPUs too.
+            // Print a message instead of failing, because scripts may also use --nv on machines without GPUs.
             return console::info("no NVIDIA driver found on this machine; ignoring --nv");
         };
         if let Some(problem) = found.problem {
@@ -105,7 +105,7 @@ impl GpuDriverFiles {
         }
     }
 
-    /// Returns everything that a container needs.
+    /// Returns the mounts that a container needs to use the drivers.
     pub fn mounts(self) -> Vec<PlannedMount> {
         let mut mounts = self.mounts;
         if !self.libraries.is_empty() {

@@ -1,9 +1,9 @@
 //! Runs containers, which are programs with another root directory that replace this process.
 //!
-//! [`ContainerLaunchPlan`] determines from flags and variables what the container sees. [`run`] then enters the namespaces, builds the
-//! root and executes the program in place of this process, so that streams, signals and the exit code need no
-//! forwarding. Only with a separate PID namespace this program stays, as the container's first process and as its
-//! parent outside.
+//! [`ContainerLaunchPlan`] determines from flags and variables what the container sees. [`run`] then enters the
+//! namespaces, builds the root and executes the program in place of this process, so that streams, signals and the exit
+//! code need no forwarding. This binary keeps running only with a separate PID namespace: as the container's first
+//! process, and as its parent outside.
 
 pub(crate) mod account;
 pub(crate) mod app;
@@ -54,7 +54,7 @@ pub(crate) fn own_program() -> Result<Command> {
     Ok(command)
 }
 
-/// Runs the container. `line` is the whole command line, for processes that start this program again.
+/// Runs the container. `line` is the whole command line, for processes that re-execute this binary.
 pub(crate) fn run(plan: ContainerLaunchPlan, line: &[OsString]) -> Result<u8> {
     if inherited_root().is_some() {
         namespace::enter_mounts()?;
@@ -87,7 +87,7 @@ pub(crate) fn run(plan: ContainerLaunchPlan, line: &[OsString]) -> Result<u8> {
     }
 }
 
-/// Explains why a program in a container cannot be started, with the exit code of shells.
+/// Explains why a program in a container cannot be started, with the exit code that a shell would use.
 pub(crate) fn not_started(program: &Command, error: &std::io::Error) -> ApptainerError {
     let name = program.get_program();
     let shown = name.to_string_lossy();

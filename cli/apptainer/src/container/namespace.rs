@@ -55,7 +55,8 @@ pub(crate) fn enter(separate: UnsharedNamespaces, as_root: bool) -> Result<()> {
     Ok(())
 }
 
-/// Calls unshare(2). Creating a user namespace requires a single thread, and one that has just ended may still count.
+/// Calls unshare(2). Creating a user namespace requires a single thread, and a thread that has just exited may still
+/// count.
 fn unshare(flags: CloneFlags) -> Result<(), Errno> {
     let begin = Instant::now();
     loop {
@@ -95,7 +96,11 @@ pub(crate) fn user_namespace_error(error: Errno) -> ApptainerError {
              abi <abi/4.0>,\ninclude <tunables/global>\nprofile hoist \"{program}\" flags=(unconfined) {{\n  userns,\n}}\n"
         ));
     }
-    let hint = if error == Errno::EPERM { "; if this is inside another container, that one must allow it" } else { "" };
+    let hint = if error == Errno::EPERM {
+        "; inside another container, the outer container must allow user namespaces"
+    } else {
+        ""
+    };
     ApptainerError::new(format!("cannot create a user namespace: {}{hint}", error.desc()))
 }
 

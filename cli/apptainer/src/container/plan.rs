@@ -47,7 +47,7 @@ pub(crate) struct ContainerLaunchPlan {
     arguments: Vec<OsString>,
 }
 
-/// Finds a path of the host, without links.
+/// Resolves a host path, following all symbolic links.
 fn on_host(path: &Path) -> Result<PathBuf> {
     std::fs::canonicalize(path).doing(|| format!("cannot mount {}", path.display()))
 }
@@ -128,7 +128,7 @@ impl ContainerLaunchPlan {
 
         let mut variables = EnvironmentRequest::new(flags)?;
         variables.home.clone_from(&home);
-        // Only the targets: a container that is started in this one takes the variable as its own binds.
+        // List only the targets, because a nested container reads the variable as its own binds.
         let bound: Vec<String> = asked.iter().map(|bind| bind.target.display().to_string()).collect();
         let full = std::path::absolute(name).unwrap_or_else(|_| name.into());
         let full = if full.exists() { full } else { name.into() };
@@ -285,7 +285,7 @@ fn usual(flags: &ContainerFlags, account: &CallerAccount, image: &Path, home: &P
         let lines: String = flags.dns.iter().map(|address| format!("nameserver {address}\n")).collect();
         mounts.push(text(lines.into_bytes(), "/etc/resolv.conf"));
     }
-    // As root, the container's own accounts apply, and package managers change them.
+    // With --fakeroot, the container's own accounts apply, and package managers may change them.
     if !flags.fakeroot {
         mounts.push(text(account.passwd(image, home), "/etc/passwd"));
         mounts.push(text(account.groups(image), "/etc/group"));

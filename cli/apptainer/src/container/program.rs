@@ -14,7 +14,7 @@ use crate::image::metadata::parse_oci_runscript;
 pub(crate) enum ContainerAction {
     Exec,
     Run,
-    /// With the requested shell, if any.
+    /// Starts a shell: the requested one, if any.
     Shell(Option<PathBuf>),
     Test,
     Start,

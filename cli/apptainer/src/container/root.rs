@@ -20,9 +20,9 @@ use super::namespace::user_namespace_error;
 use crate::console;
 use crate::failure::{ApptainerError, ErrorContext, Result};
 
-/// The host's root while the container's is built.
+/// The location of the host's root while the container's is built.
 const OLD_ROOT: &str = "/old";
-/// The container's root until it is the only one.
+/// The location of the container's root while it is built.
 pub(super) const NEW_ROOT: &str = "/new";
 /// Directories that exist on every host; one of them is temporarily mounted over.
 const STAGING_DIR_CANDIDATES: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/mnt"];
@@ -166,7 +166,8 @@ pub(crate) fn enter(image: &Path, surface: &RootWriteMode, mounts: &[PlannedMoun
 
 /// Switches to a new root directory in memory, below which the host's root is mounted.
 fn leave_host() -> Result<()> {
-    // Later mounts of the host, such as home directories on demand, still appear, but not the other way round.
+    // Later mounts on the host, such as automounted home directories, still propagate into the container, but not the
+    // other way round.
     mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC).map_err(no_rights)?;
     let base = STAGING_DIR_CANDIDATES.iter().find(|path| Path::new(path).is_dir());
     let base = base.ok_or_else(|| ApptainerError::new("/tmp, /var/tmp, /run and /mnt do not exist on this machine"))?;
@@ -281,7 +282,8 @@ fn attach(mount: &PlannedMount, number: usize) -> Result<()> {
     let target = found.below(Path::new(NEW_ROOT));
     if !found.missing.as_os_str().is_empty() {
         let above = Path::new(NEW_ROOT).join(&found.existing);
-        // In a directory of the host, the mount point stays behind, as with Apptainer. Only the user may ask for that.
+        // In a directory of the host, the mount point is left behind, as with Apptainer. So it is only created for
+        // mounts that the user requested.
         if mount.optional && fs::metadata(&above)?.dev() != fs::metadata("/mounts")?.dev() {
             return Err(ApptainerError::new(format!("cannot mount at {}: it does not exist", mount.target.display())));
         }
@@ -360,7 +362,7 @@ fn devices(at: &Path, more: &[PathBuf]) -> Result<()> {
     }
     // The new devpts does not contain the terminal on which the program was started, so provide it as /dev/console.
     let terminals = (0..3).filter_map(|number| fs::read_link(format!("{OLD_ROOT}/proc/self/fd/{number}")).ok());
-    // It was opened before this process had its own mounts, so its path is the host's.
+    // The terminal was opened before this process had its own mounts, so its path is the host's.
     if let Some(terminal) = terminals.into_iter().find(|path| path.starts_with("/dev/pts")) {
         fs::File::create(at.join("console"))?;
         bind(&old(&terminal), &at.join("console"))?;

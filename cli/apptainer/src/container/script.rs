@@ -70,7 +70,7 @@ struct EnvScriptParser<'a> {
     names: Vec<String>,
 }
 
-/// All functions return `None` for unsupported syntax.
+/// The parsing functions return `None` for unsupported syntax.
 impl<'a> EnvScriptParser<'a> {
     fn new(text: &'a str, variables: &'a mut ShellVariables) -> Self {
         EnvScriptParser { left: text.chars().peekable(), variables, local: ShellVariables::new(), names: Vec::new() }
@@ -256,7 +256,7 @@ mod tests {
         ShellVariables::from([("PATH".into(), "/bin".into()), ("EMPTY".into(), String::new())])
     }
 
-    /// Everything that is understood here must mean the same to a shell.
+    /// Every script that this parser accepts must give the same result in a real shell.
     #[test]
     fn interpreted_scripts_match_real_shell() {
         let script = r#"#!/bin/sh

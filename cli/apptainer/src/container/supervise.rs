@@ -31,12 +31,12 @@ pub(crate) fn start(command: &mut Command) -> io::Result<Child> {
     })
 }
 
-/// Makes the kernel send a signal to the program of `command` when this thread ends, however it ends.
+/// Makes the kernel send a signal to the process of `command` when this thread exits for any reason.
 pub(crate) fn set_parent_death_signal(command: &mut Command, signal: rustix::process::Signal) {
     let parent = rustix::process::getpid();
     let bind = move || {
         rustix::process::set_parent_process_death_signal(Some(signal))?;
-        // The parent may have ended before this. In a new PID namespace, it is not visible.
+        // The parent may have exited before the signal was set up. In a new PID namespace, the parent is not visible.
         match rustix::process::getppid() {
             Some(found) if found != parent => Err(io::ErrorKind::BrokenPipe.into()),
             _ => Ok(()),

@@ -81,11 +81,11 @@ impl ImageCache {
         if let Some(root) = usual {
             match shared_type(&root) {
                 Some(name) => {
-                    console::verbose(format!("{} is on {name}: images are unpacked in /var/tmp", root.display()))
+                    console::verbose(format!("{} is on {name}: unpacking images in /var/tmp", root.display()))
                 }
                 None => match fs::create_dir_all(&root) {
                     Ok(()) => return Ok(ImageCache { tmpdir: None, root }),
-                    Err(error) => console::verbose(format!("{error}: images are unpacked in /var/tmp")),
+                    Err(error) => console::verbose(format!("{error}: unpacking images in /var/tmp")),
                 },
             }
         }
@@ -98,7 +98,7 @@ impl ImageCache {
             }
             _ => {}
         }
-        // Everyone can create files in /var/tmp, so this may belong to another user.
+        // Any user can create files in /var/tmp, so the directory may belong to another user.
         let found = fs::symlink_metadata(&root)?;
         if !found.is_dir() || found.uid() != user || found.mode() & 0o022 != 0 {
             return Err(ApptainerError::new(format!(
@@ -126,7 +126,7 @@ impl ImageCache {
     /// Locks the downloads, so that no layer is downloaded twice at the same time.
     pub fn lock_blobs(&self) -> Result<fs::File> {
         fs::create_dir_all(self.blobs())?;
-        lock(&self.blobs().join("lock"), FlockOperation::LockExclusive, "downloads images")
+        lock(&self.blobs().join("lock"), FlockOperation::LockExclusive, "download images")
     }
 
     /// Sets the directory for temporary files, as `--tmpdir` does.
@@ -152,10 +152,10 @@ impl ImageCache {
         let images = self.images();
         let (place, beside) = (images.join(key), images.join(format!("{key}.lock")));
         fs::create_dir_all(&images)?;
-        let mut held = lock(&beside, FlockOperation::LockShared, "unpacks this image")?;
+        let mut held = lock(&beside, FlockOperation::LockShared, "unpack this image")?;
         if !place.is_dir() {
             drop(held);
-            held = lock(&beside, FlockOperation::LockExclusive, "unpacks this image")?;
+            held = lock(&beside, FlockOperation::LockExclusive, "unpack this image")?;
             if !place.is_dir() {
                 console::info(format!("Unpacking {what} to {}", images.display()));
                 let part = images.join(format!("{key}.part"));
@@ -253,7 +253,7 @@ impl ImageCache {
         if flock(&held, FlockOperation::NonBlockingLockExclusive).is_err() || is_used(&entry.path) {
             return Ok(false);
         }
-        // After this, no other process can find the image.
+        // Once the image is renamed, no other process can find it.
         let part = entry.path.with_extension("part");
         remove(&part)?;
         fs::rename(&entry.path, &part)?;
@@ -272,7 +272,7 @@ fn lock(path: &Path, how: FlockOperation, doing: &str) -> Result<fs::File> {
     loop {
         let file = fs::OpenOptions::new().create(true).append(true).open(path)?;
         if flock(&file, at_once).is_err() {
-            console::info(format!("Waiting for another process, which {doing}"));
+            console::info(format!("Waiting for another process to {doing}"));
             flock(&file, how).doing(|| format!("cannot lock {}", path.display()))?;
         }
         // If the cache was cleaned meanwhile, the lock file was removed and must be created again.
@@ -282,9 +282,9 @@ fn lock(path: &Path, how: FlockOperation, doing: &str) -> Result<fs::File> {
     }
 }
 
-/// The beginning of the names of temporary directories.
+/// The name prefix of temporary directories.
 const TEMP_DIR_PREFIX: &str = ".apptainer-build-";
-/// A directory of this age is already locked if a build is using it.
+/// The minimum age of an abandoned directory. A running build has locked its directory by then.
 const MIN_ABANDONED_AGE: Duration = Duration::from_secs(60);
 
 /// Removes the directories of builds that were killed, which can be large.
@@ -301,7 +301,7 @@ fn remove_abandoned(parent: &Path) {
             && let Ok(directory) = fs::File::open(entry.path())
             && flock(&directory, FlockOperation::NonBlockingLockExclusive).is_ok()
         {
-            console::verbose(format!("Removing {}, which an earlier build has left", entry.path().display()));
+            console::verbose(format!("Removing {}, left over from an earlier build", entry.path().display()));
             if let Err(error) = remove(&entry.path()) {
                 console::verbose(error.message);
             }
@@ -309,11 +309,11 @@ fn remove_abandoned(parent: &Path) {
     }
 }
 
-/// A directory that is removed with this value.
+/// A directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct BuildTempDir {
     path: PathBuf,
-    /// Locked, so that other builds do not take the directory for an abandoned one.
+    /// The lock that keeps other builds from treating the directory as abandoned.
     _lock: fs::File,
 }
 
@@ -325,7 +325,7 @@ impl BuildTempDir {
             builder.prefix(TEMP_DIR_PREFIX).permissions(std::fs::Permissions::from_mode(0o700)).tempdir_in(parent);
         let made = made.doing(|| format!("cannot create a temporary directory in {}", parent.display()))?;
         let lock = fs::File::open(made.path())?;
-        // Where directories cannot be locked, nobody removes one of another build either.
+        // A failure is harmless: on a file system without directory locks, no build removes another build's directory.
         let _ = flock(&lock, FlockOperation::NonBlockingLockExclusive);
         Ok(BuildTempDir { path: made.keep(), _lock: lock })
     }

@@ -237,10 +237,11 @@ impl FlattenedTree<'_> {
     fn finish(mut self) -> Result<()> {
         self.root.clear_dir_cache();
         let mut directories: Vec<_> = self.directories.into_iter().collect();
-        // The deepest come first, because changes in a directory also change its time.
+        // Process the deepest directories first, because changing a directory's contents also changes its modification
+        // time.
         directories.sort_by(|one, other| other.0.cmp(&one.0));
         for (path, (mode, time)) in directories {
-            // Later layers may have removed it.
+            // A later layer may have removed the directory.
             let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW;
             let Ok(directory) = self.root.open(&path, flags) else { continue };
             rustix::fs::fchmod(&directory, Mode::from_raw_mode(mode & 0o7777 | 0o700))?;

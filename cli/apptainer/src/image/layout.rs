@@ -39,7 +39,7 @@ fn path_in_layout(root: &Path, name: &str) -> Result<PathBuf> {
     if found.missing.as_os_str().is_empty() && root.join(&found.existing).is_file() {
         return Ok(root.join(found.existing));
     }
-    Err(ApptainerError::new(format!("{name} is missing in the image")))
+    Err(ApptainerError::new(format!("{name} is missing from the image")))
 }
 
 fn document<T: DeserializeOwned>(root: &Path, name: &str) -> Result<T> {

@@ -61,7 +61,7 @@ pub(crate) fn root(source: &ImageSource, registry: &RegistryFlags) -> Result<Pat
 }
 
 fn of_file(path: &Path, what: &str) -> Result<PathBuf> {
-    // Open the file first, because most errors are wrong names.
+    // Open the file first, because a wrong file name is the most common error.
     let file = fs_err::File::open(path)?;
     let image = SifImage::open(path).doing(|| what.to_owned())?;
     let cache = ImageCache::open()?;

@@ -31,7 +31,7 @@ struct DaemonRegistryConfig {
 /// An image whose layers are on the disk.
 #[derive(Debug)]
 pub(crate) struct FetchedImage {
-    /// Oldest first.
+    /// The paths of the layers, oldest first.
     pub layers: Vec<PathBuf>,
     pub config: ImageConfig,
 }

@@ -17,7 +17,7 @@ use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps};
 use super::read::{DataBlocks, FileData, Inode, InodeKind};
 use super::{SquashError, SquashReader, workers};
 
-/// Files with more blocks are written in parts of this many.
+/// Files with more blocks than this are written in parts of this size.
 const BLOCKS_PER_PART: usize = 64;
 /// The number of small files that a thread writes at a time.
 const FILES_PER_BATCH: usize = 32;
@@ -220,7 +220,7 @@ fn run(data: &DataBlocks, tree: &ExtractTree, job: &ExtractJob) -> Result<(), Sq
             let (mut at, end) = (*at, file.data.blocks.len().min(first + BLOCKS_PER_PART));
             for index in *first..end {
                 let stored = file.data.blocks[index] & !super::UNCOMPRESSED_FLAG;
-                // Keep holes.
+                // Skip holes, so that sparse files stay sparse.
                 if stored > 0 {
                     let content = data.block(&file.data, index, at)?;
                     let place = index as u64 * data.block as u64;

@@ -14,7 +14,7 @@ pub use extract::extract;
 pub use read::SquashReader;
 pub(crate) use write::write;
 
-/// The first four bytes.
+/// The magic number at the start of the superblock.
 pub(crate) const SQUASHFS_MAGIC: &[u8; 4] = b"hsqs";
 /// The size of the superblock.
 const SUPERBLOCK_BYTES: usize = 96;
@@ -41,7 +41,7 @@ pub enum SquashError {
     /// The magic number is missing.
     #[error("not a squashfs file system")]
     Magic,
-    /// Another version than 4.0.
+    /// The format version is not 4.0.
     #[error("squashfs version {0}.{1} is not supported, only 4.0")]
     Version(u16, u16),
     /// The algorithm is not supported.

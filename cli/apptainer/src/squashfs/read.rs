@@ -204,7 +204,7 @@ impl SquashReader {
         self.inode(self.root)
     }
 
-    /// Reads an inode by its reference: the position of its block, and 16 bits for the offset in that.
+    /// Reads an inode by its reference: the position of its block, followed by a 16-bit offset within the block.
     pub(super) fn inode(&self, reference: u64) -> Result<Inode, SquashError> {
         let mut from = self.cursor(self.inodes, reference >> 16, (reference & 0xffff) as u16)?;
         let (what, mode) = (from.u16()?, from.u16()?);
@@ -264,7 +264,7 @@ impl SquashReader {
             }
             kind::FIFO => InodeKind::Fifo,
             4 | 5 | 7 => InodeKind::Other,
-            _ => return Err(SquashError::Damaged("an unknown type of file")),
+            _ => return Err(SquashError::Damaged("unknown file type")),
         };
         Ok(Inode { mode, mtime, number, links, kind })
     }

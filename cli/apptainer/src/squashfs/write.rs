@@ -26,7 +26,7 @@ const IMAGE_ALIGNMENT: u64 = 4096;
 
 enum TreeNodeKind {
     Directory {
-        /// The children, which follow each other.
+        /// The range of the children, which are stored consecutively.
         children: std::ops::Range<usize>,
     },
     File {
@@ -60,7 +60,7 @@ enum BlockOwner {
 }
 
 enum EncodedBlock {
-    /// This number of zeros.
+    /// A run of this many zero bytes.
     Hole(usize),
     Stored(Vec<u8>),
     Compressed(Vec<u8>),
@@ -281,7 +281,7 @@ fn compress(queue: &Mutex<Receiver<CompressRequest>>) {
         } else {
             deflate(&bytes).map_or_else(|| EncodedBlock::Stored(bytes), EncodedBlock::Compressed)
         };
-        // This fails only after an error, when the result is no longer needed.
+        // Sending fails only after an error, when the result is no longer needed.
         let _ = answer.send(block);
     }
 }
@@ -352,7 +352,7 @@ struct MetadataTable {
 }
 
 impl MetadataTable {
-    /// Returns where the next byte will be: the position of its block, and the offset in that.
+    /// Returns the location of the next byte: the position of its block and the offset within the block.
     fn place(&self) -> (u64, u16) {
         (self.stored.len() as u64, self.open.len() as u16)
     }
@@ -438,7 +438,7 @@ fn tables(nodes: &mut [TreeNode]) -> (Vec<u8>, Vec<u8>) {
                 head(kind::FIFO);
                 inode.extend(1u32.to_le_bytes());
             }
-            // It shares the inode of the file's first name.
+            // A hard link shares the inode of the file's first name.
             TreeNodeKind::Link(_) => continue,
         }
         inodes.put(&inode);

@@ -1,4 +1,4 @@
-//! Starts the daemon when a command finds none.
+//! Starts the daemon on demand if none is running.
 
 use std::{
     ffi::OsStr,
@@ -17,7 +17,7 @@ use fs_err::os::unix::fs::OpenOptionsExt;
 
 use hoist_toolbox::{instance::DEFAULT_DATA_ROOT, user_roots};
 
-use super::{ClientError, connect::PUBLIC_SOCKET_NAME, job, unit};
+use super::{ClientError, job, unit};
 
 /// The run root of the daemon's unit.
 pub const UNIT_RUN_ROOT: &str = "/run/hoist";
@@ -55,8 +55,8 @@ impl Autostart {
         !rustix::process::geteuid().is_root() && job::is_job_run_root(&self.run_root)
     }
 
-    /// If this is a job's daemon that started without the user's images, returns the settings of a daemon that has
-    /// them: the one that uses them now, or a new one for this job. The lock makes the job's other tasks wait.
+    /// If this job's daemon started without the user's images, returns the settings of a daemon that has them: either
+    /// the daemon that is using them, or a new daemon for this job. The returned lock makes the job's other tasks wait.
     pub fn with_user_images(&self) -> Option<(Self, fs_err::File)> {
         let is_temporary = self.belongs_to_job() && lock_holder(&self.data_root) != lock_holder(&self.run_root);
         let turn = is_temporary.then(|| job::lock_step(&self.run_root, "images.lock").ok()).flatten()?;
@@ -68,7 +68,7 @@ impl Autostart {
     /// process. Blocks until the daemon answers.
     ///
     /// # Errors
-    /// [`ClientError::UnitStart`], or [`ClientError::PlannedStart`] with the daemon's message.
+    /// [`ClientError::UnitStart`], or [`ClientError::Start`] with the daemon's message.
     pub fn start(&self) -> Result<(), ClientError> {
         let is_usual = self.data_root == Path::new(DEFAULT_DATA_ROOT) && self.run_root == Path::new(UNIT_RUN_ROOT);
         if is_usual && self.config_file.is_none() && unit::is_installed() {
@@ -91,7 +91,7 @@ impl Autostart {
             return Ok(());
         }
         let mut answer = start(&self.data_root)?;
-        // The other daemon may be that of a login or of another job.
+        // The other daemon may belong to a login session or to another job.
         let mut other = None;
         for _ in 0..3 {
             if is_users && answer.trim() == "already" && other.is_none() {
@@ -106,7 +106,7 @@ impl Autostart {
                 (Some(temporary), _) => answer = start(&temporary)?,
                 (None, Some(other)) => {
                     return Err(fail(format!(
-                        "another daemon of yours, such as that of a batch job, is using {}; wait until it ends, or use \
+                        "another daemon of yours, such as that of a batch job, is using {}; wait until it exits, or use \
                          it with -H unix://{}/hoist.sock",
                         self.data_root.display(),
                         other.display()
@@ -175,3 +175,6 @@ impl Autostart {
 fn lock_holder(root: &Path) -> Option<String> {
     std::fs::read_to_string(root.join("daemon.lock")).ok()
 }
+
+/// The additional socket of the daemon at which all users can use the job queue.
+pub(super) const PUBLIC_SOCKET_NAME: &str = "jobs.sock";

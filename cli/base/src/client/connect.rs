@@ -19,7 +19,10 @@ use tokio::{
     net::{TcpStream, UnixStream},
 };
 
-use super::{Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, early_response::EarlyResponseStream, unit};
+use super::{
+    Autostart, ClientError, DaemonHost, DaemonRequest, TlsFiles, autostart::PUBLIC_SOCKET_NAME,
+    early_response::EarlyResponseStream, unit,
+};
 
 /// The body of a request: bytes, a file or standard input.
 pub type RequestBody = BoxBody<Bytes, io::Error>;
@@ -28,9 +31,6 @@ pub type RequestBody = BoxBody<Bytes, io::Error>;
 const DAEMON_START_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for any answer: a daemon that is starting may have thousands of containers to restore.
 const PING_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The additional socket of the daemon at which all users can use the job queue.
-pub(super) const PUBLIC_SOCKET_NAME: &str = "jobs.sock";
 
 pub trait DaemonStream: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> DaemonStream for T {}
@@ -45,7 +45,7 @@ pub struct Client {
     for_queue: bool,
     /// Additional headers for each request.
     pub(super) headers: Vec<(http::HeaderName, http::HeaderValue)>,
-    /// Whether a manager that cannot reach a leader has answered.
+    /// Whether a response came from a manager that cannot reach a leader.
     pub(super) stale: Arc<AtomicBool>,
 }
 
@@ -117,7 +117,7 @@ impl Client {
             .handshake(TokioIo::new(EarlyResponseStream::new(stream)))
             .await
             .map_err(ClientError::Broken)?;
-        // Ends with the connection; an error is returned to the caller that waits for the response.
+        // The task ends with the connection. Errors are returned to the caller that awaits the response.
         tokio::spawn(connection.with_upgrades());
         Ok(sender)
     }
@@ -147,7 +147,7 @@ impl Client {
         let DaemonHost::Unix(path) = &self.host else { return Ok(()) };
         let silent = || ClientError::Silent { host: self.host.to_string() };
         let Ok(stream) = UnixStream::connect(path).await else { return Ok(()) };
-        // If the first connection is to start the unit, the service manager listens.
+        // With socket activation, the listening process is the service manager.
         let is_units = stream.peer_cred().is_ok_and(|peer| peer.pid() == Some(1));
         if is_units && unit::is_dead().await {
             return Err(silent());
@@ -159,11 +159,11 @@ impl Client {
             let request = request.body(Empty::<Bytes>::new()).expect("the ping request is valid");
             sender.send_request(request).await
         };
-        // Any answer will do: it shows that the daemon works.
+        // Any response shows that the daemon is alive.
         tokio::time::timeout(PING_TIMEOUT, ping).await.map(drop).map_err(|_| silent())
     }
 
-    /// Returns the reason why a request got no answer.
+    /// Returns the error for a request that got no response.
     pub(super) fn no_response_error(&self, err: hyper::Error) -> ClientError {
         let is_plain = matches!(self.host, DaemonHost::Tcp(_)) && self.tls.is_none();
         if is_plain && (err.is_parse() || err.is_incomplete_message()) {

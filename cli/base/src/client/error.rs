@@ -73,7 +73,7 @@ impl ClientError {
                 if matches!(source.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
             {
                 vec![
-                    "is the daemon running? one given by -H, HOIST_HOST or DOCKER_HOST is not started automatically"
+                    "is the daemon running? a daemon specified with -H, HOIST_HOST or DOCKER_HOST is not started automatically"
                         .to_owned(),
                 ]
             }

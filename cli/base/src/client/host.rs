@@ -13,7 +13,7 @@ pub enum DaemonHost {
     Unix(PathBuf),
     /// `host:port`
     Tcp(String),
-    /// On another machine, through the system's `ssh`.
+    /// A daemon on another machine, reached through the system's `ssh`.
     Ssh(SshHost),
 }
 

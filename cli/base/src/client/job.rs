@@ -42,13 +42,13 @@ pub(super) fn run_root() -> PathBuf {
     if own != usual && !answers(&own) && answers(&usual) { usual } else { own }
 }
 
-/// Returns whether a run root is one that was made for this job or its steps.
+/// Returns whether a run root was created for this job or its steps.
 pub(super) fn is_job_run_root(run_root: &Path) -> bool {
     let usual = user_roots::run_root();
     user_roots::is_in_job() && (run_root.starts_with(&usual) || run_root.starts_with(of_step(usual)))
 }
 
-/// Returns the data root for a job or step while another daemon has the usual one.
+/// Returns the data root for a job or step to use while another daemon is using the default data root.
 pub(super) fn data_root() -> Option<PathBuf> {
     user_roots::data_root_of_job().map(of_step)
 }
@@ -61,7 +61,7 @@ pub(super) fn lock_step(run_root: &Path, name: &str) -> std::io::Result<fs_err::
     Ok(file)
 }
 
-/// Returns the run root of the user's daemon that has a data root, if there is one.
+/// Returns the run root of the user's daemon that is using `data_root`, if any.
 pub(super) fn daemon_using(data_root: &Path) -> Option<PathBuf> {
     let pid: u32 = std::fs::read_to_string(data_root.join("daemon.lock")).ok()?.trim().parse().ok()?;
     let variables = std::fs::read(format!("/proc/{pid}/environ")).ok()?;
@@ -69,8 +69,8 @@ pub(super) fn daemon_using(data_root: &Path) -> Option<PathBuf> {
     Some(String::from_utf8_lossy(value).into_owned().into())
 }
 
-/// Waits while the daemon that has a data root starts or stops, as that of the previous step does. Returns its run root
-/// if it answers then.
+/// Waits while the daemon that uses `data_root` is starting or stopping, as the previous step's daemon may be. Returns
+/// its run root if it then responds.
 pub(super) fn wait_for_daemon_using(data_root: &Path) -> Option<PathBuf> {
     let begin = Instant::now();
     loop {

@@ -4,7 +4,7 @@ use std::{io, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
-use hoist_docker::{InvalidRequest, parse_response};
+use hoist_docker::{InvalidRequest, dto::system::SystemInfoResponse, parse_response};
 use hoist_toolbox::json;
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, Full, StreamBody};
@@ -16,7 +16,7 @@ use tokio_util::io::ReaderStream;
 
 use super::{Client, ClientError, JsonLines, connect::RequestBody, encode::query_value};
 
-/// If a response takes longer, the client checks whether the daemon answers at all.
+/// If a response takes longer than this, the client checks whether the daemon is alive.
 const LIVENESS_CHECK_DELAY: Duration = Duration::from_secs(3);
 
 /// A connection that was upgraded from HTTP.
@@ -97,7 +97,8 @@ impl<'a> DaemonRequest<'a> {
         self.header("content-type", content_type)
     }
 
-    /// Sends it and returns the response if it is a success, a requested upgrade (101) or "not modified" (304).
+    /// Sends the request and returns the response if it is a success, a requested upgrade (101) or "not modified"
+    /// (304).
     #[hoist_toolbox::boxed]
     pub async fn send(self) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.client.connect().await?;
@@ -119,7 +120,8 @@ impl<'a> DaemonRequest<'a> {
         tokio::pin!(answer);
         let answer = match tokio::time::timeout(LIVENESS_CHECK_DELAY, &mut answer).await {
             Ok(answer) => answer,
-            // Many requests take longer than that, but a working daemon answers others meanwhile.
+            // Many requests take longer than this delay, but a healthy daemon still answers other requests in the
+            // meantime.
             Err(_) => {
                 self.client.check_alive().await?;
                 answer.await
@@ -172,8 +174,8 @@ impl<'a> DaemonRequest<'a> {
         Ok(JsonLines::new(self.send().await?.into_body(), what))
     }
 
-    /// Sends it and switches from HTTP to raw bytes in both directions. Also returns the content type, from
-    /// which the caller learns their format.
+    /// Sends the request and upgrades the connection from HTTP to a raw bidirectional stream. Also returns the content
+    /// type, which identifies the stream's format.
     #[hoist_toolbox::boxed]
     pub async fn upgrade(self, protocol: &str) -> Result<(UpgradedConnection, Option<String>), ClientError> {
         let response = self.header("connection", "Upgrade").header("upgrade", protocol).send().await?;
@@ -194,9 +196,17 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     if let Some(message) = answer["message"].as_str()
         && !message.trim().is_empty()
     {
-        // The daemon names Docker's commands, as Docker's clients expect.
+        // The daemon's messages mention Docker's commands, because Docker clients expect them.
         return message.trim().replace("\"docker swarm ", "\"hoist swarm ");
     }
     let text = String::from_utf8_lossy(body);
     if text.trim().is_empty() { format!("the daemon responded with {status}") } else { text.trim().to_owned() }
+}
+
+impl Client {
+    /// Requests `GET /info`.
+    #[hoist_toolbox::boxed]
+    pub async fn info(&self) -> Result<SystemInfoResponse, ClientError> {
+        self.get("/info").answer().await
+    }
 }

@@ -29,7 +29,7 @@ impl SshHost {
     /// Parses what follows `ssh://`.
     ///
     /// # Errors
-    /// When the address is invalid, with the reason.
+    /// Returns the reason if the address is invalid.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (place, socket) = match text.find('/') {
             Some(at) => (&text[..at], Some(&text[at..])),
@@ -53,7 +53,7 @@ impl SshHost {
         if host.is_empty() || user.is_some_and(str::is_empty) {
             return Err("expected ssh://USER@HOST");
         }
-        // ssh would parse them as options.
+        // ssh would parse a user or host that starts with `-` as an option.
         if host.starts_with('-') || user.is_some_and(|user| user.starts_with('-')) {
             return Err("neither user nor host can begin with \"-\"");
         }
@@ -64,7 +64,7 @@ impl SshHost {
     /// Opens a connection to the daemon.
     ///
     /// # Errors
-    /// When `ssh` cannot be started.
+    /// Returns an error if `ssh` cannot be started.
     pub fn connect(&self) -> io::Result<SshStream> {
         let mut child = Command::new("ssh")
             .args(self.arguments())
@@ -76,7 +76,7 @@ impl SshHost {
             .spawn()
             .map_err(|err| io::Error::new(err.kind(), format!("cannot run ssh: {err}")))?;
         let (input, output) = (child.stdin.take(), child.stdout.take());
-        let missing = || io::Error::other("ssh has no input or output");
+        let missing = || io::Error::other("cannot open the standard input or output of ssh");
         Ok(SshStream { input: Some(input.ok_or_else(missing)?), output: output.ok_or_else(missing)?, _child: child })
     }
 
@@ -95,7 +95,7 @@ impl SshHost {
         let join = format!(
             "if command -v hoist >/dev/null 2>&1; then exec hoist {host}{DIAL_STDIO_COMMAND}; else exec docker {host}{DIAL_STDIO_COMMAND}; fi"
         );
-        // The user's login shell there is unknown; every shell understands this form.
+        // The user's login shell on the remote machine is unknown, so use a form that every shell understands.
         all.extend(["--".to_owned(), self.host.clone(), format!("sh -c {}", quoted(&join))]);
         all
     }
@@ -124,10 +124,10 @@ impl fmt::Display for SshHost {
     }
 }
 
-/// A connection through an `ssh` process, which ends when this is dropped.
+/// A connection through an `ssh` process, which is terminated on drop.
 #[derive(Debug)]
 pub struct SshStream {
-    /// `None` once it is shut down.
+    /// The standard input of `ssh`; `None` after shutdown.
     input: Option<ChildStdin>,
     output: ChildStdout,
     _child: Child,

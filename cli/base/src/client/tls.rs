@@ -5,8 +5,8 @@ use std::{
     sync::Arc,
 };
 
-use hoist_toolbox::tls::AcceptAnyCertificate;
-use rustls::{ClientConfig, RootCertStore};
+use hoist_toolbox::tls::{AcceptAnyCertificate, TrustedCertificates};
+use rustls::ClientConfig;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -36,7 +36,7 @@ impl TlsFiles {
         let name = ServerName::try_from(name).map_err(std::io::Error::other)?;
         let config = self.config().map_err(|err| std::io::Error::other(err.to_string()))?;
         let stream = TcpStream::connect(address).await?;
-        // Send keystrokes without delay. If the option cannot be set, they are only slower.
+        // Send keystrokes without delay. A failure to set the option only adds latency.
         let _ = stream.set_nodelay(true);
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }
@@ -53,11 +53,11 @@ impl TlsFiles {
         let builder = if self.skip_verify {
             builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
         } else {
-            let mut authorities = RootCertStore::empty();
+            let mut authorities = TrustedCertificates::new(provider);
             for certificate in read(&self.ca)? {
                 authorities.add(certificate).map_err(|err| fail(&self.ca, err.to_string()))?;
             }
-            builder.with_root_certificates(authorities)
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(authorities))
         };
         if self.skip_verify && !self.cert.exists() {
             return Ok(builder.with_no_client_auth());

@@ -31,7 +31,7 @@ fn is_below(root: &Path) -> bool {
 /// Starts the unit and returns once the daemon answers.
 ///
 /// # Errors
-/// When the unit cannot be started, with the message of `systemctl`.
+/// Returns an error with the message of `systemctl` if the unit cannot be started.
 pub fn start() -> Result<(), ClientError> {
     let fail = |reason: String| ClientError::UnitStart { reason };
     let output = Command::new("systemctl")
@@ -46,7 +46,7 @@ pub fn start() -> Result<(), ClientError> {
     Err(fail(said.lines().next().unwrap_or("systemctl gave no reason").trim().to_owned()))
 }
 
-/// Returns whether the unit has ended, so that nothing will answer at the socket that systemd keeps open for it.
+/// Returns whether the unit has stopped, so that nothing will respond on the socket that systemd keeps open for it.
 pub async fn is_dead() -> bool {
     let asked = tokio::process::Command::new("systemctl").args(["is-active", UNIT_NAME]).output().await;
     asked.is_ok_and(|output| matches!(output.stdout.trim_ascii(), b"failed" | b"inactive"))

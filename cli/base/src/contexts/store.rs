@@ -117,7 +117,7 @@ impl ContextStore {
         let mut found = Vec::new();
         for entry in entries {
             let path = entry?.path().join("meta.json");
-            // Without this file, the directory is just being created or removed.
+            // A directory without this file is being created or removed.
             let Ok(text) = fs_err::read_to_string(&path) else { continue };
             let meta: ContextMeta =
                 json::from_str(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))?;

@@ -22,7 +22,7 @@ pub fn read<T: Default + DeserializeOwned>(dir: &Path) -> Result<T, Failure> {
         Ok(text) => text,
         Err(err) if err.kind() == ErrorKind::NotFound => return Ok(T::default()),
         Err(err) if err.kind() == ErrorKind::PermissionDenied => {
-            // This happens after sudo and su, which may leave HOME unchanged.
+            // Permission is often denied after sudo or su, which may leave HOME unchanged.
             return Err(Failure::from(err)
                 .hint("it may belong to another user: set HOME to your own home directory, or use --config DIR"));
         }
@@ -51,7 +51,7 @@ pub fn write(dir: &Path, text: &str) -> Result<(), Failure> {
     }
 }
 
-/// Returns the file to which a path leads. It may be missing.
+/// Follows symbolic links and returns the final path, which may not exist.
 fn followed(mut path: PathBuf) -> io::Result<PathBuf> {
     for _ in 0..MAX_SYMLINK_DEPTH {
         match std::fs::read_link(&path) {

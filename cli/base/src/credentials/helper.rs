@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::Credentials;
 use crate::failure::Failure;
 
-/// The timeout for a helper. It is long, as some ask the user first.
+/// The timeout for a helper. It is long because some helpers prompt the user.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The message of a helper that has no credentials for a registry.
@@ -33,7 +33,7 @@ pub fn get(helper: &str, registry: &str) -> Result<Option<Credentials>, Failure>
         Err(failure) => return Err(failure),
     };
     let found: HelperResponse = json::from_str(&answer)
-        .map_err(|err| Failure::new(format!("{} gave an invalid answer: {err}", program(helper))))?;
+        .map_err(|err| Failure::new(format!("{} returned an invalid response: {err}", program(helper))))?;
     let mut credentials = Credentials { serveraddress: registry.to_owned(), ..Credentials::default() };
     if found.username == "<token>" {
         credentials.identitytoken = found.secret;
@@ -93,7 +93,7 @@ fn run(name: &str, verb: &str, input: &str, patience: Duration) -> Result<String
     let Ok(text) = ended.recv_timeout(patience) else {
         let _ = child.kill();
         let _ = child.wait();
-        return Err(fail(&format!("no answer within {} s", patience.as_secs_f32())));
+        return Err(fail(&format!("no response within {} s", patience.as_secs_f32())));
     };
     let text = text.map_err(|err| fail(&err))?;
     let status = child.wait().map_err(|err| fail(&err))?;
@@ -126,7 +126,7 @@ mod tests {
         assert!(ask("echo no key; exit 1", HELPER_TIMEOUT).unwrap_err().ends_with("get failed: no key"));
         assert!(ask("exit 3", HELPER_TIMEOUT).unwrap_err().contains("exit status: 3"));
         let slow = ask("exec <&- sleep 60", Duration::from_millis(200)).unwrap_err();
-        assert!(slow.ends_with("no answer within 0.2 s"), "{slow}");
+        assert!(slow.ends_with("no response within 0.2 s"), "{slow}");
         let missing = get("of-nobody", "r").unwrap_err();
         assert!(missing.message.starts_with("cannot run docker-credential-of-nobody"), "{}", missing.message);
     }

@@ -34,7 +34,7 @@ impl ListRow {
         let labels = labels.clone();
         self.method("Label", move |args| match args {
             [Value::Str(key)] => Ok(labels.get(key).cloned().unwrap_or_default().into()),
-            _ => Err("Label takes the name of a label".to_owned()),
+            _ => Err("Label expects a label name".to_owned()),
         })
     }
 
@@ -119,7 +119,7 @@ impl ListLayout<'_> {
             [Value::Str(key)] => {
                 Ok(key.rsplit('.').next().unwrap_or(key).replace(['-', '_'], " ").to_uppercase().into())
             }
-            _ => Err("Label takes the name of a label".to_owned()),
+            _ => Err("Label expects a label name".to_owned()),
         }));
         heading.insert("Label".to_owned(), label);
         Value::row(heading)

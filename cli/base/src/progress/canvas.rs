@@ -17,7 +17,7 @@ impl TerminalCanvas {
     /// Returns the columns and rows of the terminal.
     pub fn size() -> (usize, usize) {
         let size = rustix::termios::tcgetwinsize(std::io::stderr()).ok();
-        // Terminals in CI and of `script` report zero if the size is unknown.
+        // Terminals in CI and under `script` report an unknown size as zero.
         let or = |known: Option<u16>, usual| known.filter(|known| *known > 0).map_or(usual, usize::from);
         let width = or(size.map(|size| size.ws_col), 80).max(20);
         let height = or(size.map(|size| size.ws_row), 24).max(4);

@@ -20,15 +20,11 @@ impl TransferProgress {
     /// Shows a message.
     ///
     /// # Errors
-    /// When the message reports that the transfer has failed.
+    /// Returns an error if the message reports that the transfer has failed.
     pub fn message(&mut self, message: ProgressMessage) -> Result<(), Failure> {
         if let Some(error) = message.error_detail.map(|detail| detail.message).or(message.error) {
             self.board.finish();
-            let mut failure = Failure::new(error);
-            if failure.message.contains("not found") {
-                failure.status = Some(404);
-            }
-            return Err(failure);
+            return Err(Failure::new(error));
         }
         if let Some(text) = message.stream {
             let text = text.trim_end();
@@ -58,7 +54,7 @@ impl TransferProgress {
         }
     }
 
-    /// Shows a whole stream. Messages for programs are passed to `aux`.
+    /// Shows a whole stream. Machine-readable messages are passed to `aux`.
     pub async fn show(&mut self, mut lines: JsonLines, mut aux: impl FnMut(serde_json::Value)) -> Result<(), Failure> {
         let mut ticks = tokio::time::interval(std::time::Duration::from_millis(100));
         loop {

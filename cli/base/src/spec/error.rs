@@ -28,7 +28,8 @@ impl SpecError {
         Self::Conflict { flag, reason }
     }
 
-    /// Converts the error for commands in which Docker detects it late and exits with 1.
+    /// Converts the error to a failure with exit code 1, for commands where Docker detects the error only after
+    /// parsing.
     pub fn into_late_failure(self) -> Failure {
         Failure::from(self).code(1)
     }

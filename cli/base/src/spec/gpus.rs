@@ -15,7 +15,7 @@ pub fn gpus(text: &str) -> Result<DeviceRequest, SpecError> {
         number => number.parse::<i64>().map_err(|_| fail(format!("{number:?} is not a valid number of GPUs"))),
     };
     let (mut counted, mut seen) = (false, Vec::new());
-    for field in split_quoted_list(text).ok_or_else(|| fail("a quote is not closed".to_owned()))? {
+    for field in split_quoted_list(text).ok_or_else(|| fail("unterminated quote".to_owned()))? {
         let Some((key, value)) = field.split_once('=') else {
             // A field without a key is the number of GPUs.
             request.count = count(&field)?;

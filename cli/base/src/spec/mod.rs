@@ -33,7 +33,7 @@ use hoist_docker::dto::{EmptyObject, config::Config, endpoint::NetworkingConfig,
 /// Returns the body of `POST /containers/create`.
 ///
 /// # Errors
-/// [`SpecError`], naming the flag and its value.
+/// Returns a [`SpecError`] that names the invalid flag and its value.
 pub fn container(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Config, SpecError> {
     refuse_windows(&flags.windows)?;
     if flags.security.use_api_socket {
@@ -61,7 +61,7 @@ pub fn container(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Conf
     host.log_config.kind = life.log_driver.clone().unwrap_or_default();
     host.log_config.config = key_values("log-opt", &life.log_opt, '=')?;
     if host.log_config.kind == "none" && !host.log_config.config.is_empty() {
-        return Err(SpecError::conflict("log-opt", "the log driver none takes no options"));
+        return Err(SpecError::conflict("log-opt", "the log driver none does not accept options"));
     }
     host.container_id_file = life.cidfile.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
     if let Some(policy) = &life.restart {

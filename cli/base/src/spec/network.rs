@@ -143,7 +143,7 @@ fn extra_host(text: &str) -> Result<String, SpecError> {
 /// Returns the settings for `network connect`.
 ///
 /// # Errors
-/// [`SpecError`], naming the flag and its value.
+/// Returns a [`SpecError`] that names the invalid flag and its value.
 pub fn endpoint(args: &ConnectArgs) -> Result<EndpointSettings, SpecError> {
     let opts = key_values("driver-opt", &args.driver_opts, '=')?;
     Ok(EndpointSettings {

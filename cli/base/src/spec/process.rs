@@ -50,7 +50,7 @@ pub fn config(flags: &CreateFlags, around: &CallerEnvironment) -> Result<Config,
 /// Returns the body of `POST /containers/{id}/exec`. The first word is the container.
 ///
 /// # Errors
-/// [`SpecError`], naming the flag and its value.
+/// Returns a [`SpecError`] that names the invalid flag and its value.
 pub fn exec(args: &ExecArgs, around: &CallerEnvironment) -> Result<ExecBody, SpecError> {
     Ok(ExecBody {
         attach_stdin: args.interactive && !args.detach,

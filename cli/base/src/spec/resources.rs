@@ -114,7 +114,7 @@ pub fn update(args: &UpdateArgs) -> Result<HostConfig, Failure> {
 /// Parses `no`, `always`, `unless-stopped` or `on-failure[:MAX]`.
 ///
 /// # Errors
-/// [`SpecError`] for anything else.
+/// Returns a [`SpecError`] for any other value.
 pub fn restart_policy(text: &str) -> Result<RestartPolicy, SpecError> {
     let fail = |reason: &str| SpecError::value("restart", text, reason);
     let (name, max) = text.split_once(':').map_or((text, None), |(name, max)| (name, Some(max)));

@@ -53,7 +53,7 @@ impl DetachKeys {
                 }
                 continue;
             }
-            // It was not the sequence, so pass on the bytes that were held back.
+            // The input is not the detach sequence, so forward the bytes that were held back.
             out.extend_from_slice(&self.keys[..self.matched]);
             self.matched = 0;
             if self.keys.first() == Some(byte) {

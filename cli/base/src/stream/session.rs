@@ -36,7 +36,7 @@ pub trait SessionEventHandler {
     fn event(&mut self, event: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure>;
 }
 
-/// For streams without events.
+/// A no-op handler for streams without events.
 impl SessionEventHandler for () {
     fn event(&mut self, _: ProcessSessionEvent) -> Result<Option<ProcessSessionEvent>, Failure> {
         Ok(None)
@@ -202,7 +202,7 @@ async fn changed(window: &mut Option<tokio::signal::unix::Signal>) {
     }
 }
 
-/// Waits until there is room to send before taking input, so that none is lost.
+/// Waits for channel capacity before reading input, so that no input is lost.
 async fn typed_next<'a>(
     typed: &mut Option<mpsc::Receiver<StdinEvent>>,
     send: &'a mpsc::Sender<OutgoingChunk>,

@@ -1,4 +1,4 @@
-//! Catches signals sent to this program.
+//! Catches signals sent to this process.
 
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -12,7 +12,7 @@ pub type NamedSignal = (&'static str, i32);
 pub const PROXIED_SIGNALS: [NamedSignal; 8] =
     [("HUP", 1), ("INT", 2), ("QUIT", 3), ("USR1", 10), ("USR2", 12), ("ALRM", 14), ("TERM", 15), ("VTALRM", 26)];
 
-/// The signals that would end this program without restoring the terminal.
+/// The signals that would terminate this process without restoring the terminal.
 pub const TERMINATING_SIGNALS: [NamedSignal; 4] = [("HUP", 1), ("INT", 2), ("QUIT", 3), ("TERM", 15)];
 
 /// Starts to catch signals.

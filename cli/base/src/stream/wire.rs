@@ -56,7 +56,7 @@ impl SessionProtocol {
         Ok(())
     }
 
-    /// Encodes input. An empty slice means its end.
+    /// Encodes input. An empty slice means end of input.
     pub fn input(&self, bytes: Bytes) -> Bytes {
         match self {
             Self::Frames => {
@@ -88,7 +88,7 @@ impl SessionProtocol {
             Self::Container { id, .. } => {
                 let (client, id) = (client.clone(), id.clone());
                 tokio::spawn(async move {
-                    // This fails if the container has exited meanwhile, which does not matter.
+                    // The request fails if the container has already exited, which is harmless.
                     let _ = match control {
                         ControlMessage::Signal(name) => {
                             client.post(format!("/containers/{id}/kill")).query("signal", name).done().await

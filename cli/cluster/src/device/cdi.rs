@@ -6,7 +6,7 @@ use hoist_toolbox::AtomicWrite;
 use hoist_toolbox::json;
 use serde_json::Value;
 
-use super::{list, names, text};
+use super::list;
 
 /// Generates a CDI specification for the machine's devices, for use with any engine.
 #[hoist_toolbox::boxed(local)]
@@ -19,7 +19,7 @@ pub async fn generate(cx: &Context, args: CdiGenerateArgs) -> CommandResult {
     });
     if let (Some(path), None) = (&args.output, by_ending) {
         return Err(Failure::usage(format!(
-            "{}: the file of a CDI specification must end in .json or .yaml",
+            "{}: the file name of a CDI specification must end in .json or .yaml",
             path.display()
         )));
     }
@@ -31,7 +31,7 @@ pub async fn generate(cx: &Context, args: CdiGenerateArgs) -> CommandResult {
         cx.printer.text(text)?;
         return Ok(Exit::OK);
     };
-    // Replaced atomically, as an engine may read it at this moment.
+    // Replace the file atomically, because an engine may be reading it.
     AtomicWrite::PUBLIC.durable(false).write(&path, text.as_bytes())?;
     cx.printer.line(path.to_string_lossy())?;
     Ok(Exit::OK)
@@ -41,10 +41,9 @@ pub async fn generate(cx: &Context, args: CdiGenerateArgs) -> CommandResult {
 #[hoist_toolbox::boxed(local)]
 pub async fn ls(cx: &Context, _: CdiListArgs) -> CommandResult {
     let listed = list(cx).await?;
-    for device in &listed.devices {
-        let kind = text(device, "Kind");
-        for name in names(device).into_iter().filter(|_| kind.contains('/')) {
-            cx.printer.line(format!("{kind}={name}"))?;
+    for device in listed.devices.iter().filter(|device| device.kind.contains('/')) {
+        for name in device.names() {
+            cx.printer.line(format!("{}={name}", device.kind))?;
         }
     }
     for warning in &listed.warnings {

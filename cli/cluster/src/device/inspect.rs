@@ -3,7 +3,7 @@
 use hoist_args::device::DeviceInspectArgs;
 use hoist_cli_base::{CommandResult, Context, each::print_inspected, failure::Failure, format::ApiObjectKind};
 
-use super::{list, names, split, text};
+use super::{list, split};
 
 /// Shows details of devices.
 #[hoist_toolbox::boxed(local)]
@@ -12,8 +12,8 @@ pub async fn run(cx: &Context, args: DeviceInspectArgs) -> CommandResult {
     let (mut found, mut failures) = (Vec::new(), Vec::new());
     for wanted in &args.devices {
         let (kind, name) = split(wanted)?;
-        match listed.devices.iter().find(|device| text(device, "Kind") == kind && names(device).contains(&name)) {
-            Some(device) => found.push(device.clone()),
+        match listed.devices.iter().find(|device| device.kind == kind && device.names().contains(&name)) {
+            Some(device) => found.push(serde_json::to_value(device)?),
             None => {
                 failures.push(Failure::new(format!("no such device: {wanted}")).hint("list them with: hoist device ls"))
             }

@@ -5,10 +5,10 @@ use hoist_cli_base::{
     CommandResult, Context, Exit,
     format::{ListLayout, ListRow},
 };
+use hoist_docker::dto::device::{DeviceHolderEntry, DeviceListEntry};
 use hoist_proto::unit;
-use serde_json::Value;
 
-use super::{list, names, text};
+use super::list;
 
 const DEVICE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
@@ -37,29 +37,28 @@ pub async fn run(cx: &Context, args: DeviceLsArgs) -> CommandResult {
     Ok(Exit::OK)
 }
 
-fn row(device: &Value) -> ListRow {
-    let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|holder| holder_of(device, holder)).collect();
-    let state = match device["SetAside"].as_str() {
+fn row(device: &DeviceListEntry) -> ListRow {
+    let holders: Vec<String> = device.holders.iter().map(|holder| holder_of(device, holder)).collect();
+    let state = match &device.set_aside {
         Some(reason) => format!("set aside: {reason}"),
-        None if device["Open"] == true => "open".to_owned(),
+        None if device.open => "open".to_owned(),
         None if holders.is_empty() => "free".to_owned(),
         None => "held".to_owned(),
     };
     ListRow::new()
-        .set("Device", format!("{}={}", text(device, "Kind"), names(device).first().copied().unwrap_or_default()))
-        .set("ID", text(device, "Name"))
-        .set("Kind", text(device, "Kind"))
-        .set("Model", text(device, "Model"))
-        .set("Memory", device["Memory"].as_u64().map(unit::format_bytes_binary).unwrap_or_default())
-        .set("Source", text(device, "Source"))
+        .set("Device", device.qualified_name())
+        .set("ID", device.name.as_str())
+        .set("Kind", device.kind.as_str())
+        .set("Model", device.model.as_str())
+        .set("Memory", device.memory.map(unit::format_bytes_binary).unwrap_or_default())
+        .set("Source", serde_json::to_value(device.source).unwrap_or_default())
         .set("State", state)
         .set("Holders", holders.join(", "))
 }
 
-fn holder_of(device: &Value, holder: &Value) -> String {
-    match holder["Parts"].as_u64() {
-        Some(parts) => format!("{} ({parts}/{})", text(holder, "Name"), device["Shares"]),
-        None => text(holder, "Name").to_owned(),
+fn holder_of(device: &DeviceListEntry, holder: &DeviceHolderEntry) -> String {
+    match holder.parts {
+        Some(parts) => format!("{} ({parts}/{})", holder.name, device.shares),
+        None => holder.name.clone(),
     }
 }

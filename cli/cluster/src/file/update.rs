@@ -3,8 +3,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use hoist_args::file::UpdateArgs;
 use hoist_cli_base::{CommandResult, Context, Exit};
-use hoist_docker::dto::file::RotateResponseBody;
-use serde_json::json;
+use hoist_docker::dto::file::{RotateRequestBody, RotateResponseBody};
 
 use super::{ClusterFileKind, content, hint};
 use crate::service::converge;
@@ -12,7 +11,7 @@ use crate::service::converge;
 /// Replaces the contents. Services that use them are updated according to their update settings.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, kind: ClusterFileKind, args: UpdateArgs) -> CommandResult {
-    let body = json!({ "Data": STANDARD.encode(content(&args.file)?) });
+    let body = RotateRequestBody { data: STANDARD.encode(content(&args.file)?) };
     let request = cx.client.post(format!("/hoist/v1{}/rotate", kind.path(&args.name))).json(&body)?;
     let rotated: RotateResponseBody = match request.answer().await {
         Ok(rotated) => rotated,

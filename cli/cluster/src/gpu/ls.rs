@@ -5,10 +5,10 @@ use hoist_cli_base::{
     CommandResult, Context, Exit,
     format::{ListLayout, ListRow},
 };
+use hoist_docker::dto::device::{DeviceHolderEntry, DeviceListEntry, DeviceProcessEntry};
 use hoist_proto::unit;
-use serde_json::Value;
 
-use super::{list, name, text};
+use super::list;
 
 /// A device's fields in templates, with the headings of their columns.
 pub(super) const GPU_HEADINGS: &[(&str, &str)] = &[
@@ -43,61 +43,58 @@ pub async fn run(cx: &Context, args: GpuLsArgs) -> CommandResult {
 }
 
 /// Returns a device's fields for templates.
-pub(super) fn row(device: &Value) -> ListRow {
-    let holders: Vec<String> =
-        device["Holders"].as_array().into_iter().flatten().map(|one| holder(device, one)).collect();
-    let state = match device["SetAside"].as_str() {
-        Some(reason) if device["Faulty"] == true => format!("faulty: {reason}"),
+pub(super) fn row(device: &DeviceListEntry) -> ListRow {
+    let holders: Vec<String> = device.holders.iter().map(|one| holder(device, one)).collect();
+    let state = match &device.set_aside {
+        Some(reason) if device.faulty => format!("faulty: {reason}"),
         Some(reason) => format!("set aside: {reason}"),
-        None if device["Open"] == true => "open".to_owned(),
+        None if device.open => "open".to_owned(),
         None if holders.is_empty() => "free".to_owned(),
         None => "held".to_owned(),
     };
-    let figures = &device["Figures"];
-    let number = |field: &str| figures[field].as_f64();
-    let total = figures["MemoryTotal"].as_u64().or(device["Memory"].as_u64());
-    let memory = match (figures["MemoryUsed"].as_u64(), total) {
+    let figures = device.figures.clone().unwrap_or_default();
+    let memory = match (figures.memory_used, figures.memory_total.or(device.memory)) {
         (Some(used), Some(total)) => {
             format!("{} / {}", unit::format_bytes_binary(used), unit::format_bytes_binary(total))
         }
         (None, Some(bytes)) | (Some(bytes), None) => unit::format_bytes_binary(bytes),
         (None, None) => String::new(),
     };
-    let shown = |field: &str, of: &dyn Fn(f64) -> String| number(field).map(of).unwrap_or_default();
-    let processes = device["Processes"].as_array().into_iter().flatten().map(process).collect::<Vec<_>>();
+    let processes: Vec<String> = device.processes.iter().map(process).collect();
+    let watts = |milliwatts: u64| format!("{:.0}W", milliwatts as f64 / 1000.0);
     ListRow::new()
-        .set("Node", text(device, "Node"))
-        .set("Device", name(device))
-        .set("ID", text(device, "Name"))
-        .set("Kind", text(device, "Kind"))
-        .set("Model", text(device, "Model"))
+        .set("Node", device.node.as_str())
+        .set("Device", device.qualified_name())
+        .set("ID", device.name.as_str())
+        .set("Kind", device.kind.as_str())
+        .set("Model", device.model.as_str())
         .set("State", state)
-        .set("Utilisation", shown("Utilisation", &|percent| format!("{percent}%")))
+        .set("Utilisation", figures.utilisation.map(|percent| format!("{percent}%")).unwrap_or_default())
         .set("Memory", memory)
-        .set("Power", shown("PowerMilliwatts", &|milli| format!("{:.0}W", milli / 1000.0)))
-        .set("Temperature", shown("Temperature", &|degrees| format!("{degrees}C")))
-        .set("Clock", shown("Clock", &|mega| format!("{mega}MHz")))
+        .set("Power", figures.power_milliwatts.map(watts).unwrap_or_default())
+        .set("Temperature", figures.temperature.map(|degrees| format!("{degrees}C")).unwrap_or_default())
+        .set("Clock", figures.clock.map(|megahertz| format!("{megahertz}MHz")).unwrap_or_default())
         .set("Holders", holders.join(", "))
         .set("Processes", processes.join(", "))
 }
 
 /// Describes a user of a device: `job 12 of ann`, `job 12 of ann (1/2)`, or a container's name.
-fn holder(device: &Value, one: &Value) -> String {
-    let mut words = match one["Job"].as_str() {
+fn holder(device: &DeviceListEntry, one: &DeviceHolderEntry) -> String {
+    let mut words = match &one.job {
         Some(job) => format!("job {job}"),
-        None => text(one, "Name").to_owned(),
+        None => one.name.clone(),
     };
-    if let Some(user) = one["User"].as_str() {
+    if let Some(user) = &one.user {
         words.push_str(&format!(" of {user}"));
     }
-    if let Some(parts) = one["Parts"].as_u64() {
-        words.push_str(&format!(" ({parts}/{})", device["Shares"]));
+    if let Some(parts) = one.parts {
+        words.push_str(&format!(" ({parts}/{})", device.shares));
     }
     words
 }
 
 /// Describes a process, such as `python(4711) 3GiB`.
-fn process(one: &Value) -> String {
-    let memory = one["Memory"].as_u64().map(|bytes| format!(" {}", unit::format_bytes_binary(bytes)));
-    format!("{}({}){}", text(one, "Command"), one["PID"], memory.unwrap_or_default())
+fn process(one: &DeviceProcessEntry) -> String {
+    let memory = one.memory.map(|bytes| format!(" {}", unit::format_bytes_binary(bytes)));
+    format!("{}({}){}", one.command, one.pid, memory.unwrap_or_default())
 }

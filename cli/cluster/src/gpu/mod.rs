@@ -4,11 +4,10 @@ mod ls;
 mod top;
 
 use hoist_args::gpu::{GpuCommand, GpuFilterArgs};
-use hoist_cli_base::{CommandResult, Context, each::each, failure::Failure};
-use hoist_docker::dto::device::DeviceListResponse;
-use serde_json::{Value, json};
+use hoist_cli_base::{CommandResult, Context, failure::Failure};
+use hoist_docker::dto::device::{DeviceListEntry, DeviceListResponse};
 
-use super::device::{names, split, text};
+use super::device::aside::change;
 use crate::node;
 
 #[hoist_toolbox::boxed(local)]
@@ -17,30 +16,17 @@ pub async fn run(cx: &Context, command: GpuCommand) -> CommandResult {
         GpuCommand::Ls(args) => ls::run(cx, args).await,
         GpuCommand::Top(args) => top::run(cx, args).await,
         GpuCommand::Drain(args) => {
-            let body = json!({ "Reason": args.reason.unwrap_or_default() });
-            change(cx, "aside", args.node.as_deref(), &args.devices, &body).await
+            change(cx, "aside", args.node.as_deref(), &args.devices, &args.reason.unwrap_or_default()).await
         }
-        GpuCommand::Return(args) => change(cx, "return", args.node.as_deref(), &args.devices, &json!({})).await,
+        GpuCommand::Return(args) => change(cx, "return", args.node.as_deref(), &args.devices, "").await,
     }
 }
 
-async fn change(cx: &Context, verb: &str, node: Option<&str>, devices: &[String], body: &Value) -> CommandResult {
-    each(cx, devices, |device| async move {
-        let (kind, name) = split(device)?;
-        let mut body = body.clone();
-        (body["Kind"], body["Name"]) = (kind.into(), name.into());
-        let request = cx.client.post(format!("/hoist/v1/devices/{verb}")).query("node", node.unwrap_or_default());
-        request.json(&body)?.done().await?;
-        Ok(device.to_owned())
-    })
-    .await
-}
-
 /// Returns the devices of all nodes, or only those of this node if it is not a manager.
-async fn list(cx: &Context, which: &GpuFilterArgs) -> Result<Vec<Value>, Failure> {
+async fn list(cx: &Context, which: &GpuFilterArgs) -> Result<Vec<DeviceListEntry>, Failure> {
     // An unknown node is an error, not a node without GPUs.
     let node = match &which.node {
-        Some(name) => Some(cx.client.get(node::path(name)).read::<Value>().await?["ID"].clone()),
+        Some(name) => Some(node::get(cx, name).await?.id),
         None => None,
     };
     let asked = cx.client.get("/hoist/v1/devices").query("nodes", "all").answer::<DeviceListResponse>().await;
@@ -55,13 +41,7 @@ async fn list(cx: &Context, which: &GpuFilterArgs) -> Result<Vec<Value>, Failure
     for warning in &listed.warnings {
         cx.printer.warn(warning);
     }
-    let is_gpu = |device: &Value| device["Capabilities"].as_array().into_iter().flatten().any(|one| one == "gpu");
     let wanted =
-        |device: &Value| (which.all || is_gpu(device)) && node.as_ref().is_none_or(|node| device["NodeID"] == *node);
+        |device: &DeviceListEntry| (which.all || device.is_gpu()) && (node.is_none() || device.node_id == node);
     Ok(listed.devices.into_iter().filter(wanted).collect())
-}
-
-/// Returns a device's full name, such as `nvidia.com/gpu=0`.
-fn name(device: &Value) -> String {
-    format!("{}={}", text(device, "Kind"), names(device).first().copied().unwrap_or_default())
 }

@@ -7,10 +7,10 @@ use hoist_cli_base::{
     CommandResult, Context, Exit,
     format::{ListLayout, ListRow},
 };
+use hoist_docker::dto::device::DeviceListEntry;
 use hoist_proto::unit;
-use serde_json::Value;
 
-use super::{list, ls, name, text};
+use super::{list, ls};
 
 const GPU_LOAD_LIST: ListLayout<'_> = ListLayout {
     headings: ls::GPU_HEADINGS,
@@ -64,15 +64,15 @@ pub async fn run(cx: &Context, args: GpuTopArgs) -> CommandResult {
     }
 }
 
-fn processes(device: &Value) -> impl Iterator<Item = ListRow> {
-    device["Processes"].as_array().into_iter().flatten().map(|one| {
+fn processes(device: &DeviceListEntry) -> impl Iterator<Item = ListRow> {
+    device.processes.iter().map(|one| {
         ListRow::new()
-            .set("Node", text(device, "Node"))
-            .set("Device", name(device))
-            .set("PID", one["PID"].to_string())
-            .set("User", text(one, "User"))
-            .set("Container", text(one, "Container"))
-            .set("Memory", one["Memory"].as_u64().map(unit::format_bytes_binary).unwrap_or_default())
-            .set("Command", text(one, "Command"))
+            .set("Node", device.node.as_str())
+            .set("Device", device.qualified_name())
+            .set("PID", one.pid.to_string())
+            .set("User", one.user.as_str())
+            .set("Container", one.container.as_str())
+            .set("Memory", one.memory.map(unit::format_bytes_binary).unwrap_or_default())
+            .set("Command", one.command.as_str())
     })
 }

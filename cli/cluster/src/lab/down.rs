@@ -1,14 +1,12 @@
 //! `hoist lab down`: removes processes, cgroups, contexts, mounts, namespaces and files.
 
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use hoist_cli_base::{contexts::ContextStore as Contexts, failure::Failure, printer::Printer};
 
 use super::{
-    failed, machine,
+    failed,
+    machine::{self, unmount_under},
     state::{LabPaths, LabState},
 };
 
@@ -49,35 +47,6 @@ pub fn run(place: &LabPaths, contexts: &Contexts, printer: Printer) -> Result<()
     }
     printer.say(format!("removed lab {}", place.name));
     Ok(())
-}
-
-/// Unmounts everything below these directories. The pinned namespaces are elsewhere and are removed with the lab.
-pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
-    let text = fs_err::read_to_string("/proc/self/mountinfo")?;
-    let mut points: Vec<PathBuf> = text
-        .lines()
-        .filter_map(|line| line.split(' ').nth(4))
-        .map(|escaped| PathBuf::from(unescape(escaped)))
-        .filter(|point| dirs.iter().any(|dir| point.starts_with(dir)))
-        .collect();
-    // Unmount in reverse order, because later mounts can be on top of earlier ones.
-    points.reverse();
-    let mut first = Ok(());
-    for point in points {
-        let outcome = rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH);
-        if let Err(errno) = outcome
-            && !matches!(errno, rustix::io::Errno::INVAL | rustix::io::Errno::NOENT)
-            && first.is_ok()
-        {
-            first = Err(errno.into());
-        }
-    }
-    first
-}
-
-/// Decodes white space and backslashes, which are octal escapes in mountinfo.
-fn unescape(text: &str) -> String {
-    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }
 
 /// Removes a machine's empty cgroups from every hierarchy.

@@ -31,6 +31,6 @@ pub fn run(args: &LabExecArgs, state: &LabState) -> CommandResult {
             let code = if err.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 };
             Err(Failure::new(format!("cannot run {program:?}: {err}")).code(code))
         }
-        None => Err(Failure::new("there is no such machine in the lab")),
+        None => Err(Failure::new("no such machine in the lab")),
     }
 }

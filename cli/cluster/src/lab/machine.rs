@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -13,7 +13,6 @@ use hoist_cli_base::{
 use hoist_runtime::cgroup::{Cgroup, CgroupPath};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-use super::down::unmount_under;
 use super::state::{LabMachine, LabPaths};
 
 /// How long a daemon may take to shut down.
@@ -30,7 +29,7 @@ pub fn start(place: &LabPaths, node: &str) -> Result<(), Failure> {
     outcome.map_err(|error| Failure::new(format!("cannot start machine {node}: {error}")))
 }
 
-/// Returns a client for a machine's daemon that does not start it.
+/// Returns a client for a machine's daemon, with autostart disabled.
 pub fn client(place: &LabPaths, node: &str) -> Client {
     Client::new(DaemonHost::from_run_root(&place.run_root(node)), None)
 }
@@ -162,4 +161,33 @@ fn gone(pids: &[i32], patience: Duration) -> Result<(), Failure> {
         std::thread::sleep(Duration::from_millis(10));
     }
     Ok(())
+}
+
+/// Unmounts everything below these directories. The pinned namespaces are elsewhere and are removed with the lab.
+pub(super) fn unmount_under(dirs: &[&PathBuf]) -> io::Result<()> {
+    let text = fs_err::read_to_string("/proc/self/mountinfo")?;
+    let mut points: Vec<PathBuf> = text
+        .lines()
+        .filter_map(|line| line.split(' ').nth(4))
+        .map(|escaped| PathBuf::from(unescape(escaped)))
+        .filter(|point| dirs.iter().any(|dir| point.starts_with(dir)))
+        .collect();
+    // Unmount in reverse order, because later mounts can be on top of earlier ones.
+    points.reverse();
+    let mut first = Ok(());
+    for point in points {
+        let outcome = rustix::mount::unmount(&point, rustix::mount::UnmountFlags::DETACH);
+        if let Err(errno) = outcome
+            && !matches!(errno, rustix::io::Errno::INVAL | rustix::io::Errno::NOENT)
+            && first.is_ok()
+        {
+            first = Err(errno.into());
+        }
+    }
+    first
+}
+
+/// Decodes white space and backslashes, which are octal escapes in mountinfo.
+fn unescape(text: &str) -> String {
+    text.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\")
 }

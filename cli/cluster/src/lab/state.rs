@@ -25,13 +25,13 @@ pub struct LabPaths {
     pub name: String,
     /// The images, containers and cluster state of all machines.
     pub data: PathBuf,
-    /// Sockets and namespaces.
+    /// The directory of the sockets and pinned namespaces.
     pub run: PathBuf,
 }
 
 impl LabPaths {
     /// # Errors
-    /// For a name that cannot be part of a link's name, a path and a context's name.
+    /// Returns an error if the name cannot be used in a link name, a path and a context name.
     pub fn for_lab(data_root: &Path, run_root: &Path, name: &str) -> Result<Self, Failure> {
         let good = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if name.is_empty() || name.len() > 12 || name.starts_with('-') || !name.chars().all(good) {

@@ -12,6 +12,8 @@ use hoist_cli_base::{
     failure::Failure,
     printer::Printer,
 };
+use hoist_docker::dto::node::Node;
+use hoist_docker::dto::swarm::{Swarm, SwarmInitRequest, SwarmJoinRequest};
 use hoist_network::{Subnet, lab::SwitchAttachment as Wire};
 use hoist_toolbox::json;
 use serde_json::{Map, Value, json};
@@ -130,21 +132,26 @@ async fn cluster(state: &LabState) -> Result<(), Failure> {
     let (first, others) = state.record.nodes.split_first().ok_or_else(|| Failure::new("the lab has no machines"))?;
     let at = |address: IpAddr| std::net::SocketAddr::new(address, CLUSTER_PORT).to_string();
     let leader = machine::client(&state.place, &first.name);
-    let _: Value = leader
+    let init = SwarmInitRequest {
+        listen_addr: at(first.address),
+        advertise_addr: first.address.to_string(),
+        ..SwarmInitRequest::default()
+    };
+    leader
         .post("/swarm/init")
-        .json(&json!({"ListenAddr": at(first.address), "AdvertiseAddr": first.address.to_string()}))?
-        .read()
+        .json(&init)?
+        .done()
         .await
         .map_err(|err| Failure::new(format!("{} cannot create a cluster: {err}", first.name)))?;
-    let swarm: Value = leader.get("/swarm").read().await?;
+    let tokens = leader.get("/swarm").answer::<Swarm>().await?.join_tokens.unwrap_or_default();
     for node in others {
-        let token = &swarm["JoinTokens"][if node.manager { "Manager" } else { "Worker" }];
-        let body = json!({
-            "ListenAddr": at(node.address),
-            "AdvertiseAddr": node.address.to_string(),
-            "RemoteAddrs": [at(first.address)],
-            "JoinToken": token,
-        });
+        let body = SwarmJoinRequest {
+            listen_addr: at(node.address),
+            advertise_addr: node.address.to_string(),
+            remote_addrs: Some(vec![at(first.address)]),
+            join_token: if node.manager { &tokens.manager } else { &tokens.worker }.clone(),
+            ..SwarmJoinRequest::default()
+        };
         let joined = machine::client(&state.place, &node.name).post("/swarm/join").json(&body)?.done().await;
         joined.map_err(|err| Failure::new(format!("{} cannot join the cluster: {err}", node.name)))?;
     }
@@ -155,15 +162,16 @@ async fn cluster(state: &LabState) -> Result<(), Failure> {
 async fn votes(leader: &Client, managers: usize) -> Result<(), Failure> {
     let until = Instant::now() + VOTERS_TIMEOUT;
     loop {
-        let nodes: Vec<Value> = leader.get("/nodes").read().await?;
-        let able = nodes.iter().filter(|node| node["ManagerStatus"]["Reachability"] == "reachable").count();
+        let nodes: Vec<Node> = leader.get("/nodes").answer().await?;
+        let statuses = nodes.iter().filter_map(|node| node.manager_status.as_ref());
+        let able = statuses.filter(|status| status.reachability == "reachable").count();
         if able == managers {
             return Ok(());
         }
         if Instant::now() > until {
             let words =
                 format!("only {able} of {managers} managers are voting members after {} s", VOTERS_TIMEOUT.as_secs());
-            return Err(Failure::new(words).hint("see daemon.log of the machines for the reason"));
+            return Err(Failure::new(words).hint("see each machine's daemon.log for the reason"));
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

@@ -89,7 +89,7 @@ pub fn slow(args: &LabSlowArgs, mut state: LabState) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes each machine drop the packets of those from which it is disconnected.
+/// Makes each machine drop packets from the machines that it is cut off from.
 pub(super) fn apply(state: &LabState) -> Result<(), Failure> {
     for node in &state.record.nodes {
         let mute = |other: &&LabMachine| {

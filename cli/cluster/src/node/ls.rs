@@ -6,7 +6,8 @@ use hoist_cli_base::{
     client::filters,
     format::{ListLayout, ListRow},
 };
-use serde_json::Value;
+use hoist_docker::dto::node::Node;
+use hoist_docker::dto::system::SwarmInfo;
 
 const NODE_LIST: ListLayout<'_> = ListLayout {
     headings: &[
@@ -27,46 +28,38 @@ const NODE_LIST: ListLayout<'_> = ListLayout {
 /// Lists nodes.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: LsArgs) -> CommandResult {
-    let mut nodes: Vec<Value> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).read().await?;
-    let info: Value = cx.client.get("/info").read().await?;
-    let swarm = &info["Swarm"];
-    nodes.sort_by(|a, b| text(&a["Description"]["Hostname"]).cmp(&text(&b["Description"]["Hostname"])));
-    let rows = nodes.iter().map(|node| row(node, swarm)).collect();
+    let mut nodes: Vec<Node> = cx.client.get("/nodes").query_opt("filters", filters(&args.filters)?).answer().await?;
+    let swarm = cx.client.info().await?.swarm;
+    nodes.sort_by(|a, b| a.description.hostname.cmp(&b.description.hostname));
+    let rows = nodes.into_iter().map(|node| row(node, &swarm)).collect();
     NODE_LIST.print(cx.printer, args.format.format.as_deref(), args.quiet, false, rows)?;
     Ok(Exit::OK)
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-/// Capitalizes a word.
-fn capital(value: &Value) -> String {
-    let word = text(value);
+fn capitalize(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map(|first| first.to_ascii_uppercase().to_string() + letters.as_str()).unwrap_or_default()
 }
 
-fn row(node: &Value, swarm: &Value) -> ListRow {
-    let status = &node["ManagerStatus"];
-    let manager = match status {
-        Value::Null => String::new(),
-        status if status["Leader"] == true => "Leader".to_owned(),
-        status => capital(&status["Reachability"]),
+fn row(node: Node, swarm: &SwarmInfo) -> ListRow {
+    let manager = match &node.manager_status {
+        None => String::new(),
+        Some(status) if status.leader => "Leader".to_owned(),
+        Some(status) => capitalize(&status.reachability),
     };
-    let root = &swarm["Cluster"]["TLSInfo"]["TrustRoot"];
-    let tls = match (&node["Description"]["TLSInfo"]["TrustRoot"], root) {
-        (Value::Null, _) | (_, Value::Null) => "Unknown",
-        (own, root) if own == root => "Ready",
-        _ => "Needs Rotation",
+    let root = swarm.cluster.as_ref().and_then(|cluster| cluster.tls_info.trust_root.as_ref());
+    let tls = match node.description.tls_info.trust_root.as_ref().zip(root) {
+        None => "Unknown",
+        Some((own, root)) if own == root => "Ready",
+        Some(_) => "Needs Rotation",
     };
     ListRow::new()
-        .set("Availability", capital(&node["Spec"]["Availability"]))
-        .set("EngineVersion", text(&node["Description"]["Engine"]["EngineVersion"]))
-        .set("Hostname", text(&node["Description"]["Hostname"]))
-        .set("ID", text(&node["ID"]))
+        .set("Availability", capitalize(&node.spec.availability))
+        .set("EngineVersion", node.description.engine.engine_version)
+        .set("Hostname", node.description.hostname)
+        .set("ID", node.id.as_str())
         .set("ManagerStatus", manager)
-        .set("Self", node["ID"] == swarm["NodeID"])
-        .set("Status", capital(&node["Status"]["State"]))
+        .set("Self", node.id == swarm.node_id)
+        .set("Status", capitalize(&node.status.state))
         .set("TLSStatus", tls)
 }

@@ -9,8 +9,12 @@ pub mod update;
 
 use std::time::Duration;
 
-use hoist_cli_base::{Context, client::path_segment, failure::Failure};
-use serde_json::Value;
+use hoist_cli_base::{
+    Context,
+    client::{ClientError, path_segment},
+    failure::Failure,
+};
+use hoist_docker::dto::node::{Node, NodeSpec};
 
 const MAX_UPDATE_ATTEMPTS: usize = 20;
 const UPDATE_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -20,20 +24,23 @@ pub fn path(name: &str) -> String {
     format!("/nodes/{}", path_segment(name))
 }
 
+pub(crate) async fn get(cx: &Context, name: &str) -> Result<Node, ClientError> {
+    cx.client.get(path(name)).answer().await
+}
+
 /// Reads a node, changes its spec and writes it back. Retries if the node was modified concurrently.
 pub async fn change(
     cx: &Context,
     name: &str,
-    change: impl Fn(&mut Value) -> Result<(), Failure>,
+    change: impl Fn(&mut NodeSpec) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     // Nodes report their status continually, and each report creates a new version.
     for _ in 0..MAX_UPDATE_ATTEMPTS {
-        let mut node: Value = cx.client.get(path(name)).read().await?;
-        change(&mut node["Spec"])?;
-        let version = node["Version"]["Index"].as_u64().unwrap_or_default();
-        let id = node["ID"].as_str().unwrap_or_default();
-        let request = cx.client.post(format!("{}/update", path(id))).query("version", version.to_string());
-        match request.json(&node["Spec"])?.done().await {
+        let mut node = get(cx, name).await?;
+        change(&mut node.spec)?;
+        let request =
+            cx.client.post(format!("{}/update", path(&node.id))).query("version", node.version.index.to_string());
+        match request.json(&node.spec)?.done().await {
             Err(err) if err.status() == Some(409) => tokio::time::sleep(UPDATE_RETRY_DELAY).await,
             other => return Ok(other?),
         }

@@ -2,7 +2,6 @@
 
 use hoist_args::node::PsArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use serde_json::Value;
 
 use crate::service::ps;
 
@@ -16,8 +15,8 @@ pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
     let mut filter = ps::user_filters(&args.list)?;
     let mut failures: Vec<Failure> = Vec::new();
     for name in &names {
-        match cx.client.get(super::path(name)).read::<Value>().await {
-            Ok(node) => filter.entry("node".into()).or_default().push(node["ID"].as_str().unwrap_or_default().into()),
+        match super::get(cx, name).await {
+            Ok(node) => filter.entry("node".into()).or_default().push(node.id),
             Err(error) => failures.push(error.into()),
         }
     }

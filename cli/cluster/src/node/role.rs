@@ -2,20 +2,18 @@
 
 use hoist_args::node::NodeNamesArgs;
 use hoist_cli_base::{CommandResult, Context, each::each};
-use serde_json::Value;
 
-use super::{change, path};
+use super::{change, get};
 
 /// Changes the role of nodes.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: NodeNamesArgs, role: &'static str) -> CommandResult {
     each(cx, &args.nodes, |name| async move {
-        let node: Value = cx.client.get(path(name)).read().await?;
-        if node["Spec"]["Role"] == role {
+        if get(cx, name).await?.spec.role == role {
             return Ok(format!("Node {name} is already a {role}."));
         }
         change(cx, name, |spec| {
-            spec["Role"] = role.into();
+            spec.role = role.into();
             Ok(())
         })
         .await?;

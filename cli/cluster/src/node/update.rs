@@ -10,9 +10,8 @@ use hoist_cli_base::{
     progress::{Mode, ProgressBoard, ProgressStatus},
 };
 use hoist_proto::spec::ActiveTask;
-use serde_json::{Value, json};
 
-use super::{change, path};
+use super::{change, get};
 
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -21,26 +20,23 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub async fn run(cx: &Context, args: UpdateArgs) -> CommandResult {
     let drains = args.availability.as_deref().is_some_and(|word| word.eq_ignore_ascii_case("drain"));
     if args.wait && !drains {
-        return Err(Failure::usage("--wait needs --availability drain"));
+        return Err(Failure::usage("--wait requires --availability drain"));
     }
     // List the tasks before the drain stops them. Older daemons do not have this route.
     let tasks = if drains { active_tasks(cx, &args.node).await.unwrap_or_default() } else { Vec::new() };
     change(cx, &args.node, |spec| {
         if let Some(word) = &args.availability {
-            spec["Availability"] = word.as_str().into();
+            spec.availability.clone_from(word);
         }
         if let Some(role) = &args.role {
-            spec["Role"] = role.as_str().into();
-        }
-        if spec["Labels"].is_null() {
-            spec["Labels"] = json!({});
+            spec.role.clone_from(role);
         }
         for label in &args.label_add {
             let (key, value) = label.split_once('=').unwrap_or((label, ""));
-            spec["Labels"][key] = value.into();
+            spec.labels.insert(key.into(), value.into());
         }
         for key in &args.label_rm {
-            if spec["Labels"].as_object_mut().and_then(|labels| labels.shift_remove(key)).is_none() {
+            if spec.labels.remove(key).is_none() {
                 return Err(Failure::new(format!("key {key} doesn't exist in node's labels")));
             }
         }
@@ -78,7 +74,7 @@ async fn wait_until_empty(cx: &Context, node: &str) -> Result<(), Failure> {
             if left == 0 {
                 return Ok(());
             }
-            if cx.client.get(path(node)).read::<Value>().await?["Status"]["State"] == "down" {
+            if get(cx, node).await?.status.state == "down" {
                 return Err(Failure::new(format!("node {node} is down, so its tasks may still be running")));
             }
             board.tick();

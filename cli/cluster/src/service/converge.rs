@@ -25,7 +25,7 @@ const DEFAULT_MONITOR_PERIOD: Duration = Duration::from_secs(5);
 /// The result of one check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ConvergenceStatus {
-    /// The newest task of each slot by name: its state, and whether it has reached the wanted one.
+    /// The newest task of each slot, by name: its state, and whether that is the desired state.
     places: BTreeMap<String, (String, bool)>,
     wanted: usize,
     there: usize,
@@ -38,7 +38,7 @@ struct ConvergenceStatus {
 /// Waits until all tasks have been running for the service's monitoring time, or have completed.
 ///
 /// # Errors
-/// When the update was paused or rolled back, or a task exited and is not replaced.
+/// Returns an error if the update was paused or rolled back, or if a task exited and is not replaced.
 #[hoist_toolbox::boxed(local)]
 pub async fn wait(cx: &Context, id: &str, quiet: bool) -> CommandResult {
     let mut board = ProgressBoard::new(cx.printer, if quiet { Mode::Quiet } else { Mode::Auto }, "Converging");
@@ -149,7 +149,7 @@ fn judge(service: &dto::Service, all: &[Task], current: &BTreeSet<String>, job: 
         };
         if matches!(state, "failed" | "rejected" | "shutdown") || (state == "complete" && !job) {
             let name = format!("{}.{name}", service.spec.name);
-            look.dead = Some(format!("{name} has ended and is not restarted: {said}"));
+            look.dead = Some(format!("{name} has exited and will not be restarted: {said}"));
         }
         look.places.insert(format!("{}.{name}", service.spec.name), (said, there));
     }
@@ -195,6 +195,6 @@ mod tests {
         assert_eq!((look.there, look.old), (1, 1));
         let all = [task("a", 1, "running", "running"), task("b", 2, "failed", "running")];
         let look = judge(&service, &all, &ids(&["a", "b"]), false);
-        assert!(look.dead.unwrap().starts_with("web.2 has ended"));
+        assert!(look.dead.unwrap().starts_with("web.2 has exited"));
     }
 }

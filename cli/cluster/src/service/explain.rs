@@ -8,22 +8,22 @@ use hoist_cli_base::{
     format::{ApiObjectKind, inspect},
 };
 use hoist_docker::dto::task::Task;
+use hoist_proto::spec::{CandidateNode, TaskExplanation};
 use hoist_proto::unit;
-use serde_json::Value;
 
 use super::{get, single_filter};
 
-/// Explains why a task runs where it does, or why it waits.
+/// Explains why a task runs on its node, or why it is pending.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: ExplainArgs) -> CommandResult {
     let id = find(cx, &args.task).await?;
-    let asked = cx.client.get(format!("/hoist/v1/tasks/{}/explain", path_segment(&id))).read::<Value>().await;
+    let asked = cx.client.get(format!("/hoist/v1/tasks/{}/explain", path_segment(&id))).read::<TaskExplanation>().await;
     let found = match asked.map_err(Failure::from) {
         Err(failure) if failure.is_not_found() => return Err(hint(cx, failure, &args.task).await),
         other => other?,
     };
     if args.json {
-        cx.printer.text(inspect::render(None, vec![(ApiObjectKind::Other, found)])?)?;
+        cx.printer.text(inspect::render(None, vec![(ApiObjectKind::Other, serde_json::to_value(found)?)])?)?;
         return Ok(Exit::OK);
     }
     cx.printer.text(text(&found))?;
@@ -32,8 +32,8 @@ pub async fn run(cx: &Context, args: ExplainArgs) -> CommandResult {
 
 /// Suggests the right command if the name belongs to a job, as jobs and tasks are named alike.
 async fn hint(cx: &Context, failure: Failure, name: &str) -> Failure {
-    match cx.client.get(format!("/hoist/v1/jobs/{}", path_segment(name))).read::<Value>().await {
-        Ok(_) => Failure::new(format!("{name} is a job, not a task")).hint(format!("hoist job show {name}")),
+    match cx.client.get(format!("/hoist/v1/jobs/{}", path_segment(name))).done().await {
+        Ok(()) => Failure::new(format!("{name} is a job, not a task")).hint(format!("hoist job show {name}")),
         Err(_) => failure,
     }
 }
@@ -51,59 +51,52 @@ async fn find(cx: &Context, name: &str) -> Result<String, Failure> {
     Ok(newest.id)
 }
 
-fn text(found: &Value) -> String {
-    let word = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let (task, placement) = (&found["task"], &found["placement"]);
-    let status = &task["status"];
-    let name = format!("{}.{}", word(&task["service_name"]), task["slot"]);
-    let mut out = format!("{name} is {}, desired state {}", word(&status["state"]), word(&task["desired"]));
-    let message = word(&status["message"]);
+fn text(found: &TaskExplanation) -> String {
+    let TaskExplanation { task, placement, home } = found;
+    let mut out =
+        format!("{}.{} is {}, desired state {}", task.service_name, task.slot, task.status.state, task.desired);
+    let message = &task.status.message;
     if !message.is_empty() {
         out.push_str(&format!(": {message}"));
     }
     out.push('\n');
-    let error = word(&status["error"]);
-    if !error.is_empty() {
+    if let Some(error) = &task.status.error {
         out.push_str(&format!("  {error}\n"));
     }
-    let here = word(&task["node"]);
-    let suitable = placement["suitable"].as_array().cloned().unwrap_or_default();
+    let here = task.node.as_ref().map_or("", |node| node.as_str());
+    let suitable = &placement.suitable;
     if here.is_empty() {
         out.push_str("not assigned to a node\n");
-    } else if let Some(node) = suitable.iter().find(|node| word(&node["node"]) == here) {
-        out.push_str(&format!("assigned to {}: {}\n", word(&node["hostname"]), standing(node)));
+    } else if let Some(node) = suitable.iter().find(|node| node.node == here) {
+        out.push_str(&format!("assigned to {}: {}\n", node.hostname, standing(node)));
     } else {
         out.push_str(&format!("assigned to node {here}\n"));
     }
-    let home = word(&found["home"]);
-    if !home.is_empty() {
+    if let Some(home) = home {
         out.push_str(&format!("{home}\n"));
     }
-    let others: Vec<&Value> = suitable.iter().filter(|node| word(&node["node"]) != here).collect();
-    let count = placement["suitable_count"].as_u64().unwrap_or(0);
+    let others: Vec<&CandidateNode> = suitable.iter().filter(|node| node.node != here).collect();
+    let count = placement.suitable_count;
     if !others.is_empty() {
         out.push_str(&format!("other suitable nodes ({count} suitable in total, best first):\n"));
         for node in others {
-            out.push_str(&format!("  {}: {}\n", word(&node["hostname"]), standing(node)));
+            out.push_str(&format!("  {}: {}\n", node.hostname, standing(node)));
         }
     }
-    let refused = placement["refused"].as_array().cloned().unwrap_or_default();
+    let refused = &placement.refused;
     if !refused.is_empty() {
         out.push_str("unsuitable nodes:\n");
         for refusal in refused {
-            let nodes: Vec<String> = refusal["nodes"].as_array().into_iter().flatten().map(word).collect();
-            out.push_str(&format!("  {}: {}\n", word(&refusal["reason"]), nodes.join(", ")));
+            out.push_str(&format!("  {}: {}\n", refusal.reason, refusal.nodes.join(", ")));
         }
     }
     out
 }
 
-fn standing(node: &Value) -> String {
-    let count = |key: &str| node[key].as_u64().unwrap_or(0);
-    let memory = unit::format_bytes_binary(count("free_memory"));
+fn standing(node: &CandidateNode) -> String {
+    let memory = unit::format_bytes_binary(node.free_memory);
     format!(
         "{} other tasks of the service, {} tasks in total, {memory} of memory not reserved",
-        count("tasks_of_service"),
-        count("tasks")
+        node.tasks_of_service, node.tasks
     )
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use hoist_cli_base::{Context, client::path_segment, credentials};
+use hoist_docker::dto::image::DistributionInspect;
 use hoist_docker::dto::service as dto;
 
 /// How long to wait for a registry. Nodes can also find the image by its name alone.
@@ -18,7 +19,7 @@ pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
     }
     let auth = credentials::header_for(cx, &container.image).ok().flatten();
     let path = format!("/distribution/{}/json", path_segment(&container.image));
-    let found = cx.client.get(path).header_opt("x-registry-auth", auth).read::<serde_json::Value>();
+    let found = cx.client.get(path).header_opt("x-registry-auth", auth).answer::<DistributionInspect>();
     let Ok(Ok(found)) = tokio::time::timeout(REGISTRY_TIMEOUT, found).await else {
         cx.printer.say(format!(
             "cannot get the digest of image {} from a registry; each node will use the image that it has or finds \
@@ -27,16 +28,13 @@ pub async fn resolve(cx: &Context, spec: &mut dto::ServiceSpec) {
         ));
         return;
     };
-    if let Some(digest) = found["Descriptor"]["digest"].as_str() {
-        let name = &container.image;
-        let tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
-        container.image = if tagged { format!("{name}@{digest}") } else { format!("{name}:latest@{digest}") };
-    }
-    let platforms = found["Platforms"].as_array().cloned().unwrap_or_default();
-    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    spec.task_template.placement.get_or_insert_default().platforms = platforms
-        .iter()
-        .map(|platform| dto::Platform { architecture: text(&platform["architecture"]), os: text(&platform["os"]) })
+    let (name, digest) = (&container.image, found.descriptor.digest);
+    let tagged = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    container.image = if tagged { format!("{name}@{digest}") } else { format!("{name}:latest@{digest}") };
+    spec.task_template.placement.get_or_insert_default().platforms = found
+        .platforms
+        .into_iter()
+        .map(|platform| dto::Platform { architecture: platform.architecture, os: platform.os })
         .collect();
 }
 

@@ -32,7 +32,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> CommandResult {
         .flag("stderr", true)
         .flag("follow", args.follow)
         .flag("timestamps", args.timestamps)
-        // The details contain the task of each line.
+        // The details identify the task that wrote each line.
         .flag("details", !args.raw || args.details)
         .query("tail", if args.tail.starts_with('-') { "all" } else { &args.tail })
         .query_opt("since", since)

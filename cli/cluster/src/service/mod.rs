@@ -18,6 +18,7 @@ pub mod update;
 use std::collections::BTreeMap;
 
 use hoist_cli_base::{Context, client::path_segment, failure::Failure, spec};
+use hoist_docker::dto::node::Node;
 use hoist_docker::dto::{file::SecretOrConfig, service as dto};
 use hoist_toolbox::suggest;
 use serde_json::json;
@@ -64,9 +65,8 @@ async fn files(cx: &Context, secrets: bool, configs: bool) -> Result<spec::servi
 /// Returns the names of nodes by ID; empty if the nodes cannot be listed.
 #[hoist_toolbox::boxed(local)]
 pub async fn node_names(cx: &Context) -> BTreeMap<String, String> {
-    let nodes = cx.client.get("/nodes").read::<Vec<serde_json::Value>>().await.unwrap_or_default();
-    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    nodes.iter().map(|node| (text(&node["ID"]), text(&node["Description"]["Hostname"]))).collect()
+    let nodes: Vec<Node> = cx.client.get("/nodes").answer().await.unwrap_or_default();
+    nodes.into_iter().map(|node| (node.id, node.description.hostname)).collect()
 }
 
 /// Replaces a service's definition, unless it has changed since it was read.

@@ -2,6 +2,7 @@
 
 use hoist_args::service::RebalanceArgs;
 use hoist_cli_base::{CommandResult, Context, Exit};
+use hoist_docker::dto::service::RebalanceResponse;
 
 use super::{converge, get, hint};
 
@@ -12,11 +13,11 @@ pub async fn run(cx: &Context, args: RebalanceArgs) -> CommandResult {
     for name in &args.services {
         let service = get(cx, name).await?;
         let answer = cx.client.post(format!("/hoist/v1/services/{}/rebalance", service.id)).read().await;
-        let moved: serde_json::Value = match answer {
-            Ok(moved) => moved,
+        let moved = match answer {
+            Ok(RebalanceResponse { moved }) => moved,
             Err(err) => return Err(hint(cx, err.into(), name).await),
         };
-        let moved = moved["Moved"].as_u64().unwrap_or(0);
+
         cx.printer.line(format!("{name}: moving {moved} tasks"))?;
         if moved > 0 && !args.detach && converge::wait(cx, &service.id, args.quiet).await? != Exit::OK {
             exit = Exit::FAILED;

@@ -7,6 +7,7 @@ use hoist_cli_base::{
     credentials,
     spec::{self, CallerEnvironment},
 };
+use hoist_docker::dto::network::Network;
 
 use super::{converge, files, get, image, post};
 
@@ -20,9 +21,8 @@ pub async fn run(cx: &Context, mut args: UpdateArgs) -> CommandResult {
     } else {
         // The service refers to its networks by ID.
         for name in &mut args.network_rm {
-            let found = cx.client.get(format!("/networks/{}", path_segment(name))).read::<serde_json::Value>().await;
-            if let Some(id) = found.ok().as_ref().and_then(|network| network["Id"].as_str()) {
-                id.clone_into(name);
+            if let Ok(network) = cx.client.get(format!("/networks/{}", path_segment(name))).answer::<Network>().await {
+                *name = network.id;
             }
         }
         let files = files(cx, !args.secret_add.is_empty(), !args.config_add.is_empty()).await?;

@@ -28,20 +28,19 @@ pub async fn run(cx: &Context, args: CaArgs) -> CommandResult {
     }
     let mut swarm = inspect(cx).await?;
     if args.rotate {
-        let ca = &mut swarm["Spec"]["CAConfig"];
+        let ca = swarm.spec.ca_config.get_or_insert_default();
         if let Some(text) = &args.cert_expiry {
-            ca["NodeCertExpiry"] = nanoseconds("cert-expiry", text)?.into();
+            ca.node_cert_expiry = Some(nanoseconds("cert-expiry", text)?);
         }
         match (&args.ca_cert, &args.ca_key) {
             (Some(certificate), Some(key)) => {
-                ca["SigningCACert"] = fs_err::read_to_string(certificate)?.into();
-                ca["SigningCAKey"] = fs_err::read_to_string(key)?.into();
+                ca.signing_ca_cert = fs_err::read_to_string(certificate)?;
+                ca.signing_ca_key = fs_err::read_to_string(key)?;
             }
             (None, None) => {}
             _ => return Err(Failure::new("--ca-cert and --ca-key must be used together")),
         }
-        let count = ca["ForceRotate"].as_u64().unwrap_or_default();
-        ca["ForceRotate"] = (count + 1).into();
+        ca.force_rotate += 1;
         put(cx, &swarm, &[]).await?;
         if args.detach {
             return Ok(Exit::OK);
@@ -51,12 +50,12 @@ pub async fn run(cx: &Context, args: CaArgs) -> CommandResult {
         }
         loop {
             swarm = inspect(cx).await?;
-            if swarm["RootRotationInProgress"] != true {
+            if !swarm.root_rotation_in_progress {
                 break;
             }
             tokio::time::sleep(ROTATION_POLL_INTERVAL).await;
         }
     }
-    cx.printer.text(swarm["TLSInfo"]["TrustRoot"].as_str().unwrap_or_default())?;
+    cx.printer.text(swarm.tls_info.trust_root.unwrap_or_default())?;
     Ok(Exit::OK)
 }

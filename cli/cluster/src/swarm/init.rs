@@ -2,27 +2,27 @@
 
 use hoist_args::swarm::InitArgs;
 use hoist_cli_base::{CommandResult, Context, Exit};
-use serde_json::json;
+use hoist_docker::dto::swarm::{SwarmInitRequest, SwarmSpec};
 
-use super::{empty_spec, inspect, set, token};
+use super::{inspect, set, token};
 
 /// Creates a cluster with this machine as its first manager, and prints how others can join.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: InitArgs) -> CommandResult {
-    let mut spec = empty_spec();
+    let mut spec = SwarmSpec::default();
     set(&mut spec, &args.settings)?;
-    let body = json!({
-        "ListenAddr": args.listen_addr,
-        "AdvertiseAddr": args.advertise_addr.unwrap_or_default(),
-        "DataPathAddr": args.data_path_addr.unwrap_or_default(),
-        "DataPathPort": args.data_path_port,
-        "DefaultAddrPool": args.default_addr_pools,
-        "SubnetSize": args.default_addr_pool_mask_length,
-        "ForceNewCluster": args.force_new_cluster,
-        "AutoLockManagers": args.settings.autolock.unwrap_or_default(),
-        "Availability": args.availability,
-        "Spec": spec,
-    });
+    let body = SwarmInitRequest {
+        listen_addr: args.listen_addr,
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
+        availability: args.availability,
+        data_path_port: args.data_path_port,
+        default_addr_pool: Some(args.default_addr_pools),
+        subnet_size: args.default_addr_pool_mask_length,
+        force_new_cluster: args.force_new_cluster,
+        auto_lock_managers: spec.is_autolocked(),
+        spec: Some(spec),
+    };
     let node: String = cx.client.post("/swarm/init").json(&body)?.read().await?;
     cx.printer.line(format!("Swarm initialized: current node ({node}) is now a manager.\n"))?;
     let swarm = inspect(cx).await?;

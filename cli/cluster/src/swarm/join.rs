@@ -2,22 +2,21 @@
 
 use hoist_args::swarm::JoinArgs;
 use hoist_cli_base::{CommandResult, Context, Exit};
-use serde_json::json;
+use hoist_docker::dto::swarm::SwarmJoinRequest;
 
 /// Joins a cluster.
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: JoinArgs) -> CommandResult {
-    let body = json!({
-        "ListenAddr": args.listen_addr,
-        "AdvertiseAddr": args.advertise_addr.unwrap_or_default(),
-        "DataPathAddr": args.data_path_addr.unwrap_or_default(),
-        "RemoteAddrs": [args.manager],
-        "JoinToken": args.token,
-        "Availability": args.availability,
-    });
+    let body = SwarmJoinRequest {
+        listen_addr: args.listen_addr,
+        advertise_addr: args.advertise_addr.unwrap_or_default(),
+        data_path_addr: args.data_path_addr.unwrap_or_default(),
+        availability: args.availability,
+        remote_addrs: Some(vec![args.manager]),
+        join_token: args.token,
+    };
     cx.client.post("/swarm/join").json(&body)?.done().await?;
-    let info: serde_json::Value = cx.client.get("/info").read().await?;
-    let role = if info["Swarm"]["ControlAvailable"] == true { "manager" } else { "worker" };
+    let role = if cx.client.info().await?.swarm.control_available { "manager" } else { "worker" };
     cx.printer.line(format!("This node joined a swarm as a {role}."))?;
     Ok(Exit::OK)
 }

@@ -11,53 +11,54 @@ pub mod update;
 
 use hoist_args::swarm::SwarmSettingsFlags;
 use hoist_cli_base::{Context, failure::Failure};
+use hoist_docker::dto::swarm::{Swarm, SwarmSpec};
 use hoist_proto::unit;
-use serde_json::{Value, json};
 
 /// Returns the cluster's settings and state.
 #[hoist_toolbox::boxed(local)]
-pub async fn inspect(cx: &Context) -> Result<Value, Failure> {
-    Ok(cx.client.get("/swarm").read().await?)
+pub async fn inspect(cx: &Context) -> Result<Swarm, Failure> {
+    Ok(cx.client.get("/swarm").answer().await?)
 }
 
 /// Updates the cluster's settings, unless they have changed since they were read.
 #[hoist_toolbox::boxed(local)]
-pub async fn put(cx: &Context, swarm: &Value, flags: &[&str]) -> Result<(), Failure> {
-    let version = swarm["Version"]["Index"].as_u64().unwrap_or_default();
-    let mut request = cx.client.post("/swarm/update").query("version", version.to_string());
+pub async fn put(cx: &Context, swarm: &Swarm, flags: &[&str]) -> Result<(), Failure> {
+    let mut request = cx.client.post("/swarm/update").query("version", swarm.version.index.to_string());
     for flag in flags {
         request = request.query(flag, "true");
     }
-    Ok(request.json(&swarm["Spec"])?.done().await?)
+    Ok(request.json(&swarm.spec)?.done().await?)
 }
 
 /// Applies the flags to a spec. Returns whether there were any.
-pub fn set(spec: &mut Value, settings: &SwarmSettingsFlags) -> Result<bool, Failure> {
-    let mut changed = false;
-    let mut put = |path: [&str; 2], value: Value| {
-        spec[path[0]][path[1]] = value;
-        changed = true;
-    };
+pub fn set(spec: &mut SwarmSpec, settings: &SwarmSettingsFlags) -> Result<bool, Failure> {
     if !settings.external_ca.is_empty() {
         return Err(Failure::new("--external-ca is not supported: the cluster issues its own certificates"));
     }
+    let mut changed = false;
     if let Some(text) = &settings.cert_expiry {
-        put(["CAConfig", "NodeCertExpiry"], nanoseconds("cert-expiry", text)?.into());
+        spec.ca_config.get_or_insert_default().node_cert_expiry = Some(nanoseconds("cert-expiry", text)?);
+        changed = true;
     }
     if let Some(text) = &settings.dispatcher_heartbeat {
-        put(["Dispatcher", "HeartbeatPeriod"], nanoseconds("dispatcher-heartbeat", text)?.into());
+        spec.dispatcher.get_or_insert_default().heartbeat_period = Some(nanoseconds("dispatcher-heartbeat", text)?);
+        changed = true;
     }
     if let Some(kept) = settings.max_snapshots {
-        put(["Raft", "KeepOldSnapshots"], kept.into());
+        spec.raft.get_or_insert_default().keep_old_snapshots = Some(kept);
+        changed = true;
     }
     if let Some(interval) = settings.snapshot_interval {
-        put(["Raft", "SnapshotInterval"], interval.into());
+        spec.raft.get_or_insert_default().snapshot_interval = Some(interval);
+        changed = true;
     }
     if let Some(limit) = settings.task_history_limit {
-        put(["Orchestration", "TaskHistoryRetentionLimit"], limit.into());
+        spec.orchestration.get_or_insert_default().task_history_retention_limit = Some(limit);
+        changed = true;
     }
     if let Some(autolock) = settings.autolock {
-        put(["EncryptionConfig", "AutoLockManagers"], autolock.into());
+        spec.encryption_config.get_or_insert_default().auto_lock_managers = autolock;
+        changed = true;
     }
     Ok(changed)
 }
@@ -68,9 +69,4 @@ pub fn nanoseconds(flag: &str, text: &str) -> Result<i64, Failure> {
         .map_err(|err| Failure::usage(format!("invalid value {text:?} for --{flag}: {err}")))?;
     i64::try_from(duration.as_nanos())
         .map_err(|_| Failure::usage(format!("invalid value {text:?} for --{flag}: the duration is too long")))
-}
-
-/// Returns an empty spec.
-pub fn empty_spec() -> Value {
-    json!({})
 }

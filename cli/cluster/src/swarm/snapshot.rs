@@ -12,10 +12,10 @@ use hoist_cli_base::{
     client::{file_body, path_segment},
     failure::Failure,
 };
+use hoist_docker::dto::image::ImageInspectResponse;
 use hoist_docker::dto::{service::Service, swarm::SNAPSHOT_KEY_HEADER as KEY};
 use hoist_link::UnlockKey;
 use hoist_toolbox::AtomicWrite;
-use serde_json::Value;
 
 /// Writes the cluster's whole state to an encrypted file.
 #[hoist_toolbox::boxed(local)]
@@ -44,7 +44,7 @@ pub async fn save(cx: &Context, args: SnapshotSaveArgs) -> CommandResult {
         images.iter().filter(|(_, found)| **found == ImageOrigin::Built).map(|(name, _)| &**name).collect();
     if !local.is_empty() {
         cx.printer.warn(format!(
-            "the file does not contain images, and these images of services are not in a registry: {0}. Save them too: \
+            "the file does not contain images, and these service images are not in a registry: {0}. Save them too: \
              hoist save -o images.tar {0}",
             local.join(" ")
         ));
@@ -57,7 +57,7 @@ pub async fn save(cx: &Context, args: SnapshotSaveArgs) -> CommandResult {
 enum ImageOrigin {
     Missing,
     Pulled,
-    /// Built or loaded here. If it is lost, it cannot be pulled again.
+    /// The image was built or loaded on this machine, so it cannot be pulled again if it is lost.
     Built,
 }
 
@@ -70,11 +70,10 @@ async fn images(cx: &Context) -> Result<BTreeMap<String, ImageOrigin>, Failure> 
         if images.contains_key(&name) {
             continue;
         }
-        let image = cx.client.get(format!("/images/{}/json", path_segment(&name))).read::<Value>().await;
+        let image =
+            cx.client.get(format!("/images/{}/json", path_segment(&name))).answer::<ImageInspectResponse>().await;
         let found = match image.map_err(Failure::from) {
-            Ok(image) if image["RepoDigests"].as_array().is_some_and(|digests| !digests.is_empty()) => {
-                ImageOrigin::Pulled
-            }
+            Ok(image) if !image.repo_digests.is_empty() => ImageOrigin::Pulled,
             Ok(_) => ImageOrigin::Built,
             Err(failure) if failure.is_not_found() => ImageOrigin::Missing,
             Err(failure) => return Err(failure),
@@ -119,7 +118,7 @@ pub async fn restore(cx: &Context, args: SnapshotRestoreArgs) -> CommandResult {
         images.iter().filter(|(_, found)| **found == ImageOrigin::Missing).map(|(name, _)| &**name).collect();
     if !missing.is_empty() {
         cx.printer.warn(format!(
-            "this machine does not have these images of services: {}. Load those that are not in a registry or on a \
+            "this machine does not have these service images: {}. Load those that are not in a registry or on a \
             worker: hoist load -i images.tar",
             missing.join(" ")
         ));

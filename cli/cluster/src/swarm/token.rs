@@ -2,7 +2,7 @@
 
 use hoist_args::swarm::JoinTokenArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use serde_json::Value;
+use hoist_docker::dto::swarm::Swarm;
 
 use super::{inspect, put};
 
@@ -23,27 +23,25 @@ pub async fn run(cx: &Context, args: JoinTokenArgs) -> CommandResult {
         }
     }
     if args.quiet {
-        cx.printer.line(word(&swarm, &args.role))?;
+        cx.printer.line(join_token(&swarm, &args.role))?;
     } else {
         print_join_command(cx, &swarm, &args.role).await?;
     }
     Ok(Exit::OK)
 }
 
-fn word<'a>(swarm: &'a Value, role: &str) -> &'a str {
-    let name = if role == "worker" { "Worker" } else { "Manager" };
-    swarm["JoinTokens"][name].as_str().unwrap_or_default()
+fn join_token<'a>(swarm: &'a Swarm, role: &str) -> &'a str {
+    swarm.join_tokens.as_ref().map_or("", |tokens| if role == "worker" { &tokens.worker } else { &tokens.manager })
 }
 
 /// Prints the command with which another machine can join.
 #[hoist_toolbox::boxed(local)]
-pub async fn print_join_command(cx: &Context, swarm: &Value, role: &str) -> Result<(), Failure> {
-    let info: Value = cx.client.get("/info").read().await?;
-    let own = info["Swarm"]["NodeID"].as_str().unwrap_or_default();
-    let managers = info["Swarm"]["RemoteManagers"].as_array().cloned().unwrap_or_default();
-    let me = managers.iter().find(|manager| manager["NodeID"] == own).or(managers.first());
-    let address = me.and_then(|manager| manager["Addr"].as_str()).unwrap_or_default();
-    let token = word(swarm, role);
+pub async fn print_join_command(cx: &Context, swarm: &Swarm, role: &str) -> Result<(), Failure> {
+    let info = cx.client.info().await?.swarm;
+    let managers = info.remote_managers.unwrap_or_default();
+    let own = managers.iter().find(|manager| manager.node_id == info.node_id).or(managers.first());
+    let address = own.map_or("", |manager| &manager.addr);
+    let token = join_token(swarm, role);
     cx.printer.line(format!(
         "To add a {role} to this swarm, run the following command:\n\n    hoist swarm join --token {token} {address}\n"
     ))

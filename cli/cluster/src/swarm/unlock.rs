@@ -4,13 +4,12 @@ use std::io::{self, BufRead, IsTerminal};
 
 use hoist_args::swarm::UnlockKeyArgs;
 use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure};
-use serde_json::{Value, json};
+use hoist_docker::dto::swarm::SwarmUnlockKey;
 
 use super::{inspect, put};
 
 async fn key(cx: &Context) -> Result<String, Failure> {
-    let answer: Value = cx.client.get("/swarm/unlockkey").read().await?;
-    let key = answer["UnlockKey"].as_str().unwrap_or_default().to_owned();
+    let key = cx.client.get("/swarm/unlockkey").answer::<SwarmUnlockKey>().await?.unlock_key;
     if key.is_empty() {
         return Err(Failure::new("no unlock key is set"));
     }
@@ -31,7 +30,7 @@ pub async fn print_unlock_key(cx: &Context) -> Result<(), Failure> {
 pub async fn show(cx: &Context, args: UnlockKeyArgs) -> CommandResult {
     if args.rotate {
         let swarm = inspect(cx).await?;
-        if swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] != true {
+        if !swarm.spec.is_autolocked() {
             return Err(Failure::new("cannot rotate because autolock is not turned on"));
         }
         put(cx, &swarm, &["rotateManagerUnlockKey"]).await?;
@@ -55,6 +54,6 @@ pub async fn run(cx: &Context) -> CommandResult {
     }
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
-    cx.client.post("/swarm/unlock").json(&json!({ "UnlockKey": line.trim() }))?.done().await?;
+    cx.client.post("/swarm/unlock").json(&SwarmUnlockKey { unlock_key: line.trim().into() })?.done().await?;
     Ok(Exit::OK)
 }

@@ -9,8 +9,8 @@ use super::{inspect, put, set};
 #[hoist_toolbox::boxed(local)]
 pub async fn run(cx: &Context, args: UpdateArgs) -> CommandResult {
     let mut swarm = inspect(cx).await?;
-    let locked = swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true;
-    if !set(&mut swarm["Spec"], &args.settings)? {
+    let locked = swarm.spec.is_autolocked();
+    if !set(&mut swarm.spec, &args.settings)? {
         return Err(Failure::new("nothing to change").hint("hoist swarm update --help lists the flags"));
     }
     put(cx, &swarm, &[]).await?;

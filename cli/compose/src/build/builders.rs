@@ -94,7 +94,7 @@ pub fn use_builder(args: &BuildxUseArgs) -> CommandResult {
 
 /// Prints the version, in the format that scripts expect from buildx.
 pub fn version(cx: &Context) -> CommandResult {
-    cx.printer.line(format!("hoist/buildx v{}", env!("CARGO_PKG_VERSION")))?;
+    cx.printer.line(format!("hoist/buildx v{}", hoist_docker::BUILDX_VERSION))?;
     Ok(Exit::OK)
 }
 

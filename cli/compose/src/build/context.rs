@@ -14,7 +14,7 @@ use tokio_util::io::SyncIoBridge;
 
 use super::BuildView;
 
-/// A larger context is probably a mistake, so the user is told which files are large.
+/// A context larger than this is probably a mistake, so the largest files are reported to the user.
 const LARGE_CONTEXT_BYTES: u64 = 200 << 20;
 
 /// The location of the main context.
@@ -103,7 +103,7 @@ pub async fn send_all(
     Ok(())
 }
 
-/// Lets the daemon fetch a context.
+/// Requests that the daemon fetch a remote context.
 async fn remote(cx: &Context, url: &str, keep_git_dir: bool) -> Result<ContextUploadResponse, Failure> {
     let keep = if keep_git_dir { "1" } else { "0" };
     let request = cx.client.post("/hoist/v1/build/contexts/remote").query("url", url).query("keep-git-dir", keep);
@@ -232,7 +232,7 @@ async fn directory(cx: &Context, dir: &Path, ignore: &str, view: &mut BuildView)
     });
     let path = format!("/hoist/v1/build/contexts/{}", answer.id);
     let done = cx.client.put(&path).stream(reader_body(reader), "application/octet-stream").done().await;
-    // A local error explains the daemon's, so it is reported first.
+    // A local error is the cause of the daemon's error, so it is reported first.
     match work.await.map_err(|error| Failure::new(format!("cannot send the context: {error}")))? {
         Err(error)
             if done.is_err() && !matches!(&error, hoist_build::context::ContextError::Io { action: "send", .. }) =>

@@ -14,7 +14,7 @@ use hoist_toolbox::suggest::{did_you_mean, nearest};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputDestination {
     pub order: RequestedOutput,
-    /// `-` is standard output.
+    /// The local path; `-` is standard output.
     pub path: Option<PathBuf>,
     /// Whether to unpack the archive to a directory.
     pub unpacked: bool,
@@ -110,7 +110,7 @@ fn destination(entry: &str, epoch: bool) -> Result<OutputDestination, String> {
         match key.trim() {
             "type" => kind = value.to_owned(),
             "dest" => path = Some(PathBuf::from(value)),
-            "tar" => tar = parse_bool_attribute(key, value)?,
+            "tar" => tar = parse_bool_attribute(key, value).map_err(|error| error.message)?,
             key => others.push((key.to_owned(), value.to_owned())),
         }
     }
@@ -119,7 +119,7 @@ fn destination(entry: &str, epoch: bool) -> Result<OutputDestination, String> {
     let files = ["local", "tar", "cacheonly"].contains(&kind.as_str());
     let mut image = ImageAttributes::default();
     for (key, value) in &others {
-        if files || !image.read(key, value)? {
+        if files || !image.read(key, value).map_err(|error| error.message)? {
             return Err(match key.as_str() {
                 "platform-split" => {
                     "platform-split is not supported: each platform always gets its own directory".into()
@@ -135,7 +135,7 @@ fn destination(entry: &str, epoch: bool) -> Result<OutputDestination, String> {
             });
         }
     }
-    let image = image.finish(if kept { "image" } else { &kind }, epoch)?;
+    let image = image.finish(if kept { "image" } else { &kind }, epoch).map_err(|error| error.message)?;
     if !tar
         && (!["docker", "oci"].contains(&kind.as_str()) || path.as_deref().is_none_or(|path| path == Path::new("-")))
     {
@@ -198,7 +198,7 @@ mod tests {
         assert!(plain(&["-", "type=oci"]).unwrap_err().contains("only one output"));
     }
 
-    /// Only the outputs that ask for it are pushed, under their own names.
+    /// Only outputs with `push` enabled are pushed, each under its own name.
     #[test]
     fn push_applies_only_to_its_own_output() {
         let found = plain(&["type=image,name=a", "type=registry,name=b", "type=oci,dest=x"]).unwrap();

@@ -23,7 +23,7 @@ pub async fn send_credentials(cx: &Context, id: String, registry: String) -> Res
     };
     let answered = cx.client.post(format!("/hoist/v1/build/{id}/login")).json(&BuildLoginReply { auth })?.done().await;
     match answered {
-        // A 404 means that the build has ended meanwhile, and it reports the reason itself.
+        // A 404 means that the build has already ended. The build reports the reason itself.
         Err(error) if error.status() != Some(404) => Err(error.into()),
         _ => Ok(warning),
     }

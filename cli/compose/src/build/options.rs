@@ -28,7 +28,9 @@ pub fn job(args: BuildArgs) -> Result<BuildJob, Failure> {
     }
     builders::check(&args.builder)?;
     if let Some(other) = args.isolation.as_deref().filter(|kind| !["", "default"].contains(kind)) {
-        return Err(Failure::usage(format!("--isolation {other} is not supported: on Linux there is only default")));
+        return Err(Failure::usage(format!(
+            "--isolation {other} is not supported: only default is available on Linux"
+        )));
     }
     if args.squash {
         return Err(Failure::usage(

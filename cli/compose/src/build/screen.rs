@@ -33,7 +33,7 @@ pub(super) enum DisplayedStepState {
 
 #[derive(Debug)]
 pub(super) struct DisplayedStep {
-    /// The number in plain output. With a single build, it is the step's own.
+    /// The step number in plain output. With a single build, it equals the step's own ID.
     number: StepId,
     pub name: String,
     pub state: DisplayedStepState,
@@ -294,7 +294,7 @@ impl BuildScreen {
     }
 }
 
-/// `[stage 1/2] RUN …` of a labelled build is `[label stage 1/2] RUN …`.
+/// Adds the build's label to a step name: `[stage 1/2] RUN …` becomes `[label stage 1/2] RUN …`.
 fn labelled(lane: &BuildLane, name: String) -> String {
     match (&lane.label, name.strip_prefix('[')) {
         (Some(label), Some(rest)) => format!("[{label} {rest}"),

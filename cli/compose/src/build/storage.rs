@@ -8,20 +8,15 @@ use hoist_cli_base::{
     format::{ListLayout, ListRow},
 };
 use hoist_cli_engine::prompt::confirm;
+use hoist_docker::dto::build::{BuildPruneRequest, BuildPruneResponse};
 use hoist_proto::unit;
-use serde::Deserialize;
 
 use super::builders;
 
 /// Removes the build cache that the request selects; returns the report text and the reclaimed space.
 #[hoist_toolbox::boxed(local)]
-pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, u64), Failure> {
-    #[derive(Deserialize)]
-    struct CachePruneResponse {
-        removed: Vec<String>,
-        reclaimed: u64,
-    }
-    let answer: CachePruneResponse = cx.client.post("/hoist/v1/build/prune").json(order)?.read().await?;
+pub async fn remove(cx: &Context, request: &BuildPruneRequest) -> Result<(String, u64), Failure> {
+    let answer: BuildPruneResponse = cx.client.post("/hoist/v1/build/prune").json(request)?.read().await?;
     let text = match answer.removed.as_slice() {
         [] => String::new(),
         removed => format!("Deleted build cache objects:\n{}\n\n", removed.join("\n")),
@@ -33,25 +28,26 @@ pub async fn remove(cx: &Context, order: &serde_json::Value) -> Result<(String, 
 #[hoist_toolbox::boxed(local)]
 pub async fn prune(cx: &Context, args: BuilderPruneArgs) -> CommandResult {
     builders::check(&args.builder)?;
-    let mut order = serde_json::json!({ "all": args.all });
+    let bytes = |flag: &Option<String>| flag.as_deref().map(unit::parse_bytes).transpose();
+    let mut request = BuildPruneRequest {
+        all: args.all,
+        keep: bytes(&args.keep_storage)?,
+        max_used: bytes(&args.max_used_space)?,
+        min_free: bytes(&args.min_free_space)?,
+        ..BuildPruneRequest::default()
+    };
     for filter in &args.filters {
         let (key, value) = filter
             .split_once('=')
             .ok_or_else(|| Failure::usage(format!("invalid value '{filter}' for '--filter': expected KEY=VALUE")))?;
         match key {
-            "until" | "unused-for" => order["unused_for"] = unit::parse_duration(value)?.as_secs().into(),
-            "id" => order["ids"] = serde_json::json!([value]),
-            "type" => order["kinds"] = serde_json::json!([value]),
+            "until" | "unused-for" => request.unused_for = Some(unit::parse_duration(value)?.as_secs()),
+            "id" => request.ids = vec![value.into()],
+            "type" => request.kinds = vec![value.into()],
             other => {
                 let known = "until, unused-for, id or type";
                 return Err(Failure::usage(format!("unknown filter '{other}': expected {known}")));
             }
-        }
-    }
-    let room = [("keep", &args.keep_storage), ("max_used", &args.max_used_space), ("min_free", &args.min_free_space)];
-    for (key, bytes) in room {
-        if let Some(bytes) = bytes {
-            order[key] = unit::parse_bytes(bytes)?.into();
         }
     }
     let question = match args.all {
@@ -61,7 +57,7 @@ pub async fn prune(cx: &Context, args: BuilderPruneArgs) -> CommandResult {
     if !args.force && !confirm(cx, question)? {
         return Ok(Exit::OK);
     }
-    let (text, space) = remove(cx, &order).await?;
+    let (text, space) = remove(cx, &request).await?;
     cx.printer.text(format!("{text}Total reclaimed space: {}\n", unit::format_bytes(space)))?;
     Ok(Exit::OK)
 }

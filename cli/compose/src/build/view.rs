@@ -36,7 +36,7 @@ impl MultiBuildView {
         Self { screen: Arc::new(Mutex::new(BuildScreen::new(printer, mode))) }
     }
 
-    /// Adds a build. Without a label it is the only one.
+    /// Adds a build. The label is `None` if there is only one build.
     pub fn view(&self, label: Option<&str>) -> BuildView {
         let mut screen = self.screen();
         BuildView {
@@ -205,7 +205,7 @@ impl BuildView {
         Failure::new(failure.message)
     }
 
-    /// Prints text that the user has asked for, even in quiet mode.
+    /// Prints text that the user has requested, even in quiet mode.
     fn tell(&self, text: &str) {
         let mut screen = self.screen();
         match screen.mode {

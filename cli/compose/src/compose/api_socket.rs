@@ -34,7 +34,7 @@ pub fn apply(cx: &Context, project: &mut Project) -> Result<(), Failure> {
             bind: Some(BindOptions { create_host_path: false, ..BindOptions::default() }),
             ..Mount::default()
         });
-        // The file's own setting says where the credentials are.
+        // If the service sets `DOCKER_CONFIG`, that value determines the location of the credentials.
         if service.environment.contains_key("DOCKER_CONFIG") {
             continue;
         }

@@ -31,7 +31,7 @@ pub struct ForegroundOptions {
     pub services: Vec<String>,
     /// When `up` began, by the daemon's clock. Output from before is not shown.
     pub began: String,
-    /// Containers that `up` has started; some may have ended already.
+    /// Containers that `up` has started; some may have exited already.
     pub started: BTreeSet<String>,
     pub abort_on_exit: bool,
     pub abort_on_failure: bool,
@@ -72,7 +72,7 @@ pub struct ShutdownSignals {
 }
 
 impl ShutdownSignals {
-    /// Starts catching the signals, which then no longer end the program.
+    /// Installs handlers for the signals, so that they no longer terminate the process.
     pub fn catch() -> std::io::Result<Self> {
         Ok(Self { interrupts: signal(SignalKind::interrupt())?, terminations: signal(SignalKind::terminate())? })
     }

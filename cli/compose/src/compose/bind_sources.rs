@@ -24,7 +24,8 @@ impl MissingBindSources {
         Self(paths)
     }
 
-    /// Warns about the directories that exist now. A daemon on another machine creates none here.
+    /// Warns about missing sources that have since been created as directories. A remote daemon does not create any on
+    /// this machine.
     pub fn warn(self, context: &Context, project: &Project) {
         for path in self.0.iter().filter(|path| path.is_dir()) {
             let shown = shown(path, Path::new(&project.working_dir));
@@ -33,10 +34,11 @@ impl MissingBindSources {
     }
 }
 
-/// Refuses to mount files of the project that this machine has and the daemon's does not.
+/// Rejects bind mounts of project files that exist on this machine but not on the daemon's machine.
 ///
 /// # Errors
-/// Names the first such path, unless its service is constrained to certain nodes, which may have it.
+/// Returns an error that names the first such path, unless its service is constrained to certain nodes, which may have
+/// the path.
 pub async fn check_daemon(context: &Context, project: &Project) -> Result<(), Failure> {
     let mut paths = own_paths(project);
     paths.retain(|path| PathState::of(path) == PathState::Present);

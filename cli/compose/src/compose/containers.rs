@@ -42,7 +42,7 @@ pub async fn list(
 /// Returns the container of a service that a command such as `exec` applies to: the one with this number, or the first.
 ///
 /// # Errors
-/// When the service has no such container.
+/// Returns an error if the service has no such container.
 pub async fn find_one(
     context: &Context,
     project: &str,
@@ -60,7 +60,8 @@ pub async fn find_one(
     Err(match index.filter(|_| !found.is_empty()) {
         Some(index) => {
             let numbers: Vec<String> = found.iter().map(|container| container.number().to_string()).collect();
-            Failure::new(format!("service {service:?} {state} #{index}")).hint(format!("it has {}", numbers.join(", ")))
+            Failure::new(format!("service {service:?} {state} #{index}"))
+                .hint(format!("available containers: {}", numbers.join(", ")))
         }
         None => Failure::new(format!("service {service:?} {state}"))
             .hint(format!("start it with: hoist compose up -d {service}")),

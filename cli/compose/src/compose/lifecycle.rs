@@ -261,7 +261,7 @@ pub async fn clear_orphans(
     change(context, args, &project.name, "down", &options).await.map(drop)
 }
 
-/// Sends a signal to every running container, and ignores those that have ended meanwhile.
+/// Sends a signal to every running container, ignoring containers that exit in the meantime.
 pub async fn signal_all(context: &Context, project: &str, services: &[String], signal: &str) -> Result<(), Failure> {
     for container in containers::list(context, project, services, ContainerSelection::Running).await? {
         let path = format!("/containers/{}/kill", path_segment(&container.id));

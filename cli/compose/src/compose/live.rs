@@ -42,15 +42,16 @@ pub struct FollowSelection<'a> {
 struct FollowedContainer {
     container: Container,
     runs: bool,
-    /// Whether its output is being read.
+    /// Whether the container's output is being read.
     reading: bool,
-    /// Whether it was started while its output was being read. That stream may have ended with the previous run.
+    /// Whether the container was started while its output was being read. That stream may have ended with the previous
+    /// run.
     again: bool,
     /// The time of the last line that was shown.
     last: Option<Timestamp>,
     /// The time from which output is shown while there is no last line; `None` means all of it.
     since: Option<String>,
-    /// Whether a signal was sent to it.
+    /// Whether a signal was sent to the container.
     signalled: bool,
     /// Exits that are reported once all output before them has been shown.
     ends: Vec<ContainerExit>,
@@ -71,7 +72,7 @@ pub struct ProjectFollower<'a> {
     from: mpsc::Receiver<OutputEvent>,
     sources: BTreeMap<String, FollowedContainer>,
     ends: VecDeque<ContainerExit>,
-    /// Whether the last container that ended was stopped manually, and may be started again.
+    /// Whether the last container that exited was stopped manually, and may be started again.
     may_return: bool,
 }
 
@@ -125,14 +126,14 @@ impl<'a> ProjectFollower<'a> {
                 Some(said) = self.from.recv() => self.hear(said)?,
                 event = self.events.next::<EventMessage>() => match event? {
                     Some(event) => self.note(&event),
-                    None => return Err(Failure::new("the daemon closed the stream of events")),
+                    None => return Err(Failure::new("the daemon closed the event stream")),
                 },
                 () = tokio::time::sleep(RESTART_GRACE_PERIOD), if idle => self.may_return = false,
             }
         }
     }
 
-    /// Shows the remaining output after all containers have ended.
+    /// Shows the remaining output after all containers have exited.
     pub async fn finish(&mut self) -> Result<(), Failure> {
         while self.sources.values().any(|source| source.reading) {
             let Some(said) = self.from.recv().await else { break };

@@ -30,7 +30,7 @@ mod run;
 mod up;
 mod watch;
 
-use hoist_cli_base::{CommandResult, Context, failure::Failure};
+use hoist_cli_base::{CommandResult, Context, Exit, failure::Failure, progress::Mode};
 
 use self::args::{AnsiMode, ComposeCommand, DownCommand, UpCommand, VersionArgs, WatchCommand};
 
@@ -43,40 +43,58 @@ pub use self::{
 };
 pub use hoist_args::compose as args;
 
-/// Returns the context with the requested use of colours.
-fn with_colours(context: &Context, project: &ProjectArgs) -> Context {
+/// Runs a command with the requested style of messages.
+async fn with_style(
+    context: &Context,
+    project: &ProjectArgs,
+    command: impl AsyncFnOnce(&Context) -> CommandResult,
+) -> CommandResult {
     let mut context = context.clone();
     match project.ansi {
         None | Some(AnsiMode::Auto) => {}
         Some(AnsiMode::Always) => context.printer = context.printer.with_ansi(true),
         Some(AnsiMode::Never) => context.printer = context.printer.with_ansi(false),
     }
-    context
+    if project.progress != Some(Mode::Json) {
+        return command(&context).await;
+    }
+    context.printer = context.printer.with_json();
+    command(&context).await.or_else(|failure| {
+        context.printer.failure(&failure);
+        Ok(Exit(failure.code))
+    })
 }
 
 /// `hoist up`
 #[hoist_toolbox::boxed(local)]
 pub async fn up(context: &Context, command: UpCommand) -> CommandResult {
-    up::run(&with_colours(context, &command.project), &command.project, &command.up).await
+    with_style(context, &command.project, async |context| up::run(context, &command.project, &command.up).await).await
 }
 
 /// `hoist down`
 #[hoist_toolbox::boxed(local)]
 pub async fn down(context: &Context, command: DownCommand) -> CommandResult {
-    lifecycle::down(&with_colours(context, &command.project), &command.project, &command.down).await
+    with_style(context, &command.project, async |context| {
+        lifecycle::down(context, &command.project, &command.down).await
+    })
+    .await
 }
 
 /// `hoist watch`
 #[hoist_toolbox::boxed(local)]
 pub async fn watch(context: &Context, command: WatchCommand) -> CommandResult {
-    watch::run(&with_colours(context, &command.project), &command.project, &command.watch).await
+    with_style(context, &command.project, async |context| watch::run(context, &command.project, &command.watch).await)
+        .await
 }
 
 /// `hoist compose …`
 #[hoist_toolbox::boxed(local)]
 pub async fn run(context: &Context, args: ComposeArgs) -> CommandResult {
+    with_style(context, &args.project, async |context| dispatch(context, &args).await).await
+}
+
+async fn dispatch(context: &Context, args: &ComposeArgs) -> CommandResult {
     let project = &args.project;
-    let context = &with_colours(context, project);
     let Some(command) = &args.command else {
         return match args.version {
             true => ls::version(context, &VersionArgs::default()),

@@ -51,7 +51,7 @@ pub fn read(
     let (client, id, name) = (client.clone(), container.id.clone(), container.log_name(project));
     tokio::spawn(async move {
         let failure = pump(&client, &id, &name, span, &to).await.err();
-        // If the receiver no longer exists, nobody needs the result.
+        // If the receiver was dropped, the result is no longer needed.
         let _ = to.send(OutputEvent::End { id, failure }).await;
     })
 }

@@ -98,10 +98,10 @@ fn config_file(context: &Context, args: &ProjectArgs, path: &Path) -> Result<Con
 /// How to treat containers of services that are not in the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OrphanPolicy {
-    /// They are kept, with a warning.
+    /// Keep orphan containers, with a warning.
     Keep,
     Remove,
-    /// They are kept silently.
+    /// Keep orphan containers silently.
     Ignore,
 }
 
@@ -110,7 +110,7 @@ impl OrphanPolicy {
     /// `COMPOSE_IGNORE_ORPHANS`, which may be set in `.env`.
     ///
     /// # Errors
-    /// When both removing and ignoring are requested.
+    /// Returns an error if both removing and ignoring orphans are requested.
     pub fn of(remove: bool, project: &Project) -> Result<Self, Failure> {
         let set = |name: &str| {
             project.environment.get(name).is_some_and(|value| hoist_toolbox::parse_bool(value) == Some(true))
@@ -150,7 +150,7 @@ impl ResolvedProject {
         Ok(found)
     }
 
-    /// Refuses a service that is neither in the files nor has containers.
+    /// Rejects a service that is not defined in the files and has no containers.
     pub async fn check_services(&self, context: &Context, services: &[String]) -> Result<(), Failure> {
         for service in services {
             let in_file = self.project.as_ref().is_some_and(|project| {

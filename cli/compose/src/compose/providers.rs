@@ -25,7 +25,7 @@ const PLUGIN_DIRECTORIES: [&str; 4] = [
     "/usr/libexec/docker/cli-plugins",
 ];
 
-/// What the program is asked to do with a service.
+/// The operation that a provider is requested to perform on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProviderCommand {
     Up,
@@ -43,7 +43,7 @@ impl ProviderCommand {
     }
 }
 
-/// A line that the program prints.
+/// A line of a provider's output.
 #[derive(Debug, Deserialize)]
 struct ProviderMessage {
     #[serde(rename = "type")]
@@ -52,7 +52,7 @@ struct ProviderMessage {
     message: String,
 }
 
-/// The parameters that the program has for a verb, as `compose metadata` describes them.
+/// The parameters that a provider accepts for a command, as described by `compose metadata`.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 struct ProviderParameters {
@@ -174,7 +174,7 @@ async fn call(
     let name = &service.name;
     let fail = |why: String| Failure::new(format!("service {name:?}: provider {:?}: {why}", provider.kind));
     let program = find(context, &provider.kind).ok_or_else(|| {
-        fail("there is no such program".to_owned())
+        fail("executable not found".to_owned())
             .hint(format!("install {0} or docker-{0} in PATH or in one of Docker's plugin directories", provider.kind))
     })?;
     let known = parameters(&program, verb).await;
@@ -220,7 +220,7 @@ async fn call(
     let status = child.wait().await?;
     match problem {
         Some(problem) => Err(fail(problem)),
-        None if !status.success() => Err(fail(format!("{} {} ended with {status}", program.display(), verb.name()))),
+        None if !status.success() => Err(fail(format!("{} {} failed with {status}", program.display(), verb.name()))),
         None => Ok(variables),
     }
 }

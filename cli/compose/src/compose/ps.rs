@@ -311,7 +311,7 @@ pub async fn volumes(context: &Context, args: &ProjectArgs, flags: &VolumesArgs)
     rows::print(context, &flags.format, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &volumes)
 }
 
-/// `hoist compose wait`: prints the exit code of each container as it ends, and exits with the last one.
+/// `hoist compose wait`: prints the exit code of each container as it exits, and exits with the last code.
 #[hoist_toolbox::boxed(local)]
 pub async fn wait(context: &Context, args: &ProjectArgs, flags: &WaitArgs) -> CommandResult {
     let known = project::resolve_project(context, args)?;

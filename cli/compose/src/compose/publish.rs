@@ -55,7 +55,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &PublishArgs) -> 
         return Ok(Exit::OK);
     }
     if !revealed.is_empty() && !flags.yes {
-        let question = format!("Everyone who may read {target} will see:\n{}", revealed.join("\n"));
+        let question = format!("Anyone who can pull {target} will see:\n{}", revealed.join("\n"));
         let unasked = || {
             Failure::new(format!("publishing needs confirmation, because the files contain {}", revealed.join(", ")))
                 .hint("confirm with --yes")
@@ -141,8 +141,8 @@ fn revealed(model: &Value, with_env: bool) -> Vec<String> {
     found
 }
 
-/// Gives environment files names that do not depend on this machine, and returns the files. `here` is the same model
-/// with the paths of this machine. Also removes what needs the project's directory: build contexts and watched files.
+/// Renames environment files to machine-independent names, and returns the files. `here` is the same model with this
+/// machine's paths. Also removes the settings that need the project's directory: build contexts and watched files.
 fn take_env_files(model: &mut Value, here: &Value) -> Result<Vec<ArtifactFile>, Failure> {
     let mut files: Vec<ArtifactFile> = Vec::new();
     for (service, value) in model["services"].as_object_mut().into_iter().flatten() {

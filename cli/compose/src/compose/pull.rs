@@ -180,7 +180,7 @@ async fn read(
         if let (Some(id), Some(detail), true) = (line.id, line.detail, moving) {
             layers.insert(id, (detail.current.unwrap_or(0), detail.total.unwrap_or(0)));
             let sum = layers.values().fold((0, 0), |sum, part| (sum.0 + part.0, sum.1 + part.1));
-            // Without a receiver, nobody needs the progress.
+            // If the receiver was dropped, the progress is no longer needed.
             let _ = to.send((image.to_owned(), Ok(Some(sum)))).await;
         }
     }

@@ -19,7 +19,7 @@ pub const OCI_SCHEME: &str = "oci://";
 pub const PROJECT_ARTIFACT_TYPE: &str = "application/vnd.docker.compose.project";
 /// The media type of the empty config that identifies the artifact in OCI 1.0, which has no artifact type.
 pub const PROJECT_CONFIG_TYPE_OCI_1_0: &str = "application/vnd.docker.compose.config.empty.v1+json";
-/// The types of its blobs, and the annotations with their file names.
+/// The media types of the artifact's blobs, each with the annotation that holds the file name.
 pub const COMPOSE_FILE: (&str, &str) = ("application/vnd.docker.compose.file+yaml", "com.docker.compose.file");
 pub const ENV_FILE: (&str, &str) = ("application/vnd.docker.compose.envfile", "com.docker.compose.envfile");
 /// The annotation that marks compose files referenced by `extends`.
@@ -84,7 +84,7 @@ pub fn fetch(context: &Context, args: &ProjectArgs, text: &str) -> Result<PathBu
         fs_err::write(new.path().join("compose.yaml"), main)?;
         match fs_err::rename(new.path(), &place) {
             Ok(()) => drop(new.keep()),
-            // Another command has fetched it at the same time.
+            // Another command fetched the same project concurrently.
             Err(_) if compose.exists() => {}
             Err(error) => return Err(error.into()),
         }

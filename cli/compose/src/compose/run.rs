@@ -40,8 +40,9 @@ use super::{
 pub async fn run(context: &Context, args: &ProjectArgs, flags: &RunArgs) -> CommandResult {
     let project = project::load_for(context, args, std::slice::from_ref(&flags.service))?;
     if providers::any(&project, std::slice::from_ref(&flags.service)) {
-        return Err(Failure::usage(format!("service {:?} has a provider, and so no container", flags.service)));
+        return Err(Failure::usage(format!("service {:?} has a provider instead of a container", flags.service)));
     }
+    crate::migrate::check_before_up(context, &project, args.dry_run).await?;
     let dependents = if flags.no_deps { DependencySelection::Alone } else { DependencySelection::WithDependencies };
     let mut project = providers::up(context, args, &project, std::slice::from_ref(&flags.service), dependents).await?;
     api_socket::apply(context, &mut project)?;

@@ -2,9 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use hoist_cli_base::{
-    CommandResult, Context, Exit, client::path_segment, credentials, failure::Failure, progress::Mode,
-};
+use hoist_cli_base::{CommandResult, Context, Exit, client::path_segment, credentials, failure::Failure};
 use hoist_cli_engine::project_events;
 use hoist_compose::model::{DependencySelection, Project};
 use hoist_convert::{own_paths, project_inputs, read_files};
@@ -179,7 +177,7 @@ async fn with_providers(
     Ok((chosen == 0 || !options.services.is_empty()).then_some((left, options)))
 }
 
-/// Applies Compose's variables for orphans.
+/// Applies `COMPOSE_REMOVE_ORPHANS` and `COMPOSE_IGNORE_ORPHANS`.
 fn with_orphans(project: &Project, options: UpOptions) -> Result<UpOptions, Failure> {
     let orphans = OrphanPolicy::of(options.remove_orphans, project)?;
     let (remove_orphans, ignore_orphans) = (orphans == OrphanPolicy::Remove, orphans == OrphanPolicy::Ignore);
@@ -261,11 +259,7 @@ fn refuse_up(up: &UpArgs) -> Result<(), Failure> {
 }
 
 fn quiet_pull(args: &ProjectArgs, make: &ContainerCreationArgs) -> ProjectArgs {
-    let mut args = args.clone();
-    if make.quiet_pull {
-        args.progress = Some(Mode::Quiet);
-    }
-    args
+    ProjectArgs { hide_pulls: make.quiet_pull, ..args.clone() }
 }
 
 pub fn check_names(project: &Project, names: &[String]) -> Result<(), Failure> {
@@ -296,9 +290,8 @@ fn attached_services(project: &Project, up: &UpArgs) -> Vec<String> {
 
 /// Returns the address of the connected node if it is in a cluster, and the loopback address otherwise.
 async fn address(context: &Context) -> String {
-    let info: serde_json::Value = context.client.get("/info").read().await.unwrap_or_default();
-    let address = info["Swarm"]["NodeAddr"].as_str().filter(|address| !address.is_empty());
-    let address = address.unwrap_or("127.0.0.1");
+    let info = context.client.info().await.unwrap_or_default();
+    let address = if info.swarm.node_addr.is_empty() { "127.0.0.1" } else { &info.swarm.node_addr };
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 

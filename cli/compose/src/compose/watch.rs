@@ -60,6 +60,7 @@ pub async fn run(context: &Context, args: &ProjectArgs, flags: &WatchArgs) -> Co
     let project = project::load_for(context, args, &flags.services)?;
     let mut rules = rules(&project, &flags.services)?;
     if !flags.no_up {
+        crate::migrate::check_before_up(context, &project, false).await?;
         let make = ContainerCreationArgs { build: true, quiet_build: flags.quiet, ..ContainerCreationArgs::default() };
         build::build_required_images(context, args, &project, &flags.services, false, &make).await?;
         let options = UpOptions { services: flags.services.clone(), ..UpOptions::default() };
@@ -127,16 +128,17 @@ fn rules<'p>(project: &'p Project, services: &[String]) -> Result<Vec<ActiveWatc
             };
             let build = match inside.filter(|place| !place.is_empty()) {
                 Some(place) => {
-                    let ignore = IgnoreFile::from_patterns(patterns(&build)).map_err(|what| wrong(&what))?;
+                    let ignore =
+                        IgnoreFile::from_patterns(patterns(&build)).map_err(|what| wrong(&what.to_string()))?;
                     Some((ignore, place))
                 }
                 None => None,
             };
             let include = IgnoreFile::from_patterns(rule.include.iter().map(String::as_str));
             let filter = WatchFilter {
-                ignore: ignore.map_err(|what| wrong(&what))?,
+                ignore: ignore.map_err(|what| wrong(&what.to_string()))?,
                 build,
-                include: include.map_err(|what| wrong(&what))?,
+                include: include.map_err(|what| wrong(&what.to_string()))?,
             };
             let mut rule = ActiveWatchRule {
                 service: &service.name,

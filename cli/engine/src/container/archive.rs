@@ -16,8 +16,6 @@ use hoist_cli_base::failure::Failure;
 use rustix::fs::{CWD, FileType, Mode};
 use tokio::sync::mpsc;
 
-use super::cp::ends_as_directory;
-
 /// The files to pack.
 #[derive(Debug, Clone)]
 pub struct PackSource {
@@ -53,7 +51,7 @@ pub fn plan(source: &Path, follow: bool, to: &str, is_dir: bool, exists: bool) -
         return Ok(CopyPlan { packed: packed(name), directory: to.to_owned() });
     }
     if !exists && ends_as_directory(to) && !meta.is_dir() {
-        return Err(Failure::new(format!("there is no directory {to} in the container")));
+        return Err(Failure::new(format!("directory {to} does not exist in the container")));
     }
     let trimmed = to.trim_end_matches('/');
     let (parent, name) = trimmed.rsplit_once('/').unwrap_or(("/", trimmed));
@@ -232,7 +230,7 @@ pub fn unpack(reader: impl Read, to: &Path, contents: bool, owners: bool) -> Res
                 return Err(Failure::new(format!("cannot copy a directory to {text}, which is not a directory")));
             }
             if !directory && !exists && ends_as_directory(&text) {
-                return Err(Failure::new(format!("there is no directory {text}")));
+                return Err(Failure::new(format!("directory {text} does not exist")));
             }
             // In an existing directory, the entry keeps its name; otherwise it gets the given name.
             let (root, target) = if is_dir && (!contents || !directory) {
@@ -321,6 +319,11 @@ fn guard(root: &Path, relative: &Path) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Returns whether a path refers to the contents of a directory, or must be a directory.
+pub fn ends_as_directory(path: &str) -> bool {
+    path.ends_with('/') || path.ends_with("/.") || path == "." || Path::new(path).ends_with("..")
 }
 
 #[cfg(test)]

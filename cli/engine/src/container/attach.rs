@@ -53,10 +53,10 @@ pub async fn target(cx: &Context, name: &str) -> Result<ContainerInspectResponse
 /// Options for opening a stream.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AttachStreamOptions {
-    /// Whether it begins with the earlier output.
+    /// Whether the stream starts with the container's earlier output.
     pub logs: bool,
-    /// Whether the container is known to have been running. If it has ended since, that is an error instead of a reason
-    /// to wait for its start.
+    /// Whether the container is known to have been running. If it has exited since, that is an error instead of a
+    /// reason to wait for it to start.
     pub running: bool,
 }
 
@@ -89,7 +89,8 @@ pub fn session(
     signals: bool,
     keys: DetachKeys,
 ) -> TerminalSession {
-    // Only the multiplexed content type is conclusive; otherwise it depends on whether the container has a terminal.
+    // Only the multiplexed content type is conclusive. For other types, the format depends on whether the container has
+    // a terminal.
     let multiplexed = match content_type {
         Some("application/vnd.docker.multiplexed-stream") => true,
         Some("application/vnd.docker.raw-stream") if target.config.tty => false,

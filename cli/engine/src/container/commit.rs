@@ -22,7 +22,7 @@ pub async fn run(cx: &Context, args: CommitArgs) -> CommandResult {
     for change in &args.changes {
         request = request.query("changes", change);
     }
-    // An empty configuration, so that the changes are applied to the container's own.
+    // Send an empty configuration, so that the changes are applied to the container's configuration.
     match request.json(&serde_json::json!({}))?.answer::<CommitResponse>().await {
         Ok(committed) => cx.printer.line(committed.id)?,
         Err(err) => return Err(hints::containers(cx, err.into(), &args.container).await),

@@ -1,6 +1,6 @@
 //! `hoist cp`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -47,12 +47,12 @@ fn end(text: &str) -> CopyEndpoint {
     }
 }
 
-/// Returns whether a path is a directory, for which Go's mode has a bit.
+/// Returns whether the Go file mode marks the path as a directory.
 fn is_dir(stat: &PathStat) -> bool {
     stat.mode & (1 << 31) != 0
 }
 
-/// Returns whether a path is a symbolic link, for which Go's mode has a bit.
+/// Returns whether the Go file mode marks the path as a symbolic link.
 fn is_link(stat: &PathStat) -> bool {
     stat.mode & (1 << 27) != 0
 }
@@ -190,11 +190,6 @@ fn say(cx: &Context, args: &CpArgs, bytes: u64, to: &str) {
     if !args.quiet && cx.printer.err_is_terminal() {
         cx.printer.say(format!("Successfully copied {} to {to}", unit::format_bytes_short(bytes)));
     }
-}
-
-/// Returns whether a path refers to the contents of a directory, or must be a directory.
-pub fn ends_as_directory(path: &str) -> bool {
-    path.ends_with('/') || path.ends_with("/.") || path == "." || Path::new(path).ends_with("..")
 }
 
 #[cfg(test)]

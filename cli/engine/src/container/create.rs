@@ -17,7 +17,7 @@ use hoist_docker::dto::container::ContainerCreateResponse;
 
 use crate::{
     container::{hints, in_job},
-    image::pull,
+    image::{self, pull},
 };
 
 /// Refuses flags that refer to this machine's users and directories if the daemon may be on another one.
@@ -53,16 +53,18 @@ pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
             .json(&config)?;
         request.answer::<ContainerCreateResponse>().await.map_err(Failure::from)
     };
-    let created = match create().await {
-        Err(failure) if failure.is_not_found() && flags.lifecycle.pull == PullMode::Missing && is_image(&failure) => {
-            cx.printer.say(format!("image {} not found locally; pulling it", config.image));
-            if let Err(failure) = pull::fetch(cx, &config.image, platform, mode).await {
-                return Err(hints::images(cx, failure, &config.image).await);
-            }
-            create().await
+    let mut created = create().await;
+    // A 404 may also be about a network or volume.
+    if created.as_ref().is_err_and(Failure::is_not_found)
+        && flags.lifecycle.pull == PullMode::Missing
+        && image::is_missing(cx, &config.image, platform).await
+    {
+        cx.printer.say(format!("image {} not found locally; pulling it", config.image));
+        if let Err(failure) = pull::fetch(cx, &config.image, platform, mode).await {
+            return Err(hints::images(cx, failure, &config.image).await);
         }
-        other => other,
-    };
+        created = create().await;
+    }
     let created = match created {
         Ok(created) => created,
         Err(failure) => return Err(hints::images(cx, failure, &config.image).await),
@@ -73,11 +75,6 @@ pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     cid_file.write(&created.id)?;
     cx.printer.line(created.id)?;
     Ok(Exit::OK)
-}
-
-/// Returns whether the image is missing: a 404 may also be about a network or volume.
-fn is_image(failure: &Failure) -> bool {
-    failure.message.to_lowercase().contains("image")
 }
 
 /// The file for `--cidfile`. It is created first, so that an existing file prevents everything else, and removed if

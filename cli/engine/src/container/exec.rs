@@ -7,8 +7,7 @@ use hoist_cli_base::{
     spec::{self, CallerEnvironment},
     stream::{DetachKeys, SessionEnd, SessionEventHandler, SessionProtocol, TerminalSession, terminal},
 };
-use hoist_docker::dto::session::ProcessSessionEvent;
-use serde_json::json;
+use hoist_docker::dto::session::{ExecSessionRequest, ProcessSessionEvent};
 
 use crate::container::{
     hints,
@@ -28,7 +27,7 @@ pub async fn run(cx: &Context, args: ExecArgs) -> CommandResult {
     terminal::check(exec.tty, exec.attach_stdin)?;
     let size = if exec.tty && !args.detach { terminal::size() } else { None };
     let (tty, stdin) = (exec.tty, exec.attach_stdin);
-    let body = json!({ "container": container, "exec": exec, "detach": args.detach, "console_size": size });
+    let body = ExecSessionRequest { container: container.clone(), exec, detach: args.detach, console_size: size };
     let stream = match open(cx, "/hoist/v1/exec", &body).await {
         Ok(stream) => stream,
         Err(failure) => return Err(hints::containers(cx, failure, &container).await),

@@ -25,8 +25,7 @@ pub async fn containers(cx: &Context, failure: Failure, name: &str) -> Failure {
 /// Adds similar names as a hint if an image does not exist or cannot be fetched.
 #[hoist_toolbox::boxed(local)]
 pub async fn images(cx: &Context, failure: Failure, name: &str) -> Failure {
-    let absent = failure.is_not_found() || failure.message.contains("registry");
-    if !absent || !failure.hints.is_empty() {
+    if !failure.hints.is_empty() || !crate::image::is_missing(cx, name, None).await {
         return failure;
     }
     let Ok(lines) = cx.client.get("/images/json").answer::<Vec<image::ImageListEntry>>().await else { return failure };

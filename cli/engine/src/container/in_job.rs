@@ -24,7 +24,7 @@ const GPU_ENV_VARIABLES: [&str; 5] =
 /// job.
 ///
 /// # Errors
-/// If the container asks for more GPUs than the job has.
+/// Returns an error if the container requests more GPUs than the job has.
 pub async fn adapt(cx: &Context, config: &mut Config, pull: PullMode) -> Result<(), Failure> {
     let Some(own) = cx.client.autostart().filter(|own| own.belongs_to_job()) else { return Ok(()) };
     // Scripts for pyxis write `REGISTRY#IMAGE`.
@@ -49,8 +49,8 @@ pub async fn adapt(cx: &Context, config: &mut Config, pull: PullMode) -> Result<
     Ok(())
 }
 
-/// Returns the variables that restrict a request for any GPUs to those of the job. Their indices refer to all GPUs of
-/// the node, so the request is changed to ask for all GPUs.
+/// Returns the variables that restrict a generic GPU request to the job's GPUs. Their indices refer to all GPUs of the
+/// node, so the request is changed to include all GPUs.
 fn gpus(request: &mut DeviceRequest, around: &CallerEnvironment) -> Result<Vec<(String, String)>, Failure> {
     let mut variables: Vec<_> =
         GPU_ENV_VARIABLES.iter().filter_map(|name| Some(((*name).to_owned(), around.var(name)?))).collect();

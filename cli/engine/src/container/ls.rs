@@ -60,7 +60,7 @@ pub async fn run(cx: &Context, args: PsArgs) -> CommandResult {
         found.retain(|container| container.state != "exited" || !container.labels.contains_key(label::JOB));
         if found.len() < before {
             cx.printer.say(format!(
-                "{} containers of finished jobs are not listed: see hoist job ls -a",
+                "containers of finished jobs are not listed ({}): see hoist job ls -a",
                 before - found.len()
             ));
         }
@@ -81,7 +81,7 @@ fn wants_size(format: &str) -> bool {
 pub fn row(container: &ContainerListEntry, whole: bool) -> ListRow {
     let mut names: Vec<&str> = container.names.iter().map(|name| name.trim_start_matches('/')).collect();
     if !whole && let Some(own) = names.iter().copied().find(|name| !name.contains('/')) {
-        // The other names are the aliases that linked containers use for it.
+        // The other names are link aliases that other containers use for this container.
         names = vec![own];
     }
     let mounts: Vec<String> = container

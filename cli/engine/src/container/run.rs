@@ -78,7 +78,7 @@ pub struct RunSession {
     pub cid_file: CidFile,
 }
 
-/// Sends the request for a run and stays connected until the run has ended.
+/// Sends a run request and stays connected until the run ends.
 #[hoist_toolbox::boxed(local)]
 pub async fn run_body(cx: &Context, body: &RunRequest, image: &str, running: RunSession) -> CommandResult {
     let RunSession { tty, stdin, signals, detach, detach_keys, progress, cid_file } = running;

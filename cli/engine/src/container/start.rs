@@ -58,13 +58,13 @@ async fn attached(cx: &Context, name: &str, args: &StartArgs, from: &CheckpointS
         attach::open(cx, &target, args.interactive, attach::AttachStreamOptions::default(), &args.detach_keys).await?;
     let session = attach::session(&target, stream.1.as_deref(), args.interactive, true, keys);
     terminal::check(session.tty, session.stdin)?;
-    // Requested before the start, so that the exit of a short-lived container is not missed.
+    // Send the wait request before starting, so that the exit of a short-lived container is not missed.
     let mut waiting = tokio::spawn({
         let request = cx.client.clone();
         let path = path(&target.id, "wait");
         async move { request.post(path).query("condition", "next-exit").answer::<ContainerWaitResponse>().await }
     });
-    // The request must have been sent before the start.
+    // The wait request must be sent before the container starts.
     tokio::select! {
         biased;
         done = &mut waiting => return Err(match done {

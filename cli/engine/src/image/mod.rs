@@ -14,7 +14,7 @@ pub mod save;
 pub mod tag;
 mod tree;
 
-use hoist_cli_base::{client::path_segment, failure::Failure};
+use hoist_cli_base::{Context, client::path_segment, failure::Failure};
 use hoist_image::Platform;
 
 /// Returns the path `/images/NAME/WHAT`.
@@ -29,4 +29,11 @@ pub fn path(name: &str, what: &str) -> String {
 pub fn platform_json(text: &str) -> Result<String, Failure> {
     let platform: Platform = text.parse().map_err(|error: hoist_image::PlatformError| Failure::from_error(&error))?;
     Ok(serde_json::to_string(&platform)?)
+}
+
+/// Returns whether the daemon reports that it does not have an image, or not for this platform.
+pub(crate) async fn is_missing(cx: &Context, name: &str, platform: Option<&str>) -> bool {
+    let platform = platform.and_then(|platform| platform_json(platform).ok());
+    let inspected = cx.client.get(path(name, "json")).query_opt("platform", platform).done().await;
+    inspected.is_err_and(|error| error.status() == Some(404))
 }

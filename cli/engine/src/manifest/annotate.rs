@@ -6,7 +6,7 @@ use hoist_image::Platform;
 
 use super::{ManifestListStore, name};
 
-/// The operating systems and architectures that Go supports, whose names are the common ones.
+/// The operating systems and architectures that Go supports; images use Go's names for them.
 const SUPPORTED_PLATFORMS: &[(&str, &[&str])] = &[
     ("aix", &["ppc64"]),
     ("android", &["386", "amd64", "arm", "arm64"]),

@@ -53,8 +53,10 @@ impl StoredManifest {
 
     /// Returns the exact bytes of the manifest, after checking their digest.
     pub fn bytes(&self) -> Result<Vec<u8>, Failure> {
-        let damaged =
-            || Failure::new(format!("the stored manifest for {} is damaged", self.name)).hint("create the list again");
+        let damaged = || {
+            Failure::new(format!("the stored manifest for {} is damaged", self.name))
+                .hint("delete the manifest list and create it again")
+        };
         let bytes = STANDARD.decode(&self.raw).map_err(|_| damaged())?;
         if hoist_image::Digest::of(&bytes) == self.descriptor.digest { Ok(bytes) } else { Err(damaged()) }
     }
@@ -125,7 +127,7 @@ fn read(path: &std::path::Path) -> Result<StoredManifest, Failure> {
     json::from_slice(&text).map_err(|err| Failure::new(format!("{}: {err}", path.display())))
 }
 
-/// Returns the name of a reference's file, which is the same as Docker's.
+/// Returns the file name for a reference, using the same scheme as Docker.
 fn file_name(reference: &Reference) -> String {
     reference.to_string().replace(':', "-").replace('/', "_")
 }

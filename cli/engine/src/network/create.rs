@@ -7,8 +7,7 @@ use hoist_cli_base::{
     CommandResult, Context, Exit,
     spec::{SpecError, key_values},
 };
-use hoist_docker::dto::network::NetworkCreateResponse;
-use serde_json::{Value, json};
+use hoist_docker::dto::network::{ConfigFrom, Ipam, IpamConfig, NetworkCreateRequest, NetworkCreateResponse};
 
 /// Creates a network and prints its ID.
 #[hoist_toolbox::boxed(local)]
@@ -22,56 +21,47 @@ pub async fn run(cx: &Context, args: CreateArgs) -> CommandResult {
     Ok(Exit::OK)
 }
 
-/// Returns the body of `POST /networks/create`.
-fn body(args: &CreateArgs) -> Result<Value, SpecError> {
-    let mut body = json!({
-        "Name": args.name,
-        "Driver": args.driver,
-        "Internal": args.internal,
-        "Attachable": args.attachable,
-        "Ingress": args.ingress,
-        "ConfigOnly": args.config_only,
-        "Options": key_values("opt", &args.opts, '=')?,
-        "Labels": key_values("label", &args.labels, '=')?,
-        "IPAM": {
-            "Driver": args.ipam_driver,
-            "Options": key_values("ipam-opt", &args.ipam_opts, '=')?,
-            "Config": pools(args)?,
-        },
-    });
-    if let Some(network) = &args.config_from {
-        body["ConfigFrom"] = json!({ "Network": network });
-    }
-    if let Some(scope) = &args.scope {
-        body["Scope"] = json!(scope);
-    }
-    if let Some(ipv4) = args.ipv4 {
-        body["EnableIPv4"] = json!(ipv4);
-    }
-    if let Some(ipv6) = args.ipv6 {
-        body["EnableIPv6"] = json!(ipv6);
-    }
-    Ok(body)
+fn body(args: &CreateArgs) -> Result<NetworkCreateRequest, SpecError> {
+    Ok(NetworkCreateRequest {
+        name: args.name.clone(),
+        check_duplicate: false,
+        driver: args.driver.clone(),
+        scope: args.scope.clone().unwrap_or_default(),
+        internal: args.internal,
+        attachable: args.attachable,
+        ingress: args.ingress,
+        config_only: args.config_only,
+        config_from: args.config_from.clone().map(|network| ConfigFrom { network }),
+        enable_ipv4: args.ipv4,
+        enable_ipv6: args.ipv6,
+        options: key_values("opt", &args.opts, '=')?,
+        labels: key_values("label", &args.labels, '=')?,
+        ipam: Some(Ipam {
+            driver: args.ipam_driver.clone(),
+            options: Some(key_values("ipam-opt", &args.ipam_opts, '=')?),
+            config: pools(args)?,
+        }),
+    })
 }
 
 /// Returns the subnets, each with the range, gateway and addresses that it contains.
-fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
+fn pools(args: &CreateArgs) -> Result<Vec<IpamConfig>, SpecError> {
     let mut pools = args
         .subnets
         .iter()
         .map(|text| {
             let subnet =
                 Subnet::parse(text).ok_or_else(|| SpecError::value("subnet", text, "expected ADDRESS/BITS"))?;
-            Ok((subnet, json!({ "Subnet": text })))
+            Ok((subnet, IpamConfig { subnet: text.clone(), ..IpamConfig::default() }))
         })
         .collect::<Result<Vec<_>, SpecError>>()?;
     for text in &args.ip_ranges {
         let range = Subnet::parse(text).ok_or_else(|| SpecError::value("ip-range", text, "expected ADDRESS/BITS"))?;
-        place("ip-range", text, &mut pools, range.address, "IPRange", json!(text))?;
+        place("ip-range", text, &mut pools, range.address, |pool| &mut pool.ip_range)?;
     }
     for gateway in &args.gateways {
         let text = gateway.to_string();
-        place("gateway", &text, &mut pools, *gateway, "Gateway", json!(text))?;
+        place("gateway", &text, &mut pools, *gateway, |pool| &mut pool.gateway)?;
     }
     let auxiliary: BTreeMap<String, String> = key_values("aux-address", &args.aux_addresses, '=')?;
     for (name, address) in auxiliary {
@@ -80,7 +70,7 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
             .iter_mut()
             .find(|(subnet, _)| subnet.contains(ip))
             .ok_or_else(|| SpecError::value("aux-address", &address, "not in any subnet"))?;
-        pool["AuxiliaryAddresses"][name] = json!(address);
+        pool.auxiliary.insert(name, address);
     }
     Ok(pools.into_iter().map(|(_, pool)| pool).collect())
 }
@@ -88,19 +78,18 @@ fn pools(args: &CreateArgs) -> Result<Vec<Value>, SpecError> {
 fn place(
     flag: &'static str,
     text: &str,
-    pools: &mut [(Subnet, Value)],
+    pools: &mut [(Subnet, IpamConfig)],
     address: IpAddr,
-    key: &str,
-    value: Value,
+    field: fn(&mut IpamConfig) -> &mut String,
 ) -> Result<(), SpecError> {
     let (_, pool) = pools
         .iter_mut()
         .find(|(subnet, _)| subnet.contains(address))
         .ok_or_else(|| SpecError::value(flag, text, "not in any --subnet"))?;
-    if pool.get(key).is_some() {
-        return Err(SpecError::value(flag, text, "the subnet already has one"));
+    if !field(pool).is_empty() {
+        return Err(SpecError::value(flag, text, "only one value is allowed per subnet"));
     }
-    pool[key] = value;
+    text.clone_into(field(pool));
     Ok(())
 }
 
@@ -135,13 +124,14 @@ impl Subnet {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use serde_json::{Value, json};
 
     use super::*;
     use hoist_args::{Cli, Command, network::NetworkCommand};
 
     fn made(line: &str) -> Result<Value, SpecError> {
         match Cli::try_parse_from(line.split_whitespace()).unwrap().command {
-            Command::Network { command: NetworkCommand::Create(args) } => body(&args),
+            Command::Network { command: NetworkCommand::Create(args) } => Ok(json!(body(&args)?)),
             other => panic!("{other:?}"),
         }
     }

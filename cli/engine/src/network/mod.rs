@@ -20,7 +20,8 @@ pub fn path(name: &str) -> String {
 /// Adds similar names as a hint if a network does not exist.
 #[hoist_toolbox::boxed(local)]
 pub async fn hint(cx: &Context, failure: Failure, name: &str) -> Failure {
-    if !failure.is_not_found() || !failure.message.to_lowercase().contains("network") {
+    // The error may also be about a container.
+    if !failure.is_not_found() || cx.client.get(path(name)).done().await.is_ok() {
         return failure;
     }
     let Ok(lines) = cx.client.get("/networks").answer::<Vec<Network>>().await else { return failure };

@@ -59,7 +59,7 @@ fn endpoint(text: &str) -> Result<(ContextEndpoint, Option<CertificateFiles>), F
         files.push((name, fs_err::read(value)?));
     }
     if endpoint.host.is_empty() {
-        return Err(Failure::usage("--docker needs host=URL"));
+        return Err(Failure::usage("--docker requires host=URL"));
     }
     let has = |name: &str| files.iter().any(|(file, _)| *file == name);
     if !files.is_empty() && !(has("cert.pem") && has("key.pem") && (has("ca.pem") || endpoint.skip_tls_verify)) {

@@ -17,7 +17,7 @@ const CONTEXT_TABLE: ListLayout<'_> = ListLayout {
         ("Description", "DESCRIPTION"),
         ("DockerEndpoint", "DOCKER ENDPOINT"),
         ("Error", "ERROR"),
-        // No heading, because it is shown as a star after the name.
+        // This field has no heading, because it is shown as an asterisk after the name.
         ("Current", ""),
     ],
     columns: "{{.Name}}{{if .Current}} *{{end}}\t{{.Description}}\t{{.DockerEndpoint}}\t{{.Error}}",

@@ -25,7 +25,7 @@ pub struct PreparedScript {
     files: Vec<FileMount>,
     mounts: Vec<PathBuf>,
     env: Vec<String>,
-    /// Whether it was written for Slurm, which gives programs 30 seconds to exit.
+    /// Whether the script was written for Slurm, which gives programs 30 seconds to exit.
     pub is_for_slurm: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct SubmitContext<'a> {
 /// Prepares a script: returns the additions to its job, and the command that runs it.
 ///
 /// # Errors
-/// When an output file is in a directory that cannot be mounted into a container.
+/// Returns an error if an output file is in a directory that cannot be mounted into a container.
 pub fn prepare(
     script: JobScript,
     flags: &mut SubmitFlags,

@@ -30,7 +30,7 @@ struct TaskLogLine {
     err: bool,
 }
 
-/// Follows all tasks until they have ended, including those that start later.
+/// Follows all tasks until they have exited, including tasks that start later.
 pub async fn follow_all(cx: &Context, job: &str, options: &TaskLogOptions) -> Result<(), Failure> {
     let (to, mut from) = mpsc::channel::<TaskLogLine>(256);
     let mut readers: JoinSet<Result<(), Failure>> = JoinSet::new();
@@ -118,7 +118,7 @@ async fn read(
                 IncomingMessage::Event(_) => continue,
             };
             for line in unfinished[usize::from(err)].push(&bytes) {
-                // This fails only if the receiver has ended, and then this task ends too.
+                // Sending fails only if the receiver was dropped, in which case this task ends too.
                 let _ = to.send(TaskLogLine { label: label.clone(), line, err }).await;
             }
         }

@@ -13,9 +13,9 @@ use crate::failure::Failure;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DependencyFlags {
     pub jobs: Vec<JobDependency>,
-    /// Whether one of them is enough.
+    /// Whether any one satisfied dependency is enough.
     pub any: bool,
-    /// Whether it also waits for all earlier jobs with the same name and user.
+    /// Whether the job also waits for all earlier jobs with the same name and user.
     pub singleton: bool,
 }
 
@@ -69,7 +69,7 @@ fn condition(text: &str) -> Option<JobDependency> {
 /// Converts a value of `--dependency`, such as `afterok:12:13,after:14+5`, to values of `--after`.
 ///
 /// # Errors
-/// When a kind of dependency has no equivalent.
+/// Returns an error if a dependency type has no equivalent.
 pub fn from_slurm_dependency(text: &str) -> Result<Vec<String>, String> {
     let mark = if text.contains('?') { '?' } else { ',' };
     let mut found = Vec::new();

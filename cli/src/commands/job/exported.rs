@@ -54,10 +54,11 @@ const HOST_VARIABLE_PREFIXES: &[&str] = &[
     "XDG_",
     "_CE_",
 ];
-/// Variables beyond this size are left out, as each job of an array has a copy.
+/// The maximum total size of exported variables. The rest are omitted, because each job of an array stores a copy.
 const MAX_EXPORTED_BYTES: usize = 64 << 10;
 
-/// Returns the variables as `NAME=VALUE`, each followed by a null byte. The image's own take precedence over them.
+/// Returns the variables as `NAME=VALUE`, each followed by a null byte. The image's variables take precedence over
+/// them.
 pub fn shell_variables(around: &CallerEnvironment) -> Vec<u8> {
     let mut text = String::new();
     for (name, value) in around.all() {

@@ -32,7 +32,7 @@ pub struct ResolvedJobFlags {
 /// Combines the flags from the command line with those of the script or service.
 ///
 /// # Errors
-/// For a script or a service that cannot be read, and for flags whose effect the queue decides.
+/// Returns an error if a script or service cannot be read, or if a flag sets something that the queue controls.
 pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags, Failure> {
     let resolved = if let Some(path) = typed.job.script.clone() {
         let script = script::read(&path.display().to_string(), fs_err::read(&path)?, &[])?;
@@ -62,7 +62,7 @@ pub fn resolve(cx: &Context, mut typed: SubmitFlags) -> Result<ResolvedJobFlags,
 /// Returns the settings of a script's job. `sbatch` writes an output file even if none is requested.
 ///
 /// # Errors
-/// When no image is named, and for output files that cannot be written.
+/// Returns an error if no image is specified, or if an output file cannot be written.
 pub fn resolve_script(
     cx: &Context,
     mut script: JobScript,
@@ -107,7 +107,7 @@ impl ResolvedJobFlags {
     /// Returns the request to the queue.
     ///
     /// # Errors
-    /// For flags that cannot be combined.
+    /// Returns an error if flags conflict.
     pub async fn request(mut self, cx: &Context) -> Result<JobRequest, Failure> {
         if let Some(partition) = self.of_slurm.take().filter(|_| self.flags.job.partition.is_none()) {
             let rules: QueueSpec = cx.client.get("/hoist/v1/queue").read().await?;

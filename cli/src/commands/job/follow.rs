@@ -29,7 +29,7 @@ pub async fn logs(cx: &Context, args: JobLogsArgs) -> CommandResult {
         None => tasks.iter().collect(),
     };
     if chosen.is_empty() {
-        let rank = args.rank.map(|rank| format!("a task {rank} of ")).unwrap_or_default();
+        let rank = args.rank.map(|rank| format!("task {rank} of ")).unwrap_or_default();
         return Err(Failure::new(format!("{rank}job {} has not started yet, so it has no output", args.job)));
     }
     if args.follow && chosen.len() > 1 {

@@ -23,7 +23,8 @@ pub struct PortForward {
 impl PortForward {
     /// Parses `8888`, `9000:8888` or `0.0.0.0:9000:8888`. Without an address, only local programs can connect.
     pub fn parse(text: &str) -> Result<Self, Failure> {
-        let fail = |why: &str| Failure::usage(format!("-p {text:?} {why}")).hint("such as -p 8888 or -p 9000:8888");
+        let fail =
+            |why: &str| Failure::usage(format!("-p {text:?} {why}")).hint("for example: -p 8888 or -p 9000:8888");
         if text.ends_with("/udp") || text.ends_with("/sctp") {
             return Err(fail("cannot be forwarded: only TCP is supported"));
         }

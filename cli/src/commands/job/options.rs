@@ -12,15 +12,15 @@ pub enum OptionArity {
 /// How an option is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OptionHandling {
-    /// It corresponds to this flag of `hoist job submit`, with the same value.
+    /// The option maps to this flag of `hoist job submit`, with the same value.
     Flag(&'static str),
-    /// It corresponds to this flag, which has no value.
+    /// The option maps to this flag, which has no value.
     Switch(&'static str),
-    /// It requests the default behaviour.
+    /// The option requests the default behaviour.
     Nothing,
-    /// It has no equivalent, and the job also runs without it.
+    /// The option has no equivalent, but the job can run without it.
     Advice,
-    /// It has no equivalent, and without it the job would not run as requested.
+    /// The option has no equivalent, and without it the job would not run as requested.
     Refused(&'static str),
     Special,
 }
@@ -53,7 +53,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-readonly", OptionArity::Nothing, Switch("--read-only")),
     known("", "no-container-remap-root", OptionArity::Nothing, Switch("--as-me")),
     known("", "no-container-entrypoint", OptionArity::Nothing, Switch("--entrypoint=")),
-    // Each of these is handled separately.
+    // Options that need special handling.
     known("c", "cpus-per-task", Value, Special),
     known("C", "constraint", Value, Special),
     known("", "cpus-per-gpu", Value, Special),
@@ -100,7 +100,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-mount-home", OptionArity::Nothing, Special),
     known("l", "label", OptionArity::Nothing, Special),
     known("K", "kill-on-bad-exit", Maybe, Special),
-    // These request the default behaviour.
+    // Options that request the default behaviour.
     known("", "get-user-env", Maybe, OptionHandling::Nothing),
     known("", "ignore-pbs", OptionArity::Nothing, OptionHandling::Nothing),
     known("v", "verbose", OptionArity::Nothing, OptionHandling::Nothing),
@@ -109,7 +109,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "container-remap-root", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "container-entrypoint", OptionArity::Nothing, OptionHandling::Nothing),
     known("", "no-container-mount-home", OptionArity::Nothing, OptionHandling::Nothing),
-    // These are hints for Slurm's scheduler, or purely informational.
+    // Options that are hints for Slurm's scheduler, or purely informational.
     known("", "acctg-freq", Value, Advice),
     known("", "comment", Value, Advice),
     known("", "contiguous", OptionArity::Nothing, Advice),
@@ -160,7 +160,7 @@ const SLURM_OPTIONS: &[SlurmOption] = &[
     known("", "wait-all-nodes", Value, Advice),
     known("", "wckey", Value, Advice),
     known("", "container-name", Value, Advice),
-    // A job cannot run as requested without these.
+    // Unsupported options, without which a job cannot run as requested.
     known("", "batch", Value, Refused("use --nodelist, or #HOIST --constraint")),
     known("", "bb", Value, Refused("there are no burst buffers; mount a directory with --container-mounts")),
     known("", "bbf", Value, Refused("there are no burst buffers; mount a directory with --container-mounts")),

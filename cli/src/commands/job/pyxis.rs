@@ -22,7 +22,7 @@ pub fn mount(text: &str) -> Result<String, String> {
     let source = parts.next().unwrap_or_default();
     let target = parts.next().unwrap_or(source);
     let flags = parts.next().unwrap_or_default();
-    // Quotes and commas have a meaning in the value.
+    // Quotes and commas are special characters in the value of `--mount`.
     let field = |name: &str, value: &str| format!("\"{name}={}\"", value.replace('"', "\"\""));
     let mut mount = format!("type=bind,{},{}", field("src", source), field("dst", target));
     for flag in flags.split('+').filter(|flag| !flag.is_empty()) {

@@ -23,7 +23,7 @@ pub struct SbatchOptions {
     pub nodes: Option<u32>,
     pub per_node: Option<u32>,
     pub cpus: Option<u32>,
-    /// In bytes, like `per_gpu`.
+    /// The memory per CPU in bytes; `per_gpu` uses the same unit.
     pub per_cpu: Option<u64>,
     per_gpu: Option<u64>,
     cpus_per_gpu: Option<u32>,
@@ -155,8 +155,8 @@ impl SbatchOptions {
                     .extend(depend::from_slurm_dependency(value)?.into_iter().map(|after| format!("--after={after}")));
             }
             "nice" => {
-                // Slurm's priorities are in the thousands, so 100 of them are one step here. 100 is also its default
-                // for `--nice`.
+                // Slurm's priorities are in the thousands, so 100 Slurm units equal one priority level here. 100 is
+                // also Slurm's default for `--nice`.
                 let nice: i64 = if value.is_empty() { 100 } else { value.parse().map_err(|_| wrong("a number"))? };
                 let steps = i64::try_from(nice.unsigned_abs().div_ceil(100)).unwrap_or(i64::MAX);
                 self.flags.push(format!("--priority={}", -nice.signum() * steps));
@@ -319,7 +319,7 @@ impl SbatchOptions {
         Ok(())
     }
 
-    /// Returns the flags so far that are not lists, which replace those from earlier sources.
+    /// Returns the single-valued flags parsed so far, which override those from earlier sources.
     pub fn single_values(mut self) -> Vec<String> {
         self.keep_last();
         self.flags.retain(|flag| !REPEATABLE_FLAGS.contains(&flag.split('=').next().unwrap_or_default()));

@@ -34,7 +34,7 @@ const MAX_SCRIPT_BYTES: usize = 4 << 20;
 /// Parses a script. `typed` contains options of `sbatch` that take precedence over the script's.
 ///
 /// # Errors
-/// For invalid options, with their line.
+/// Returns an error with the line number if an option is invalid.
 pub fn read(name: &str, bytes: Vec<u8>, typed: &[String]) -> Result<JobScript, Failure> {
     if bytes.len() > MAX_SCRIPT_BYTES {
         return Err(Failure::usage(format!("{name} has {} bytes, but a script can have at most 4 MiB", bytes.len())));
@@ -121,7 +121,7 @@ fn without_comment(line: &str) -> &str {
 /// Parses flags of `hoist job submit`.
 ///
 /// # Errors
-/// For unknown or invalid flags.
+/// Returns an error if a flag is unknown or invalid.
 pub fn parse(name: &str, words: &[String]) -> Result<SubmitFlags, Failure> {
     let read = DirectiveParser::try_parse_from(words).map(|lines| lines.flags);
     read.map_err(|error| {

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 /// Parses a date and time, or a duration from now.
 ///
 /// # Errors
-/// When the text has none of the supported forms, which the error lists.
+/// Returns an error that lists the supported forms if the text matches none of them.
 pub fn parse_time_flag(flag: &str, text: &str) -> Result<Timestamp, Failure> {
     read(text, &Zoned::now()).ok_or_else(|| {
         Failure::usage(format!(

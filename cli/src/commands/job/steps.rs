@@ -13,10 +13,11 @@ const IMAGE_OPTION: &str = "--container-image";
 const MOUNTS_OPTION: &str = "--container-mounts";
 const MOUNT_HOME_OPTION: &str = "--container-mount-home";
 
-/// Adds the image and the mounts of a script's steps to its options. `has_image` tells whether these name an image.
+/// Adds the image and the mounts of a script's steps to its options. `has_image` is whether those options already
+/// specify an image.
 ///
 /// # Errors
-/// If the steps need different containers, or a value is invalid.
+/// Returns an error if the steps need different containers, or if a value is invalid.
 pub fn adopt(text: &str, has_image: bool, slurm: &mut SbatchOptions, around: &CallerEnvironment) -> Result<(), String> {
     if !text.contains("srun") || !text.contains("--container-") {
         return Ok(());
@@ -43,7 +44,7 @@ pub fn adopt(text: &str, has_image: bool, slurm: &mut SbatchOptions, around: &Ca
         }
         (false, [one, other, ..]) => {
             return Err(format!(
-                "the steps use the images {one} and {other}, but a job has one; submit a job for each"
+                "the steps use the images {one} and {other}, but a job can have only one; submit a job for each"
             ));
         }
     }
@@ -74,7 +75,7 @@ pub fn adopt(text: &str, has_image: bool, slurm: &mut SbatchOptions, around: &Ca
 /// The variables at a line of the script.
 struct ShellVariables<'a> {
     around: &'a CallerEnvironment,
-    /// `None` for a value that is only known when the script runs.
+    /// The assigned variables. A value is `None` if it is only known when the script runs.
     assigned: BTreeMap<String, Option<String>>,
     used_home: bool,
 }

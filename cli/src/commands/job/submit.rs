@@ -46,7 +46,7 @@ pub async fn send(cx: &Context, request: &hoist_proto::spec::JobRequest) -> Resu
 /// How long to wait for a job to finish after its container has exited.
 const JOB_FINISH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// Returns the options for all output of a container, until it ends.
+/// Returns the log options that follow a container's entire output until it exits.
 fn all_of(container: String) -> LogsArgs {
     LogsArgs {
         details: false,
@@ -96,8 +96,8 @@ pub async fn follow_new(cx: &Context, mut resolved: ResolvedJobFlags) -> Command
             let to = container.clone();
             let attach = AttachArgs { detach_keys: None, no_stdin: !stdin, sig_proxy: true, logs: true, container: to };
             if let Err(failure) = Box::pin(container::attach::run(cx, attach)).await {
-                // If the container has ended meanwhile, the job's end is reported soon, and only its output remains to
-                // be shown.
+                // If the container has already exited, the job's completion will be reported soon, and only its output
+                // remains to be shown.
                 let path = format!("{}/wait", path(&job));
                 let ended = tokio::time::timeout(JOB_FINISH_TIMEOUT, cx.client.post(path).read::<Vec<Job>>()).await;
                 if !matches!(ended, Ok(Ok(_))) {

@@ -17,6 +17,7 @@ use crate::{
 pub async fn run(cx: &Context, args: DeployArgs) -> CommandResult {
     let project_args = project_args(&args.compose_files, Some(&args.stack), args.quiet);
     let mut project = compose::load(cx, &project_args)?;
+    hoist_cli_compose::migrate::check_before_up(cx, &project, false).await?;
     if args.resolve_image != ResolveImageMode::Never {
         let before: BTreeMap<String, String> = services_of(cx, &args.stack)
             .await?

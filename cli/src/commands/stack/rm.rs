@@ -1,7 +1,8 @@
 //! `hoist stack rm`
 
+use hoist_docker::dto::file::SecretOrConfig;
+use hoist_docker::dto::network::Network;
 use hoist_proto::spec::{DownOptions, ProjectEvent};
-use serde_json::Value;
 
 use super::{label, nothing_in, project_args, services_of};
 use crate::{
@@ -25,7 +26,7 @@ pub async fn run(cx: &Context, args: RmArgs) -> CommandResult {
 }
 
 async fn remove(cx: &Context, stack: &str, detach: bool) -> Result<(), Failure> {
-    let project = cx.client.get(format!("/hoist/v1/projects/{}", path_segment(stack))).read::<Value>().await;
+    let project = cx.client.get(format!("/hoist/v1/projects/{}", path_segment(stack))).done().await;
     let found = project.is_ok();
     if found {
         down(cx, stack, detach).await?;
@@ -38,13 +39,14 @@ async fn remove(cx: &Context, stack: &str, detach: bool) -> Result<(), Failure> 
         cx.client.delete(format!("/services/{}", service.id)).done().await?;
     }
     for (kind, path) in [("secret", "/secrets"), ("config", "/configs"), ("network", "/networks")] {
-        let all: Vec<Value> = cx.client.get(path).query_opt("filters", filters(&[label(stack)])?).read().await?;
-        for one in all {
-            let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-            let (id, name) = match kind {
-                "network" => (text(&one["Id"]), text(&one["Name"])),
-                _ => (text(&one["ID"]), text(&one["Spec"]["Name"])),
-            };
+        let request = cx.client.get(path).query_opt("filters", filters(&[label(stack)])?);
+        let all: Vec<(String, String)> = match kind {
+            "network" => request.answer::<Vec<Network>>().await?.into_iter().map(|one| (one.id, one.name)).collect(),
+            _ => {
+                request.answer::<Vec<SecretOrConfig>>().await?.into_iter().map(|one| (one.id, one.spec.name)).collect()
+            }
+        };
+        for (id, name) in all {
             removed += 1;
             cx.printer.line(format!("Removing {kind} {name}"))?;
             cx.client.delete(format!("{path}/{id}")).done().await?;

@@ -4,21 +4,12 @@ use hoist_docker::dto::{container, system::DiskUsage, volume::Volume};
 use hoist_proto::unit;
 
 use super::df_verbose;
+use super::df_verbose::{bytes, own_build_cache};
 use crate::{
     CommandResult, Context, Exit,
     args::system::DfArgs,
     format::{ListLayout, ListRow},
 };
-
-/// Returns the bytes of the build cache that are not shared with images.
-pub fn own_build_cache(usage: &DiskUsage) -> u64 {
-    usage.build_cache.iter().flatten().filter(|entry| !entry.shared).map(|entry| bytes(entry.size)).sum()
-}
-
-/// Returns a size in bytes; 0 for Docker's -1, which means unknown.
-pub fn bytes(size: i64) -> u64 {
-    u64::try_from(size).unwrap_or(0)
-}
 
 /// A version of the API that lists all objects. After 1.52, responses contain only totals.
 const DISK_USAGE_PATH: &str = "/v1.44/system/df";

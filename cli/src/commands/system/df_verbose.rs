@@ -6,7 +6,6 @@ use hoist_docker::dto::{
 };
 use hoist_proto::unit;
 
-use super::df::{bytes, own_build_cache};
 use crate::{
     commands::{container, image, volume},
     failure::Failure,
@@ -123,6 +122,16 @@ pub fn render_with_format(usage: &DiskUsage, format: &str) -> Result<String, Fai
         .list("BuildCache", results);
     let list = ListLayout { headings: &[], columns: "{{json .}}", quiet: "", may_cut: &[] };
     list.render(Some(format), false, None, vec![all])
+}
+
+/// Returns the bytes of the build cache that are not shared with images.
+pub fn own_build_cache(usage: &DiskUsage) -> u64 {
+    usage.build_cache.iter().flatten().filter(|entry| !entry.shared).map(|entry| bytes(entry.size)).sum()
+}
+
+/// Returns a size in bytes; 0 for Docker's -1, which means unknown.
+pub fn bytes(size: i64) -> u64 {
+    u64::try_from(size).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `hoist events`
 
+use hoist_docker::dto::system::EventMessage;
 use serde_json::Value;
 
 use crate::{
@@ -30,7 +31,7 @@ pub async fn run(cx: &Context, args: EventsArgs) -> CommandResult {
         cx.printer.line(match &template {
             Some(template) => template.render_object(ApiObjectKind::Event, with_old_names(event))?,
             None if json => event.to_string(),
-            None => line(&event),
+            None => line(&serde_json::from_value(event)?),
         })?;
     }
     Ok(Exit::OK)
@@ -52,22 +53,18 @@ fn with_old_names(mut event: Value) -> Value {
 }
 
 /// Formats an event as `2026-01-02T… container start 0123… (image=busybox, name=web)`.
-fn line(event: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let nanos = event["timeNano"]
-        .as_i64()
-        .or_else(|| event["time"].as_i64().map(|seconds| seconds.saturating_mul(1_000_000_000)))
-        .unwrap_or(0);
-    let mut attributes: Vec<String> = event["Actor"]["Attributes"]
-        .as_object()
-        .into_iter()
-        .flatten()
+fn line(event: &EventMessage) -> String {
+    let nanos = if event.time_nano == 0 { event.time.saturating_mul(1_000_000_000) } else { event.time_nano };
+    let mut attributes: Vec<String> = event
+        .actor
+        .attributes
+        .iter()
         // A line break in a label must not create a fake event.
-        .map(|(key, value)| format!("{}={}", key.replace('\n', "\\n"), text(value).replace('\n', "\\n")))
+        .map(|(key, value)| format!("{}={}", key.replace('\n', "\\n"), value.replace('\n', "\\n")))
         .collect();
     attributes.sort();
-    let mut out = format!("{} {} {}", time::rfc3339_nanos(nanos), text(&event["Type"]), text(&event["Action"]));
-    let id = text(&event["Actor"]["ID"]);
+    let mut out = format!("{} {} {}", time::rfc3339_nanos(nanos), event.kind, event.action);
+    let id = &event.actor.id;
     if !id.is_empty() {
         out.push_str(&format!(" {id}"));
     }
@@ -97,6 +94,7 @@ mod tests {
     fn event_line_shows_action_and_object() {
         let event = serde_json::json!({"Type": "container", "Action": "start", "timeNano": 0,
             "Actor": {"ID": "0123", "Attributes": {"name": "web", "image": "busybox"}}});
+        let event = serde_json::from_value(event).unwrap();
         assert!(line(&event).ends_with(" container start 0123 (image=busybox, name=web)"), "{}", line(&event));
     }
 }

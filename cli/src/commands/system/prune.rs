@@ -1,5 +1,8 @@
 //! `hoist system prune`
 
+use std::time::Duration;
+
+use hoist_docker::dto::build::BuildPruneRequest;
 use hoist_proto::unit;
 
 use crate::{
@@ -31,11 +34,9 @@ pub async fn run(cx: &Context, args: PruneArgs) -> CommandResult {
     let age = |filter: &String| unit::parse_duration(filter.strip_prefix("until=")?).ok();
     let ages: Option<Vec<_>> = args.filters.iter().map(age).collect();
     if let Some(ages) = ages {
-        let mut order = serde_json::json!({ "all": args.all });
-        if let Some(age) = ages.iter().max() {
-            order["unused_for"] = age.as_secs().into();
-        }
-        let (more, freed) = storage::remove(cx, &order).await?;
+        let unused_for = ages.iter().max().map(Duration::as_secs);
+        let request = BuildPruneRequest { all: args.all, unused_for, ..BuildPruneRequest::default() };
+        let (more, freed) = storage::remove(cx, &request).await?;
         text.push_str(&more);
         space += freed;
     }

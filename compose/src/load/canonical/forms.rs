@@ -13,7 +13,7 @@ pub(super) fn command(node: &mut Node, context: &mut CanonicalizeContext<'_>) ->
     if has_unresolved_variables(text, context) {
         return Ok(());
     }
-    let words = words::split(text)?;
+    let words = words::split(text).map_err(|error| error.to_string())?;
     node.value = Value::Seq(words.into_iter().map(|word| node.string(word)).collect());
     Ok(())
 }

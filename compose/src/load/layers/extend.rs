@@ -34,7 +34,7 @@ pub(super) struct ExtendedFile {
 #[derive(Default)]
 pub(super) struct ExtendsCache {
     files: HashMap<PathBuf, Option<Rc<ExtendedFile>>>,
-    /// `None` if an error was reported.
+    /// The merged services; `None` for a service whose error was already reported.
     finished: HashMap<ExtendsLink, Option<Node>>,
     values: usize,
 }

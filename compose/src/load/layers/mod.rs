@@ -110,7 +110,7 @@ impl<'a> LayerLoader<'a> {
             match &root.value {
                 Value::Map(_) => maps.push(root),
                 Value::Null => {}
-                _ => self.report.error(root.mark, format!("a compose file is a mapping, found {}", root.kind())),
+                _ => self.report.error(root.mark, format!("a compose file must be a mapping, found {}", root.kind())),
             }
         }
         Some(ParsedFile { file: id, roots: maps })
@@ -268,7 +268,7 @@ impl<'a> LayerLoader<'a> {
             if self.files.is_file(&path) {
                 read_env(&path, self.files, &mut environment, self.report);
             } else {
-                self.report.error(*mark, format!("include: there is no environment file {}", path.display()));
+                self.report.error(*mark, format!("include: environment file {} does not exist", path.display()));
             }
         }
         environment.extend(surroundings.environment.iter().map(|(k, v)| (k.clone(), v.clone())));

@@ -87,7 +87,7 @@ impl<'a> ReindentedText<'a> {
     }
 }
 
-/// Returns the offset of the bracket with which the next value begins, if it does, after its anchor and tag.
+/// If the next value begins with a bracket, after its anchor and tag, returns the bracket's offset.
 fn bracket(text: &str, after_event: bool) -> Option<usize> {
     let mut rest = text;
     loop {

@@ -63,11 +63,11 @@ struct OpenCollection {
     key: Option<(String, SourceMark, bool)>,
     /// In a mapping: the values of `<<`, nearest first.
     merges: Vec<Node>,
-    /// The number of nodes and the bytes of text before it.
+    /// The number of nodes and bytes of text before the collection.
     before: (usize, usize),
-    /// How many levels of lists and mappings it contains.
+    /// The nesting depth of lists and mappings inside the collection.
     height: usize,
-    /// Where it begins in the parser's text, in characters.
+    /// The collection's start offset in the parser's text, in characters.
     start: usize,
 }
 
@@ -287,7 +287,7 @@ impl YamlTreeBuilder {
                     Value::Map(_) => open.merges.push(node),
                     Value::Seq(items) if items.iter().all(|item| item.as_map().is_some()) => open.merges.extend(items),
                     Value::Null => {}
-                    _ => return self.error(node.mark, "\"<<\" takes a mapping or a list of mappings"),
+                    _ => return self.error(node.mark, "\"<<\" requires a mapping or a list of mappings"),
                 }
             }
             _ => {}

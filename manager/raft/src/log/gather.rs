@@ -10,7 +10,7 @@ use raft::eraftpb::Entry;
 
 /// How many entries share a buffer.
 const ENTRIES_PER_BUFFER: usize = 32;
-/// Larger contents fill their own pages.
+/// Entries above this size fill their own pages, so they are not moved.
 const MAX_GATHERED_BYTES: usize = 16 << 10;
 
 /// Gathers the last entries if the newest one completes a group.

@@ -72,8 +72,8 @@ fn records_are_encrypted_at_rest() {
     assert!(!bytes.windows(13).any(|w| w == b"correct horse"));
 }
 
-/// Whatever part of the file is changed or cut off, the result is a named error or an older state, never a panic and
-/// never a wrong entry.
+/// Corrupting or truncating any part of the file results in a specific error or an older state, never in a panic or a
+/// wrong entry.
 #[test]
 fn log_corruption_is_detected_and_reported() {
     let dir = tempfile::tempdir().unwrap();
@@ -125,7 +125,7 @@ fn log_corruption_is_detected_and_reported() {
 fn partially_created_log_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     drop(RaftDiskLog::open(dir.path(), LogBootstrap::Joining(7)).unwrap());
-    // The power was cut before the file got its name.
+    // The power was cut before the file was renamed to its final name.
     let whole = std::fs::read(dir.path().join("log.redb")).unwrap();
     std::fs::remove_file(dir.path().join("log.redb")).unwrap();
     for cut in [0, 1, 320, whole.len() / 2] {

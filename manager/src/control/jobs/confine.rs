@@ -1,4 +1,4 @@
-//! Restricts the job of a non-root user to what that user may do anyway.
+//! Restricts a non-root user's job to the permissions that the user already has.
 //!
 //! The container's spec is rebuilt from the settings that are known to be harmless, so that a setting added later is
 //! not available here until it has been reviewed. The node that runs the job opens the sources of its mounts with the
@@ -19,7 +19,7 @@ const LOCAL_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 /// Makes a job run as the user who submits it, without any privilege.
 ///
 /// # Errors
-/// Names the first setting that needs root.
+/// The error names the first setting that requires root.
 pub(in crate::control) fn confine(request: &mut JobRequest, user: &str, run_as: &RunAs) -> Result<(), ControlError> {
     if let Some(other) = request.user.as_ref().filter(|other| *other != user) {
         return Err(refused(&format!("a job for {other}")));
@@ -134,13 +134,16 @@ fn refuse_privileges(given: &ContainerSpec, run_as: &RunAs) -> Result<(), Contro
         (!security.selinux.is_empty(), "--security-opt label"),
         (security.unmasked_paths, "--security-opt systempaths"),
         (security.writable_cgroups == Some(true), "--security-opt writable-cgroups"),
-        (given.user.as_ref().is_some_and(|user| !user.is_empty() && !own_user(user)), "--user for somebody else"),
+        (given.user.as_ref().is_some_and(|user| !user.is_empty() && !own_user(user)), "--user for another user"),
         (!given.group_add.is_empty(), "--group-add"),
         (!given.volumes_from.is_empty(), "--volumes-from"),
         (!given.links.is_empty(), "--link"),
         (!has_own_networks, "another container's network"),
         (!is_usual, "a network by name"),
-        (!given.ports.is_empty() || given.publish_all, "a published port (hoist job run -p brings it to you instead)"),
+        (
+            !given.ports.is_empty() || given.publish_all,
+            "a published port (hoist job run -p forwards it to you instead)",
+        ),
         (!resources.devices.is_empty() || !resources.device_cgroup_rules.is_empty(), "--device"),
         (resources.cgroup_parent.as_ref().is_some_and(|parent| !parent.is_empty()), "--cgroup-parent"),
         (resources.cpu_rt_runtime.is_some() || resources.cpu_rt_period.is_some(), "real-time scheduling"),
@@ -184,7 +187,7 @@ fn check_mount(mount: &Mount) -> Result<(), ControlError> {
         MountKind::Volume if source.is_empty() && mount.driver_options.is_empty() => {}
         MountKind::Image => {}
         MountKind::Volume => {
-            return Err(refused(&format!("volume {source:?} (mount a directory of yours instead)")));
+            return Err(refused(&format!("volume {source:?} (mount one of your own directories instead)")));
         }
         MountKind::Npipe | MountKind::Cluster => return Err(refused("a mount of this kind")),
     }

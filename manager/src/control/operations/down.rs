@@ -1,4 +1,4 @@
-//! `down`: containers in reverse order of dependency, then networks, and volumes when asked.
+//! `down`: removes containers in reverse order of dependency, then networks, and volumes if requested.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ struct PendingRemovals {
     images: Vec<String>,
     /// The networks and volumes that stay, each with the service of another project that uses it.
     shared: Vec<(String, String)>,
-    /// What cannot be done, because a node is down.
+    /// The removals that cannot be completed because a node is down.
     unfinished: Vec<String>,
 }
 
@@ -100,7 +100,7 @@ impl ControlApi {
         let event = match self.inner.images.remove(image).await {
             Ok(true) => line("Removed", None),
             Ok(false) => return,
-            // Another project may use it; this `down` has not failed for that reason.
+            // Another project may be using the resource, which does not make this `down` fail.
             Err(error) => line("Kept", Some(error)),
         };
         let _ = events.send(event).await;
@@ -113,7 +113,7 @@ fn other_user(tx: &Tx<'_>, uses: impl Fn(&TaskSpec) -> bool) -> Option<String> {
     staying.find(|service| uses(&service.spec.task)).map(|service| service.spec.name.clone())
 }
 
-/// Marks what is to be removed, in one transaction.
+/// Marks the project's objects for removal, in one transaction.
 fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<PendingRemovals, ControlError> {
     let mut going = PendingRemovals { images: options.images_in_file.clone(), ..PendingRemovals::default() };
     let networks: Vec<_> = tx.networks().by(RecordIndex::Project, project).cloned().collect();
@@ -128,7 +128,7 @@ fn mark(tx: &mut Tx<'_>, project: &str, options: &DownOptions) -> Result<Pending
         return Ok(going);
     }
     let services = match chosen(tx, project, &names, &[]) {
-        // Volumes left by an earlier `down` are still a project.
+        // Volumes left by an earlier `down` still count as a project.
         Err(ControlError::NoSuchProject(_)) if !networks.is_empty() || (options.volumes && !volumes.is_empty()) => {
             Vec::new()
         }

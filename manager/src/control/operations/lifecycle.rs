@@ -18,8 +18,8 @@ use crate::control::{
     watch::{OperationFailure, all_gone, all_stopped},
 };
 
-/// Returns the project's services of these names, with the steps that prepare them; all but the inactive ones when no name
-/// is given.
+/// Returns the project's services with these names, along with the steps that prepare them. Without names, returns all
+/// services except inactive ones.
 pub(super) fn chosen(
     tables: &Tables,
     project: &str,
@@ -62,7 +62,7 @@ impl ControlApi {
         self.request(|control, events| async move { control.run_stop(&name, options, &events).await })
     }
 
-    /// Starts services that were stopped, with what they depend on.
+    /// Starts stopped services and their dependencies.
     pub fn start(&self, name: &str, options: StartOptions) -> EventStream {
         let name = name.to_owned();
         self.request(|control, events| async move { control.run_start(&name, options, &events).await })

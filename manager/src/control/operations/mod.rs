@@ -1,4 +1,4 @@
-//! The requests that change something: each writes in one transaction and then watches the result.
+//! Requests that modify a project: each writes in one transaction and then watches the result.
 
 mod down;
 mod lifecycle;

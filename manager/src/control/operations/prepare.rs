@@ -18,7 +18,7 @@ use crate::control::{
     plan::{PlanningFacts, PreparedPlan, plan},
 };
 
-/// An `up` request after reading and checking.
+/// A parsed and validated `up` request.
 pub(super) struct PreparedUpRequest {
     pub(super) desired: DesiredProject,
     pub(super) options: UpOptions,
@@ -58,7 +58,7 @@ impl ControlApi {
             let bytes = match given.remove(&path) {
                 Some(ClientFile::Bytes(bytes)) => Ok(bytes),
                 Some(ClientFile::Unreadable(why)) => Err(why),
-                None => read_secret_file(&path).await,
+                None => read_secret_file(&path).await.map_err(|error| error.to_string()),
             };
             inputs.files.insert(path, bytes);
         }

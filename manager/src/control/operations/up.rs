@@ -91,7 +91,7 @@ impl ControlApi {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     let limit = hoist_proto::unit::format_duration(limit);
-                    Err(OperationFailure(format!("not everything is up after {limit}: {missing}")))
+                    Err(OperationFailure(format!("some services are still not up after {limit}: {missing}")))
                 }
             },
         };

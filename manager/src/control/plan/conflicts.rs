@@ -83,7 +83,7 @@ fn container_name(spec: &ServiceSpec) -> Option<&str> {
     spec.compose.as_ref()?.container_name.as_deref()
 }
 
-/// Returns the host port if the service asks for exactly one, not for any of a range.
+/// Returns the host port if the service requests one specific port rather than a range.
 fn single(port: &PortSpec) -> Option<u16> {
     port.host_port.filter(|(first, last)| first == last).map(|(first, _)| first)
 }
@@ -109,7 +109,7 @@ fn clash(key: &str, wanted: &ServiceSpec, other: &ServiceSpec, no_start: bool, p
     }
 }
 
-/// Returns whether both ask for the same host port on the same address.
+/// Returns whether both port specs request the same host port on the same address.
 fn overlap(left: &PortSpec, right: &PortSpec) -> bool {
     let any = |ip: Option<std::net::IpAddr>| ip.is_none_or(|ip| ip.is_unspecified());
     left.protocol == right.protocol

@@ -27,7 +27,7 @@ pub(super) fn plan(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, 
         };
         if file.external {
             let id = find(&file.name).ok_or_else(|| {
-                ControlError::Conflict(format!("{word} {:?} is declared as external, and does not exist", file.name))
+                ControlError::Conflict(format!("{word} {:?} is declared as external, but does not exist", file.name))
             })?;
             ids.insert(file.reference.clone(), id);
             continue;
@@ -92,7 +92,7 @@ pub(super) fn unused(planner: &mut ProjectPlanner<'_>) {
     let rewritten = |id| planner.planned.writes.services.iter().any(|service| service.id == id);
     let kept = tables.services().iter().filter(|service| !rewritten(service.id.clone())).map(|service| &**service);
     for service in kept.chain(&planner.planned.writes.services) {
-        // A rollback needs those of the previous definition.
+        // A rollback needs the secrets and configs of the previous definition.
         for spec in service.previous.as_deref().into_iter().chain([&service.spec]) {
             note(&spec.task.container.files);
         }

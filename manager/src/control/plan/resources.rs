@@ -1,4 +1,4 @@
-//! Networks and volumes.
+//! Plans a project's networks and volumes.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub(super) fn networks(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Stri
             None if wanted.external && planner.known.lacks(ResourceKind::Network, name) => {
                 let driver = if spans_nodes(planner.tables) { "-d overlay --attachable " } else { "" };
                 return Err(ControlError::Conflict(format!(
-                    "network {name} is declared as external, and does not exist: create it with \"hoist network create \
+                    "network {name} is declared as external, but does not exist: create it with \"hoist network create \
                      {driver}{name}\""
                 )));
             }
@@ -88,7 +88,7 @@ pub(super) fn networks(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Stri
     Ok(ids)
 }
 
-/// Returns why an existing network must be replaced by `fitted`, which is what `wanted` means in this cluster.
+/// Returns why an existing network must be replaced by `fitted`, which is `wanted` adapted to this cluster.
 fn recreate_cause(
     tables: &Tables,
     there: &NetworkSpec,
@@ -105,12 +105,12 @@ fn recreate_cause(
     let was_local = there.driver.is_empty() && wanted.driver.is_empty();
     match (was_local, tables.nodes().len() > 1) {
         (true, false) => None,
-        (true, true) => Some("the cluster has more nodes now, which it must span"),
+        (true, true) => Some("the network must now span several nodes"),
         (false, _) => Some("its definition changed"),
     }
 }
 
-/// Makes a network that names no driver span nodes, once there is a cluster that others can join.
+/// Makes a network without a driver span nodes, if the cluster is open for other nodes to join.
 fn fit(planner: &mut ProjectPlanner<'_>, wanted: &NetworkSpec, external: bool) -> NetworkSpec {
     let mut spec = wanted.clone();
     if external || !spans_nodes(planner.tables) {
@@ -142,7 +142,7 @@ fn is_template(name: &str) -> bool {
     name.contains("{{")
 }
 
-/// Plans the volumes. A volume whose definition changed is kept: its data is worth more.
+/// Plans the volumes. A volume whose definition changed is kept, so that its data is not lost.
 pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<String, VolumeId>, ControlError> {
     let mut ids = BTreeMap::new();
     let desired = planner.desired;
@@ -153,8 +153,8 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
         let id = match there {
             None if wanted.external && !is_here && !is_template(name) && planner.tables.nodes().len() < 2 => {
                 return Err(ControlError::Conflict(format!(
-                    "volume {name} is declared as external, and does not exist: create it with \"hoist volume create \
-                     {name}\", or leave \"external\" out"
+                    "volume {name} is declared as external, but does not exist: create it with \"hoist volume create \
+                     {name}\", or remove \"external\""
                 )));
             }
             None => {
@@ -178,7 +178,7 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                 id
             }
             Some(there) if wanted.external => there.id.clone(),
-            // A service outside of any project used it before.
+            // The volume was previously used by a service outside of any project.
             Some(there) if there.noted => {
                 planner.step(PlanAction::Keep, ResourceKind::Volume, name, None, "it exists");
                 planner.planned.writes.volumes.push(ClusterVolume {
@@ -197,13 +197,13 @@ pub(super) fn volumes(planner: &mut ProjectPlanner<'_>) -> Result<BTreeMap<Strin
                     .as_ref()
                     .map_or_else(|| "outside of any project".into(), |p| format!("of project {p:?}"));
                 return Err(ControlError::Conflict(format!(
-                    "volume {name:?} exists already {whose}; declare it as external to use it"
+                    "volume {name:?} {whose} already exists; declare it as external to use it"
                 )));
             }
             Some(there) => {
                 if there.spec.labels.get(CONFIG_HASH) != wanted.spec.labels.get(CONFIG_HASH) {
                     planner.warn(format!(
-                        "volume {name:?} exists with another definition and is kept as it is, with its data; \
+                        "volume {name:?} exists with a different definition and is kept as it is, with its data; \
                          remove it to have it recreated"
                     ));
                 }

@@ -1,4 +1,4 @@
-//! Services: those to create, update, scale or stop, and those that are up to date.
+//! Plans which services are created, updated, scaled or stopped, and which are up to date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +109,7 @@ fn bind(
         bound.extend(hashes.get(other).cloned().or_else(there));
     }
     spec.task.bound_to = bound;
-    // Other nodes use exactly the image that this node has, whether a registry has it or not.
+    // Other nodes use exactly the image that this node has, whether or not it is in a registry.
     let known = planner.known;
     let id = known.images.get(&spec.task.container.image).filter(|id| id.starts_with("sha256:"));
     let many = planner.tables.cluster().is_some_and(|cluster| cluster.pki.is_some());
@@ -197,7 +197,7 @@ fn one(planner: &mut ProjectPlanner<'_>, wanted: &DesiredService, mut spec: Serv
         }
         service.update = Some(UpdateStatus {
             state: UpdateState::Updating,
-            // The write happens a little later; its time is what counts.
+            // The write happens slightly later, and its timestamp is the one that counts.
             started: there.meta.updated,
             completed: None,
             message: cause.clone().unwrap_or_default(),
@@ -250,7 +250,7 @@ fn recreate_cause(
     let forced = (options.force_recreate && wanted.chosen) || (options.always_recreate_deps && !wanted.chosen);
     if forced {
         spec.task.force_update += 1;
-        return Some("recreation was asked for".into());
+        return Some("recreation was requested".into());
     }
     let now = &there.spec.task;
     let hash = |spec: &ServiceSpec| spec.compose.as_ref().map(|origin| origin.config_hash.clone());
@@ -275,7 +275,7 @@ fn recreate_cause(
     Some(format!("the image changed from {} to {}", short(other), short(image)))
 }
 
-/// Keeps everything that would recreate tasks as it is, for `--no-recreate`.
+/// Keeps all settings whose change would recreate tasks, for `--no-recreate`.
 fn keep_definition(spec: &mut ServiceSpec, there: &ServiceSpec) {
     spec.task = there.task.clone();
     spec.compose.clone_from(&there.compose);
@@ -298,7 +298,7 @@ fn slots(mode: ServiceMode) -> u32 {
     match mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { total_completions, .. } => total_completions,
-        // The real number is that of the nodes; the plan shows one container for all of them.
+        // The real count is the number of nodes; the plan shows one container for all of them.
         ServiceMode::Global | ServiceMode::GlobalJob => 1,
     }
 }
@@ -336,7 +336,7 @@ fn containers(
                 planner.planned.writes.end.push(task.id.clone());
             }
         } else if running && task.desired < TaskState::Running {
-            steps.add(slot, slot, PlanAction::Start, "it is created and not started");
+            steps.add(slot, slot, PlanAction::Start, "it was created but not started");
         } else {
             steps.add(slot, slot, PlanAction::Keep, "it is up to date");
         }

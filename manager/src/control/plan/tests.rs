@@ -105,9 +105,9 @@ async fn recreate_flags_override_change_detection() {
     insta::assert_snapshot!(up(&world, PROJECT_COMPOSE_FILE, options(|o| o.force_recreate = true)).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
-    recreate container demo-db-1     (recreation was asked for)
-    recreate container demo-web-1    (recreation was asked for)
-    recreate container demo-web-2    (recreation was asked for)
+    recreate container demo-db-1     (recreation was requested)
+    recreate container demo-web-1    (recreation was requested)
+    recreate container demo-web-2    (recreation was requested)
     ");
     world.run().await;
     insta::assert_snapshot!(up(&world, PROJECT_COMPOSE_FILE, options(|o| { o.scale.insert("web".into(), 1); })).await, @r"
@@ -157,7 +157,7 @@ async fn running_project_survives_swarm_init() {
     ");
     world.add_node(2).await;
     insta::assert_snapshot!(world.up(SINGLE_SERVICE_COMPOSE_FILE).await, @r"
-    recreate network   demo_default  (the cluster has more nodes now, which it must span)
+    recreate network   demo_default  (the network must now span several nodes)
     recreate container demo-web-1    (a network changed)
     ");
     world.run().await;
@@ -250,9 +250,9 @@ async fn create_does_not_start_containers() {
     insta::assert_snapshot!(world.up(PROJECT_COMPOSE_FILE).await, @r"
     keep     network   demo_default  (it exists)
     keep     volume    demo_data     (it exists)
-    start    container demo-db-1     (it is created and not started)
-    start    container demo-web-1    (it is created and not started)
-    start    container demo-web-2    (it is created and not started)
+    start    container demo-db-1     (it was created but not started)
+    start    container demo-web-1    (it was created but not started)
+    start    container demo-web-2    (it was created but not started)
     ");
     world.run().await;
     let states: Vec<_> = world.store.view(|t| t.tasks().iter().map(|task| task.status.state).collect());

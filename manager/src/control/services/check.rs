@@ -24,13 +24,13 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
         }
     }
     if let Err(why) = RebalancePolicy::of_labels(&spec.labels) {
-        return refuse(why);
+        return refuse(why.to_string());
     }
     if let Err(why) = VolumePolicy::of_labels(&spec.labels) {
-        return refuse(why);
+        return refuse(why.to_string());
     }
     if let Err(why) = ExclusiveTasks::of_labels(&spec.labels) {
-        return refuse(why);
+        return refuse(why.to_string());
     }
     let job = spec.mode.is_job();
     if job && (spec.update.is_some() || spec.rollback.is_some()) {
@@ -45,8 +45,8 @@ pub(super) fn check(spec: &ServiceSpec) -> Result<(), ControlError> {
     check_files(spec)
 }
 
-/// Checks a changed definition. An error that the old definition has as well is accepted, as that one may contain more
-/// than a client could have asked for.
+/// Checks a changed definition. An error that the old definition also has is accepted, because the old definition may
+/// contain settings that a client cannot request.
 pub(super) fn check_change(there: &ServiceSpec, spec: &ServiceSpec) -> Result<(), ControlError> {
     match check(spec) {
         Err(error) if check(there).is_err_and(|before| before.to_string() == error.to_string()) => Ok(()),
@@ -54,7 +54,7 @@ pub(super) fn check_change(there: &ServiceSpec, spec: &ServiceSpec) -> Result<()
     }
 }
 
-/// Checks a name by the rules of Docker's cluster.
+/// Validates a name by Docker Swarm's rules.
 pub(in crate::control) fn check_name(name: &str, longest: usize, kind: &str) -> Result<(), ControlError> {
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let valid = !name.is_empty()

@@ -54,7 +54,7 @@ impl ControlApi {
     }
 }
 
-/// Returns the service with its previous definition; `image` says which node has the image now.
+/// Returns the service with its previous definition; `image` identifies the node that has the image now.
 pub(super) fn rolled_back(tx: &Tx<'_>, there: &Service, image: Option<TaskImage>) -> Result<Service, ControlError> {
     let name = &there.spec.name;
     let previous = there.previous.as_ref().ok_or_else(|| {

@@ -2,7 +2,7 @@
 
 use hoist_proto::spec::{HealthState, Task, TaskState};
 
-/// Returns the word for what is happening to the container.
+/// Returns the status word that Compose shows for the task's container.
 pub(crate) fn label(task: &Task) -> &'static str {
     let state = task.status.state;
     match task.desired {

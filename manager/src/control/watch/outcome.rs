@@ -12,7 +12,6 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::steady::MAX_STARTUP_EXITS;
 use crate::placement::{is_blocked_by, is_bound_to_nodes};
 use crate::tasks::{
     self, DependencyState, RestartVerdict, dependency_state, is_exclusive, is_lost, is_unreachable, unreachable_hint,
@@ -22,7 +21,7 @@ use crate::tasks::{
 /// The progress of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum OperationProgress {
-    /// Still waiting, for this reason.
+    /// The request is still pending, for this reason.
     Pending(String),
     Done,
     Failed(String),
@@ -92,8 +91,8 @@ fn service_up(
     }
     let wanted = match service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas as usize,
-        // The orchestrator decides how many nodes are suitable, and creates all tasks in one pass: one task is enough
-        // to see.
+        // The orchestrator decides how many nodes are suitable and creates all tasks in one pass, so seeing one task is
+        // enough.
         ServiceMode::Global | ServiceMode::GlobalJob => 1,
         ServiceMode::ReplicatedJob { max_concurrent, total_completions } => {
             let at_once = if max_concurrent == 0 { total_completions } else { max_concurrent.min(total_completions) };
@@ -101,7 +100,7 @@ fn service_up(
         }
     };
     if live.len() < wanted {
-        // Nothing takes the place of a job's task on a node that is down.
+        // A job's task on a node that is down is not replaced.
         let mut held = tables
             .tasks_of(&service.id)
             .filter(|task| service.spec.mode.is_job() && task.desired <= TaskState::Running);
@@ -152,7 +151,7 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
     let (status, name) = (&task.status, &task.name);
     let cause = || status.error.clone().unwrap_or_else(|| status.message.to_string());
     match status.state {
-        // The restart policy cannot start it.
+        // The restart policy cannot start the container.
         TaskState::Running if status.is_restarting() && status.error.is_some() => {
             OperationProgress::Failed(format!("container {name}: {}", cause()))
         }
@@ -190,7 +189,7 @@ fn task_up(tables: &Tables, service: &Service, task: &Task, healthy: bool, must_
             OperationProgress::Failed(format!("container {name}: {}", cause()))
         }
         TaskState::Shutdown => match verdict(service, task) {
-            // It was stopped by hand.
+            // The container was stopped manually.
             RestartVerdict::Leave => OperationProgress::Done,
             RestartVerdict::Restart { .. } => {
                 OperationProgress::Pending(format!("container {name} is being restarted"))
@@ -268,7 +267,7 @@ pub(crate) fn all_gone(tables: &Tables, services: &BTreeSet<ServiceId>) -> Opera
     }
 }
 
-/// Explains why a container that should stop or be removed does not.
+/// Explains why a container cannot be stopped or removed.
 fn failing(task: &Task) -> Option<String> {
     let error = task.status.error.as_ref()?;
     is_stuck(task).then(|| format!("container {}: {}: {error}", task.name, task.status.message))
@@ -278,3 +277,6 @@ fn failing(task: &Task) -> Option<String> {
 pub(crate) fn is_stuck(task: &Task) -> bool {
     task.desired > TaskState::Running && matches!(&*task.status.message, "cannot be stopped" | "cannot be removed")
 }
+
+/// A container that has exited this many times is considered to have failed to start.
+pub(super) const MAX_STARTUP_EXITS: u32 = 3;

@@ -1,4 +1,4 @@
-//! Checks whether containers stay up: one that keeps crashing is running in between, too.
+//! Checks whether containers stay up; a crash-looping container also appears as running between crashes.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use hoist_proto::{
 };
 use hoist_store::Tables;
 
-use super::{OperationFailure, OperationProgress, ProgressWatcher, all_up};
+use super::{OperationFailure, OperationProgress, ProgressWatcher, all_up, outcome::MAX_STARTUP_EXITS};
 use crate::tasks::short_name;
 
 /// How long a container without a healthcheck runs before it counts as up.
@@ -18,8 +18,6 @@ const MIN_UPTIME: Duration = Duration::from_secs(1);
 const MIN_UPTIME_AFTER_EXIT: Duration = Duration::from_secs(3);
 /// How long after its start a restarted container still counts as unsteady.
 const RECENT_RESTART_WINDOW: Duration = Duration::from_secs(10);
-/// A container that has exited this many times is considered to have failed to start.
-pub(super) const MAX_STARTUP_EXITS: u32 = 3;
 
 /// Returns the running containers that have no healthcheck and may still exit at any moment, each with its number of
 /// restarts.
@@ -56,8 +54,8 @@ fn crashing(tables: &Tables, services: &[ServiceId]) -> Option<String> {
 }
 
 impl ProgressWatcher {
-    /// Waits until all services are healthy or, where there is no healthcheck, have been running for a moment.
-    /// `missing` is called with what is being waited for.
+    /// Waits until all services are healthy or, without a healthcheck, have been running briefly. `missing` is called
+    /// with the reason for waiting.
     pub(crate) async fn until_steady(
         &mut self,
         services: &[ServiceId],

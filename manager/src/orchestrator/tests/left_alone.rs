@@ -97,7 +97,7 @@ services:
             tables.tasks().iter().filter(runs).map(|task| (task.id.clone(), task.status.state)).collect()
         });
         let kept = now.iter().filter(|task| before.contains(task)).count();
-        // With stop-first, one was stopped to make room for its successor.
+        // With stop-first, one task was stopped to make room for its successor.
         assert_eq!((now.len(), kept), (2, if order == "start-first" { 2 } else { 1 }), "{}", world.describe());
         let failed = tasks(&world).iter().filter(|(_, state)| *state == TaskState::Failed).count();
         assert!(failed > 0, "{order}:\n{}", world.describe());

@@ -79,7 +79,7 @@ async fn a_task_waits_for_the_node_that_has_its_volume() {
     world.run().await;
     let home = nodes(&world)["demo_db"].first().unwrap().clone();
     assert_eq!(nodes(&world)["demo_backup"], BTreeSet::from([home.clone()]), "{}", world.describe());
-    // Other nodes have fewer tasks now, and the data stays where it is.
+    // Other nodes have fewer tasks now, but the data stays where it is.
     world.up(&SHOP_COMPOSE_FILE.replace("image: db", "image: db2")).await;
     world.run().await;
     assert_eq!(nodes(&world)["demo_db"], BTreeSet::from([home.clone()]), "{}", world.describe());
@@ -93,7 +93,7 @@ async fn a_task_waits_for_the_node_that_has_its_volume() {
         let running = nodes(&world);
         assert!(!running.contains_key("demo_db") && !running["demo_web"].contains(&home), "{}", world.describe());
         let reasons = waits(&world, "demo_db");
-        let expected = format!("waits for node {name}, which has its volume demo_data and {why}");
+        let expected = format!("waiting for node {name}, which has its volume demo_data and {why}");
         assert!(reasons.len() == 1 && reasons.first().unwrap().starts_with(&expected), "{reasons:?}");
         set(&world, &home, |node| {
             (node.status.state, node.spec.availability) = (NodeState::Ready, Availability::Active);

@@ -166,7 +166,7 @@ async fn a_snapshot_restores_everything() {
     assert_eq!(restored.restore(&[]).unwrap_err().to_string(), "the snapshot is empty");
     assert_eq!(
         restored.restore(&[9, 1]).unwrap_err().to_string(),
-        "the snapshot has format version 9, and this program reads up to 3"
+        "the snapshot has format version 9, but this binary supports versions up to 3"
     );
     assert!(restored.restore(&bytes[..bytes.len() - 1]).is_err());
 }
@@ -253,15 +253,15 @@ async fn newer_change_formats_wait_until_all_managers_support_them() {
     say("runs").await;
     must(store.update(|tx| tx.modify::<Task>(&name, |task| task.slot = 7)).await);
 
-    // An older version can read everything in the log up to the agreement, and refuses what came after it.
+    // An older version can read the log up to the protocol upgrade, and rejects later entries.
     let entries = written.entries.lock().unwrap().clone();
     let read = |bytes: &Vec<u8>, spoken| crate::decode_changes(bytes, spoken).map_err(|error| error.to_string());
-    let refusal = "the log entry uses version 2 of the cluster's protocol, and this program supports versions up to 1: install a newer hoist here";
+    let refusal = "the log entry uses version 2 of the cluster's protocol, but this binary supports versions up to 1: install a newer hoist here";
     let seen: Vec<_> = entries.iter().map(|bytes| read(bytes, Protocol::FIRST).err()).collect();
     let refused = || Some(refusal.to_owned());
     assert_eq!(seen, [None, None, None, refused(), refused(), None]);
 
-    // This version reads the same tables from it.
+    // The current version reads the same tables from the log.
     let other = Store::new(Arc::new(ManualClock::default()));
     for (at, bytes) in entries.iter().enumerate() {
         other.apply(at as u64 + 1, read(bytes, Protocol::NEWEST).unwrap());
@@ -298,7 +298,7 @@ struct GatedProposer {
     store: Store,
     commits: std::sync::Mutex<Vec<usize>>,
     go: tokio::sync::Semaphore,
-    /// The most changes that it accepts at once.
+    /// The maximum number of changes that the proposer accepts at once.
     limit: usize,
 }
 
@@ -349,7 +349,7 @@ async fn transactions_during_a_commit_are_batched() {
         .map(|number| {
             let (store, id) = (store.clone(), web.id.clone());
             tokio::spawn(async move {
-                // Each one sees what the earlier ones wrote, although nothing is committed yet.
+                // Each transaction sees the writes of earlier ones, although nothing is committed yet.
                 store.update(|tx| tx.modify::<Service>(&id, |s| s.spec_hash.push_str(&number.to_string()))).await
             })
         })
@@ -475,7 +475,7 @@ async fn uncommitted_writes_are_not_visible() {
         })
         .await
         .unwrap();
-    // Writes of others still come in, and the next transaction sees them.
+    // Writes from other managers are still applied, and the next transaction sees them.
     store.apply(9, vec![RecordChange::Put { object: crate::AnyRecord::Service(Arc::new(service("web"))) }]);
     store
         .update(|tx| {
@@ -487,7 +487,7 @@ async fn uncommitted_writes_are_not_visible() {
 }
 
 proptest! {
-    /// Whatever is written and removed, the indexes agree with a search through the rows.
+    /// After any sequence of writes and removals, the indexes agree with a full scan of the rows.
     #[test]
     fn indexes_agree_with_the_rows(steps in proptest::collection::vec((0..6_usize, 0..4_u8), 1..60)) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
@@ -521,7 +521,7 @@ proptest! {
         }
     }
 
-    /// No bytes make the decoders panic.
+    /// The decoders do not panic on arbitrary bytes.
     #[test]
     fn decoding_survives_any_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = crate::decode_changes(&bytes, Protocol::NEWEST);

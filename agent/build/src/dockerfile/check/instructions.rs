@@ -1,4 +1,4 @@
-//! Checks that examine one instruction after the other.
+//! Checks that examine individual instructions.
 
 use super::{super::*, CheckContext, CheckFindings};
 

@@ -38,7 +38,7 @@ pub const CHECK_NAMES: [&str; 21] = [
 /// Checks that run only if `# check=experimental=…` names them.
 const EXPERIMENTAL_CHECKS: [&str; 1] = ["InvalidDefinitionDescription"];
 
-/// One finding.
+/// A warning reported by a build check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckWarning {
     /// The check's name.

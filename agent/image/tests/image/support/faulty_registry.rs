@@ -18,7 +18,7 @@ pub struct MockRequest {
     pub method: String,
     pub path: String,
     pub query: Vec<(String, String)>,
-    /// The names are in lower case.
+    /// The request headers, with names in lower case.
     pub headers: HashMap<String, String>,
     pub body: Vec<u8>,
 }

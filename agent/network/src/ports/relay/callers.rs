@@ -1,5 +1,4 @@
-//! Forwards datagrams from a published port of the host to a container in an ordinary user's separate network
-//! namespace.
+//! Forwards datagrams from a published port of the host to a container in the rootless network namespace.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -25,7 +25,7 @@ const MAX_CLIENTS_PER_PORT: usize = 1024;
 /// A client with no datagrams in either direction for this long is forgotten, as with connection tracking.
 const UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A client, and the host's address to which it has sent: the response must come from that address.
+/// A client, and the host address that it sent to. The response must come from that address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct UdpClient {
     from: SocketAddrV6,
@@ -78,7 +78,7 @@ impl PublishedUdpSocket {
             .await
     }
 
-    /// Sends a response that has arrived. If it cannot be sent immediately, it is dropped, as datagrams may be.
+    /// Sends a pending response to the client. If it cannot be sent immediately, it is dropped, as UDP allows.
     fn answer(&self, caller: &UdpClient, from: &UdpSocket) -> io::Result<()> {
         let mut buffer = self.buffer.lock().unwrap_or_else(PoisonError::into_inner);
         let length = from.try_recv(&mut buffer)?;
@@ -114,7 +114,7 @@ pub(super) async fn relay_datagrams(incoming: Arc<PublishedUdpSocket>, mut targe
         let send = |caller: UdpClient, datagram: &[u8]| match conversations.get(&caller) {
             Some(there) => {
                 there.used.store(true, Ordering::Relaxed);
-                // If the socket's buffer is full or the port is closed, the datagram is dropped, as datagrams may be.
+                // If the socket's buffer is full or the port is closed, the datagram is dropped, as UDP allows.
                 let _ = there.socket.try_send(datagram);
                 None
             }
@@ -168,7 +168,7 @@ async fn begin(to: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Forwards responses until both sides are silent.
+/// Forwards responses until the flow is idle in both directions.
 async fn answer(
     incoming: Arc<PublishedUdpSocket>,
     caller: UdpClient,

@@ -1,4 +1,4 @@
-//! A second machine at the end of a wire, with its own daemon.
+//! A second machine with its own daemon, connected by a direct link.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -10,17 +10,17 @@ use super::TestNamespace;
 pub const LOCAL_NODE_IP: &str = "198.51.100.1";
 pub const REMOTE_NODE_IP: &str = "198.51.100.2";
 
-/// The machine at the other end of the wire.
+/// The machine at the other end of the link.
 pub struct RemoteTestMachine {
     pub inside: TestNamespace,
-    /// Its threads start in the machine's namespace.
+    /// A runtime whose threads start in the machine's namespace.
     runtime: Option<tokio::runtime::Runtime>,
     pub networks: Networks,
 }
 
 impl Drop for RemoteTestMachine {
     fn drop(&mut self) {
-        // A failing test drops it where blocking is not allowed.
+        // A failing test drops the runtime in a context where blocking is not allowed.
         self.runtime.take().unwrap().shutdown_background();
     }
 }

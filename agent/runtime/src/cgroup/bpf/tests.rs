@@ -1,7 +1,7 @@
 //! Device programs are tested by running them in an interpreter of the instructions that they use.
 
-use super::super::devices::{ACCESS_MKNOD, ACCESS_READ, ACCESS_WRITE};
 use super::*;
+use crate::cgroup::device_rule::{ACCESS_MKNOD, ACCESS_READ, ACCESS_WRITE};
 
 /// Returns the program's answer to a request: type (1 block, 2 char), access, major, minor.
 fn ask(program: &[BpfInstruction], kind: u32, access: u32, major: u32, minor: u32) -> bool {

@@ -12,7 +12,7 @@ const MAX_LOG_LINE_BYTES: usize = 16 << 10;
 pub(super) struct LogLineSplitter {
     /// The beginning of an unfinished line.
     partial: Vec<u8>,
-    /// The last part sent of a long line.
+    /// The most recently sent part of a long line.
     part: Option<LineFragment>,
     count: u64,
 }
@@ -42,7 +42,7 @@ impl LogLineSplitter {
         }
     }
 
-    /// Sends the rest once the stream has ended, perhaps in the middle of a line.
+    /// Sends the remaining bytes once the stream has ended, even if the line is incomplete.
     pub(super) fn finish(&mut self, error: bool, mut send: impl FnMut(&ForwardedLine<'_>)) {
         if !self.partial.is_empty() {
             self.send(error, Timestamp::now(), true, &mut send);

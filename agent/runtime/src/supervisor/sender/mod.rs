@@ -1,8 +1,8 @@
 //! A process that forwards a container's lines to the machine's log or to another machine.
 //!
-//! A server that is slow or unreachable must not block the supervisor, which has a single thread. So a child process
-//! does the sending. It reads output in the same form as an attached client ([`frame`]), and may wait as long as it
-//! likes. It exits when the supervisor has ended and everything is sent.
+//! A slow or unreachable server must not block the single-threaded supervisor, so a child process does the sending. It
+//! reads output in the same form as an attached client ([`frame`]), and may block indefinitely. It exits when the
+//! supervisor has exited and everything is sent.
 
 mod journald;
 mod lines;
@@ -22,7 +22,7 @@ use crate::sys;
 
 /// A line, or a part of one that is too long.
 struct ForwardedLine<'a> {
-    /// Whether it was written to stderr.
+    /// Whether the line was written to stderr.
     error: bool,
     time: Timestamp,
     /// The text without the line end.
@@ -34,9 +34,9 @@ struct ForwardedLine<'a> {
 /// The position of a part in a long line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct LineFragment {
-    /// The same for all parts of a line.
+    /// The line's id, which all of its parts share.
     id: u64,
-    /// Starts at 1.
+    /// The part's number, starting at 1.
     ordinal: u64,
     last: bool,
 }
@@ -55,7 +55,7 @@ impl LogDestination {
         })
     }
 
-    /// Sends a line. Drops it on failure, as there is nobody to report that to.
+    /// Sends a line. Drops it on failure, as there is nowhere to report the error.
     fn send(&mut self, line: &ForwardedLine<'_>) {
         let _ = match self {
             Self::Journald(journald) => journald.send(line),
@@ -83,7 +83,8 @@ pub(super) fn start(target: LogForwardTarget) -> io::Result<OwnedFd> {
     }
 }
 
-/// Closes everything else that the supervisor has open: attached clients, for example, must notice when it ends.
+/// Closes all other descriptors inherited from the supervisor, so that attached clients, for example, notice when it
+/// exits.
 fn keep_only(frames: &OwnedFd, connection: &LogDestination) {
     let used = match connection {
         LogDestination::Journald(journald) => journald.descriptor(),

@@ -109,7 +109,7 @@ fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> 
             found.ok_or_else(|| {
                 io::Error::new(
                     io::ErrorKind::NotFound,
-                    format!("no syslog listens on this machine at {}", LOCAL_SYSLOG_PATHS.join(", ")),
+                    format!("no syslog server is listening on this machine at {}", LOCAL_SYSLOG_PATHS.join(", ")),
                 )
             })
         }
@@ -127,7 +127,7 @@ fn connect(address: &SyslogAddress, tls: Option<&Arc<rustls::ClientConfig>>) -> 
         }
         SyslogAddress::Tls(host, _) => tcp(host)
             .and_then(|stream| {
-                let config = tls.ok_or_else(|| io::Error::other("its certificates were not read"))?;
+                let config = tls.ok_or_else(|| io::Error::other("the TLS certificates were not loaded"))?;
                 // A server that does not speak TLS might wait for us while we wait for it.
                 stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
                 tls::connect(config, host, stream)

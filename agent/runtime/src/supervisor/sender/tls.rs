@@ -73,7 +73,7 @@ fn authorities(own: Option<&Path>, provider: Arc<CryptoProvider>) -> io::Result<
         return Ok(store);
     }
     let bundle = CA_BUNDLE_PATHS.iter().map(Path::new).find(|path| path.exists()).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::NotFound, "this machine has no trusted authorities: set syslog-tls-ca-cert")
+        io::Error::new(io::ErrorKind::NotFound, "this machine has no trusted CA certificates: set syslog-tls-ca-cert")
     })?;
     store.add_bundle(certificates(bundle)?);
     Ok(store)
@@ -83,7 +83,7 @@ fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let all: Vec<_> = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect::<Result<_, _>>)
         .map_err(|error| bad(path, &error))?;
-    if all.is_empty() { Err(bad(path, &"it has no certificate")) } else { Ok(all) }
+    if all.is_empty() { Err(bad(path, &"the file contains no certificate")) } else { Ok(all) }
 }
 
 fn bad(path: &Path, why: &dyn std::fmt::Display) -> io::Error {

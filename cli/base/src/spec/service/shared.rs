@@ -71,7 +71,7 @@ fn container(spec: &mut ContainerSpec, flags: &CommonServiceFlags) -> Result<(),
     health(spec, flags)
 }
 
-/// Applies the flags for capabilities. One that is added is no longer dropped, and vice versa.
+/// Applies the capability flags. An added capability is removed from the drop list, and vice versa.
 fn capabilities(spec: &mut ContainerSpec, flags: &CommonServiceFlags) {
     let whole = |name: &String| {
         let upper = name.to_uppercase();

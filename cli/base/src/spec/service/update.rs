@@ -9,7 +9,7 @@ use crate::spec::{CallerEnvironment, SpecError, env, key_values, mount};
 /// Applies the flags to a definition.
 ///
 /// # Errors
-/// [`SpecError`], naming the flag and its value.
+/// Returns a [`SpecError`] that names the invalid flag and its value.
 pub fn update(
     spec: &mut ServiceSpec,
     args: &UpdateArgs,

@@ -36,9 +36,9 @@ pub struct BakeFunction {
 /// A variable of the file.
 #[derive(Debug, Clone)]
 pub enum BakeVariable {
-    /// Not evaluated yet.
+    /// An expression that has not been evaluated yet.
     Written(Expression),
-    /// Already evaluated.
+    /// The value of a variable that has been evaluated.
     Known(Value),
 }
 
@@ -79,7 +79,7 @@ impl EvalScope {
             None => {
                 let near = hoist_toolbox::suggest::nearest(name, self.variables.keys().map(String::as_str));
                 let hint = near.first().map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-                return Err(format!("there is no variable {name:?}{hint}"));
+                return Err(format!("unknown variable {name:?}{hint}"));
             }
         };
         self.known.borrow_mut().insert(name.to_owned(), value.clone());
@@ -224,7 +224,7 @@ impl EvalScope {
         }
         // `try` and `can` handle expressions that cannot be evaluated.
         if name == "try" {
-            let mut last = "try needs an argument".to_owned();
+            let mut last = "try requires an argument".to_owned();
             for argument in &call.args {
                 match self.value(argument, locals) {
                     Ok(value) => return Ok(value),
@@ -250,7 +250,7 @@ impl EvalScope {
         };
         let given = arguments.len();
         if given < function.params.len() || (given > function.params.len() && function.variadic.is_none()) {
-            return Err(format!("{name} takes {} arguments, but got {given}", function.params.len()));
+            return Err(format!("{name} expects {} arguments, but got {given}", function.params.len()));
         }
         let rest = arguments.split_off(function.params.len());
         let mut inside: LocalBindings = function.params.iter().cloned().zip(arguments).collect();

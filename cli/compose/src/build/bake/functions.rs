@@ -79,7 +79,11 @@ pub fn call(name: &str, arguments: &[Value]) -> EvalResult {
             (least, most) if least == most => least.to_string(),
             (least, most) => format!("{least} to {most}"),
         };
-        if (least..=most).contains(&given) { Ok(()) } else { Err(format!("takes {wanted} arguments, but got {given}")) }
+        if (least..=most).contains(&given) {
+            Ok(())
+        } else {
+            Err(format!("expects {wanted} arguments, but got {given}"))
+        }
     };
     let at = |number: usize| arguments.get(number).unwrap_or(&Value::Null);
     let exactly = |wanted: usize| count(wanted, wanted);
@@ -367,7 +371,7 @@ pub fn call(name: &str, arguments: &[Value]) -> EvalResult {
         "sha512" => hex(&sha2::Sha512::digest(one()?)),
         "timestamp" => exactly(0).map(|()| jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string().into())?,
         "uuidv4" => exactly(0).map(|()| uuid().into())?,
-        other => return Err(format!("there is no function {other:?}")),
+        other => return Err(format!("unknown function {other:?}")),
     })
 }
 
@@ -417,7 +421,7 @@ fn formatted(pattern: &str, arguments: &[Value]) -> EvalResult<String> {
         let width = digits().unwrap_or(0);
         let precision = if chars.next_if_eq(&'.').is_some() { Some(digits_of(&mut chars)) } else { None };
         let verb = chars.next().ok_or("the format ends with an incomplete %")?;
-        let value = arguments.next().ok_or_else(|| format!("there is no argument for %{verb}"))?;
+        let value = arguments.next().ok_or_else(|| format!("missing argument for %{verb}"))?;
         let shown = match verb {
             's' | 'v' => match value {
                 Value::Array(_) | Value::Object(_) | Value::Null => value.to_string(),
@@ -438,7 +442,7 @@ fn formatted(pattern: &str, arguments: &[Value]) -> EvalResult<String> {
         }
     }
     match arguments.next() {
-        Some(_) => Err("there are more arguments than the format needs".into()),
+        Some(_) => Err("too many arguments for the format".into()),
         None => Ok(out),
     }
 }

@@ -83,7 +83,7 @@ pub async fn run(cx: &Context, args: BakeArgs) -> CommandResult {
         }
     }
     for image in extra {
-        // It was only built as a base for others, which keep its layers.
+        // The image was only built as a base for other targets, which keep its layers.
         let _ = cx.client.delete(format!("/images/{}", path_segment(&image))).query("noprune", "1").done().await;
     }
     if let Some(path) = &args.metadata_file {

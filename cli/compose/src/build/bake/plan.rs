@@ -46,7 +46,7 @@ impl TargetOverride {
             None => (key, None),
         };
         let (key, kind) = match key {
-            // What to do with the result.
+            // These keys control what happens to the built image.
             "push" | "load" => (key, AttributeKind::Flag),
             other => attribute(other)?,
         };
@@ -163,7 +163,7 @@ fn unknown(definitions: &BakeDefinitions, name: &str) -> Failure {
         Some(near) => format!("did you mean {near}?"),
         None => format!("the file defines {}", names.collect::<Vec<_>>().join(", ")),
     };
-    Failure::usage(format!("there is no target or group {name:?}")).hint(hint)
+    Failure::usage(format!("unknown target or group {name:?}")).hint(hint)
 }
 
 /// Returns a name and everything that it depends on, with each name after its dependencies.
@@ -173,7 +173,7 @@ fn follow(
     next: &mut dyn FnMut(&str) -> Result<Vec<String>, Failure>,
 ) -> Result<Vec<String>, Failure> {
     let mut order = Vec::new();
-    // Whether a name is finished; the others are on the current path.
+    // Maps each visited name to whether it is finished. Unfinished names are on the current path.
     let mut seen: HashMap<String, bool> = HashMap::from([(start.to_owned(), false)]);
     let mut path = vec![(start.to_owned(), next(start)?.into_iter())];
     while let Some((name, left)) = path.last_mut() {
@@ -408,7 +408,7 @@ mod tests {
     #[test]
     fn plan_errors_name_the_target_cycle_or_attribute() {
         let wrong = |names: &[&str], set: &[&str]| plan(names, set).unwrap_err();
-        assert!(wrong(&["ap"], &[]).contains("no target or group \"ap\""));
+        assert!(wrong(&["ap"], &[]).contains("unknown target or group \"ap\""));
         assert!(wrong(&["one"], &[]).contains("inherit from each other in a cycle: one → two → one"));
         assert!(wrong(&["left"], &[]).contains("build on each other in a cycle: left → right → left"));
         assert!(wrong(&[], &["nobody.tags=x"]).contains("no target has that name"));

@@ -309,7 +309,7 @@ fn targets(scope: &EvalScope, name: &str, blocks: &[BakeBlock], found: &mut Bake
     };
     if matrix.is_some() != pattern.is_some() {
         let what = if matrix.is_some() {
-            "a matrix needs a name attribute, for the name of each target"
+            "a matrix needs a name attribute to name each target"
         } else {
             "the name attribute is only allowed with a matrix"
         };
@@ -437,7 +437,7 @@ mod tests {
             wrong("function \"f\" {\n params = []\n result = f()\n}\nx = f()\ntarget \"a\" { context = x }")
                 .contains("endlessly")
         );
-        assert!(wrong("target \"a\" { context = nofunc(1) }").contains("there is no function \"nofunc\""));
+        assert!(wrong("target \"a\" { context = nofunc(1) }").contains("unknown function \"nofunc\""));
         assert!(wrong("target \"a\" { matrix = { x = [1] } }").contains("a matrix needs a name"));
         assert!(wrong("thing \"a\" {}").contains("unknown block \"thing\""));
         let validated = "variable \"V\" {\n default = \"1\"\n validation {\n condition = V != \"1\"\n error_message = \"not 1\"\n }\n}";

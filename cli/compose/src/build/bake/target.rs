@@ -10,11 +10,11 @@ use serde_json::Value;
 pub enum AttributeKind {
     Text,
     Flag,
-    /// Replaces the inherited value.
+    /// A list that replaces the inherited value.
     List,
-    /// Is appended to the inherited value.
+    /// A list that is appended to the inherited value.
     Growing,
-    /// Is merged key by key.
+    /// A map that is merged with the inherited value key by key.
     Map,
 }
 

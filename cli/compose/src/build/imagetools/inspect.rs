@@ -38,7 +38,7 @@ pub async fn run(cx: &Context, args: ImagetoolsInspectArgs) -> CommandResult {
         fields.remove("platform");
     }
     let mut object = json!({ "name": name.to_string(), "manifest": manifest });
-    // Fetch the configurations only if needed: each takes another request.
+    // Fetch the image configurations only if needed, because each requires another request.
     if format.to_ascii_lowercase().contains("image") {
         object["image"] = images(&registries, &name, &found).await?;
     }

@@ -2,7 +2,7 @@
 
 use hoist_proto::{
     clock::Timestamp,
-    spec::{Job, JobState},
+    spec::{Job, JobState, WaitCause},
 };
 
 use super::super::{ls::whole_seconds, start_time::local};
@@ -133,11 +133,13 @@ impl SlurmJobRow<'_> {
         let status = &self.job.status;
         match status.state {
             JobState::Pending if status.held => "JobHeldUser",
-            JobState::Pending if status.reason.starts_with("not before") => "BeginTime",
-            JobState::Pending if status.reason.contains(" of job ") => "Dependency",
-            JobState::Pending if status.reason.starts_with("behind") => "Priority",
-            JobState::Pending if status.reason.contains("array") => "JobArrayTaskLimit",
-            JobState::Pending => "Resources",
+            JobState::Pending => match status.wait_cause {
+                Some(WaitCause::BeginTime) => "BeginTime",
+                Some(WaitCause::Dependency) => "Dependency",
+                Some(WaitCause::Priority) => "Priority",
+                Some(WaitCause::ArrayLimit) => "JobArrayTaskLimit",
+                _ => "Resources",
+            },
             JobState::TimedOut => "TimeLimit",
             JobState::Failed => "NonZeroExitCode",
             _ => "None",
@@ -224,7 +226,7 @@ impl SlurmJobRow<'_> {
             "workdir" => super::scontrol::submit_dir(job),
             "reqtres" | "tres" | "alloctres" | "tres-alloc" | "tres-per-node" | "gres" => self.resources(),
             "dependency" => {
-                if status.reason.contains(" of job ") {
+                if status.wait_cause == Some(WaitCause::Dependency) {
                     status.reason.clone()
                 } else {
                     "(null)".to_owned()
@@ -241,7 +243,7 @@ impl SlurmJobRow<'_> {
                 let waited = status.started.or(status.ended).unwrap_or(self.now).duration_since(job.meta.created);
                 format_slurm_duration(whole_seconds(waited).as_secs(), long)
             }
-            // These are not known, but scripts request them together with others.
+            // Hoist has no values for these fields, but scripts request them together with others.
             other
                 if UNSUPPORTED_FIELDS.contains(&other)
                     || UNSUPPORTED_FIELD_PREFIXES.iter().any(|begin| other.starts_with(begin)) =>

@@ -16,7 +16,7 @@ impl ParsedOptions {
     /// Parses a command line.
     ///
     /// # Errors
-    /// For an option that is unknown or lacks its value.
+    /// Returns an error if an option is unknown or its value is missing.
     pub fn read(program: &str, words: &[String], known: &'static [OptionSpec]) -> Result<Self, Failure> {
         let mut options = Self::default();
         let mut words = words.iter();

@@ -47,7 +47,7 @@ pub async fn sbatch(cx: &Context, words: Vec<String>) -> CommandResult {
         }
     };
     let script = script::read(&name, text, options)?;
-    // Checked here, after a byte order mark has been removed.
+    // The interpreter line is checked here, after any byte order mark has been removed.
     if !script.text.starts_with(b"#!") {
         return Err(Failure::usage(format!("{name} is not a batch script: its first line must name an interpreter"))
             .hint("add a line such as #!/bin/bash; for a single command, use sbatch --wrap 'COMMAND'"));
@@ -65,7 +65,7 @@ pub async fn sbatch(cx: &Context, words: Vec<String>) -> CommandResult {
         return Ok(Exit::OK);
     }
     let jobs: Vec<Job> = cx.client.post(format!("{}/wait", path(&number.to_string()))).read().await?;
-    // For an array, the highest exit code.
+    // For an array, return the highest exit code of its jobs.
     Ok(jobs.iter().map(job_exit_code).max_by_key(|exit| exit.0).unwrap_or(Exit::OK))
 }
 

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 /// A column, or the text between two columns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SlurmColumn {
-    /// Empty for text.
+    /// The field name; empty for literal text.
     pub field: String,
     /// The column's heading, or the text itself.
     pub heading: String,

@@ -141,7 +141,7 @@ impl HostChecker {
             )),
         }
         if found.is_empty() {
-            found.push(CheckFinding::good(GPU_CHECK_NAME, "no GPU for computing found"));
+            found.push(CheckFinding::good(GPU_CHECK_NAME, "no compute GPU found"));
         }
         found
     }
@@ -152,7 +152,10 @@ impl HostChecker {
             |socket: &str| fs_err::canonicalize(self.root.join(socket)).is_ok_and(|path| !path.ends_with("hoist.sock"));
         let there = OTHER_ENGINE_SOCKETS.into_iter().filter(|(_, socket)| is_other(socket));
         let told = |name: &str| {
-            format!("{name} is also running; it has its own images, and cannot use the same ports as Hoist")
+            format!(
+                "{name} is also running; it has its own images, and cannot use the same ports as Hoist; \
+                 \"hoist migrate --dry-run\" lists its projects, volumes and settings"
+            )
         };
         let found: Vec<_> = there.map(|(name, _)| CheckFinding::note("engines", told(name))).collect();
         if found.is_empty() { vec![CheckFinding::good("engines", "no other engine is running")] } else { found }

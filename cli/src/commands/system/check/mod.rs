@@ -71,7 +71,7 @@ pub fn run(daemon: Option<Client>, data_root: &Path, printer: Printer) -> Comman
     findings.extend(machine.engines());
     findings.push(match info {
         Some(_) => CheckFinding::good("daemon", "running"),
-        None => CheckFinding::note("daemon", "not running; root's next command starts it"),
+        None => CheckFinding::note("daemon", "not running; the next command that root runs will start it"),
     });
     let problems = findings.iter().filter(|finding| finding.state == FindingSeverity::Problem).count();
     for finding in &findings {

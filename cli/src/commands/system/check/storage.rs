@@ -31,7 +31,7 @@ pub(super) fn check(data_root: &Path) -> Vec<CheckFinding> {
         found.push(CheckFinding::problem(
             STORAGE_CHECK_NAME,
             format!("the file system of {shown} does not store file types, so removed files would reappear"),
-            "recreate the XFS with: mkfs.xfs -n ftype=1",
+            "recreate the XFS file system with: mkfs.xfs -n ftype=1",
         ));
     }
     if let Ok(room) = rustix::fs::statvfs(place) {
